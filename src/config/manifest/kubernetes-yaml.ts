@@ -2,7 +2,17 @@
  * Parses YAML as Kubernetes does. Its lenient YAML 1.1 parser accepts input that the `yaml` package rejects: duplicate
  * keys, and bracketed or quoted values that continue on an unindented line.
  */
-import { type Document, isCollection, isScalar, Lexer, LineCounter, parseDocument, visit } from 'yaml'
+import {
+  type Document,
+  isCollection,
+  isMap,
+  isScalar,
+  isSeq,
+  Lexer,
+  LineCounter,
+  parseDocument,
+  visit,
+} from 'yaml'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { shown } from '../config-error.ts'
 import { ALIASES_MAX, whyInvalid } from '../reading/document.ts'
@@ -33,6 +43,36 @@ export function* yamlDocuments(text: string): Generator<YamlDocument> {
       : read
     line += part.split('\n').length - 1
   }
+}
+
+/**
+ * Adds `metadata.namespace` to the selected objects of a valid manifest, unless they have one. It edits the text,
+ * because printing the parsed values would change those that YAML 1.1 reads differently, such as the file mode 0644.
+ */
+export function insertNamespace(
+  text: string,
+  namespace: string,
+  isSelected: (object: unknown) => boolean,
+): string {
+  const edit = (part: string): string => {
+    let source = parse(part).error === undefined ? part : indented(part)
+    const { document } = parse(source)
+    const items = document.get('items')
+    for (const object of (isSeq(items) ? items.items : [document.contents]).filter(isMap).reverse()) {
+      const metadata = object.get('metadata')
+      if (!isMap(metadata) || metadata.toJS(document).namespace || !isSelected(object.toJS(document)))
+        continue
+      const empty = metadata.get('namespace', true)?.range
+      const [first = 0] = metadata.range ?? []
+      const start = empty?.[0] ?? (metadata.flow ? first : source.lastIndexOf('\n', first)) + 1
+      const pair = `"namespace": "${namespace}"`
+      const entry = metadata.flow ? `${pair}, ` : `${/^ */.exec(source.slice(start))?.[0]}${pair}\n`
+      const added = empty ? ` "${namespace}" ` : entry
+      source = source.slice(0, start) + added + source.slice(empty?.[1] ?? start)
+    }
+    return source
+  }
+  return text.split(SEPARATOR).map(edit).join('---')
 }
 
 const notJson = (line: number): ManifestIssue => ({

@@ -21,6 +21,11 @@ export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names
       message: `has a resourceVersion in ${called}, probably copied from \`kubectl get\`: Kubernetes will refuse to create the object`,
       hint: 'remove resourceVersion, uid and status from each object',
     })
+  if (/test|delete|rollback/.test(String(at(value, 'metadata', 'annotations', 'helm.sh/hook'))))
+    warnings.push({
+      message: `has ${called}, a Helm hook for tests, deletion or rollback: without Helm, it is created immediately`,
+      hint: 'pass the chart itself to `muster app apply`, or remove the object',
+    })
   const containers = containersOf(value)
   const maps = [...TEXT_MAPS, ...(apiVersion === 'v1' ? (DATA.get(kind) ?? []) : [])]
   const texts = [
@@ -66,7 +71,7 @@ const POD_SPECS = [
   ['spec', 'jobTemplate', 'spec', 'template', 'spec'],
 ]
 
-const containersOf = (value: unknown): unknown[] =>
+export const containersOf = (value: unknown): unknown[] =>
   POD_SPECS.flatMap((path) =>
     ['initContainers', 'containers'].flatMap((key) => listOf(at(value, ...path, key))),
   )

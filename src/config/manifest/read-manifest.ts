@@ -1,4 +1,5 @@
 /** Parses a manifest as Kubernetes tools do, and reports in advance what they would reject. */
+import { isRecord } from '../../host/base/files/json.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { notText } from '../reading/config-files.ts'
 import { CODE_FENCE, ODD_SPACE } from '../reading/document.ts'
@@ -60,6 +61,7 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
     for (const item of itemsOf(document.value)) {
       if (isKustomization(item)) return refuse(KUSTOMIZATION)
       const object = objectOf(item)
+      if (object === null && isRecord(at(item, 'services'))) return refuse(COMPOSE)
       if (object === null)
         return refuse(wrongFileType(text) ?? pasteError(text) ?? noObject(number, document.line))
       objects.push(object)
@@ -70,6 +72,13 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
     return refuse({ message: 'is empty', hint: 'add at least one Kubernetes object to the manifest' })
   return { kind: 'manifest', text, objects, warnings: warnings.slice(0, WARNINGS_MAX).map(named) }
 }
+
+/** Returns the complete objects of a manifest that {@link readManifest} has accepted. */
+export const valuesOf = (text: string): unknown[] =>
+  [...yamlDocuments(text)].flatMap((document) => {
+    if ('error' in document) throw new Error(`the manifest ${document.error.message}`)
+    return document.value === null ? [] : itemsOf(document.value)
+  })
 
 /** Expands any object with `items`, as Kubernetes does. Items inherit their kind from a list such as `PodList`. */
 export function itemsOf(value: unknown): unknown[] {
@@ -92,7 +101,7 @@ export function objectOf(value: unknown): ManifestObject | null {
 
 const noObject = (number: number, line: number): ManifestIssue => ({
   message: `lacks apiVersion or kind in document ${number}, from line ${line} on`,
-  hint: 'a manifest must contain Kubernetes objects, as for `kubectl apply -f`; compose files and Helm values are not manifests',
+  hint: 'a manifest must contain Kubernetes objects, as for `kubectl apply -f`; Helm values are not manifests',
 })
 
 /** Detects a kustomize file. A Flux Kustomization does not match, because it belongs to another API group. */
@@ -104,7 +113,12 @@ function isKustomization(value: unknown): boolean {
 
 const KUSTOMIZATION: ManifestIssue = {
   message: 'is a file for kustomize, which k3s and k0s cannot apply directly',
-  hint: 'render it first: `kubectl kustomize DIRECTORY > app.yaml`',
+  hint: 'pass its folder to `muster app apply`, or render it with `kubectl kustomize DIRECTORY > app.yaml`',
+}
+
+const COMPOSE: ManifestIssue = {
+  message: 'is a Docker Compose file, which Kubernetes cannot run',
+  hint: 'convert it with `kompose convert --file FILE --out FOLDER/`, and check the result as described in docs/apps.md, "Convert a Compose file"',
 }
 
 /**

@@ -2,8 +2,9 @@
 
 import * as z from 'zod'
 import { appArchiveSchema } from '../../core/kubernetes/app-archives.ts'
+import { ENDPOINT_LENGTH_MAX } from '../../core/status/health.ts'
 import { boundedText, COMMAND_MS, get, post, queryFlag, type RouteTable } from '../../host/api/route.ts'
-import { appsSchema, leftoversSchema } from './app-report.ts'
+import { appStateSchema, appsSchema, leftoversSchema, REASON_MAX } from './app-report.ts'
 import { imageReportSchema } from './images/app-images.ts'
 
 export const APP_ROUTES = {
@@ -40,5 +41,49 @@ export const APP_ROUTES = {
     request: z.object({ app: z.string().default('') }),
     answer: leftoversSchema.transform(({ hasLeftovers }) => hasLeftovers),
     timeoutMs: COMMAND_MS,
+  }),
+} satisfies RouteTable
+
+/** The maximum number of URLs, and of blockers, that are reported for one app. */
+export const LISTED_MAX = 16
+
+const objectName = boundedText(253).regex(/^[a-z0-9][a-z0-9.-]*$/)
+const containerSchema = z.object({
+  namespace: objectName,
+  pod: objectName,
+  container: objectName,
+  previous: z.boolean(),
+})
+
+export const readinessSchema = appStateSchema.pick({ name: true, sha256: true }).extend({
+  /** Why the app is not ready. The list is empty for a ready app. */
+  blockers: z
+    .array(z.object({ reason: z.string().max(REASON_MAX), crashed: containerSchema.optional() }))
+    .max(LISTED_MAX),
+  urls: z.array(z.string().max(ENDPOINT_LENGTH_MAX)).max(LISTED_MAX),
+  /** The total restart count of the app's containers. */
+  restarts: z.number(),
+})
+export type Readiness = z.infer<typeof readinessSchema>
+
+export const WORKLOAD_ROUTES = {
+  /** Returns the readiness of one app, or of all apps for `*`. An app is omitted if its readiness is unknown. */
+  readiness: get('/v1/apps/readiness', 'read', {
+    request: z.object({ app: boundedText(253) }),
+    answer: z.object({ apps: z.array(readinessSchema) }),
+    timeoutMs: COMMAND_MS,
+  }),
+  /** Returns a container's last log lines. Logs may contain secrets, so this needs the same right as the kubeconfig. */
+  containerLog: post('/v1/apps/log', 'datastore', {
+    request: containerSchema,
+    answer: z.object({ lines: z.array(z.string()) }).transform(({ lines }) => lines),
+    needsServer: true,
+    isSecret: true,
+  }),
+  /** Creates a namespace unless it exists. The namespace belongs to no app, so removing an app never deletes it. */
+  createNamespace: post('/v1/apps/namespace', 'datastore', {
+    request: z.strictObject({ name: objectName }),
+    answer: z.object({ isNew: z.boolean() }),
+    needsServer: true,
   }),
 } satisfies RouteTable

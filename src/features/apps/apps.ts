@@ -90,10 +90,10 @@ const LEFTOVERS_CALL = peerCall({
 
 const HAS_OBJECTS = { k3s: addonHasObjects, k0s: stackHasObjects } as const
 
-const noApiHere = (): PeerCallError =>
+export const noApiHere = (message = 'the machine does not run the Kubernetes API'): PeerCallError =>
   new PeerCallError(
     'MUSTER_E_NO_KUBERNETES',
-    'the machine does not run the Kubernetes API',
+    message,
     'run the command on a server that `muster status` shows as ready',
   )
 

@@ -15,6 +15,7 @@ import { type Apps, startApps } from './apps.ts'
 import { IMAGES_CALL, imageReports } from './image-reports.ts'
 import { AppImages } from './images/app-images.ts'
 import { localContainerd } from './images/containerd.ts'
+import { workloadRoutes } from './workload-routes.ts'
 
 export function appsFeature(context: FeatureContext): Feature {
   const { config, driver } = context
@@ -39,14 +40,15 @@ export function appsFeature(context: FeatureContext): Feature {
       return localContainerd({ kind, data, binaries: [installed, bin ?? []].flat() }, stopped)
     },
   })
+  const workloads = workloadRoutes(context, apps)
   return {
     stop: () => Promise.all([apps.stop(), images.stop()]),
     problems: () => [...apps.problems(), ...images.problems()],
     routes: appRoutes(apps, async ({ machines }) => ({
       archives: driver.plan()?.archives ?? [],
       machines: machines ? await imageReports(context) : [],
-    })),
-    peerCalls: [...apps.peerCalls, handleCall(IMAGES_CALL, () => [images.report()])],
+    })).concat(workloads.routes),
+    peerCalls: [...workloads.peerCalls, ...apps.peerCalls, handleCall(IMAGES_CALL, () => [images.report()])],
   }
 }
 

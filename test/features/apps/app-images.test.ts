@@ -9,6 +9,7 @@ import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { archivesInUse } from '../../../src/core/kubernetes/app-archives.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { openArchive } from '../../../src/features/apps/cli/image-archive.ts'
+import { checkImages } from '../../../src/features/apps/cli/image-checks.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
 
@@ -40,12 +41,34 @@ const tarOf = (files: Record<string, unknown>) =>
   )
 const config = (architecture = 'amd64') => ({ architecture, os: 'linux', rootfs: {} })
 const saved = (RepoTags: string[] | null, architecture?: string) =>
-  tarOf({ 'c0ffee.json': config(architecture), 'manifest.json': [{ RepoTags }] })
+  tarOf({ 'c0ffee.json': config(architecture), 'manifest.json': [{ Config: 'c0ffee.json', RepoTags }] })
+/** An OCI archive of a two-platform image, of which only amd64 has its layer. */
+const ociOf = (annotations: object, omitted = '') => {
+  const digests = (...names: string[]) => names.map((name) => ({ digest: `sha256:${name}` }))
+  const blobs = Object.entries({
+    index: { manifests: digests('amd', 'arm') },
+    amd: { config: digests('config')[0], layers: digests('layer') },
+    arm: { config: digests('armConfig')[0], layers: digests('armLayer') },
+    config: config(),
+    armConfig: config('arm64'),
+    layer: '',
+  }).filter(([name]) => name !== omitted)
+  return tarOf({
+    './index.json': { manifests: [{ digest: 'sha256:index', annotations }] },
+    ...Object.fromEntries(blobs.map(([name, blob]) => [`blobs/sha256/${name}`, blob])),
+  })
+}
+const REF = 'org.opencontainers.image.ref.name'
 
 async function apply(image: string, archive: Uint8Array, { isArriving = true, flags = [] as string[] } = {}) {
   const { daemon, socket } = lab()
   const sumOf = (content: Uint8Array) => createHash('sha256').update(content).digest('hex')
-  const pod = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'shop' }, spec: { containers: [{ image }] } }
+  const pod = {
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { name: 'shop' },
+    spec: { containers: [{ name: 'web', image }] },
+  }
   const manifest = fileWith('shop.json', JSON.stringify(pod))
   const report = {
     architecture: 'amd64',
@@ -102,7 +125,28 @@ it('a dry run changes nothing', async () => {
 })
 
 it.each([
-  ['which the manifest does not reference', 'shop:3', () => saved(['shop:2'])],
+  ['which the manifest does not reference', 'till:3', () => saved(['shop:latest'])],
+  [
+    'shop:latest, but the container web of Pod shop uses docker.io/library/shop:1.5',
+    'shop:1.5',
+    () => saved(['shop:latest']),
+  ],
+  ['names its image shop:2, but', 'shop:2', () => ociOf({ [REF]: 'shop:2' })],
+  ['is incomplete', 'shop:2', () => ociOf({ [REF]: SHOP }, 'config')],
+  ['is incomplete', 'shop:2', () => ociOf({ [REF]: SHOP }, 'layer')],
+  [
+    'is built for arm64',
+    'shop:2',
+    () =>
+      tarOf({
+        a: config('arm64'),
+        b: config(),
+        'manifest.json': [
+          { Config: 'a', RepoTags: ['shop:2'] },
+          { Config: 'b', RepoTags: ['redis:7'] },
+        ],
+      }),
+  ],
   ['would still pull', 'shop', () => saved(['shop:latest'])],
   ['is built for arm64, but the cluster’s machines are amd64', 'shop:2', () => saved(['shop:2'], 'arm64')],
   ['has an image without a name', 'shop:2', () => saved(null)],
@@ -118,12 +162,32 @@ it.each([
   expect([code, commands, stderr]).toEqual([2, [], expect.stringContaining(words)])
 })
 
+it('the pull policy is checked for each container that uses an uploaded image', async () => {
+  const given = await openArchive(fileWith('shop.tar', await saved(['shop:latest', 'shop:2'])))
+  const check = (container: object, otherPolicy: string, architectures = ['amd64']) => {
+    const spec = {
+      initContainers: [{ name: 'init', ...container }],
+      containers: [{ image: 'redis:7', imagePullPolicy: otherPolicy }],
+    }
+    return checkImages([given], JSON.stringify({ kind: 'Pod', spec }), { architectures, isUpdate: true })
+  }
+  expect(() => check({ image: 'shop' }, 'IfNotPresent')).toThrow(/container init .* would still pull/)
+  expect(() => check({ image: 'shop:2', imagePullPolicy: 'Always' }, 'Never')).toThrow('would still pull')
+  expect(check({ image: 'shop:2' }, 'Never')).toEqual([
+    expect.stringContaining('created with the tag latest'),
+  ])
+  const local = { image: 'shop', imagePullPolicy: 'IfNotPresent' }
+  expect(check(local, 'Always')).toEqual([])
+  expect(check(local, 'Always', ['amd64', 'arm64'])).toEqual([expect.stringContaining('the arm64 machines')])
+})
+
 it('packed files and OCI archives are read alike', async () => {
   const annotations = { 'io.containerd.image.name': SHOP, 'org.opencontainers.image.ref.name': '2' }
-  const oci = await tarOf({ './index.json': { manifests: [{ annotations }] }, 'blobs/sha256/c0': config() })
+  const oci = await ociOf(annotations)
   for (const content of [oci, gzipSync(oci), zstdCompressSync(oci)])
     expect((await openArchive(fileWith('any', content))).archive).toMatchObject({
       images: [SHOP],
+      architectures: ['amd64'],
       size: oci.length,
     })
 })

@@ -1,4 +1,4 @@
-/** Derives the URLs and ports at which clients reach each app, from Ingresses and LoadBalancer Services. */
+/** Derives the URLs and ports at which clients reach each app, from Ingresses and Services. */
 import { ENDPOINT_LENGTH_MAX, ENDPOINTS_MAX } from '../health.ts'
 import { balancedByK3s } from './unanswered.ts'
 import { type AppService, fullName, keyOf, type WorkloadIndex } from './workloads.ts'
@@ -33,14 +33,22 @@ export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefi
     const host = hostOf(service.addresses)
     if (host) for (const port of service.ports) add(service, portEndpoint(host, port))
   }
+  const machine = hostOf([...machineAddresses]) ?? (sharedAddress?.includes(':') ? undefined : sharedAddress)
+  for (const service of services.filter(({ type }) => type === 'NodePort'))
+    for (const port of service.ports)
+      if (machine && port.nodePort) add(service, portEndpoint(machine, port, port.nodePort))
   return endpoints
 }
 
 /** Returns a URL if the port's name, `appProtocol` or number indicates HTTP, and otherwise `HOST:PORT/PROTOCOL`. */
-function portEndpoint(host: string, { port, protocol, label }: AppService['ports'][number]): string {
+function portEndpoint(
+  host: string,
+  { port, protocol, label }: AppService['ports'][number],
+  exposed = port,
+): string {
   if (protocol === 'TCP' && (/^(https|websecure)\b/.test(label) || [443, 8443].includes(port)))
-    return `https://${host}${port === 443 ? '' : `:${port}`}/`
+    return `https://${host}${exposed === 443 ? '' : `:${exposed}`}/`
   if (protocol === 'TCP' && (/^(http|web)\b/.test(label) || [80, 8080].includes(port)))
-    return `http://${host}${port === 80 ? '' : `:${port}`}/`
-  return `${host}:${port}/${protocol}`
+    return `http://${host}${exposed === 80 ? '' : `:${exposed}`}/`
+  return `${host}:${exposed}/${protocol}`
 }

@@ -86,7 +86,12 @@ export interface AppService {
   /** The IPs or host names that a load balancer has assigned to the Service. */
   readonly addresses: readonly string[]
   /** `label` is the port's `appProtocol`, or else its name. */
-  readonly ports: readonly { readonly port: number; readonly protocol: string; readonly label: string }[]
+  readonly ports: readonly {
+    readonly port: number
+    readonly nodePort: number | null
+    readonly protocol: string
+    readonly label: string
+  }[]
 }
 
 export interface AppIngress {

@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { confirmAndSend, levelLines, raiseFor } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
 import { sendFile } from '../../../cli/rollout/send-file.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -14,6 +14,7 @@ import { inMebibytes } from '../../../host/base/files/free-space.ts'
 import { APP_ROUTES } from '../api.ts'
 import { type AppOptions, warnAndAsk } from './change-app.ts'
 import { type GivenArchive, openArchive } from './image-archive.ts'
+import { checkImages } from './image-checks.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
 
 /** The polling interval. Each machine answers at most one request per second. */
@@ -41,6 +42,7 @@ const change = (
 export async function archivesFor(
   paths: readonly string[],
   manifest: string,
+  isUpdate: boolean,
   options: AppOptions,
   context: Context,
 ): Promise<GivenArchive[]> {
@@ -51,25 +53,12 @@ export async function archivesFor(
     .routes(APP_ROUTES)
     .appImages({ machines: '1' })
     .catch(nullFromOlderDaemon)
-  const ofMachines = [...new Set(known?.machines.flatMap(({ report }) => report?.architecture ?? []))]
+  const architectures = [...new Set(known?.machines.flatMap(({ report }) => report?.architecture ?? []))]
   const all = await Promise.all(paths.map(openArchive))
-  for (const { file, archive } of all) {
+  for (const warning of checkImages(all, manifest, { architectures, isUpdate }))
+    context.printNote(`warning: ${warning}`)
+  for (const { archive } of all) {
     const used = archive.images.filter((name) => named.has(name))
-    if (used.length === 0)
-      throw new UsageError(
-        `${file.name} contains ${joinNames(archive.images)}, which the manifest does not reference`,
-        'correct the image name or tag. If a Helm chart or an operator generates the image name, add that name to the manifest as a comment',
-      )
-    if (used.every((name) => name.endsWith(':latest')) && !/IfNotPresent|Never/.test(manifest))
-      throw new UsageError(
-        `Kubernetes would still pull ${joinNames(used)} from a registry instead of using the uploaded image`,
-        'use a tag other than latest, or set `imagePullPolicy: IfNotPresent`',
-      )
-    if (ofMachines.length > 0 && !ofMachines.some((each) => archive.architectures.includes(each)))
-      throw new UsageError(
-        `${file.name} is built for ${joinNames(archive.architectures)}, but the cluster’s machines are ${joinNames(ofMachines)}`,
-        `build the image with \`docker build --platform linux/${ofMachines[0]}\``,
-      )
     const isOther = ({ sha256, images }: Archive) =>
       sha256 !== archive.sha256 && images.some((one) => used.includes(one))
     if (known?.archives.some(isOther))
@@ -77,10 +66,6 @@ export async function archivesFor(
         `The cluster already has ${joinNames(used)} from a different archive. Running pods keep the old image until they restart.`,
       )
   }
-  if (/pullPolicy"?: *["']?Always/i.test(manifest))
-    context.printNote(
-      'warning: a container with `imagePullPolicy: Always` needs access to its registry, even with --image',
-    )
   return all
 }
 

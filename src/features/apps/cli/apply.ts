@@ -4,7 +4,7 @@ import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
-import { APP_ROUTES } from '../api.ts'
+import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { type AppObject, type AppReport, objectText } from '../app-report.ts'
 import { archiveLine, archivesFor, bringImages, dropUnusedImages } from './app-images.ts'
 import { appNameOf } from './app-name.ts'
@@ -29,16 +29,21 @@ import {
   unknownDeletions,
   without,
 } from './deletions.ts'
+import type { SourceOptions } from './manifest-source.ts'
 import { type GivenManifest, manifestFrom } from './manifest-source.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
+import { namespaceName } from './namespace.ts'
+import { readyLines, untilReady } from './wait.ts'
 
-interface ApplyOptions extends AppOptions {
+interface ApplyOptions extends AppOptions, SourceOptions {
   readonly name?: string
-  readonly checksum?: string
+  readonly wait?: true
   readonly image?: readonly string[]
 }
 
 const HELP = `
+A folder is read like \`kubectl apply -f\`, or like \`kubectl apply -k\` if it has a kustomization file.
+
 The app is named after the file without its version, so shop-1.5.yaml updates the app "shop". Objects that are no longer
 in the manifest are deleted together with their volumes. The command lists them and asks for confirmation first.
 Applying an unchanged manifest recreates any of its objects that were deleted.
@@ -48,16 +53,24 @@ correct or remove the app.
 
 Images passed with --image need no registry. They are kept for as long as the app's manifest refers to them.
 ${COMMAND_HELP} The output also contains "name", "sha256", "added" and "deleted". The last two are lists of {"group",
-"kind", "namespace", "name"}, or null if unknown.
+"kind", "namespace", "name"}, or null if unknown. With --wait, "urls" lists the app's URLs.
 
 Examples:
   muster app apply shop.yaml
+  muster app apply ./paperless/ --namespace paperless --wait
   muster app apply shop.yaml --image shop.tar
   muster app apply https://get.example/v1.5/install.yaml --name till`
 
 export function addAppApply(app: CliCommand, context: Context): void {
   withAppOptions(app.command('apply'))
-    .argument('<file>', 'the manifest: a file, a URL, or - for stdin')
+    .argument('<source...>', 'files, folders, URLs, or - for stdin')
+    .option(
+      '-n, --namespace <name>',
+      'the namespace for objects that specify none; created if missing',
+      namespaceName,
+    )
+    .option('-R, --recursive', 'also read the manifests in subfolders')
+    .option('--wait', 'wait until the app is ready, and print its URLs')
     .option('--name <name>', 'the name of the app (default: derived from the file name)')
     .option('--checksum <sha256>', 'the SHA-256 that the file must have; needed with http://')
     .option(
@@ -68,11 +81,11 @@ export function addAppApply(app: CliCommand, context: Context): void {
     .summary('add or update an app, and wait until Kubernetes has applied it')
     .description('Distributes a manifest to all servers, and waits until Kubernetes has applied it.')
     .addHelpText('after', HELP)
-    .action((source: string, options: ApplyOptions) => apply(source, options, context))
+    .action((sources: string[], options: ApplyOptions) => apply(sources, options, context))
 }
 
-async function apply(source: string, options: ApplyOptions, context: Context): Promise<void> {
-  const given = await manifestFrom(source, options.checksum, context)
+async function apply(sources: readonly string[], options: ApplyOptions, context: Context): Promise<void> {
+  const given = await manifestFrom(sources, options, context)
   const apps = await presentApps(options, context)
   const name = appNameOf(
     given.fileName,
@@ -83,7 +96,7 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   const old = listed && (await checked(listed, options, context))
   const others = apps.filter((app) => app !== listed)
   if (options.name === undefined) refuseMistakenName(name, given, old, others)
-  const archives = await archivesFor(options.image ?? [], given.text, options, context)
+  const archives = await archivesFor(options.image ?? [], given.text, old !== undefined, options, context)
   const isSame = old?.sha256 === given.sha256
   const hasLeftovers =
     old === undefined && (await context.connect(options).routes(APP_ROUTES).hasLeftovers({ app: name }))
@@ -97,9 +110,9 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
     ...fate.lines,
     ...(isSame ? [] : others.flatMap((app) => sharedWith(app, given) ?? [])),
   ]
-  const print = (message: string, more: readonly string[] = []): void =>
+  const print = (message: string, more: readonly string[] = [], urls?: readonly string[]): void =>
     options.json
-      ? context.printJson({ ok: true, message, name, sha256: given.sha256, added, deleted })
+      ? context.printJson({ ok: true, message, name, sha256: given.sha256, added, deleted, urls })
       : context.print([message, ...more].map(shown).join('\n'))
   const count = `${given.objects.length} object${given.objects.length === 1 ? '' : 's'}`
   if (options.dryRun && !isSame) await requireManifestAccepted(name, given.sha256, options, context)
@@ -112,6 +125,7 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
     )
   if (!isSame) await warnAndAsk(warnings, options, context)
   await bringImages(name, archives, options, context)
+  await createNamespace(given, options, context)
   if (isSame) await applyAgain(old, options, context)
   else {
     await sendManifest(name, given.text, old?.sha256 ?? null, options, context)
@@ -121,7 +135,22 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   await requireWhole(app, missing.length > 0, options, context)
   await dropUnusedImages(name, given.text, options, context)
   const again = lacking(missing, 'got back ') || 'is unchanged'
-  print(isSame ? `${name} is applied, and ${again}` : `${name} is applied: ${count}`)
+  const message = isSame ? `${name} is applied, and ${again}` : `${name} is applied: ${count}`
+  if (!options.wait) return print(message)
+  const urls = await untilReady(app, options, context)
+  print(message, readyLines(name, urls, given.objects), urls)
+}
+
+/** Creates the namespace of --namespace. If that fails, as on an agent, Kubernetes reports a missing namespace later. */
+async function createNamespace(given: GivenManifest, options: ApplyOptions, context: Context): Promise<void> {
+  const { namespace: name } = options
+  if (name === undefined || !given.objects.some(({ namespace }) => namespace === name)) return
+  const answer = await context
+    .connect(options)
+    .routes(WORKLOAD_ROUTES)
+    .createNamespace({ name })
+    .catch(nullFromOlderDaemon)
+  if (answer?.isNew) context.printNote(`Created the namespace ${name}.`)
 }
 
 const lacking = (missing: readonly AppObject[], words: string): string =>
@@ -191,7 +220,7 @@ function refuseMistakenName(
   if (isOther)
     throw new UsageError(
       `an app named ${name} already exists, and has no objects in common with this manifest`,
-      `to add a separate app, choose a different --name. Passing \`--name ${name}\` replaces the existing app, and deletes its objects`,
+      `to update the app, pass the same --namespace as before; to add a separate app, choose a different --name. Passing \`--name ${name}\` replaces the existing app, and deletes its objects`,
     )
   const owner = old === undefined ? others.find((app) => sharedWith(app, given) !== null) : undefined
   if (owner !== undefined)

@@ -97,7 +97,7 @@ export const requireManifestAccepted = (
   context: Context,
 ): Promise<void> => requireAccepted({ verb: 'manifest', name, file: { url: null, sha256 } }, options, context)
 
-const changedMeanwhile = (name: string): CliError =>
+export const changedMeanwhile = (name: string): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
     `somebody else changed ${name} in the meantime`,

@@ -15,6 +15,8 @@ import { type ImageFile, measure, unpackedReader } from '../../../tools/disk-ima
 export interface GivenArchive {
   readonly file: ImageFile
   readonly archive: Archive
+  /** The CPU architectures of each image. */
+  readonly platforms: ReadonlyMap<string, readonly string[]>
 }
 
 const DOCUMENT_BYTES_MAX = 1024 ** 2
@@ -24,61 +26,92 @@ const DOCUMENT_BYTES_MAX = 1024 ** 2
  */
 const HOW_TO_SAVE = 'make it with `docker save --output FILE NAME:TAG`, not with `docker export` or `>`'
 
-const dockerSchema = z.array(z.object({ RepoTags: z.array(z.string()).nullish() }))
-const indexSchema = z.object({
-  manifests: z.array(z.object({ annotations: z.record(z.string(), z.string()).default({}) })),
+const dockerSchema = z.array(z.object({ Config: z.string(), RepoTags: z.array(z.string()).nullish() }))
+const descriptorSchema = z.object({
+  digest: z.string(),
+  annotations: z.record(z.string(), z.string()).default({}),
 })
-/** Matches Linux image configs only, which skips the attestations that buildx adds with the OS `unknown`. */
-const configSchema = z.object({ architecture: z.string(), os: z.literal('linux'), rootfs: z.object({}) })
+type Descriptor = z.infer<typeof descriptorSchema>
+const indexSchema = z.object({ manifests: z.array(descriptorSchema) })
+const manifestSchema = z.object({ config: descriptorSchema, layers: z.array(descriptorSchema) })
+const configSchema = z.object({ architecture: z.string(), os: z.string() })
+const INDEX_DEPTH_MAX = 3
 
 export async function openArchive(name: string): Promise<GivenArchive> {
-  const unfit = (why: string): UsageError => new UsageError(`${name} ${why}`, HOW_TO_SAVE)
-  const { read, ...content } = await contentOf(name).catch((error: unknown) => {
+  const unfit = (why: string, hint = HOW_TO_SAVE): UsageError => new UsageError(`${name} ${why}`, hint)
+  const { read, images } = await contentOf(name).catch((error: unknown) => {
     throw unfit(
       errorCode(error) === 'ENOENT' ? 'does not exist' : `is not an image archive: ${errorText(error)}`,
     )
   })
-  if (content.architectures.length === 0) throw unfit('has no image for Linux')
-  if (content.images.length === 0) throw unfit('has an image without a name')
+  const platforms = new Map<string, string[]>()
+  // Kubernetes cannot find an image whose name in the OCI index is not fully qualified.
+  const named = images.filter(({ image }) => image === fullImageName(image))
+  for (const { image, configs } of named) {
+    const complete = configs.flatMap((config) => configSchema.safeParse(config).data ?? [])
+    // Skip the attestations that buildx adds with the OS `unknown`.
+    if (complete.every(({ os }) => os === 'unknown'))
+      throw unfit(
+        `is incomplete: it lacks the configuration or the layers of ${image}`,
+        'pull or build the image again, and then save it again',
+      )
+    for (const { architecture } of complete.filter(({ os }) => os === 'linux'))
+      platforms.set(image, [...(platforms.get(image) ?? []), architecture])
+  }
+  const unnamed = named.length === 0 ? images[0]?.image : undefined
+  if (unnamed === '') throw unfit('has an image without a name')
+  if (unnamed !== undefined)
+    throw unfit(
+      `names its image ${unnamed}, but Kubernetes needs the full name`,
+      'save the image with its registry and tag, such as docker.io/library/shop:1.5',
+    )
+  if (platforms.size === 0) throw unfit('has no image for Linux')
   const file: ImageFile = { name, form: 'app', isInDisk: false, read }
+  const content = {
+    images: [...platforms.keys()],
+    architectures: [...new Set([...platforms.values()].flat())],
+  }
   const archive = archiveSchema.safeParse({ ...content, ...(await measure(file)) }).data
   if (archive === undefined)
     throw unfit(`has more than ${ARCHIVE_IMAGES_MAX} images, or a name that is not valid`)
-  return { file, archive }
+  return { file, archive, platforms }
 }
 
-async function contentOf(
-  path: string,
-): Promise<Pick<Archive, 'images' | 'architectures'> & Pick<ImageFile, 'read'>> {
+async function contentOf(path: string) {
   // Require a regular file, because the archive is read several times, which is impossible with a pipe.
   if (!(await stat(path)).isFile()) throw new Error('it is not a file')
   const read = await unpackedReader(path)
-  const architectures = new Set<string>()
-  let ofDocker: string[] = []
-  let ofIndex: string[] | null = null
-  for await (const { header, body } of tarEntries(Readable.from(read()))) {
-    if (header.size > DOCUMENT_BYTES_MAX) continue
-    const document = jsonOrNull(await text(body))
-    const name = posix.normalize(header.name)
-    if (name === 'manifest.json')
-      ofDocker = dockerSchema.parse(document).flatMap(({ RepoTags }) => RepoTags ?? [])
-    if (name === 'index.json') ofIndex = indexSchema.parse(document).manifests.flatMap(nameInIndex)
-    const config = configSchema.safeParse(document).data
-    if (config !== undefined) architectures.add(config.architecture)
-  }
-  // Prefer the names in the OCI index, as containerd does.
-  return {
-    read,
-    images: [...new Set(ofIndex ?? ofDocker.map(fullImageName))],
-    architectures: [...architectures],
-  }
+  const files = new Map<string, unknown>()
+  for await (const { header, body } of tarEntries(Readable.from(read())))
+    files.set(
+      posix.normalize(header.name),
+      header.size > DOCUMENT_BYTES_MAX ? null : jsonOrNull(await text(body)),
+    )
+  return { read, images: imagesIn(files) }
 }
 
-/**
- * Returns the image's name only if it is fully qualified, because Kubernetes cannot find an image with a short name.
- */
-function nameInIndex({ annotations }: z.infer<typeof indexSchema>['manifests'][number]): string[] {
-  const name =
-    annotations['io.containerd.image.name'] ?? annotations['org.opencontainers.image.ref.name'] ?? ''
-  return name === fullImageName(name) ? [name] : []
+/** Lists the images with the configuration of each platform. Like containerd, it prefers the OCI index. */
+function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; configs: unknown[] }[] {
+  if (!files.has('index.json'))
+    return dockerSchema.parse(files.get('manifest.json') ?? []).flatMap(({ Config, RepoTags }) =>
+      (RepoTags?.length ? RepoTags.map(fullImageName) : ['']).map((image) => ({
+        image,
+        configs: [files.get(posix.normalize(Config))],
+      })),
+    )
+  const blobOf = ({ digest }: Descriptor): unknown => files.get(`blobs/${digest.replace(':', '/')}`)
+  // A multi-platform index also lists the platforms that were not saved.
+  const configsOf = (descriptor: Descriptor, depth: number): unknown[] => {
+    const manifest = manifestSchema.safeParse(blobOf(descriptor)).data
+    if (manifest?.layers.every((layer) => blobOf(layer) !== undefined)) return [blobOf(manifest.config)]
+    const nested = depth < INDEX_DEPTH_MAX ? indexSchema.safeParse(blobOf(descriptor)).data : undefined
+    return nested?.manifests.flatMap((each) => configsOf(each, depth + 1)) ?? []
+  }
+  return indexSchema.parse(files.get('index.json')).manifests.map((each) => ({
+    image:
+      each.annotations['io.containerd.image.name'] ??
+      each.annotations['org.opencontainers.image.ref.name'] ??
+      '',
+    configs: configsOf(each, 1),
+  }))
 }

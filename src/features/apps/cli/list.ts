@@ -10,33 +10,52 @@ import {
 } from '../../../cli/framework/context.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { table } from '../../../cli/terminal/table.ts'
-import { APP_ROUTES } from '../api.ts'
+import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppReport } from '../app-report.ts'
 import { objectsText, straysOf } from './deletions.ts'
+import { nullFromOlderDaemon } from './manifest-warnings.ts'
 import { NO_OBJECTS_SHA256 } from './remove.ts'
 
 const HELP = `
 An app's state is applied, pending, refused, removing or incomplete. "applied" means that all its objects exist in
-Kubernetes, and "incomplete" means that some were deleted. To see whether the pods are running, use \`muster top\`.
+Kubernetes, and "incomplete" means that some were deleted. READY is yes, no, or unknown if no server can tell.
 
-JSON output: {"apps": [{"name", "sha256", "state", "reason"}]}.
+JSON output: {"apps": [{"name", "sha256", "state", "reason", "ready", "urls", "waitingFor"}]}. "ready" is null if unknown.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 export function addAppList(app: CliCommand, context: Context): void {
   withSocket(withJson(app.command('list')))
-    .summary('show the apps, and whether Kubernetes has applied them')
-    .description('Lists the cluster’s manifests with their states and abbreviated checksums.')
+    .summary('show the apps with their readiness and URLs')
+    .description('Lists the cluster’s apps with their states, abbreviated checksums, readiness and URLs.')
     .addHelpText('after', HELP)
     .action(async (options: JsonOption & SocketOption) => {
-      const apps = (await context.connect(options).routes(APP_ROUTES).apps({ check: ALL_APPS })).map(rowOf)
+      const client = context.connect(options)
+      const reports = await client.routes(APP_ROUTES).apps({ check: ALL_APPS })
+      const known = await client
+        .routes(WORKLOAD_ROUTES)
+        .readiness({ app: ALL_APPS })
+        .catch(nullFromOlderDaemon)
+      const apps = reports.map(rowOf).map((row) => {
+        const found = known?.apps.find(({ name, sha256 }) => name === row.name && sha256 === row.sha256)
+        const waitingFor = found?.blockers.map(({ reason }) => reason) ?? []
+        const ready = found === undefined ? null : row.state === 'applied' && waitingFor.length === 0
+        return { ...row, ready, urls: found?.urls ?? [], waitingFor }
+      })
       if (options.json) return context.printJson({ apps })
       if (apps.length === 0)
         return context.print('no apps are installed: add one with `muster app apply FILE`')
-      const rows = apps.map(({ name, state, sha256, reason }) =>
-        [name, state, sha256.slice(0, 12), reason ?? ''].map(plain),
+      const rows = apps.map(({ name, state, sha256, reason, ready, urls, waitingFor }) =>
+        [
+          name,
+          state,
+          sha256.slice(0, 12),
+          ready === null ? 'unknown' : ready ? 'yes' : 'no',
+          urls.join(',') || '-',
+          reason ?? waitingFor[0] ?? '',
+        ].map(plain),
       )
-      context.print(table(['NAME', 'STATE', 'CHECKSUM', 'REASON'], rows).join('\n'))
+      context.print(table(['NAME', 'STATE', 'CHECKSUM', 'READY', 'URLS', 'REASON'], rows).join('\n'))
     })
 }
 

@@ -1,19 +1,24 @@
-/** Reads, decodes and validates a manifest from a file, a URL or stdin. */
+/** Reads, decodes and validates a manifest from files, folders, URLs or stdin. */
+
 import { createReadStream } from 'node:fs'
-import { basename } from 'node:path'
+import { basename, dirname, resolve } from 'node:path'
 import { proxyAndCa } from '../../../cli/config/release-downloads.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import type { ConfigIssue } from '../../../config/config-error.ts'
-import { MANIFEST_BYTES_MAX, readManifest } from '../../../config/manifest/read-manifest.ts'
+import type { ManifestObject } from '../../../config/manifest/read-manifest.ts'
+import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../../../config/manifest/read-manifest.ts'
 import { fileNameOf, readChecksum } from '../../../config/reading/checksums.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { fetchBytes } from '../../../host/downloads/fetch-text.ts'
 import { type AppObject, groupOf } from '../app-report.ts'
+import type { ManifestSource } from './folders.ts'
+import { expand, KUSTOMIZATION_FILE, renderKustomization } from './folders.ts'
+import { inNamespace } from './namespace.ts'
 
 export interface GivenManifest {
-  /** The file name, or null if the manifest comes from stdin. */
+  /** The name of the file or folder, or null for stdin and for several sources. */
   readonly fileName: string | null
   readonly text: string
   /** The checksum of the decoded text, which can differ from the checksum of the file. */
@@ -21,40 +26,79 @@ export interface GivenManifest {
   readonly objects: readonly AppObject[]
 }
 
+const URL_SCHEME = /^[a-z][a-z0-9+.-]*:\/\//i
 const DOWNLOAD_MS = 5 * 60_000
 
+export interface SourceOptions {
+  readonly checksum?: string
+  readonly namespace?: string
+  readonly recursive?: true
+}
+
+/** Joins the sources into one manifest. The text of a single file stays unchanged, and so does its checksum. */
 export async function manifestFrom(
-  source: string,
-  checksum: string | undefined,
+  paths: readonly string[],
+  { checksum, namespace, recursive }: SourceOptions,
   context: Context,
 ): Promise<GivenManifest> {
-  const url = /^[a-z][a-z0-9+.-]*:\/\//i.test(source) ? urlOf(source, checksum) : null
-  const fileName = source === '-' ? null : url === null ? basename(source) : fileNameOf(source)
+  const sources = (await Promise.all(paths.map((path) => expand(path, recursive === true, context)))).flat()
+  if (checksum !== undefined && sources.length > 1)
+    throw new UsageError('--checksum applies to a single file', 'omit --checksum, or pass one file')
+  let joined = ''
+  const found: (readonly ManifestObject[])[] = []
+  for (const source of sources) {
+    const { bytes, label } = await load(source, checksum, context)
+    // Like kubectl, skip files that contain only comments.
+    if (sources.length > 1 && !/^[ \t\uFEFF]*(?!---)[^#\s]/m.test(bytes.toString())) continue
+    const reading = readManifest(bytes, label)
+    if (reading.kind === 'error') throw new UsageError(reading.message, reading.hint)
+    for (const { message, hint } of reading.warnings) context.printNote(`warning: ${message} (${hint})`)
+    joined += `${joined === '' ? '' : joined.endsWith('\n') ? '---\n' : '\n---\n'}${reading.text}`
+    if (Buffer.byteLength(joined) > MANIFEST_BYTES_MAX)
+      throw new UsageError(`the app ${TOO_LARGE.message}`, 'split its files into several apps')
+    found.push(reading.objects)
+  }
+  const { text, objects } =
+    namespace === undefined ? { text: joined, objects: found.flat() } : inNamespace(joined, namespace)
+  if (objects.length === 0)
+    throw new UsageError(
+      'the manifest contains no Kubernetes objects',
+      'to delete an app, use `muster app remove NAME`',
+    )
+  const fileName = paths.length === 1 ? nameOf(paths[0] ?? '-') : null
+  return { fileName, text, sha256: sha256Hex(text), objects: objects.map(appObjectOf) }
+}
+
+function nameOf(path: string): string | null {
+  if (URL_SCHEME.test(path)) return fileNameOf(path)
+  return path === '-'
+    ? null
+    : basename(resolve(KUSTOMIZATION_FILE.test(basename(path)) ? dirname(path) : path))
+}
+
+/** Returns the bytes of one source, after verifying the checksum. */
+export async function load(
+  { path: source, isKustomization }: ManifestSource,
+  checksum: string | undefined,
+  context: Context,
+): Promise<{ bytes: Buffer; label: string }> {
+  const url = URL_SCHEME.test(source) ? urlOf(source, checksum) : null
   // Messages omit the URL's credentials and query, which may contain secrets.
   const label =
     url === null ? (source === '-' ? 'the standard input' : source) : `${url.origin}${url.pathname}`
-  const wanted = checksum === undefined ? null : checksumOf(checksum, fileName ?? '-')
-  const bytes = url === null ? await read(source, label, context) : await download(source, context)
+  const wanted = checksum === undefined ? null : checksumOf(checksum, nameOf(source) ?? '-')
+  const bytes = isKustomization
+    ? await renderKustomization(source, context)
+    : url === null
+      ? await read(source, label, context)
+      : await download(source, context)
   if (wanted !== null && wanted !== sha256Hex(bytes))
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${label} has the checksum ${sha256Hex(bytes)}, not ${wanted}`,
       'check that the checksum is for this version of the manifest',
     )
-  const reading = readManifest(bytes, label)
-  if (reading.kind === 'error') throw new UsageError(reading.message, reading.hint)
-  if (reading.objects.length === 0)
-    throw new UsageError(
-      `${label} contains no Kubernetes objects`,
-      'to delete an app, use `muster app remove NAME`',
-    )
-  for (const { message, hint } of reading.warnings) context.printNote(`warning: ${message} (${hint})`)
-  return {
-    fileName,
-    text: reading.text,
-    sha256: sha256Hex(reading.text),
-    objects: reading.objects.map(appObjectOf),
-  }
+  return { bytes, label }
 }
 
 export const appObjectOf = ({
@@ -110,13 +154,11 @@ async function read(source: string, label: string, { io }: Context): Promise<Buf
     }
   } catch (error) {
     const code: unknown = Reflect.get(Object(error), 'code')
-    if (code === 'EISDIR')
-      throw new UsageError(
-        `${label} is a directory`,
-        'an app must be a single file: concatenate the manifests, separated by --- lines',
-      )
     const why = code === 'ENOENT' ? 'does not exist' : `cannot be read: ${errorText(error)}`
-    throw new UsageError(`${label} ${why}`, 'specify a file, an https:// URL, or - for the standard input')
+    throw new UsageError(
+      `${label} ${why}`,
+      'specify a file, a folder, an https:// URL, or - for the standard input',
+    )
   }
   return Buffer.concat(chunks)
 }

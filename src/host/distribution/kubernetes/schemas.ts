@@ -56,6 +56,8 @@ const containerState = section({
 })
 const containerStatuses = listOf(
   z.object({
+    name: text,
+    ready: z.boolean().nullish(),
     containerID: text,
     image: text,
     restartCount: z.number().nullish(),

@@ -157,7 +157,9 @@ export const serviceSchema: z.ZodType<AppService> = z
       type: text,
       selector: stringMap,
       externalTrafficPolicy: text,
-      ports: listOf(z.object({ port: z.number(), protocol: text, name: text, appProtocol: text })),
+      ports: listOf(
+        z.object({ port: z.number(), nodePort: count, protocol: text, name: text, appProtocol: text }),
+      ),
     }),
     status: assignedAddresses,
   })
@@ -167,8 +169,9 @@ export const serviceSchema: z.ZodType<AppService> = z
     selector: spec.selector,
     isLocal: spec.externalTrafficPolicy === 'Local',
     addresses: status,
-    ports: spec.ports.map(({ port, protocol, name, appProtocol }) => ({
+    ports: spec.ports.map(({ port, nodePort, protocol, name, appProtocol }) => ({
       port,
+      nodePort: nodePort ?? null,
       protocol: protocol ?? 'TCP',
       label: appProtocol ?? name ?? '',
     })),

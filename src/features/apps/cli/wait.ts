@@ -1,0 +1,77 @@
+/** Implements `muster app apply --wait`. */
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { isDaemonAway, isUnknownRoute } from '../../../cli/status/daemon-away.ts'
+import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import { durationText } from '../../../host/api/status-text.ts'
+import { type Readiness, WORKLOAD_ROUTES } from '../api.ts'
+import type { AppObject, AppReport } from '../app-report.ts'
+import { type AppOptions, changedMeanwhile, shown } from './change-app.ts'
+import { objectsText } from './deletions.ts'
+
+const POLL_MS = 2_000
+/** The app must be ready in this many polls in a row, because a crashing container without a probe is briefly ready. */
+const STABLE_POLLS = 4
+
+/** Waits until the app is ready, and returns its URLs. Each reason for waiting is printed once, when it appears. */
+export async function untilReady(
+  { name, sha256 }: AppReport,
+  options: AppOptions,
+  context: Context,
+): Promise<readonly string[]> {
+  const routes = context.connect(options).routes(WORKLOAD_ROUTES)
+  const timeoutMs = parseDuration(options.timeout)
+  const over = context.io.timeout(timeoutMs)
+  const printed = new Set<string>()
+  let last: Readiness | undefined
+  let stable = 0
+  context.printNote(`Waiting for ${name} to become ready.`)
+  for (; !over.aborted; await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)) {
+    const answer = await routes.readiness({ app: name }, over).catch((error: unknown) => {
+      if (isDaemonAway(error) || over.aborted) return null
+      if (!isUnknownRoute(error)) throw error
+      throw new CliError(
+        'MUSTER_E_REFUSED',
+        `${name} is applied, but the daemon is too old for --wait`,
+        'update muster on the machines',
+      )
+    })
+    const app = answer?.apps[0]
+    if (app !== undefined && app.sha256 !== sha256 && last !== undefined) throw changedMeanwhile(name)
+    if (app?.sha256 !== sha256) continue
+    stable = app.blockers.length === 0 && app.restarts === (last ?? app).restarts ? stable + 1 : 0
+    if (stable === STABLE_POLLS) return app.urls
+    last = app
+    for (const { reason, crashed } of app.blockers.filter(({ reason }) => !printed.has(reason))) {
+      printed.add(reason)
+      context.printNote(`not yet: ${reason}`)
+      if (crashed === undefined) continue
+      const lines = await routes
+        .containerLog(crashed, over)
+        .catch((error: unknown) => [`(no log: ${errorText(error)})`])
+      for (const line of lines) context.io.stderr.write(`  | ${shown(line)}\n`)
+    }
+  }
+  const reasons = last?.blockers.map(({ reason }) => reason) ?? ['no server reports its readiness']
+  throw new CliError(
+    'MUSTER_E_NOT_REACHED',
+    `${name} is applied, but not ready after ${durationText(timeoutMs)}: ${reasons.join('; ') || 'it has not stayed ready for long enough'}`,
+    'Kubernetes keeps trying. Fix the cause and apply the app again, or watch it with `muster app list`',
+    { name, reasons },
+  )
+}
+
+export function readyLines(name: string, urls: readonly string[], objects: readonly AppObject[]): string[] {
+  const custom = objects.filter(
+    ({ group }) => group.includes('.') && !/\.k8s\.io$|^helm\.cattle\.io$/.test(group),
+  )
+  const unchecked = custom.length === 0 ? [] : [`Custom resources were not checked: ${objectsText(custom)}`]
+  return [
+    `${name} is ready${urls.length === 0 ? '' : ' at:'}`,
+    ...urls.map((url) => `  ${url}`),
+    ...unchecked,
+  ]
+}

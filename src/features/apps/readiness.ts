@@ -1,0 +1,224 @@
+/** Determines whether an app is ready. It adds updates, Jobs, claims and crashes to the app health of `muster status`. */
+import * as z from 'zod'
+import { endpointsOf } from '../../core/status/apps/endpoints.ts'
+import { ingressGroupsOf } from '../../core/status/apps/ingress.ts'
+import { judgeApps } from '../../core/status/apps/judge.ts'
+import { fullName, WorkloadIndex } from '../../core/status/apps/workloads.ts'
+import type { StatusDocument } from '../../core/status/status.ts'
+import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { claimsOf, listPods } from '../../host/distribution/kubernetes/pods.ts'
+import {
+  conditionOf,
+  conditions,
+  eventSchema,
+  metadataSchema,
+  type Pod,
+  section,
+  text,
+} from '../../host/distribution/kubernetes/schemas.ts'
+import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
+import { toAppPod } from '../../host/observe/health/workload-schemas.ts'
+import type { Readiness } from './api.ts'
+import { type AppObject, objectText } from './app-report.ts'
+
+type Blocker = Readiness['blockers'][number]
+
+const COLLECTIONS = {
+  Deployment: '/apis/apps/v1/deployments',
+  StatefulSet: '/apis/apps/v1/statefulsets',
+  DaemonSet: '/apis/apps/v1/daemonsets',
+  Job: '/apis/batch/v1/jobs',
+  Pod: '/api/v1/pods',
+  PersistentVolumeClaim: '/api/v1/persistentvolumeclaims',
+  Service: '/api/v1/services',
+  Ingress: '/apis/networking.k8s.io/v1/ingresses',
+  HelmChart: '/apis/helm.cattle.io/v1/helmcharts',
+}
+
+const count = z.number().default(0)
+const liveSchema = z.object({
+  metadata: metadataSchema.extend({ generation: count }),
+  spec: section({
+    targetNamespace: text,
+    suspend: z.boolean().nullish(),
+    updateStrategy: section({ type: text, rollingUpdate: section({ partition: count }) }),
+  }),
+  status: section({
+    phase: text,
+    conditions,
+    observedGeneration: count,
+    replicas: count,
+    updatedReplicas: count,
+    updatedNumberScheduled: count,
+  }),
+})
+type LiveObject = z.infer<typeof liveSchema> & { readonly kind: string; readonly key: string }
+
+/** Returns a key in the format of the workload keys in core/status/apps. */
+const keyOf = (kind: string, { namespace, name }: Pick<AppObject, 'namespace' | 'name'>): string =>
+  `${namespace ?? 'default'}/${name} ${kind}`
+
+/** Reads the cluster's state once for all apps. */
+export async function readCluster(server: Requests, { nodes, cluster }: StatusDocument, wallMs: number) {
+  const responses = new Map<string, string>()
+  const api: Requests = {
+    async request(method, path) {
+      const body = responses.get(path) ?? (await server.request(method, path))
+      responses.set(path, body)
+      return body
+    },
+  }
+  const index = new WorkloadIndex(await readWorkloads(api, false), nodes, wallMs)
+  const objects: LiveObject[] = []
+  // HelmCharts are read in small pages, because each one can contain a whole chart.
+  for (const [kind, path] of Object.entries(COLLECTIONS))
+    for (const object of await listObjects(api, path, liveSchema, kind === 'HelmChart' ? { limit: 4 } : {}))
+      objects.push({ ...object, kind, key: keyOf(kind, object.metadata) })
+  const events = await listObjects(api, '/api/v1/events', eventSchema, {
+    fieldSelector: 'involvedObject.kind=PersistentVolumeClaim',
+  })
+  return {
+    index,
+    objects,
+    events: events.sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0)),
+    pods: Map.groupBy(
+      (await listPods(api, {})).filter((pod) => !pod.isTerminating),
+      ownerKeyOf,
+    ),
+    health: new Map(judgeApps(index, wallMs).map((app) => [keyOf(app.kind, app), app])),
+    endpoints: endpointsOf(index, cluster.address?.address),
+  }
+}
+type ClusterState = Awaited<ReturnType<typeof readCluster>>
+
+const ownerKeyOf = (pod: Pod): string =>
+  toAppPod(pod).owner ?? keyOf(pod.controller?.kind ?? 'Pod', { ...pod.metadata, ...pod.controller })
+
+export function readinessOf(
+  manifest: readonly AppObject[],
+  cluster: ClusterState,
+): Omit<Readiness, 'name' | 'sha256'> {
+  const own = objectsOf(manifest, cluster.objects)
+  const pods = own.flatMap(({ key }) => cluster.pods.get(key) ?? [])
+  // The claims of a StatefulSet are not in the manifest.
+  const mounted = new Set(pods.flatMap(claimsOf).map((claim) => `${claim} PersistentVolumeClaim`))
+  const blockers = [...new Set([...own, ...cluster.objects.filter(({ key }) => mounted.has(key))])].flatMap(
+    (object) => {
+      const reason = whyNotReady(object, cluster)
+      if (reason === null) return []
+      const candidates = (cluster.pods.get(object.key) ?? []).filter(
+        (pod) => !pod.isFinished || !cluster.health.has(object.key),
+      )
+      const [cause = { reason }] = candidates.flatMap(podBlockers)
+      return { ...cause, reason: `${objectText({ ...object.metadata, kind: object.kind })}: ${cause.reason}` }
+    },
+  )
+  const missing = manifest
+    .filter(
+      (each) =>
+        each.group === 'apps' && each.kind in COLLECTIONS && !cluster.health.has(keyOf(each.kind, each)),
+    )
+    .map((each) => ({ reason: `${objectText(each)}: it does not exist` }))
+  return {
+    blockers: [...missing, ...blockers],
+    urls: [...new Set(own.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
+    restarts: pods
+      .flatMap(({ status }) => status.containerStatuses)
+      .reduce((sum, each) => sum + (each.restartCount ?? 0), 0),
+  }
+}
+
+/** Selects the objects of a manifest, and for each HelmChart in it the installation Job and the release's objects. */
+function objectsOf(manifest: readonly AppObject[], all: readonly LiveObject[]): LiveObject[] {
+  const keys = new Set(manifest.map((object) => keyOf(object.kind, object)))
+  const releases = new Set<string>()
+  for (const { metadata, spec } of all.filter(({ kind, key }) => kind === 'HelmChart' && keys.has(key))) {
+    releases.add(`${spec.targetNamespace || metadata.namespace}/${metadata.name}`)
+    keys.add(keyOf('Job', { ...metadata, name: `helm-install-${metadata.name}` }))
+  }
+  return all.filter(
+    ({ key, metadata: { annotations } }) =>
+      keys.has(key) ||
+      releases.has(
+        `${annotations['meta.helm.sh/release-namespace']}/${annotations['meta.helm.sh/release-name']}`,
+      ),
+  )
+}
+
+function whyNotReady(object: LiveObject, { index, health, events }: ClusterState): string | null {
+  const { kind, key, metadata, spec, status } = object
+  const isThis = (other: { namespace: string; name: string }): boolean =>
+    fullName(other) === fullName(metadata)
+  const condition = (type: string) => conditionOf(status.conditions, type, 'True')
+  switch (kind) {
+    case 'Job':
+      return condition('Complete') || spec.suspend
+        ? null
+        : (condition('Failed')?.message ?? 'it has not completed')
+    case 'Pod':
+      return condition('Ready') || status.phase === 'Succeeded' ? null : 'it is not ready'
+    case 'PersistentVolumeClaim': {
+      const event = events.findLast(({ involvedObject }) => involvedObject.uid === metadata.uid)
+      // A claim that waits for its first pod, such as the pod of a CronJob, does not delay the app.
+      const isFine = status.phase === 'Bound' || event?.reason === 'WaitForFirstConsumer'
+      return isFine ? null : (event?.message ?? 'it has no volume')
+    }
+    case 'Service': {
+      const service = index.read.services.find(isThis)
+      if (service?.type !== 'LoadBalancer' || service.addresses.length > 0) return null
+      return 'the load balancer has assigned no address (with k3s, each port can serve one Service, and Traefik uses 80 and 443)'
+    }
+    case 'Ingress': {
+      const group = ingressGroupsOf(index).find(({ ingresses }) => ingresses.some(isThis))
+      if (!group?.isKnown || group.controllers.length > 0) return null
+      return `the cluster has no Ingress controller for the class ${group.className ?? '(default)'}`
+    }
+    default: {
+      const workload = health.get(key)
+      if (workload === undefined) return null
+      return (
+        workload.why ??
+        (isUpdating(object, workload.wanted)
+          ? (condition('ReplicaFailure')?.message ?? 'its updated pods are not ready')
+          : null)
+      )
+    }
+  }
+}
+
+/** Whether a workload still has pods to replace. Ready pods of the previous version must not count as success. */
+function isUpdating({ metadata, spec: { updateStrategy }, status }: LiveObject, wanted: number): boolean {
+  if (status.observedGeneration < metadata.generation) return true
+  const updated =
+    status.updatedReplicas + status.updatedNumberScheduled + updateStrategy.rollingUpdate.partition
+  return updateStrategy.type !== 'OnDelete' && updated < Math.max(wanted, status.replicas)
+}
+
+function podBlockers(pod: Pod): Blocker[] {
+  const { metadata, status } = pod
+  if (pod.isReady || status.phase === 'Succeeded') return []
+  const containers = [...status.initContainerStatuses, ...status.containerStatuses].filter(
+    ({ ready }) => !ready,
+  )
+  const blockers = containers.flatMap(({ name, image, state, lastState }): Blocker[] => {
+    if (state.waiting?.reason.includes('Image'))
+      return [
+        {
+          reason: `cannot pull the image ${image}: ${state.waiting.message.replace(/^Back-off .*?ErrImagePull: /, '')}`,
+        },
+      ]
+    const exit = state.terminated ?? lastState.terminated
+    // The kubelet reports the reason `Unknown` for a container that a reboot stopped.
+    if (exit == null || exit.reason === 'Unknown') return []
+    const crashed = {
+      namespace: metadata.namespace,
+      pod: metadata.name,
+      container: name,
+      previous: state.running != null,
+    }
+    const detail = exit.reason === 'StartError' ? exit.message : exit.reason
+    return [{ reason: `the container ${name} exited with code ${exit.exitCode} (${detail})`, crashed }]
+  })
+  const { failure } = toAppPod(pod)
+  return failure === null ? blockers : [...blockers, { reason: failure }]
+}

@@ -1,0 +1,82 @@
+/** Serves the readiness of apps on every machine. Container logs and namespaces need a server's kubeconfig. */
+
+import { bindRoutes } from '../../host/api/routing.ts'
+import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { runsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
+import { KubernetesApiError, nullOnStatus } from '../../host/distribution/kubernetes/api-error.ts'
+import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { podPath } from '../../host/distribution/kubernetes/pods.ts'
+import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
+import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
+import { LISTED_MAX, type Readiness, readinessSchema, WORKLOAD_ROUTES } from './api.ts'
+import { ALL_APPS, REASON_MAX } from './app-report.ts'
+import { type Apps, noApiHere } from './apps.ts'
+import { readCluster, readinessOf } from './readiness.ts'
+
+const READINESS_CALL = peerCall({
+  about: 'app-readiness',
+  request: WORKLOAD_ROUTES.readiness.request,
+  item: readinessSchema,
+  itemsMax: 256,
+  timeoutMs: 20_000,
+  isRoutine: true,
+})
+
+export function workloadRoutes(
+  context: FeatureContext,
+  apps: Apps,
+): Required<Pick<Feature, 'routes' | 'peerCalls'>> {
+  const withApi = <T>(use: (api: Requests) => Promise<T>): Promise<T> =>
+    withOwnApi(context, use).catch((error: unknown) => {
+      throw error instanceof KubernetesApiError ? noApiHere(error.message.slice(0, REASON_MAX)) : error
+    })
+
+  async function* readHere({ app }: { readonly app: string }): AsyncGenerator<Readiness> {
+    if (!runsControlPlane(context)) throw noApiHere()
+    const reports = await apps.list(true)
+    const cluster = await withApi((api) => readCluster(api, context.status(), context.clock.now()))
+    for (const { name, sha256, objects } of reports) {
+      if (objects === null || (app !== name && app !== ALL_APPS)) continue
+      const { blockers, urls, restarts } = readinessOf(objects, cluster)
+      const redacted = blockers.map((each) => ({
+        ...each,
+        reason: context.withoutSecrets(each.reason).slice(0, REASON_MAX),
+      }))
+      yield {
+        name,
+        sha256,
+        restarts,
+        urls: urls.slice(0, LISTED_MAX),
+        blockers: redacted.slice(0, LISTED_MAX),
+      }
+    }
+  }
+
+  return {
+    peerCalls: [handleCall(READINESS_CALL, readHere)],
+    routes: bindRoutes(WORKLOAD_ROUTES, {
+      readiness: async (request) => ({
+        apps: (await itemsFromAnyServer(context, READINESS_CALL, request)) ?? [],
+      }),
+      async containerLog({ namespace, pod, container, previous }) {
+        const query = new URLSearchParams({
+          container,
+          previous: `${previous}`,
+          tailLines: '15',
+          limitBytes: '16384',
+        })
+        const log = await withApi((api) =>
+          api.request('GET', `${podPath({ namespace, name: pod })}/log?${query}`),
+        )
+        return { lines: context.withoutSecrets(log).match(/.+/g) ?? [] }
+      },
+      async createNamespace(metadata) {
+        const body = { apiVersion: 'v1', kind: 'Namespace', metadata }
+        const created = await withApi((api) =>
+          nullOnStatus(409, api.request('POST', '/api/v1/namespaces', body)),
+        )
+        return { isNew: created !== null }
+      },
+    }),
+  }
+}

@@ -1,0 +1,110 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import type { Context } from '../../../src/cli/framework/context.ts'
+import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
+import { manifestFrom, type SourceOptions } from '../../../src/features/apps/cli/manifest-source.ts'
+import { inNamespace, namespaceName } from '../../../src/features/apps/cli/namespace.ts'
+
+const HEAD = 'apiVersion: v1\nkind: ConfigMap\n'
+const map = (name: string): string => `${HEAD}metadata:\n  name: ${name}\n`
+const json = (name: string): string =>
+  JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata: { name } })
+
+async function read(files: Record<string, string>, paths = ['.'], options: SourceOptions = {}) {
+  const root = mkdtempSync(join(tmpdir(), 'muster-sources-'))
+  onTestFinished(() => rmSync(root, { recursive: true }))
+  const pathOf = (name: string): string => join(root, 'shop', name)
+  for (const [name, text] of Object.entries(files)) {
+    mkdirSync(dirname(pathOf(name)), { recursive: true })
+    writeFileSync(pathOf(name), text)
+  }
+  const notes: string[] = []
+  const env = { PATH: root, MUSTER_CONFIG: join(root, 'missing.yaml') }
+  const context = { io: { env }, printNote: (note: string) => notes.push(note) } as unknown as Context
+  const given = await manifestFrom(paths.map(pathOf), options, context)
+  return { ...given, notes, names: given.objects.map(({ name }) => name) }
+}
+
+describe('a folder', () => {
+  const FILES = {
+    'b.json': json('b'),
+    'a.yaml': map('a').trim(),
+    'c.yml': `\uFEFF---\r\n${map('c').replaceAll('\n', '\r\n')}`,
+    'disabled.yaml': '---\n# kind: Secret\n',
+    'README.md': 'Shop',
+    'extra/d.yaml': map('d'),
+  }
+
+  it('is one app with the manifests that kubectl would read', async () => {
+    const { fileName, text, notes } = await read(FILES)
+    expect(valuesOf(text)).toEqual(['a', 'b', 'c'].map((name) => JSON.parse(json(name))))
+    expect([fileName, notes]).toEqual(['shop', [expect.stringContaining('--recursive')]])
+  })
+
+  it('includes subfolders with --recursive', async () => {
+    expect((await read(FILES, ['.'], { recursive: true })).names).toEqual(['a', 'b', 'c', 'd'])
+  })
+
+  it('can be combined with files, and then has no default name', async () => {
+    expect(await read(FILES, ['extra', 'a.yaml'])).toMatchObject({ fileName: null, names: ['d', 'a'] })
+  })
+
+  it.for([
+    ['values.yaml', 'replicas: 2', 'values.yaml lacks apiVersion or kind'],
+    ['compose.yaml', 'services:\n  web: {image: shop}', 'compose.yaml is a Docker Compose file'],
+    ['kustomization.yaml', 'resources: [a.yaml]', 'neither kubectl nor kustomize is installed'],
+    ['README.md', 'Shop', 'contains no .yaml, .yml or .json files'],
+  ] as const)('with only %s is rejected with the cause', async ([name, text, message]) => {
+    await expect(read({ [name]: text })).rejects.toThrow(message)
+  })
+})
+
+it('a rendered Helm hook for deletion causes a warning', async () => {
+  const { notes } = await read({ 'a.yaml': `${map('a')}  annotations: {helm.sh/hook: pre-delete}` })
+  expect(notes).toEqual([expect.stringContaining('a Helm hook')])
+})
+
+describe('--namespace', () => {
+  it.for([
+    map('a'),
+    json('a'),
+    `${HEAD}metadata: {\nname: a}`,
+    `${HEAD}metadata: &shared\n    # comment\n    name: a`,
+    `${HEAD}metadata:\n  &key name: a`,
+    `${HEAD}metadata:\n  namespace:\n  name: a`,
+    `${map('a')}  namespace: # none`,
+    `${map('a')}  namespace: ''`,
+    `${map('a')}  namespace: "no"`,
+    `apiVersion: v1\nkind: List\nitems:\n- ${json('a')}\n- ${json('a')}`,
+  ])('is set in %j', (text) => {
+    const expected = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'a', namespace: 'no' } }
+    expect(valuesOf(inNamespace(text, 'no').text)).toEqual(valuesOf(text).map(() => expected))
+  })
+
+  it('preserves octal numbers, comments and JSON', () => {
+    expect(inNamespace(`${map('a')}mode: 0644 # shop:1\n`, 'dns').text).toContain('mode: 0644 # shop:1\n')
+    expect(JSON.parse(inNamespace(json('a'), 'dns').text).metadata.namespace).toBe('dns')
+  })
+
+  it('skips cluster-scoped objects', () => {
+    const text = `apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: tills.shop.example}
+spec: {scope: Cluster, group: shop.example, names: {kind: Till}}
+---
+apiVersion: shop.example/v1
+kind: Till
+metadata: {name: a}
+`
+    expect(inNamespace(text, 'dns').text).toBe(text)
+  })
+
+  it('rejects an object in another namespace, and an invalid name', () => {
+    expect(() => inNamespace(`${map('a')}  namespace: shop`, 'dns')).toThrow(
+      'ConfigMap shop/a does not match',
+    )
+    expect(() => namespaceName('My "shop"')).toThrow('cannot be named')
+  })
+})
