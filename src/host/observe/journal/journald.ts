@@ -46,12 +46,13 @@ export function journalReader(source: LogSource, units: readonly string[]): LogR
   return {
     async recent({ since, lines }) {
       const from = since === null ? [] : [`--since=@${Math.floor(since / 1_000)}`]
-      const { stdout } = await execa('journalctl', argumentsFor([`--lines=${lines}`, ...from]), {
+      // With --since but without --reverse, journalctl 252 prints the oldest lines instead of the newest.
+      const { stdout } = await execa('journalctl', argumentsFor(['--reverse', `--lines=${lines}`, ...from]), {
         reject: false,
         timeout: READ_MS,
         maxBuffer: READ_MAX,
       })
-      return await linesOf((stdout ?? '').split('\n'), lineOf)
+      return await linesOf((stdout ?? '').split('\n').reverse(), lineOf)
     },
     follow(onLine) {
       const from = cursor === null ? '--lines=0' : `--after-cursor=${cursor}`

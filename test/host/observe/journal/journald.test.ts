@@ -39,7 +39,7 @@ it('reads muster’s events, what other programs wrote beside them, and goes on 
   const event = { level: 'warn', at: '2026-01-02T03:04:05.000Z', event: 'store.failed', tries: 2 }
   const long = 'x'.repeat(5_000)
   const lines = [entry('c0', long), entry('c1', JSON.stringify(event)), entry('c2', [104, 105]), 'no JSON']
-  writeFileSync(join(directory, 'recent'), `${lines.join('\n')}\n`)
+  writeFileSync(join(directory, 'recent'), `${lines.toReversed().join('\n')}\n`)
   writeFileSync(join(directory, 'later'), `${entry('c3', 'something new')}\n`)
   const reader = journalReader('muster', ['muster.service'])
   expect(await reader.recent({ since: 5_000, lines: 7 })).toEqual([
@@ -52,7 +52,7 @@ it('reads muster’s events, what other programs wrote beside them, and goes on 
   await eventually(() => expect(seen.map(({ text }) => text)).toEqual(['something new']))
   end()
   const [recent = '', later = ''] = readFileSync(join(directory, 'asked'), 'utf8').split('\n')
-  expect(recent).toMatch(/^--unit=muster\.service .*--lines=7 --since=@5$/)
+  expect(recent).toMatch(/^--unit=muster\.service .*--reverse --lines=7 --since=@5$/)
   expect(later).toMatch(/--follow --after-cursor=c2$/)
 })
 

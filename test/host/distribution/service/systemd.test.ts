@@ -1,0 +1,38 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { k3sExitReason } from '../../../../src/host/distribution/k3s/exit-reason.ts'
+import { systemd } from '../../../../src/host/distribution/service/systemd.ts'
+import { pathsIn } from '../k3s/fixtures.ts'
+
+/** Like journalctl 252 with --since, this script prints the oldest lines unless it gets --reverse. */
+const JOURNALCTL = `#!/bin/sh
+order=cat
+while [ $# -gt 0 ]; do
+  case $1 in --reverse) order=tac ;; --lines) lines=$2 ;; esac
+  shift
+done
+$order "$0.log" | head -n "$lines"
+`
+
+it('finds the exit code and reason at the end of a long journal', async () => {
+  const root = mkdtempSync(join(tmpdir(), 'muster-systemd-'))
+  onTestFinished(() => {
+    vi.unstubAllEnvs()
+    rmSync(root, { recursive: true })
+  })
+  const end = [
+    'E1226 10:00:00.000000 7 controllermanager.go:368] "leaderelection lost"',
+    'k3s.service: Main process exited, code=exited, status=1/FAILURE',
+    'k3s.service: Scheduled restart job, restart counter is at 1.',
+  ]
+  const noise = '{"level":"info","msg":"trace[535808353] range"}\n'.repeat(5_000)
+  writeFileSync(join(root, 'journalctl.log'), `${noise}${end.join('\n')}\n`)
+  writeFileSync(join(root, 'journalctl'), JOURNALCTL, { mode: 0o755 })
+  vi.stubEnv('PATH', `${root}:${process.env.PATH}`)
+  const manager = systemd(pathsIn(root), root)
+  const { how, output } = await manager.endedRun('server')
+  expect([how, k3sExitReason(output).text]).toEqual(['code 1', '"leaderelection lost"'])
+  expect((await manager.output('server')).split('\n').slice(-3)).toEqual(end)
+})
