@@ -54,7 +54,11 @@ export interface Content {
   adoptFromPeer(manifest: Pick<Artefact, 'name' | 'sha256'>, signal: AbortSignal): Promise<void>
   /** Hides a stored file from agents, because it is a Kubernetes manifest and may contain Secrets. */
   withhold(sha256: string): void
-  /** Verifies a local file and shares it with peers. @throws ContentError on an I/O error or a checksum mismatch */
+  /**
+   * Verifies a local file and shares it with peers. The file is kept until the owner `distribution` next calls
+   * {@link keep} without it.
+   * @throws ContentError on an I/O error or a checksum mismatch
+   */
   offer(sha256: string, path: string): Promise<void>
   /**
    * Stores a file from a stream, and shares it with peers for as long as it is listed in {@link keep}. The stream is
@@ -96,6 +100,8 @@ export async function startContent(options: ContentOptions): Promise<Content> {
   const receiving = new ByteRateLimit(options.bytesPerSecond)
   const downloads = new Map<string, ActiveDownload>()
   const adopted = new Set<string>()
+  const offered = new Set<string>()
+  const collections = new Set<Promise<string[]>>()
   const withheld = new Set<string>()
   const stopping = new AbortController()
   const throttle = new LogThrottle()
@@ -140,7 +146,9 @@ export async function startContent(options: ContentOptions): Promise<Content> {
   const collect = async (): Promise<string[]> => {
     if (ARTEFACT_OWNERS.some((owner) => !wanted.has(owner))) return []
     const kept = [...wanted.values()].flat()
-    const gone = await store.collect(new Set([...kept, ...adopted, ...downloads.keys()]))
+    const collection = store.collect(new Set([...kept, ...adopted, ...offered, ...downloads.keys()]))
+    collections.add(collection)
+    const gone = await collection.finally(() => collections.delete(collection))
     for (const sha256 of gone) options.log('info', 'content.removed', { sha256 })
     return gone
   }
@@ -240,6 +248,9 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     },
     withhold: (sha256) => void withheld.add(sha256),
     offer: async (sha256, path) => {
+      offered.add(sha256)
+      // A garbage collection that began before this offer may still delete the file.
+      await Promise.allSettled(collections)
       if ((await store.names()).whole.includes(sha256)) return
       const { found } = await store.adopt(path, sha256, stopping.signal)
       if (found !== sha256) throw checksumMismatch({ name: basename(path), sha256 }, path, found)
@@ -251,6 +262,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     isShared: async (sha256) => !withheld.has(sha256) && (await open(sha256)) !== null,
     keep: async (sha256s, owner = 'distribution') => {
       wanted.set(owner, [...sha256s])
+      if (owner === 'distribution') offered.clear()
       return await collect()
     },
     facts: () =>

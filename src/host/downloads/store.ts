@@ -179,8 +179,9 @@ export class ContentStore {
   /** Returns the checksum of `source` if an identical file is already stored, so that the copy can be skipped. */
   async #findCopy(size: number, source: string, wanted: string | null): Promise<string | null> {
     const { whole } = await this.names()
-    const sizes = await Promise.all(whole.map(async (name) => (await stat(this.path(name))).size))
-    const alike = whole.filter((name, i) => sizes[i] === size && (wanted === null || name === wanted))
+    // A concurrent garbage collection may delete a file that was just listed.
+    const stats = await Promise.all(whole.map((name) => stat(this.path(name)).catch(() => null)))
+    const alike = whole.filter((name, i) => stats[i]?.size === size && (wanted === null || name === wanted))
     if (alike.length === 0) return null
     const found = await sha256Of(source)
     return alike.includes(found) && (await this.whole(found)) !== null ? found : null

@@ -26,9 +26,6 @@ export class SharedFiles {
     if (this.#store === null) return
     for (const { sha256, path } of files) {
       if (this.#offered.has(sha256)) continue
-      // Add the file to the content store's keep list before storing it. Otherwise a concurrent garbage collection
-      // could delete the file.
-      if (this.#kept?.includes(sha256) === false) this.keep([...this.#kept, sha256])
       await this.#store.offer(sha256, path)
       this.#offered.add(sha256)
     }

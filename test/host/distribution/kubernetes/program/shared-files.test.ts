@@ -29,7 +29,9 @@ test('a file is offered once, and anew after it was not kept for a time', async 
   expect(offered).toHaveLength(2)
 })
 
-test('an offered file survives a cleanup by another component', async ({ onTestFinished }) => {
+test('an offered file survives cleanups by other components, until the distribution drops it', async ({
+  onTestFinished,
+}) => {
   const directory = await mkdtemp(join(tmpdir(), 'muster-shared-'))
   const content = await startContent({
     directory: join(directory, 'content'),
@@ -41,9 +43,12 @@ test('an offered file survives a cleanup by another component', async ({ onTestF
   onTestFinished(() => content.stop().then(() => rm(directory, { recursive: true })))
   const file = { sha256: sha256Hex(Buffer.from('k3s')), path: join(directory, 'k3s') }
   await writeFile(file.path, 'k3s')
-  const files = new SharedFiles(content, () => undefined)
-  files.keep([])
-  await files.offer([file])
+  await content.keep([])
+  await content.offer(file.sha256, file.path)
   for (const owner of ['os', 'bundles', 'apps'] as const) await content.keep([], owner)
   expect(await content.isShared(file.sha256)).toBe(true)
+  // This cleanup begins while the file is stored and unwanted, and is still running when the file is offered again.
+  await Promise.all([content.keep([]), content.offer(file.sha256, file.path)])
+  expect(await content.isShared(file.sha256)).toBe(true)
+  expect(await content.keep([])).toEqual([file.sha256])
 })
