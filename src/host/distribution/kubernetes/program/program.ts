@@ -33,8 +33,8 @@ import { removeOldVersions } from './unpacked-versions.ts'
 
 const USUAL_DIRECTORIES = ['/usr/local/bin', '/usr/bin', '/opt/bin', '/usr/local/sbin', '/usr/sbin']
 /**
- * How often to ask the servers again to share the k3s or k0s binary during its download. A server whose daemon restarts
- * forgets the request, and the download would stall.
+ * How long the download of the k3s or k0s binary may stall before the servers are asked again to share the binary. A
+ * server whose daemon restarts forgets the request.
  */
 const REPEAT_REQUEST_MS = 15_000
 
@@ -140,9 +140,14 @@ export async function fromServers(
   if (given === null || store === null) return null
   const { sha256 } = given
   const path = join(directory, fetchedName(kind, sha256))
-  const progress = ({ problem }: Progress): void => onProblem(problem && notFromServers(kind, problem))
   const artefact = { sha256, size: null, url: null, name: `${kind} ${given.version}` }
   const repeat = setInterval(() => void ask?.(request, signal).catch(() => undefined), REPEAT_REQUEST_MS)
+  let received = 0
+  const progress = ({ bytes, problem }: Progress): void => {
+    if (bytes > received) repeat.refresh()
+    received = bytes
+    onProblem(problem && notFromServers(kind, problem))
+  }
   const stored = await store.ensure(artefact, { signal, progress }).finally(() => clearInterval(repeat))
   await replaceFile(stored, path, 0o755)
   if ((await checksums.sha256(path)) !== sha256) return null

@@ -1,0 +1,39 @@
+import { expect, it, onTestFinished, vi } from 'vitest'
+import {
+  type ArtefactStore,
+  ChecksumCache,
+} from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
+import { fromServers } from '../../../../../src/host/distribution/kubernetes/program/program.ts'
+import { pathsIn } from '../../k3s/fixtures.ts'
+
+it('repeats the request for a binary only while its download is stalled', async () => {
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+  const download = Promise.withResolvers<string>()
+  const ensure = vi.fn<ArtefactStore['ensure']>(() => download.promise)
+  const ask = vi.fn(async () => ({ version: 'v1.36.3+k3s1', sha256: 'a'.repeat(64) }))
+  const store = { ensure, offer: async () => undefined, find: async () => null, keep: async () => [] }
+  const fetching = fromServers(
+    { kind: 'k3s', arch: 'amd64', version: null },
+    { paths: pathsIn('/nowhere'), local: null, store, checksums: new ChecksumCache(), path: '', ask },
+    { signal: new AbortController().signal, onProblem: () => undefined },
+  )
+  const reportEvery10s = async (sizes: readonly number[]): Promise<void> => {
+    for (const bytes of sizes) {
+      await vi.advanceTimersByTimeAsync(10_000)
+      ensure.mock.lastCall?.[1]?.progress?.({
+        bytes,
+        size: null,
+        from: { origin: 0, peers: bytes },
+        problem: null,
+      })
+    }
+  }
+  await reportEvery10s([1, 2, 3, 4])
+  expect(ask).toHaveBeenCalledTimes(1)
+  await reportEvery10s([4, 4, 4, 4])
+  expect(ask).toHaveBeenCalledTimes(3)
+  download.reject(new Error('cancelled'))
+  await expect(fetching).rejects.toThrow('cancelled')
+  expect(vi.getTimerCount()).toBe(0)
+})
