@@ -83,6 +83,7 @@ describe('muster rollout status --os', () => {
     const settings: StatusRollout = { ...running, kind: 'distribution', target: 'v1.31.0+k3s1' }
     lab().daemon.current = { ...readyStatus(), rollout: settings, beside: { ...running, state: 'halted' } }
     expect((await run(status())).stdout).toContain('rollout 3 to v1.31.0+k3s1: running')
+    expect((await run(status())).stdout).toContain('note: rollout 3 to the image v2 is halted')
     expect((await run(status('--os'))).stdout).toContain('rollout 3 to the image v2: halted')
     const { code, stderr } = await run(status('--os', '--watch'))
     expect(code).toBe(1)

@@ -3,7 +3,7 @@
 import { joinNames } from '../../core/base/join-names.ts'
 import { lockWord } from '../../core/plan/plan.ts'
 import { CHECKS, failurePrefix, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
-import { countDone, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
+import { countDone, rolloutKind, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'
 import { table } from '../terminal/table.ts'
 import { type Terminal, wrapped } from '../terminal/terminal.ts'
@@ -37,8 +37,20 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
     ...lines,
     ...underWay,
     ...checkNotes(status, terminal),
+    ...stoppedImageRollout(status, terminal),
     ...hints,
   ].join('\n')
+}
+
+/** Mentions a halted or paused image rollout while another rollout is shown. */
+function stoppedImageRollout({ rollout, beside }: StatusDocument, terminal: Terminal): string[] {
+  if (rollout === null || rolloutKind(rollout) === 'os') return []
+  if (beside?.state !== 'halted' && beside?.state !== 'paused') return []
+  return wrapped(
+    'note: ',
+    `${whatText(beside)} is ${beside.state}; \`muster rollout status --os\` shows it`,
+    terminal.width,
+  )
 }
 
 /**

@@ -216,7 +216,7 @@ export function factLines(
   terminal: Terminal,
   more: readonly (readonly [label: string, text: string])[] = [],
 ): string[] {
-  const { cluster, act, rollout, waitingFor } = status
+  const { cluster, act, rollout, beside, waitingFor } = status
   const items: [label: string, text: string][] = [['datastore', datastoreWords(status, terminal)]]
   if (cluster.id !== null) {
     const plan = cluster.planIndex === null ? 'none yet' : `${cluster.planIndex} of term ${cluster.term}`
@@ -229,6 +229,8 @@ export function factLines(
   if (act !== null)
     items.push(['under way', `${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}`])
   if (rollout !== null && rollout.state !== 'done') items.push(['rollout', rolloutWords(rollout, terminal)])
+  if (beside?.state === 'halted' || beside?.state === 'paused')
+    items.push(['rollout', rolloutWords(beside, terminal)])
   for (const [label, text] of more) items.push([label, text])
   for (const text of waitingFor) items.push(['waiting for', terminal.warn(waitingText(text, now))])
   const labelWidth = Math.max(...items.map(([label]) => label.length))

@@ -55,6 +55,10 @@ const STATE_BY_CAUSE: Readonly<Record<string, Machine>> = {
 const ROLLOUTS: ReadonlySet<string> = new Set([
   'upgrade-begun',
   'rollback-begun',
+  'fell-back',
+  'os-failed',
+  'os-halt',
+  'paused',
   'resumed',
   'aborted',
   'upgrade',

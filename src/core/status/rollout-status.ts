@@ -23,7 +23,7 @@ export function rolloutsOf(view: StateAt, plan: Plan): Pick<StatusDocument, 'rol
   const image = rolloutStatus(view, plan, 'image')
   const other = rolloutStatus(view, plan, 'command') ?? rolloutStatus(view, plan, 'settings')
   if (other !== null) return { rollout: other, beside: image }
-  const last = image === null || ['done', 'aborted'].includes(image.state) ? lastCommandRollout(plan) : null
+  const last = image?.state === 'running' ? null : lastCommandRollout(plan)
   return last === null
     ? { rollout: image ?? lastSettings(plan), beside: null }
     : { rollout: last, beside: image }

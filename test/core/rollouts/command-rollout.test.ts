@@ -138,6 +138,23 @@ describe('a command for all machines', () => {
     })
   })
 
+  test('is shown when it is done beside a halted upgrade, until that upgrade is resumed', async () => {
+    const stage = await slotted({ count: 3 })
+    const shown = () => statusIn(stage, leaderOf(stage))
+    stage.bad.set('panics-1', 'it died')
+    upgrade(stage, leaderOf(stage), 'panics-1')
+    stage.workUntil(() => planIn(leaderOf(stage)).plan.os?.state === 'halted')
+    expect(give(stage, leaderOf(stage), RUN_ALL)).toMatchObject({ ok: true })
+    hosts(stage).until(() => guardedCommandIn(stage) === undefined)
+    expect(shown()).toMatchObject({
+      rollout: { state: 'done', command: expect.stringContaining('weekly') },
+      beside: { state: 'halted' },
+    })
+    give(stage, leaderOf(stage), { verb: 'rollout', to: 'resume' })
+    stage.workUntil(() => planIn(leaderOf(stage)).plan.os?.state === 'halted')
+    expect(shown()).toMatchObject({ rollout: { state: 'halted' }, beside: null })
+  })
+
   test('halts where it fails, says what it said last, and goes on there once a person resumes', async () => {
     const stage = await ready()
     give(stage, leaderOf(stage), RUN_ALL)
