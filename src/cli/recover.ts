@@ -5,7 +5,7 @@
 
 import type { Command as CliCommand } from 'commander'
 import type { GenerationProposal, RecoverySurvey, SurveyNode } from '../core/generations/survey.ts'
-import { whoAmI } from './framework/cluster-command.ts'
+import { reasonAndKeyOf, whoAmI } from './framework/cluster-command.ts'
 import {
   type Context,
   type JsonOption,
@@ -62,11 +62,11 @@ export function addRecover(program: CliCommand, context: Context): void {
 }
 
 async function recover(options: Options, context: Context): Promise<void> {
-  const key = context.keyFor(options)
+  const { why, key } = reasonAndKeyOf(options, context)
   const isAsked = options.yes !== true && options.dryRun !== true
   if (isAsked) requireTerminalOrYes(context.io)
   const client = context.connect(options)
-  const survey = await client.survey({ from: options.from ?? null, who: whoAmI(), why: options.why ?? null })
+  const survey = await client.survey({ from: options.from ?? null, who: whoAmI(), why })
   const { proposal, refused } = survey
   if (!options.json) context.print(surveyText(survey).map(plain).join('\n'))
   for (const line of await featureWarnings(client, proposal?.dropped ?? [])) context.printNote(line)

@@ -67,6 +67,16 @@ describe('recover', () => {
     expect(lab().daemon.surveys.at(-1)).toMatchObject({ from: null, by: { why: 'fire' } })
   })
 
+  it.each([
+    [' ', '--why is blank'],
+    ['x'.repeat(257), '--why has 257 characters'],
+  ])('rejects an invalid --why before it contacts the daemon (%#)', async (why, message) => {
+    await lab().start()
+    const { code, stderr } = await run(at('--yes', '--why', why))
+    expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
+    expect(lab().daemon.surveys).toEqual([])
+  })
+
   it('changes nothing with --dry-run, and needs nobody to ask for it', async () => {
     await lab().start()
     lab().daemon.surveyAnswer = SURVEY

@@ -306,6 +306,16 @@ describe('muster config apply', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { ...PROGRAM_ALONE, registry: true } } })
   })
 
+  it('rejects a blank --why before it asks about resetting keys', async () => {
+    const { code, stderr } = await config(['apply', file(''), '--why', ' '], {
+      isInteractive: true,
+      stdin: 'y\n',
+    })
+    expect([code, stderr]).toEqual([2, expect.stringContaining('--why is blank')])
+    expect(stderr).not.toContain('The file does not set these keys')
+    expect(ordered()).toBeUndefined()
+  })
+
   it('keeps the environment where the file names arguments alone', async () => {
     const words = ['apply', file(', args: [--disable=servicelb]')]
     await config(words, { isInteractive: true, stdin: 'k\n' })

@@ -9,7 +9,7 @@ import { type ClusterSettings, writtenKeys } from '../../core/base/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { isRecord } from '../../host/base/files/json.ts'
-import { COMMAND_HELP } from '../framework/cluster-command.ts'
+import { COMMAND_HELP, reasonAndKeyOf } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { settingsWarnings } from '../framework/feature.ts'
@@ -107,6 +107,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   const deletions = (
     await settingsWarnings(context, current, wanted, manifests, context.connect(options))
   ).map(plain)
+  reasonAndKeyOf(options, context)
   requireTerminalOrYes(context.io)
   const answer = await ask(
     [
