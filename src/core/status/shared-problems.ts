@@ -36,7 +36,8 @@ export const startSharedProblems = (now: Millis): SharedProblemsState => ({
 
 /** The maximum number of peers whose problems are stored and shown in the status. */
 const OTHERS_MAX = 64
-const TEXT_MAX = 400
+/** The length at which a problem's message and hint are truncated when they are sent to peers. */
+export const SHARED_TEXT_MAX = 400
 
 function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   const { blocked, mesh, distribution } = state
@@ -52,7 +53,11 @@ function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
     state.standIn
   if (found === null) return null
   const { code, message, hint } = found
-  return { code: code.slice(0, 64), message: message.slice(0, TEXT_MAX), hint: hint.slice(0, TEXT_MAX) }
+  return {
+    code: code.slice(0, 64),
+    message: message.slice(0, SHARED_TEXT_MAX),
+    hint: hint.slice(0, SHARED_TEXT_MAX),
+  }
 }
 
 export function tickSharedProblems(step: Step): void {

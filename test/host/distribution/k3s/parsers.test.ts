@@ -15,6 +15,7 @@ import {
   reservedKey,
 } from '../../../../src/host/distribution/k3s/user-flags.ts'
 import { kubernetesExitProblem } from '../../../../src/host/distribution/kubernetes/problems/exit-problem.ts'
+import { newerFiles } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
 import { ownArchitecture, programFormat } from '../../../../src/host/distribution/kubernetes/program/elf.ts'
 import { versionIn } from '../../../../src/host/distribution/kubernetes/program/program-info.ts'
 import { flagIn } from '../../../../src/host/distribution/service/exit-reason.ts'
@@ -245,6 +246,15 @@ describe('what k3s says at its end', () => {
       '/data/server/tls/client-ca.crt, /data/server/cred/encryption-config.json newer than datastore and could cause a cluster outage.'
     const told = kubernetesExitProblem({ cause: 'newer-files', text }, 'exit 1', 1, null, pathsIn('/'))
     expect(told?.hint).toContain('/data/server/tls/client-ca.crt /data/server/cred/encryption-config.json')
+  })
+
+  it.each([1, 3, 5])('the hint for %i newer files fits into 400 characters with its warning', (count) => {
+    const files = Array(count).fill('/var/lib/rancher/k3s/server/cred/encryption-config.json').join(', ')
+    for (const name of ['a', 'a'.repeat(63)]) {
+      const { hint } = newerFiles('k3s', `${files} newer than`, { self: { name }, members: [{ name }] })
+      expect(hint.length).toBeLessThanOrEqual(400)
+      expect(hint).toMatch(/^move .*keep them/)
+    }
   })
 
   it('files with keys are kept: Secrets may be encrypted with them', () => {

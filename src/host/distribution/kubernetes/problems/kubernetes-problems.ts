@@ -1,7 +1,9 @@
 /** Defines the problems that k3s and k0s can report, each with a message and a hint. */
+
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import { SHARED_TEXT_MAX } from '../../../../core/status/shared-problems.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
 import {
   DatastoreError,
@@ -377,10 +379,17 @@ export const newerFiles = (kind: KubernetesKind, output: string, cluster: Server
   const keep = files.some((file) => file.includes('encryption'))
     ? '; keep them, because Secrets may be encrypted with a key that is only in these files'
     : ''
+  const listed = `move these files away, so that ${kind} uses the datastore’s copies: ${files.join(' ')}${keep}`
+  const unlisted = `move away the files that ${kind} names in its log${keep}`
+  const remotely = `. If you cannot log in there, ${howToRejoin(cluster) ?? RESTORE_HINT}`
+  // Use the most detailed hint that other machines show without truncating it.
+  const hint = [listed + remotely, listed, unlisted + remotely].find(
+    ({ length }) => length <= SHARED_TEXT_MAX,
+  )
   return failure(
     `${kind}.newer-files`,
     `${kind} does not start, because local files differ from their copies in the datastore and are newer: ${output}`,
-    `move these files away, so that ${kind} uses the datastore’s copies: ${files.join(' ')}${keep}. If you cannot log in there, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
+    hint ?? unlisted,
   ).problem
 }
 
