@@ -248,7 +248,7 @@ function tokenText(
   if (token !== undefined && file !== undefined) {
     errors.push({
       ...filePlace,
-      message: `names a token file, but a token is also set in ${locationText(muster.place('token'))}`,
+      message: `this setting names a token file, but a token is also set in ${locationText(muster.place('token'))}`,
       hint: 'set either the token or the token file, not both',
     })
     return null
@@ -270,7 +270,7 @@ function missingToken(documents: readonly ConfigDocument[], kairos: KairosReadin
   if (mistyped !== null) {
     return {
       ...mistyped,
-      message: 'is not a Kairos key: did you mean `p2p.network_token`?',
+      message: 'this is not a Kairos key: did you mean `p2p.network_token`?',
       hint: 'move the token to that key',
     }
   }

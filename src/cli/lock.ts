@@ -47,7 +47,7 @@ export function addLock(program: CliCommand, context: Context): CliCommand {
   withSocket(withJson(lock.command('list')))
     .summary('show which machines hold a disruption lock')
     .description(
-      'Shows which machine holds the disruption lock and for how long, and which agents are rebooting.',
+      'Shows which machine holds the disruption lock (the permission to go offline, for example to reboot) and for how long, and which agents are rebooting.',
     )
     .addHelpText('after', LIST_HELP)
     .action((options: JsonOption & SocketOption) => list(options, context))
@@ -64,7 +64,8 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const status = await context.connect(options).status()
   const acts = locksOf(status)
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', acts })
-  if (acts.length === 0) return context.print('no disruption lock is held')
+  if (acts.length === 0)
+    return context.print('no disruption lock is held: no machine has reserved a reboot or other downtime')
   context.print(acts.map((act) => plain(lineOf(act, status))).join('\n'))
 }
 
@@ -95,7 +96,7 @@ export function lockBreakCommand(
   if (number !== undefined && !/^\d{1,15}$/.test(number)) {
     throw new UsageError(
       `${JSON.stringify(number)} is not a valid disruption lock number`,
-      'run `muster lock list` to see the lock numbers',
+      'run `muster lock list` to see the lock numbers: each lock permits one machine to go offline, for example to reboot',
     )
   }
   const acts = locksOf(status)
@@ -103,13 +104,13 @@ export function lockBreakCommand(
   if (first === undefined) {
     throw new CliError(
       'MUSTER_E_REFUSED',
-      'no disruption lock is held',
+      'no disruption lock is held: no machine has reserved downtime, so there is nothing to release',
       '`muster history` shows how the last lock was released',
     )
   }
   if (number === undefined && others.length > 0)
     throw new UsageError(
-      'several disruption locks are held',
+      'several disruption locks are held, one for each machine that is permitted to go offline',
       'give the number of the lock to break: `muster lock list` shows the numbers',
     )
   const attempt = number === undefined ? first.attempt : Number(number)

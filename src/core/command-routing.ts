@@ -379,8 +379,8 @@ function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
     const next = pendingName(plan, id)
     if (next !== null && ([name, next].includes(command.node) || id.startsWith(command.node)))
       return no(
-        `${name} is about to be renamed to ${next}`,
-        `repeat the command when the old ${next} has left the cluster and \`kubectl get nodes\` no longer lists it`,
+        `${name} is about to be renamed to ${next}, and cannot be promoted until then`,
+        `repeat the command when the machine that had the name ${next} has left the cluster and \`kubectl get nodes\` no longer lists it`,
         true,
       )
   }
@@ -445,7 +445,7 @@ function liveStateError(
       if (error !== null)
         return no(
           `no node can be promoted now: ${error}`,
-          'wait, or fix the cause, then repeat the command',
+          'resolve that problem or wait until it clears, then repeat the command',
           plan.act !== null,
         )
       if (recordOf(state, id)?.claim.serverPreference === 'never')

@@ -477,12 +477,14 @@ export const encodeMessage = (message: Message): Uint8Array => encode(message)
 /** @throws ProtocolError if the message is too large or malformed */
 export function decodeMessage(bytes: Uint8Array): Message {
   if (bytes.length > MESSAGE_BYTES_MAX)
-    throw new ProtocolError(`message of ${bytes.length} bytes is too large`)
+    throw new ProtocolError(`the peer’s message of ${bytes.length} bytes is too large`)
   let value: unknown
   try {
     value = decode(bytes)
   } catch (error) {
-    throw new ProtocolError(`not DAG-CBOR: ${error instanceof Error ? error.message : 'unreadable'}`)
+    throw new ProtocolError(
+      `the peer’s message is not DAG-CBOR: ${error instanceof Error ? error.message : 'unreadable'}`,
+    )
   }
   const parsed = messageSchema.safeParse(value)
   if (parsed.success) return parsed.data

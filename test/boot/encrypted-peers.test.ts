@@ -126,7 +126,9 @@ step(
     for (const box of [a, b]) await boundTo(1, box)
     await c.powerOn()
     await c.shows('The disk of c is locked')
-    await expect(c.run('muster disk check')).rejects.toThrow(/(\n[ab]: it does not answer on this LAN){2}/)
+    await expect(c.run('muster disk check')).rejects.toThrow(
+      /(\n[ab]: the unlock server does not answer on this LAN){2}/,
+    )
     await c.qemu.type(`${site.read('recovery-key')}\n`)
     await c.shows('login:')
     expect(await c.run(`cat ${VOLUME}`)).toBe(SECRETS.volume)

@@ -75,7 +75,7 @@ describe('disk_encryption', () => {
   it('takes the bucket’s keys into /oem, and only it does', () => {
     files.write('secrets/s3', 'keys')
     expect([...read(ON, bucket('./secrets/s3')).oemFiles]).toEqual([['secrets/s3', 'keys']])
-    expect(() => read('disk_encryption: no', bucket('secrets/s3'))).toThrow('machines will not have')
+    expect(() => read('disk_encryption: no', bucket('secrets/s3'))).toThrow('not copied into the disk image')
   })
 
   it.each([

@@ -43,8 +43,8 @@ it.each([
       writeFileSync(join(directory, 'token'), tokenFor(3), { mode: 0o600 })
       return '#cloud-config\nmuster:\n  token_file: token\n'
     },
-    /shop\.yaml:3: muster\.token_file: names a file that the machines will not have/,
-    /write the token itself/,
+    /shop\.yaml:3: muster\.token_file: this key refers to a local file that is not copied into the disk image/,
+    /replace token_file with the token itself/,
   ],
   [
     'another file of this computer',
@@ -53,7 +53,7 @@ it.each([
       const registry = '{host: registry.example.org, username: shop, password_file: password}'
       return `#cloud-config\nmuster:\n  token: ${tokenFor(3)}\n  os:\n    registries:\n      - ${registry}\n`
     },
-    /shop\.yaml:6: muster\.os\.registries.*password_file: names a file that the machines will not have/,
+    /shop\.yaml:6: muster\.os\.registries.*password_file: this key refers to a local file that is not copied into the disk image/,
     /into the operating system/,
   ],
   [

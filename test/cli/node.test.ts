@@ -185,7 +185,9 @@ describe('acts', () => {
 
   it('says that there is none', async () => {
     await lab().start()
-    expect((await run(at('act', 'list'))).stdout).toBe('no disruption lock is held\n')
+    expect((await run(at('act', 'list'))).stdout).toBe(
+      'no disruption lock is held: no machine has reserved a reboot or other downtime\n',
+    )
     expect((await run(at('act', 'break', '--yes'))).code).toBe(1)
   })
 })

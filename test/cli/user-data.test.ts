@@ -98,10 +98,10 @@ write_files:
     ['has 63 digits', BLOCK, ['--checksum', SHA256.slice(1)]],
     ['in.yaml:3: muster.tokn', `${BLOCK}  tokn: 1\n`, []],
     ['no `muster:` block', '#cloud-config\nruncmd: []\n', []],
-    ['write the token itself', 'muster: {token_file: /etc/token}', []],
+    ['replace token_file with the token itself', 'muster: {token_file: /etc/token}', []],
     ['add the file to `write_files`', `${BLOCK}  distribution: {manifests: [shop.yaml]}\n`, []],
     [
-      'write the 64 hexadecimal digits',
+      'replace the path with the checksum’s 64 hexadecimal digits',
       `${BLOCK}  distribution: {download: {amd64: {checksum: SUMS}}}\n`,
       [],
     ],

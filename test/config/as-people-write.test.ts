@@ -40,7 +40,7 @@ describe('the shared address', () => {
     ['address: 10.52.0.9, distribution: {args: [--cluster-cidr=10.52.0.0/16]}', '10.52.0.0/16'],
     ['address: 10.96.0.9, distribution: {kind: k0s}', '10.96.0.0/12'],
   ] as const)('is not in a range of Kubernetes: %s', ([keys, range]) => {
-    expect(refusal(write(keys))).toContain(`muster.address: is in ${range}`)
+    expect(refusal(write(keys))).toContain(`muster.address: this address is in ${range}`)
     expect(read([write(keys)], { mayBeMember: true }).newcomerErrors).toHaveLength(1)
   })
 

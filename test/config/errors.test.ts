@@ -167,23 +167,25 @@ describe('a value', () => {
 
   it('that must never be a server cannot wish to be one', () => {
     expect(faultsIn(muster('role: agent', 'server_preference: prefer'))).toEqual([
-      expect.stringMatching(/^5 muster.server_preference: is prefer, but .*:4: muster.role specifies that/),
+      expect.stringMatching(
+        /^5 muster.server_preference: the server preference is prefer, but .*:4: muster.role specifies that/,
+      ),
     ])
   })
 
   it('is checked against the others', () => {
     expect(faultsIn(muster('vpn: {cidr: 10.86.0.0/24}', 'max_nodes: 300'))).toEqual([
-      '5 muster.max_nodes: is 300, but the range 10.86.0.0/24 has addresses for only 254 nodes',
+      '5 muster.max_nodes: the node limit is 300, but the range 10.86.0.0/24 has addresses for only 254 nodes',
     ])
     expect(faultsIn(muster('max_nodes: 2'))).toEqual([
-      '4 muster.max_nodes: allows only 2 nodes, but 3 are expected initially',
+      '4 muster.max_nodes: this setting allows only 2 nodes, but 3 are expected initially',
     ])
     expect(faultsIn(muster('founders: [12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R]'))).toEqual([
-      '4 muster.founders: lists only 1 of the machines, but 3 machines are needed to form a cluster of 3',
+      '4 muster.founders: this list allows only 1 of the machines to form the cluster, but a cluster of 3 needs at least 3',
     ])
     const large = muster('vpn: {cidr: 10.86.0.0/24}').replace(TOKEN, tokenFor(300))
     expect(faultsIn(large)).toEqual([
-      '4 muster.vpn.cidr: allows only 254 nodes, but 300 are expected initially',
+      '4 muster.vpn.cidr: this setting allows only 254 nodes, but 300 are expected initially',
     ])
   })
 })
@@ -207,8 +209,8 @@ describe('a distribution', () => {
   it.each(['etcd', 'none'])('%s has no keys of k3s, and still no range that Kubernetes takes', (kind) => {
     const text = (line: string): string => `${without}  distribution: {kind: ${kind}${line}}\n`
     expect(faultsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([
-      `3 muster.distribution.version: cannot be used when distribution.kind is ${kind}`,
-      `3 muster.distribution.args: cannot be used when distribution.kind is ${kind}`,
+      `3 muster.distribution.version: this key cannot be used when distribution.kind is ${kind}`,
+      `3 muster.distribution.args: this key cannot be used when distribution.kind is ${kind}`,
     ])
     expect(faultsIn(`${text('')}  vpn: {cidr: 10.43.0.0/16}\n`)).toEqual([
       '4 muster.vpn.cidr: overlaps with 10.43.0.0/16, which Kubernetes uses for services; 10.86.0.0/16 is free',

@@ -19,6 +19,6 @@ it('a release of etcd is named by its makers’ list of checksums, and printed a
   const printed = printableConfig(config).replace(/token: .*/, `token: ${TOKEN}`)
   expect(read([files.write('printed.yaml', printed)]).etcd).toEqual(config.etcd)
   expect(errorsOf([of('none')]).map(short)).toEqual([
-    expect.stringContaining('distribution.download: cannot be used when distribution.kind is none'),
+    expect.stringContaining('distribution.download: this key cannot be used when distribution.kind is none'),
   ])
 })

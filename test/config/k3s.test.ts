@@ -456,7 +456,7 @@ describe('a datastore that is somewhere else', () => {
   it.each([
     [
       ['external_db: postgres://a', 'external_db_file: b'],
-      /^5 .*external_db_file: names a file, but a URL is also set in/,
+      /^5 .*external_db_file: this key names a file with the database URL, but a URL is also set in/,
     ],
     [['external_db_file: missing'], /missing does not exist$/],
   ])('%j is refused', (lines, fault) => {

@@ -236,12 +236,14 @@ describe('p2p', () => {
     expect(errorsOf([text('minimum_nodes: 5')])[0]).toMatchObject({
       line: 4,
       key: 'p2p.minimum_nodes',
-      message: expect.stringMatching(/^is 5, but the token .* expects 3 machines$/),
+      message: expect.stringMatching(
+        /^the initial number of machines is set to 5 here, but the token .* expects 3 machines$/,
+      ),
     })
     expect(errorsOf([text('network_id: prod')])[0]).toMatchObject({
       line: 4,
       key: 'p2p.network_id',
-      message: 'differs from the token’s network, shop-12',
+      message: 'this network name differs from the token’s network, shop-12',
     })
     expect(read([text('network_id: shop-12')]).settings.network).toBe('shop-12')
   })

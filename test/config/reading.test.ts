@@ -144,7 +144,7 @@ describe('expect', () => {
   it('that differs from the token is an error that names both', () => {
     const file = inFiles().write('muster.yaml', muster('expect: 5'))
     expect(errorsOf([file]).map(short)).toEqual([
-      `4 muster.expect: is 5, but the token in ${file}:2: muster.token expects 3 machines`,
+      `4 muster.expect: the initial number of machines is set to 5 here, but the token in ${file}:2: muster.token expects 3 machines`,
     ])
   })
 
@@ -155,7 +155,7 @@ describe('expect', () => {
     const files = inFiles()
     const without = files.write('without.yaml', muster().replace(TOKEN, token))
     expect(errorsOf([without]).map(short)).toEqual([
-      `- muster.expect: is missing: the token in ${without}:2: muster.token does not say how many machines form the cluster`,
+      `- muster.expect: this key is missing: the token in ${without}:2: muster.token does not say how many machines form the cluster`,
     ])
     const given = files.write('given.yaml', muster('expect: 4').replace(TOKEN, token))
     expect(read([given]).settings.expect).toBe(4)
@@ -184,11 +184,11 @@ describe('a token file', () => {
     const token = files.write('token', TOKEN)
     const both = files.write('both.yaml', muster('token_file: token'))
     expect(errorsOf([both]).map(short)).toEqual([
-      `4 muster.token_file: names a token file, but a token is also set in ${both}:2: muster.token`,
+      `4 muster.token_file: this setting names a token file, but a token is also set in ${both}:2: muster.token`,
     ])
     const one = files.write('one.yaml', muster())
     expect(errorsOf([one], { env: { MUSTER_TOKEN_FILE: token } }).map(short)).toEqual([
-      `- MUSTER_TOKEN_FILE: names a token file, but a token is also set in ${one}:2: muster.token`,
+      `- MUSTER_TOKEN_FILE: this setting names a token file, but a token is also set in ${one}:2: muster.token`,
     ])
   })
 
@@ -196,7 +196,7 @@ describe('a token file', () => {
     ['missing', undefined, /does not exist$/],
     ['empty', '\n# nothing\n', /^contains no token$/],
     ['too long', 'x'.repeat(20_000), /has more than 16384 bytes$/],
-    ['of another program', 'hello', /^is not a network token: /],
+    ['of another program', 'hello', /^the value is not a network token: /],
   ])('that is %s is refused', (_what, text, message) => {
     const files = inFiles()
     if (text !== undefined) files.write('token', text)
@@ -240,7 +240,7 @@ describe('a token in the wrong place', () => {
   it('in MUSTER_TOKEN_FILE is refused without repeating it', () => {
     const file = inFiles().write('muster.yaml', 'muster: {distribution: {kind: none}}')
     expect(errorsOf([file], { env: { MUSTER_TOKEN_FILE: TOKEN } }).map(short)).toEqual([
-      '- MUSTER_TOKEN_FILE: is a token, not the name of a file',
+      '- MUSTER_TOKEN_FILE: the value is a token, not the name of a file',
     ])
   })
 })

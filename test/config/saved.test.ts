@@ -128,7 +128,7 @@ describe('a cloud-config', () => {
   })
 
   it.each([
-    [`networktoken: ${EDGEVPN}`, 'is not a Kairos key: did you mean `p2p.network_token`?'],
+    [`networktoken: ${EDGEVPN}`, 'this is not a Kairos key: did you mean `p2p.network_token`?'],
     ['network_token: ""', 'is empty: there is no network token'],
   ])('whose token is not there for %s says so at its line', (line, message) => {
     const file = files.write('typo.yaml', `#cloud-config\np2p:\n  minimum_nodes: 3\n  ${line}\n`)
@@ -253,7 +253,7 @@ describe('a token', () => {
 
   it('of EdgeVPN without its start is told so', () => {
     const text = `#cloud-config\np2p: {network_token: "${EDGEVPN.slice(3)}"}\n`
-    const message = 'is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
+    const message = 'the value is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
     expect(errorsOf([files.write('start.yaml', text)])[0]).toMatchObject({ line: 2, message })
   })
 

@@ -194,7 +194,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
       expect(seen.id).toBeNull()
       expect(self.role).toBe('pending')
       expect(problems.find(({ code }) => code === 'datastore.orphan')?.hint).toContain(
-        'restore the state directory',
+        'restore this machine’s muster state directory',
       )
     }
     for (const host of hosts) expect(await machineOf(cluster, host).pids()).toEqual([])

@@ -101,7 +101,7 @@ it('shuts a revoked disk, and takes its machine’s keys out of the others', asy
   await unlockServersOf(b).toEqual(['a'])
   // A keeper deletes its key for c apart from its own binding to c, in either order.
   await soon(async () => (await c.muster(['disk', 'check'])).stdout).toMatch(
-    /(\n[ab]: it does not answer on this LAN){2}/,
+    /(\n[ab]: the unlock server does not answer on this LAN){2}/,
   )
 })
 

@@ -44,7 +44,7 @@ async function make(system: string, file: string, options: DiskOptions, context:
   if (disk.isEncrypted || disk.machineErrors.some(({ key }) => key?.startsWith('disk_encryption')))
     throw new UsageError(
       '`disk_encryption` works only in images that muster builds itself',
-      'use `muster image build`',
+      'build the image with `muster image build`, or remove `disk_encryption` from the cloud-config',
     )
   const run = new DiskRun(disk, options, context)
   // Assume that a login is possible if muster cannot parse `users`. The image may be Kairos, which accepts more forms

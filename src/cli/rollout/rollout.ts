@@ -175,7 +175,7 @@ function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
   if (rollout.state === 'aborted' && rollout.command !== undefined)
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      'the rollout is aborted',
+      'the rollout is aborted, so the command will not run on the remaining machines',
       '`muster run --all` starts a new rollout',
     )
   const flag = isOs ? ' --os' : ''

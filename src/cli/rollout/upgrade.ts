@@ -227,7 +227,7 @@ export async function planUpgrade(
   if (source === null && files.length !== 1 && options.arch !== undefined)
     throw new UsageError(
       '--arch requires a container image',
-      'for other image types, prefix each image with ARCH= instead',
+      'omit --arch, and write the architecture before each image file or URL, such as arm64=os.img',
     )
   const images = isGiven ? words.map((word, i) => parseImage(word, signatures[i] ?? null)) : []
   const order = upgradeOrder(await context.connect(options).status(), policy)
@@ -342,12 +342,12 @@ export function parseImage(word: string, signature: string | null): Image {
     )
   if (needsDaemon(word))
     throw new UsageError(
-      `${JSON.stringify(word)} must be the only image`,
-      'pass only this image; use --arch to convert it for several architectures',
+      `${JSON.stringify(word)} must be the only image, because this kind of source cannot be combined with others`,
+      'remove the other images from the command; for a multi-architecture container image, select the architectures with --arch',
     )
   throw new UsageError(
     `${JSON.stringify(word)} is not an image`,
-    'specify the path of a file on this computer, or docker://REGISTRY/NAME:TAG for a container image. For a download, use [ARCH=]URL@sha256:DIGEST with the digest that `sha256sum IMAGE` prints. For the operating system’s own update tool, use ref:WORDS',
+    'specify the path of a file on this computer, or docker://REGISTRY/NAME:TAG for a container image. For a download, use [ARCH=]URL@sha256:DIGEST with the digest that `sha256sum IMAGE` prints. To pass a version or name to the OS’s own update tool, use ref:WORDS',
   )
 }
 

@@ -83,7 +83,7 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
     if (context.cluster() !== null)
       throw new CliError(
         'MUSTER_E_REFUSED',
-        'the daemon cannot provide the token: a token that was never rotated exists only in the machines’ configuration',
+        'the daemon cannot provide the token remotely: until the first `muster token rotate`, the token is stored only in the machines’ configuration files',
         'run the command on a machine of the cluster, or use --token-file',
       )
   }

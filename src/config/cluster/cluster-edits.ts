@@ -161,7 +161,7 @@ function localKeyError(key: string): Pick<ConfigIssue, 'message' | 'hint'> {
     return { message, hint: '`muster token rotate` gives the cluster a new token' }
   if (['expect', 'founders', 'settle'].includes(first))
     return {
-      message: 'applies only when a cluster is first formed, so changing it has no effect',
+      message: 'this setting applies only when a cluster is first formed, so changing it has no effect',
       hint: 'nothing needs to be done',
     }
   if (key === 'distribution.bin')

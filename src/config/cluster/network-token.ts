@@ -56,7 +56,7 @@ export function readTokenFile(
   if (holdsToken(named)) {
     errors.push({
       ...place,
-      message: 'is a token, not the name of a file',
+      message: 'the value is a token, not the name of a file',
       hint: 'save the token in a file, and set this key to the file’s path',
     })
     return null
@@ -120,11 +120,16 @@ export function readToken(
     } catch (error) {
       if (!(error instanceof TokenError)) throw error
       if (LONG_BASE64.test(text)) {
-        const message = 'is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
+        const message =
+          'the value is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
         errors.push({ ...place, message, hint: 'copy the whole token again' })
         return null
       }
-      errors.push({ ...place, message: `is not a network token: ${error.message}`, hint: error.hint })
+      errors.push({
+        ...place,
+        message: `the value is not a network token: ${error.message}`,
+        hint: error.hint,
+      })
       return null
     }
   }

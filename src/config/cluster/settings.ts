@@ -42,7 +42,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
     const isOwn = values.max_nodes !== undefined
     errors.push({
       ...muster.place(isOwn ? 'max_nodes' : 'vpn.cidr'),
-      message: `allows only ${maxNodes} nodes, but ${expect} are expected initially`,
+      message: `this setting allows only ${maxNodes} nodes, but ${expect} are expected initially`,
       hint: isOwn ? 'increase max_nodes' : 'use a larger address range',
     })
   }
@@ -94,7 +94,7 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
   if (maxNodes > addressCapacity(vpnCidr)) {
     errors.push({
       ...muster.place('max_nodes'),
-      message: `is ${maxNodes}, but the range ${vpnCidr} has addresses for only ${addressCapacity(vpnCidr)} nodes`,
+      message: `the node limit is ${maxNodes}, but the range ${vpnCidr} has addresses for only ${addressCapacity(vpnCidr)} nodes`,
       hint: 'use a larger vpn.cidr, or a smaller max_nodes',
     })
   }
@@ -130,7 +130,7 @@ function withoutOldVariables(
   for (const name of OLD_VARIABLES.filter((each) => each in k3s.server.env))
     bootstrapErrors.push({
       ...muster.place('distribution.env'),
-      message: `sets ${name}, which is reserved for muster`,
+      message: `this key sets the environment variable ${name}, which is reserved for muster`,
       hint: 'remove this variable. If you set it to tune failover, use muster.failover_after instead',
     })
   const { etcdHeartbeatMs: _, ...written } = fromOldKubernetes(k3s)
@@ -150,7 +150,7 @@ function serverPreference({ muster, kairos, errors }: SettingsInputs): Settings[
   if (preference !== undefined && preference !== 'avoid') {
     errors.push({
       ...muster.place('server_preference'),
-      message: `is ${preference}, but ${locationText(role === undefined ? kairos.place('p2p.role') : muster.place('role'))} specifies that this machine is never a server`,
+      message: `the server preference is ${preference}, but ${locationText(role === undefined ? kairos.place('p2p.role') : muster.place('role'))} specifies that this machine is never a server`,
       hint: 'remove one of the two conflicting settings',
     })
   }
@@ -183,7 +183,7 @@ function checkUnused(inputs: KubernetesInputs, kind: DistributionKind): void {
   for (const key of failover === undefined ? keys : [...keys, 'failover_after']) {
     errors.push({
       ...muster.place(key),
-      message: `cannot be used when distribution.kind is ${kind}`,
+      message: `this key cannot be used when distribution.kind is ${kind}`,
       hint: 'remove this key, or set distribution.kind to k3s',
     })
   }
@@ -216,8 +216,8 @@ function expectedMachines(inputs: SettingsInputs): number | null {
     if (other !== fromToken) {
       errors.push({
         ...place,
-        message: `is ${other}, but the token in ${locationText(text.place)} expects ${fromToken} machines`,
-        hint: 'remove this key, or give all machines a new token with the correct machine count',
+        message: `the initial number of machines is set to ${other} here, but the token in ${locationText(text.place)} expects ${fromToken} machines`,
+        hint: 'remove this key to use the token’s number, or give all machines a new token from `muster token new --expect N`',
       })
     }
     return fromToken
@@ -228,7 +228,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
       errors.push({
         ...NOWHERE,
         key: 'muster.expect',
-        message: `is missing: the token in ${locationText(text.place)} does not say how many machines form the cluster`,
+        message: `this key is missing: the token in ${locationText(text.place)} does not say how many machines form the cluster`,
         hint: 'set this key to the same number on every machine, or use a token from `muster token new`, which includes the number',
       })
     }
@@ -261,7 +261,7 @@ function checkNetworkId({ kairos, text, token, errors }: SettingsInputs): void {
   if (id === token.token.network) return
   errors.push({
     ...kairos.place('p2p.network_id'),
-    message: `differs from the token’s network, ${token.token.network}`,
+    message: `this network name differs from the token’s network, ${token.token.network}`,
     hint: 'remove this key, or create a token for this network: `muster token new --network NAME`',
   })
 }
@@ -272,7 +272,7 @@ function checkFounders({ muster, errors }: SettingsInputs, expect: number): void
   if (founders === undefined || new Set(founders).size >= quorum) return
   errors.push({
     ...muster.place('founders'),
-    message: `lists only ${new Set(founders).size} of the machines, but ${quorum} machines are needed to form a cluster of ${expect}`,
+    message: `this list allows only ${new Set(founders).size} of the machines to form the cluster, but a cluster of ${expect} needs at least ${quorum}`,
     hint: 'list more of the initial machines, or remove this key',
   })
 }

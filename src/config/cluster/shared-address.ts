@@ -59,12 +59,16 @@ export function readSharedAddress(
   const place = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
   const hint = 'use a free address on the network through which clients reach the servers'
   if (overlaps(`${address}/32`, cluster.vpnCidr))
-    errors.push({ ...place, message: `is in ${cluster.vpnCidr}, the range of the mesh`, hint })
+    errors.push({
+      ...place,
+      message: `this address is in ${cluster.vpnCidr}, the range of the mesh, and must be outside that range`,
+      hint,
+    })
   const taken = rangesOf(cluster).find(({ range }) => overlaps(`${address}/32`, range))
   if (taken !== undefined)
     bootstrapErrors.push({
       ...place,
-      message: `is in ${taken.range}, which ${cluster.kind} uses for ${taken.what}`,
+      message: `this address is in ${taken.range}, which ${cluster.kind} uses for ${taken.what}, and must be outside that range`,
       hint,
     })
   if (isIP(address) === 6 && isKubernetes(cluster.kind))

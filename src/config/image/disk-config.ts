@@ -75,9 +75,10 @@ export function readDiskConfig(
     if (!isToken && isAbsolute(file)) continue
     errors.push({
       ...document.place(at),
-      message: 'names a file that the machines will not have',
+      message:
+        'this key refers to a local file that is not copied into the disk image, so the machines cannot read it',
       hint: isToken
-        ? 'write the token itself: `token: muster1…`'
+        ? 'replace token_file with the token itself: `token: muster1…`'
         : isManifest(at)
           ? 'write the entry out in the list itself, without a YAML alias'
           : 'put the file into the operating system, and write its absolute path there, such as /etc/muster/password',

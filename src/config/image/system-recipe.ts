@@ -104,7 +104,7 @@ function folderErrors(folder: string, cloudConfig: string, document: ConfigDocum
   return MOUNT_POINTS.filter((name) => isFolder(resolve(folder, name))).map((name) => ({
     ...place,
     message: `machines would not see what is in ${folder}/${name}: another file system is mounted on /${name}`,
-    hint: 'put programs into usr/bin, and settings into etc',
+    hint: 'move the files to another subfolder, such as usr/bin for programs or etc for settings',
   }))
 }
 

@@ -37,7 +37,7 @@ export function readExternalDb({
     const there = locationText(muster.place('distribution.external_db'))
     errors.push({
       ...place,
-      message: `names a file, but a URL is also set in ${there}`,
+      message: `this key names a file with the database URL, but a URL is also set in ${there}`,
       hint: 'set either the URL or the file, not both',
     })
     return null

@@ -20,7 +20,7 @@ function readMirror(text: string, errors: ConfigIssue[]): string | null {
   errors.push({
     ...NOWHERE,
     key: 'MUSTER_K3S_MIRROR',
-    message: 'must be an http or https URL without a query, or off',
+    message: 'the value must be "off", or an http or https URL without a query string',
     hint: `specify the URL of a mirror of ${OFFICIAL_K3S.address}`,
   })
   return null
@@ -35,7 +35,7 @@ function readTested(text: string, errors: ConfigIssue[]): ReleaseSource['tested'
   errors.push({
     ...NOWHERE,
     key: 'MUSTER_K3S_TESTED',
-    message: 'must be a release of k3s, followed by its checksums if they are known',
+    message: 'the value must be a release of k3s, followed by its checksums if they are known',
     hint: `use the format "${OFFICIAL_K3S.tested.version} amd64=SHA256 arm64=SHA256"`,
   })
   return OFFICIAL_K3S.tested

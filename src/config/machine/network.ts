@@ -26,7 +26,7 @@ const rangeIn = (given: unknown): string =>
   typeof given === 'string' ? given : (Object.keys(given ?? {})[0] ?? '')
 
 const ownAddress = z.unknown().refine((given) => isRange(rangeIn(given)), {
-  message: 'is not an IP address with a prefix length',
+  message: 'the value is not an IP address with a prefix length',
   params: { hint: 'use CIDR notation, such as 192.0.2.11/24' },
   abort: true,
 })

@@ -45,7 +45,7 @@ export function writtenLater(document: ConfigDocument): ConfigIssue | null {
   if (key === undefined) return null
   return {
     ...document.place([key]),
-    message: 'embeds a muster configuration file, but muster cannot read embedded files',
+    message: 'this key embeds a muster configuration file, but muster cannot read embedded files',
     hint: 'save the embedded content as a separate file, and specify that file. Alternatively, move the `muster:` block to the top level',
   }
 }

@@ -100,12 +100,18 @@ function localFileErrors(input: ConfigDocument): ConfigIssue[] {
     const hint = localFileHint(at.at(-1), file)
     return hint === null
       ? []
-      : { ...input.place(at), message: 'names a file that the machines will not have', hint }
+      : {
+          ...input.place(at),
+          message:
+            'this key refers to a local file that is not included in the user data, so the machines cannot read it',
+          hint,
+        }
   })
 }
 
 function localFileHint(key: PropertyKey | undefined, value: string): string | null {
-  if (key === 'token_file') return 'write the token itself: `token: muster1…`'
-  if (key === 'checksum') return /[0-9a-f]{40}/i.test(value) ? null : 'write the 64 hexadecimal digits'
+  if (key === 'token_file') return 'replace token_file with the token itself: `token: muster1…`'
+  if (key === 'checksum')
+    return /[0-9a-f]{40}/i.test(value) ? null : 'replace the path with the checksum’s 64 hexadecimal digits'
   return isAbsolute(value) ? null : 'add the file to `write_files`, and write its absolute path here'
 }

@@ -245,7 +245,7 @@ function propose(
     const names = sources.map((id) => nameOf(plan, id)).join(', ') || 'none that answers'
     return {
       message: `${from} has no datastore data to recover from`,
-      hint: `servers that have datastore data: ${names}`,
+      hint: `set --from to a server that has the data: ${names}`,
     }
   }
   if (isThereDatastore(plan) && !isHealthy && sources.length === 0) {
@@ -345,7 +345,7 @@ function recoverError(
     const by = id === leader ? '' : `, says ${nameOf(plan, id)}`
     return {
       message: `there is nothing to recover: ${nameOf(plan, leader)} is the leader${by}`,
-      hint: '`muster status` shows what is missing; remove lost servers with `muster node remove`',
+      hint: 'run `muster status` to see which servers are unreachable; remove lost servers with `muster node remove`',
     }
   }
   // Count a `recalling` server as able to vote, because it is only briefly checking its disk after a restart.
@@ -437,7 +437,7 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
   if (target === null || target.era.start.base.plan.era !== generationOf(state))
     return no(
       'this node does not know the recovery proposal that you confirmed',
-      'run `muster recover --dry-run` again',
+      'run `muster recover --dry-run` again to get a current proposal, then confirm it with `muster recover`',
     )
   const known = certifiedOf(state)?.index ?? 0
   if (known > target.era.start.base.index && !isBegun)
@@ -446,7 +446,10 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
       'run `muster recover --dry-run` again',
     )
   if (target.isForPlan && state.replication.leader !== null && next?.proof !== 'operator')
-    return no('there is a leader now: there is nothing to recover', 'see `muster status`')
+    return no(
+      'the servers have elected a leader in the meantime: there is nothing to recover',
+      'run `muster status` to check the cluster’s health',
+    )
   const proposed: ClusterGeneration = { ...target.era, operator: operator ?? target.era.operator }
   const proof = proofOf(crypto, id, proposed)
   if (operator !== null && proof !== 'operator')

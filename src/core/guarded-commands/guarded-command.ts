@@ -47,8 +47,8 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
       step,
       asked.request,
       no(
-        `this node does not hold lock ${asked.attempt}`,
-        'run the command again to request a new disruption lock',
+        `the command cannot start: this node does not hold lock ${asked.attempt}, which would permit it to go offline`,
+        'run the command again to request a new lock',
       ),
     )
     return
@@ -57,7 +57,11 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
   // A `muster run` process repeats its request to start if the daemon crashed after approving it but before replying.
   // Give that process the same approval.
   if (decided?.began === true && decided.process === asked.process) {
-    answer(step, asked.request, yes(`lock ${act.attempt} is held: the command may start`))
+    answer(
+      step,
+      asked.request,
+      yes(`this node has permission to go offline (lock ${act.attempt}): the command may start`),
+    )
     return
   }
   if (decided !== null || errand.asking !== null) {
@@ -65,8 +69,8 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
       step,
       asked.request,
       no(
-        `disruption lock ${act.attempt} belongs to another command on this node`,
-        'run the command again to request a new disruption lock',
+        `the permission to go offline (lock ${act.attempt}) belongs to another command on this node`,
+        'run the command again to request a new lock',
       ),
     )
     return
@@ -116,7 +120,10 @@ export function tickGuardedCommand(step: Step): void {
   if (errand.asking !== null && !holds)
     answerPending(
       step,
-      no('this node no longer holds the disruption lock', 'see `muster history`, and run the command again'),
+      no(
+        'this node no longer holds the disruption lock (its permission to go offline), so the command was not started',
+        'check in `muster history` why the lock was released, then run the command again',
+      ),
     )
   if (!holds) {
     errand.wanted = null
@@ -165,7 +172,10 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
     persist(step, { errand: begun })
     log(step, 'info', 'errand.begun', { attempt })
     step.effects.push({ kind: 'errand', process })
-    answerPending(step, yes(`lock ${attempt} is held: the command may start`))
+    answerPending(
+      step,
+      yes(`this node has permission to go offline (lock ${attempt}): the command may start`),
+    )
     return begun
   }
   if (asking !== null && now < asking.until) return null

@@ -32,7 +32,7 @@ export function downgradeIn(current: Program, wanted: Program, running: readonly
     if (!artefacts.some(isChanged)) return null
     return {
       message: `distribution.download names another binary, but without distribution.version muster cannot tell whether it is older than ${now}`,
-      hint: `also set distribution.version; or add ${DOWNGRADE_FLAG} to downgrade`,
+      hint: `set distribution.version to the new binary’s version; or add ${DOWNGRADE_FLAG} to accept a possible downgrade`,
     }
   }
   if (current.version === null && current.artefacts.length === 0) return null

@@ -128,7 +128,7 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
     {
       code: 'os.stray-trial',
       severity: 'warning',
-      message: `this machine still runs an unconfirmed OS image, although its rollout step is over: ${isRejected ? 'the image has been rejected' : 'the image is kept if it proves healthy'}`,
+      message: `this machine still runs an unconfirmed OS image on trial, although the rollout no longer waits for this machine: ${isRejected ? 'the image has been rejected' : 'the image is kept if it proves healthy'}`,
       hint: 'if the image is rejected, reboot this machine to return to the previous image, but only while the other servers are healthy',
     },
   ]

@@ -48,14 +48,20 @@ export const changedManifests = (
 export function backupError(plan: Plan, node: NodeId): { message: string; hint: string } | null {
   const { settings, datastore } = plan
   if (settings.distribution === 'none')
-    return { message: 'this cluster has no datastore', hint: 'there is nothing to restore' }
+    return {
+      message: 'cannot restore the backup: this cluster has no datastore',
+      hint: 'restore the backup into a cluster that runs k3s, k0s or etcd',
+    }
   if (settings.k3s?.external === true)
     return {
-      message: 'the cluster uses an external datastore',
+      message: 'cannot restore the backup: the cluster uses an external datastore',
       hint: 'restore the external datastore with its own tools',
     }
   if (settingsUnderWay(plan) !== null || isOsUnderWay(plan) || plan.os?.restore != null)
-    return { message: 'a rollout is under way', hint: 'let the rollout finish: see `muster rollout status`' }
+    return {
+      message: 'cannot restore the backup while a rollout is under way',
+      hint: 'let the rollout finish: see `muster rollout status`',
+    }
   if (datastore.clusterId === null && datastore.remains === null)
     return {
       message: 'there is no datastore yet that the backup could replace',

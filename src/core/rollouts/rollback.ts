@@ -48,8 +48,8 @@ export function restoreErrorNow(
     }
   if (holder !== null && !isAlive(state, holder, now))
     return {
-      message: `${nameOf(plan, holder)} has the snapshot, but is unreachable`,
-      hint: 'bring that server back first',
+      message: `${nameOf(plan, holder)} has the snapshot that the rollback must restore, but is unreachable`,
+      hint: 'bring that server back online, then repeat the command',
     }
   const servers = plan.members.filter(({ id }) => isServer(plan, id) && isAlive(state, id, now))
   const hint = 'make that server an agent first, with `muster node demote`'
@@ -64,7 +64,11 @@ export function restoreErrorNow(
             !isImageOf(plan.os.target, reported.digest)
           ? null
           : 'has no previous image to roll back to'
-    if (why !== null) return { message: `${name} ${why}, so it could not join the datastore again`, hint }
+    if (why !== null)
+      return {
+        message: `cannot restore the snapshot: the server ${name} ${why}, so it could not rejoin the restored datastore`,
+        hint,
+      }
   }
   return null
 }

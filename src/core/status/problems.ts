@@ -123,7 +123,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'datastore.orphan',
       severity: 'error',
       message: 'this machine has datastore data, but no record of which cluster the data belongs to',
-      hint: `${asideText(state, 'here')}; if its cluster still runs, restore the state directory instead`,
+      hint: `${asideText(state, 'here')}; if the data belongs to a running cluster, restore this machine’s muster state directory instead`,
     })
   }
   return problems
@@ -186,7 +186,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'founding.datastore-found',
       severity: 'error',
       message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isDataSeen(state, now) ? 'bootstrap waits until the machines of that cluster have had time to boot' : 'the other machines form a cluster without that data'}`,
-      hint: `${asideText(state, 'there')}; if its cluster still runs, restore its state directory instead`,
+      hint: `${asideText(state, 'there')}; if the data belongs to a running cluster, restore that machine’s muster state directory instead`,
     })
   }
   const geneses = visibleGeneses(state, now)
@@ -208,7 +208,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'genesis.not-given',
       severity: 'warning',
       message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms the report, so this node does not wait for that cluster`,
-      hint: 'if that cluster exists, allow TCP between its machines and this one; if not, check who has the token',
+      hint: 'if that cluster exists, allow TCP between its machines and this one; if not, the report is false, so check whether the token has leaked',
     })
   }
   problems.push(...bootstrapLatencyProblems(state, eligibleFounders(state, now)))

@@ -49,7 +49,7 @@ const FAILURES_SHOWN = 4
 const SHORT_AFTER = 2
 const CONTENT_ERRORS = [400, 413, 422]
 const SHORT = {
-  message: 'the receiver refused this event’s text',
+  message: 'an event occurred in the cluster, but the webhook receiver refused this event’s text',
   hint: '`muster events` shows the full text of the event',
 } as const
 

@@ -23,8 +23,8 @@ const EVENTS_CALL = peerCall({
 })
 
 const MUTED = no(
-  'this machine sends no alerts, because `backups.drill` is set',
-  'test the alerts on the live cluster',
+  'this machine sends no alerts, because `backups.drill` marks its cluster as a copy for testing restores',
+  'run the command on the production cluster instead',
 )
 
 export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 'isQuiet'>): Feature {

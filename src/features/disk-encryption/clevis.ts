@@ -64,7 +64,7 @@ export class Clevis {
   /** Returns the addresses of the machines on the LAN that claim to have the key. Throws if there are none. */
   async find(key: string): Promise<string[]> {
     const hosts = await findUnlockServer(key, this.#signal)
-    if (hosts.length === 0) throw new EncryptionError('it does not answer on this LAN')
+    if (hosts.length === 0) throw new EncryptionError('the unlock server does not answer on this LAN')
     return hosts
   }
 

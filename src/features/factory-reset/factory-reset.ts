@@ -157,7 +157,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
         const { self, act, turns } = options.status()
         if ([act, ...turns].some((each) => each?.node === self.name))
           throw new NoResetError(
-            'the machine holds a disruption lock for another operation',
+            'the machine holds a disruption lock (permission to go offline) for another operation, so it cannot be reset now',
             'wait until `muster lock list` no longer shows the machine',
           )
         if (mark === null) return kind

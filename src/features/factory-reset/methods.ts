@@ -43,8 +43,8 @@ export function resetMethodOf({ root, stateDirectory, shell }: Machine): ResetMe
   const at = (path: string): string => join(root, path)
   if (existsSync(at('run/cos/recovery_mode')))
     throw new NoResetError(
-      'the machine is running its recovery system',
-      'choose "factory reset" in its boot menu',
+      'the machine is running its recovery system, where this command cannot reset it',
+      'reboot the machine, and choose "factory reset" in its boot menu',
     )
   const isOwn = existsSync(at(SCRIPT))
   if (!existsSync(at('run/cos')))
@@ -64,12 +64,15 @@ export function resetMethodOf({ root, stateDirectory, shell }: Machine): ResetMe
     )
   if (statSync(stateDirectory).dev !== statSync(at('usr/local')).dev)
     throw new NoResetError(
-      `the machine’s identity is in ${stateDirectory}, which a reset does not erase`,
+      `cannot reset the machine: its node identity is in ${stateDirectory}, which a reset does not erase`,
       WITHOUT_ERASING,
     )
   if (isOwn) {
     if (!existsSync(at('dev/disk/by-partlabel/persistent')))
-      throw new NoResetError('the machine’s disk has no partition named "persistent"', WITHOUT_ERASING)
+      throw new NoResetError(
+        'the machine’s disk has no partition named "persistent", which a factory reset must erase',
+        WITHOUT_ERASING,
+      )
     return {
       kind: 'muster',
       order: () => writeDurably(at(ORDER), ''),

@@ -298,7 +298,11 @@ function followed(status: RolloutStatus, seen: RolloutClusterState): RolloutStat
   if (own === null) {
     if (status.phase === 'Refused') return status
     if (status.rollout === undefined)
-      return { ...status, phase: 'Paused', message: 'not started: set `state: Running`' }
+      return {
+        ...status,
+        phase: 'Paused',
+        message: 'this Rollout has not started: set `state: Running` in its spec to start it',
+      }
     const isOver = status.phase === 'Done' || status.phase === 'Aborted'
     if (isOver || seen.rollout?.kind !== 'os' || seen.rollout.number <= status.rollout) return status
     return {

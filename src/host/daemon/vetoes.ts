@@ -30,7 +30,11 @@ async function collectVetoes(
       if (!veto) signal.throwIfAborted()
       return veto || []
     } catch (error) {
-      return { isUnknown: true, message: `a safety check failed: ${errorText(error)}`, hint: 'try again' }
+      return {
+        isUnknown: true,
+        message: `a safety check failed: ${errorText(error)}`,
+        hint: 'run the command again; if the check keeps failing, `muster logs` may show the cause',
+      }
     }
   })
   return (await Promise.all(vetoes)).flat()

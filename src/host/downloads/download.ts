@@ -281,7 +281,7 @@ export class Download {
         }
         await part.append(piece)
       } catch (error) {
-        throw new WriteError('cannot write to the disk', { cause: error })
+        throw new WriteError('cannot write the downloaded data to the disk', { cause: error })
       }
       this.#senders.add(source)
       this.#countReceived(source === 'origin' ? 'origin' : 'peers', piece.length)

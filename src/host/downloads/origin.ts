@@ -125,7 +125,7 @@ function parseUrl(text: string, base?: URL): URL {
   } catch {
     // An unparsable URL gets the same error as an unsupported scheme.
   }
-  throw new OriginError('the source is not an http or https URL', true)
+  throw new OriginError('the download source is not an http or https URL', true)
 }
 
 function get(url: URL, start: number, options: OriginOptions, signal: AbortSignal): Promise<IncomingMessage> {

@@ -59,7 +59,7 @@ describe('the machine’s part of a cloud-config', () => {
     ['users: [{name: a, ssh-import-id: [gh:a]}]', 'machines do not download SSH keys'],
     [`disable_root: true\nssh_authorized_keys: [${SSH_KEY}]`, 'give those keys to an account'],
     ['network: {version: 1}', 'network.version: is cloud-init’s older format'],
-    [card('addresses: [192.0.2.11]'), 'is not an IP address with a prefix length'],
+    [card('addresses: [192.0.2.11]'), 'the value is not an IP address with a prefix length'],
     [card('addresses: 192.0.2.11/24'), 'addresses: must be a list'],
     [card('routes: [{to: default}]'), 'routes.0: has no gateway'],
     [card('dhcp4: ja'), 'is neither true nor false'],

@@ -195,7 +195,7 @@ describe('the datastore', () => {
     expect(best.consequences.join()).toContain('data on host-0 is moved aside')
     expect(proposed(found('host-0')).source).toBe('host-0')
     expect(found('host-2').refused).toMatchObject({
-      hint: 'servers that have datastore data: host-1, host-0',
+      hint: 'set --from to a server that has the data: host-1, host-0',
     })
     const alone = proposed(survey(stage, left))
     expect(alone.consequences.join()).not.toContain('moved aside')
@@ -298,7 +298,7 @@ describe('a person’s word', () => {
     const said = (): string => answerTo(stage, left, id).message
     Object.assign(left.state.replication, { leader: other.id })
     left.state.replication.heardLeader = stage.now
-    expect(said()).toBe('there is a leader now: there is nothing to recover')
+    expect(said()).toBe('the servers have elected a leader in the meantime: there is nothing to recover')
     Object.assign(left.state.replication, { leader: null })
     const { durable, root } = left.state
     const certified = planIn(left)

@@ -207,7 +207,11 @@ describe('a command under an act', () => {
     stage.until(() => planIn(a).plan.act !== null)
     stage.tell(a, beginning(a))
     expect(give(stage, leader, { verb: 'act-break', attempt: attempt + 1 }).ok).toBe(true)
-    stage.until(() => answers().at(-1) === 'this node no longer holds the disruption lock')
+    stage.until(
+      () =>
+        answers().at(-1) ===
+        'this node no longer holds the disruption lock (its permission to go offline), so the command was not started',
+    )
   })
 
   test('that was given back never begins, also after a restart of the daemon', async () => {

@@ -78,6 +78,6 @@ test('a replacement that joined before the removal keeps running, but is not pro
   const temporary = nameOf(planIn(leader).plan, replacement.id)
   expect(send({ verb: 'promote', node: temporary })).toMatchObject({
     later: true,
-    message: `${temporary} is about to be renamed to ${name}`,
+    message: `${temporary} is about to be renamed to ${name}, and cannot be promoted until then`,
   })
 })

@@ -105,7 +105,7 @@ describe('a command', () => {
     const beside = (commands: Plan['commands']): Plan | string => obey({ ...plan, commands }, asked(CLOSE))
     expect(beside([{ id: NUMBER, index: AT - 1 }])).toBe('this command was already carried out')
     for (const index of [AT + 1, AT - COMMAND_WINDOW - 1])
-      expect(obey(plan, asked(CLOSE, [], { ordered: { index } }))).toContain(`issued at plan index ${index}`)
+      expect(obey(plan, asked(CLOSE, [], { ordered: { index } }))).toContain(`issued for revision ${index}`)
     const others = (index: number) => Array.from({ length: COMMANDS_MAX }, () => ({ id: OTHER, index }))
     expect(beside(others(AT))).toBe('the cluster received too many commands in a short time')
     expect(beside(others(AT - COMMAND_WINDOW - 1))).toMatchObject({ commands: [{ id: NUMBER, index: AT }] })
@@ -201,7 +201,9 @@ describe('an act that a person ends', () => {
 
   test('is that of this number, and leaves what it was about as it should be', () => {
     const { plan, datastore, settings, server: node, other } = here
-    expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toBe('lock 4 is not held')
+    expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toBe(
+      'lock 4 is not held by any machine, so there is nothing to release',
+    )
     expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({
       datastore: { aborted: [node] },
     })
@@ -283,9 +285,11 @@ describe('what a person sets', () => {
     const rotate = asked({ verb: 'rotate', acceptDowntime: false }, [], { rotated })
     expect(obey(plan, rotate)).toMatchObject({ agentGeneration: 1 })
     expect(obey(plan, { ...rotate, rotated: rotated.slice(1) })).toBe(
-      'the servers have changed since the command was issued',
+      'servers were added or removed after the token rotation was requested',
     )
-    expect(obey(image({ under: [{ node: agent, attempt: 1 }] }), rotate)).toBe('a rollout is under way')
+    expect(obey(image({ under: [{ node: agent, attempt: 1 }] }), rotate)).toBe(
+      'cannot rotate the tokens while a rollout is under way',
+    )
     const restore = asked({ verb: 'restore', node, backup: OTHER }, [node])
     expect(obey(holding(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('lock 5 is held')
     expect(obey(holding(plan, { kind: 'join', node, attempt: 5 }), restore)).toMatchObject({

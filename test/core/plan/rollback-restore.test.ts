@@ -177,7 +177,9 @@ describe('a datastore that goes back with the machines', () => {
     if (stuck === undefined || slot === undefined) throw new Error('no other server')
     stage.tell(stuck, { kind: 'os', facts: { ...slot.facts, isReversible: false } })
     stage.pass(5_000)
-    expect(back(stage)).toMatch(/^host-\d has no previous image to roll back to, so it could not join/)
+    expect(back(stage)).toMatch(
+      /^cannot restore the snapshot: the server host-\d has no previous image to roll back to, so it could not rejoin/,
+    )
   })
 
   test('is refused where there is none, where it cannot be read, and where its server is away', async () => {
@@ -186,7 +188,7 @@ describe('a datastore that goes back with the machines', () => {
     stage.switchOff(holder)
     go(stage, () => others.some(({ state }) => state.replication.leadership !== null), told(stage))
     stage.pass(10_000)
-    expect(back(stage)).toMatch(/has the snapshot, but is unreachable/)
+    expect(back(stage)).toMatch(/has the snapshot that the rollback must restore, but is unreachable/)
     stage.switchOn(holder)
     go(stage, () => isOver(stage) && holder.state.distribution.ready, told(stage))
     const { os } = planIn(leaderOf(stage)).plan

@@ -152,7 +152,9 @@ describe('the receiver', () => {
     cluster.halt('rack-2')
     cluster.halt('rack-3')
     await eventually(() => expect(messages().at(-1)).toBe('rack-3 failed with the new settings'))
-    expect(messages().at(-2)).toBe('the receiver refused this event’s text')
+    expect(messages().at(-2)).toBe(
+      'an event occurred in the cluster, but the webhook receiver refused this event’s text',
+    )
   })
 
   it('is told each event in order, signed, through its failures', async () => {

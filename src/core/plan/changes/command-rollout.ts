@@ -24,13 +24,13 @@ export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): Guar
   const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
   if (errand !== undefined && !isAgain)
     return {
-      message: `${shownCommand(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
+      message: `the earlier command ${shownCommand(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
       hint: '`muster rollout status` shows the command’s progress; `muster rollout abort` cancels it',
       later: errand.state === 'running',
     }
   if (settingsUnderWay(plan) !== null)
     return {
-      message: 'a rollout of new settings is under way',
+      message: 'cannot run a command on all machines while a rollout of new settings is under way',
       hint: 'let the rollout finish: see `muster rollout status`',
       later: true,
     }

@@ -92,10 +92,10 @@ export function applyCommand(
 
 function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRefusal | null {
   if (plan.commands.some(({ id }) => id === ordered.id))
-    return refusal('this command was already carried out', 'see `muster history`')
+    return refusal('this command was already carried out', 'run `muster history` to see the result')
   if (ordered.index > at || at > ordered.index + COMMAND_WINDOW) {
     return refusal(
-      `the command has expired or does not match the cluster state: it was issued at plan index ${ordered.index}, but the current index is ${at}`,
+      `the command has expired or does not match the cluster state: it was issued for revision ${ordered.index} of that state, but the current revision is ${at}`,
       'check `muster status`, then repeat the command',
     )
   }
@@ -354,7 +354,10 @@ function replace(
 ): CommandEffect | CommandRefusal {
   const before = memberOf(plan, old)
   if (before === undefined)
-    return refusal('the old node is not a member of the cluster', 'nothing needs to be done')
+    return refusal(
+      'the node to be replaced is not a member of the cluster',
+      'check the node’s name with `muster node list`',
+    )
   const member = memberOf(plan, by)
   if (old === by || member?.role === 'server')
     return refusal(
@@ -395,7 +398,10 @@ function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal 
   if (rolloutStep !== null)
     return { changes: rolloutStep.changes, node: rolloutStep.node, name: 'act-broken' }
   if (act === null || act.attempt !== attempt)
-    return refusal(`lock ${attempt} is not held`, 'run `muster lock list` to see the current locks')
+    return refusal(
+      `lock ${attempt} is not held by any machine, so there is nothing to release`,
+      'run `muster lock list` to see the current locks',
+    )
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
   // Breaking the disruption lock during a restore from backup normally cancels the restore. With k0s the restore stays
   // planned and is retried, because older muster releases do that and all servers must compute the same plan.
@@ -445,7 +451,7 @@ function configure(
   if ((settings.k3s !== null) !== isKubernetes(settings.distribution))
     return refusal(
       'Kubernetes settings are required with k3s or k0s, and not allowed with other distributions',
-      'do not add or remove the Kubernetes settings',
+      'run `muster config edit` to start from the cluster’s current settings, and make your change there',
     )
   if (writtenKeys(settings).length > KEYS_MAX)
     return refusal(
@@ -478,7 +484,7 @@ function rollOut(
   if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)
   if (isOsUnderWay(plan))
     return refusal(
-      'a node is rebooting into a different OS image',
+      'cannot change the Kubernetes settings while a node is rebooting into a different OS image',
       `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`,
     )
   const error = kubernetesChangeError(plan, change)
@@ -507,13 +513,19 @@ function rotate(
   if (distribution === 'etcd') return effect({ agentGeneration })
   const servers = plan.members.filter(({ role }) => role === 'server').map(({ id }) => id)
   if (rotated.map(({ node }) => node).join() !== servers.join())
-    return refusal('the servers have changed since the command was issued', 'repeat the command')
+    return refusal(
+      'servers were added or removed after the token rotation was requested',
+      'repeat the command',
+    )
   const secrets = { agentGeneration, secrets: [...rotated] }
   if (distribution === 'none') return effect(secrets)
   if (plan.act !== null) return lockHeld(plan)
   if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)
   if (settingsUnderWay(plan) !== null || isOsUnderWay(plan))
-    return refusal('a rollout is under way', 'let the rollout finish: see `muster rollout status`')
+    return refusal(
+      'cannot rotate the tokens while a rollout is under way',
+      'let the rollout finish: see `muster rollout status`',
+    )
   const tooFew = restartError(plan)
   if (plan.datastore.clusterId !== null && tooFew !== null && !acceptDowntime)
     return refusal(tooFew, 'accept the downtime with --accept-downtime, or add servers first')

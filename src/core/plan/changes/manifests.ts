@@ -52,7 +52,7 @@ function settingsWith(
     )
   if (datastore.remains !== null)
     return refusal(
-      'the datastore is being rebuilt',
+      'cannot change manifests while the datastore is being rebuilt',
       'wait until `muster status` shows that the cluster is ready, then repeat the command',
       true,
     )

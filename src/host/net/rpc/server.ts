@@ -150,7 +150,7 @@ const NOT_SERVER = new PeerCallError(
 const BUSY = new PeerCallError(
   'MUSTER_E_BUSY',
   'the machine is already answering too many requests',
-  'try again in a minute, and follow fewer logs at a time',
+  'try again in a minute, or stop some of the running `muster logs --follow` commands',
 )
 
 async function refuse(conversation: TypedStream, error: unknown): Promise<void> {

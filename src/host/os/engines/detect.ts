@@ -104,7 +104,7 @@ async function toolFor(
     new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
       `os.slots is ${kind}, but os.${key} is not set`,
-      `set os.${key}`,
+      `add os.${key} to this machine’s configuration, and restart muster`,
     )
   switch (kind) {
     case 'exec':

@@ -113,13 +113,13 @@ export class FlatcarTool implements SlotTool {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
         'cannot roll back: the previous OS version was not found',
-        'Flatcar’s documentation explains manual rollbacks',
+        'install the earlier release with `muster upgrade ref:VERSION`',
       )
     }
     if (previous !== booted && WRITING.test((await this.#operation().catch(() => undefined)) ?? '')) {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
-        'update_engine has overwritten the previous system with another release',
+        'cannot roll back: Flatcar’s update_engine has overwritten the previous system with another release',
         'install the required release explicitly: `muster upgrade ref:VERSION`',
       )
     }

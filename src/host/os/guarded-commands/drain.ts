@@ -30,7 +30,11 @@ const POLL_MS = 500
 const RETRY_MS = 2_000
 const IDLE_MS = 3_600_000
 
-const DRAINING = no('this machine is being drained', 'retry the request until the drain has finished', true)
+const DRAINING = no(
+  'this machine is being drained',
+  'wait for its pods to be evicted, then repeat the request',
+  true,
+)
 
 export function startGuardedCommandDrain({
   mark,
@@ -69,7 +73,7 @@ export function startGuardedCommandDrain({
     ask(attempt) {
       if (heldLock() !== attempt)
         return no(
-          `cannot drain this node, because it does not hold disruption lock ${attempt}`,
+          `cannot drain this node, because it does not hold the permission to go offline (disruption lock ${attempt})`,
           'repeat the `muster run` command to request a new lock',
         )
       if (local?.attempt === attempt) return local.answer

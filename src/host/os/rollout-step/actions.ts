@@ -156,7 +156,11 @@ export class RolloutStepActions {
     const { stageArms, armReboots, rollbackReboots } = engine.declares
     const { image } = this.#record
     if (image?.number !== number)
-      throw new SlotError('MUSTER_E_SLOT_NOT_STAGED', 'the image is not staged', 'wait')
+      throw new SlotError(
+        'MUSTER_E_SLOT_NOT_STAGED',
+        'cannot boot the new OS yet, because the image is not staged on this machine',
+        'wait for the machine to download the image: `muster rollout status` shows the progress',
+      )
     // On some systems, installing an image also selects it for the next boot (`stageArms`). Install it before the
     // drain, so that the node does not sit drained during a long download. But if undoing the installation needs a
     // reboot (`rollbackReboots`), drain first, because the drain may fail.

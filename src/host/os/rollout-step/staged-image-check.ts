@@ -163,7 +163,7 @@ const imageError = (finding: Finding, detail: string, tool: string): SlotError =
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `muster would be unable to check the image after the reboot: ${MESSAGES[finding](finding === 'toolless' ? tool : detail)}`,
-    'this machine keeps running its current system',
+    'correct the image, and run `muster upgrade` again; this machine keeps running its current system',
   )
 
 const findingsIn = (text: string, level: number): ReadonlyMap<Finding, string> =>

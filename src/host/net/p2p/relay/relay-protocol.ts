@@ -79,7 +79,9 @@ export async function requestRelay(name: string, through: Connection, streamsMax
   const kind = { ...relayRequest(RELAY_PROTOCOL), streamsMax }
   const { response: answer, conversation } = await startRequest(viaConnection(through), kind, name)
   if (answer === 'yes') return conversation.frames.unwrap()
-  const refusal = new RelayRefusedError(`the relay responded with ${JSON.stringify(answer)}`)
+  const refusal = new RelayRefusedError(
+    `the relay refused to forward the connection, and responded with ${JSON.stringify(answer)}`,
+  )
   conversation.stream.abort(refusal)
   throw refusal
 }

@@ -29,7 +29,10 @@ export function drained(stream: Stream, stallMs: number): Promise<void> {
     }
     const onDrain = (): void => queueMicrotask(check)
     const onClose = (): void => end(new Error('stream closed'))
-    const timer = setTimeout(() => end(new UnreachablePeerError('the peer has stopped reading')), stallMs)
+    const timer = setTimeout(
+      () => end(new UnreachablePeerError('cannot send more data, because the peer has stopped reading')),
+      stallMs,
+    )
     stream.addEventListener('drain', onDrain)
     stream.addEventListener('close', onClose)
   })

@@ -135,7 +135,9 @@ export async function startMessages({
     open?.stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) }).catch(() => undefined)
     const signal = AbortSignal.timeout(OPEN_TIMEOUT_MS)
     const stream = await connection.newStream(MESSAGE_PROTOCOLS, { signal }).catch((error: unknown) => {
-      throw signal.aborted ? new UnreachablePeerError('the peer does not answer on a new stream') : error
+      throw signal.aborted
+        ? new UnreachablePeerError('timed out while opening a message stream to the peer')
+        : error
     })
     channel.open = { stream, connection }
     return stream

@@ -460,8 +460,8 @@ function fileOf(target: StageTarget): PreparedImage {
   if (path !== null && size !== null) return { ...target, path, size }
   throw new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',
-    'this machine’s A/B slots need an image file, not a reference',
-    'pass an image file, URL or container image to `muster upgrade` instead of ref:',
+    'this machine’s A/B slots need an image file, so a `ref:` source (a name for an OS update tool) cannot be installed',
+    'pass an image file, URL or container image to `muster upgrade` instead',
   )
 }
 
