@@ -62,7 +62,9 @@ export class BackupPlaces {
   peersOf({ servers, self }: BackupCluster): BackupPeer[] {
     const streams = this.#streams
     if (streams === null) return []
-    return servers.filter(({ id }) => id !== self.id).map(({ id, name }) => new BackupPeer(id, name, streams))
+    return servers
+      .filter(({ id }) => id !== self.id)
+      .map(({ id, name }) => new BackupPeer(id, name, streams, this.#options.clock))
   }
 
   list(cluster: BackupCluster | null): Promise<BackupListing> {

@@ -7,7 +7,6 @@
  *     <state>/backups/work/            temporary
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import type { Digest, NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -209,7 +208,9 @@ export function startBackups(options: BackupOptions): Backups {
       stopping.abort(new Error('the daemon stops'))
       // Wait only briefly for a running backup. An interrupted backup leaves just a temporary file,
       // which is later replaced.
-      await Promise.race([places.jobs.idle(), sleep(STOP_WAIT_MS, undefined, { ref: false })])
+      const waiting = new AbortController()
+      await Promise.race([places.jobs.idle(), options.clock.sleep(STOP_WAIT_MS, waiting.signal)])
+      waiting.abort()
     },
   }
 }

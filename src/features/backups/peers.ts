@@ -2,11 +2,12 @@
  * Transfers backups between servers with the file transfer protocol. Agents are refused: they know the token that
  * decrypts a backup, and must not learn the servers' secrets (rule 9 of docs/protocol.md).
  */
+
 import { open, stat } from 'node:fs/promises'
-import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import type { NodeId } from '../../core/base/ids.ts'
 import { digestSchema } from '../../core/base/record.ts'
+import type { Clock } from '../../host/base/clock.ts'
 import { ByteRateLimit } from '../../host/downloads/byte-rate-limit.ts'
 import { type FileResponse, getFile } from '../../host/downloads/get-file.ts'
 import { type ServedFile, serveFiles, wholeFile } from '../../host/downloads/serve-files.ts'
@@ -93,11 +94,13 @@ export class BackupPeer implements BackupSource {
   readonly id: NodeId
   readonly name: string
   readonly #streams: Streams
+  readonly #clock: Clock
 
-  constructor(id: NodeId, name: string, streams: Streams) {
+  constructor(id: NodeId, name: string, streams: Streams, clock: Clock) {
     this.id = id
     this.name = name
     this.#streams = streams
+    this.#clock = clock
   }
 
   async list(): Promise<StoredBackup[]> {
@@ -146,7 +149,7 @@ export class BackupPeer implements BackupSource {
         if (!isWhole) throw new Error('it does not have that file')
         timer.refresh()
         if (!gives) {
-          await sleep(BUSY_MS)
+          await this.#clock.sleep(BUSY_MS)
           continue
         }
         let left = bytes

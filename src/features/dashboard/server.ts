@@ -65,11 +65,11 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
   const servers = new Map<string, Server>()
   const listenErrors = new Map<string, string>()
   let meshAddress: string | null = null
-  let timer: NodeJS.Timeout | null = null
-  let isClosed = false
+  let retry: Promise<void> | null = null
+  const closing = new AbortController()
 
   const wanted = (): string[] => {
-    if (port === 0 || isClosed) return []
+    if (port === 0 || closing.signal.aborted) return []
     const named = [...new Set(listen)]
     // Do not listen separately on the mesh address if a wildcard address such as 0.0.0.0 already covers it.
     return meshAddress === null ||
@@ -101,10 +101,13 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
       servers.delete(address)
       server.close()
       listenErrors.set(address, error.code ?? error.message)
-      timer ??= setTimeout(() => {
-        timer = null
-        updateServers()
-      }, RETRY_MS).unref()
+      retry ??= clock.sleep(RETRY_MS, closing.signal).then(
+        () => {
+          retry = null
+          updateServers()
+        },
+        () => undefined,
+      )
     })
     server.listen({ host: address, port, ipv6Only: address.includes(':') })
   }
@@ -117,8 +120,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
     },
     problems: () => [...listenErrors].map(([address, code]) => listenProblem(address, port, code)),
     async close() {
-      isClosed = true
-      if (timer !== null) clearTimeout(timer)
+      closing.abort()
       const open = [...servers.values()]
       servers.clear()
       await Promise.all(open.map(closeGently))

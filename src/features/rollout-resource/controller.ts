@@ -3,13 +3,13 @@
  * active only on the leader. reconcile.ts makes the decisions.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { HistoryEntry } from '../../core/status/status.ts'
 import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
+import type { Clock } from '../../host/base/clock.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import {
@@ -93,7 +93,7 @@ class LeaderTerm {
     const { server, credentials } = parseKubeconfig(await this.#options.kubeconfig())
     const api = connectKubernetes(server, credentials)
     try {
-      await define(api)
+      await define(api, this.#options.clock)
       const watching = this.#watch(api)
       await Promise.race([this.#reconcileWhileLeading(api), watching])
     } finally {
@@ -235,13 +235,13 @@ const listSchema = z.object({
 /** The API server needs a moment before it serves a new CustomResourceDefinition. */
 const ESTABLISHED_MS = 1_000
 
-async function define(api: KubernetesApi): Promise<void> {
+async function define(api: KubernetesApi, clock: Clock): Promise<void> {
   const { name, annotations } = DEFINITION.metadata
   const path = `${DEFINITIONS_PATH}/${name}`
   const stored = await readObject(api, path, z.object({ metadata: metadataSchema }))
   if (stored === null) {
     await api.request('POST', DEFINITIONS_PATH, DEFINITION)
-    await sleep(ESTABLISHED_MS)
+    await clock.sleep(ESTABLISHED_MS)
     return
   }
   const { metadata } = stored

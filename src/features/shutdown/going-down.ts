@@ -1,6 +1,5 @@
 /** Runs each stage of a shutdown (core/stages.ts), up to powering off this machine. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { type ShutdownRecord, stayingOn, WARNING_MAX } from '../../core/shutdown/order.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
@@ -125,7 +124,7 @@ export class GoingDown {
   }
 
   async #stopApps(): Promise<void> {
-    const { withApi, log } = this.#machine
+    const { withApi, clock, log } = this.#machine
     const asked = new Set<string>()
     while (!this.#ending.signal.aborted && this.#record.current().stage === 'apps') {
       const going = this.progress().machines.flatMap(({ name, state }) => (state === 'going' ? name : []))
@@ -138,7 +137,7 @@ export class GoingDown {
       } catch (error) {
         log('warn', 'shutdown.apps-not-stopped', { message: errorText(error) })
       }
-      await sleep(APPS_POLL_MS)
+      await clock.sleep(APPS_POLL_MS)
     }
   }
 
@@ -151,15 +150,15 @@ export class GoingDown {
   }
 
   async #powerOff(): Promise<void> {
-    const { power, uptime } = this.#machine
-    await Promise.race([this.#record.kept(), sleep(DISK_MS)])
+    const { power, clock, uptime } = this.#machine
+    await Promise.race([this.#record.kept(), clock.sleep(DISK_MS)])
     for (let tries = 1; !this.#ending.signal.aborted; tries += 1) {
       const error = await power.off(this.#record.current().until - uptime().now)
       this.#isPoweringOff = error === null
       if (error === null || this.#ending.signal.aborted) return
       if (tries === POWER_TRIES)
         return this.#record.change(stayingOn(this.#record.current(), error, uptime().now))
-      await sleep(POWER_PAUSE_MS)
+      await clock.sleep(POWER_PAUSE_MS)
     }
   }
 }

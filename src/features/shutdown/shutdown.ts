@@ -2,7 +2,6 @@
  * Runs this machine's part of `muster shutdown`, driven by the state that it stores on disk (core/shutdown/order.ts).
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { aborted, isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -136,7 +135,7 @@ export class Shutdown {
       if (!isDeepStrictEqual(progress, last)) yield progress
       if (isOver) return
       last = progress
-      await Promise.race([sleep(GOING_POLL_MS), this.#changed.promise])
+      await Promise.race([this.#machine.clock.sleep(GOING_POLL_MS), this.#changed.promise])
     }
   }
 

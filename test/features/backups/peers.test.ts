@@ -4,6 +4,7 @@ import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import { BackupFolder } from '../../../src/features/backups/destination.ts'
 import { BackupPeer, serveBackups } from '../../../src/features/backups/peers.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { ByteRateLimit } from '../../../src/host/downloads/byte-rate-limit.ts'
 import type { Streams } from '../../../src/host/net/p2p/streams/streams.ts'
 import { makePeers } from '../../host/net/p2p/peers.ts'
@@ -29,7 +30,7 @@ beforeEach(async () => {
   servers = new Set([other.id])
   found = async () => undefined
   asking = other.network.streams
-  server = new BackupPeer(one.id, 'rack-1', asking)
+  server = new BackupPeer(one.id, 'rack-1', asking, SYSTEM_CLOCK)
   await serveBackups(one.network.streams, {
     local: new BackupFolder('here', directory, true),
     pace: new ByteRateLimit(null),

@@ -1,10 +1,12 @@
 /** Rule 15, on machines that call each other in memory. Their clocks move only when a test says so. */
+
 import { afterEach, describe, expect, it } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import { OVERDUE_MS, RETURN_MS, recordAt, type ShutdownRecord } from '../../../src/core/shutdown/order.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
 import { Shutdown } from '../../../src/features/shutdown/shutdown.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { ORDER, planWith, TIMEOUT_MS } from '../../core/shutdown/fixtures.ts'
 import { membersIn, node, readyStatus } from '../../host/api/fixtures.ts'
 
@@ -62,6 +64,7 @@ function startDaemon(machine: Machine): void {
       status: () => statusOf(machine),
       members: () => membersIn(statusOf(machine)),
       uptime,
+      clock: SYSTEM_CLOCK,
       id: idOf(machine.index),
       plan: () =>
         planWith(machines.map(({ index }) => node(index, { role: index < 3 ? 'server' : 'agent' }))),
