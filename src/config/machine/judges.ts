@@ -1,8 +1,9 @@
 /** Validates a cloud-config with the image's own netplan and cloud-init, and maps their errors to source lines. */
-import { execa } from 'execa'
+
 import { isPair, isSeq, LineCounter, parseDocument, visit } from 'yaml'
 import * as z from 'zod'
 import { jsonOrNull } from '../../host/base/files/json.ts'
+import { runProgram } from '../../host/base/run-program.ts'
 import { type ConfigIssue, NOWHERE } from '../config-error.ts'
 import { accountsIn, yamlFor } from './at-boot.ts'
 import type { MachineReview } from './machine-config.ts'
@@ -39,14 +40,13 @@ export async function judge(
   const netplans = machinesIn(network)
     .flatMap((interfaces) => netplanOf(network, interfaces) ?? [])
     .map(yamlFor)
-  const { stdout, stderr } = await execa(
+  const { stdout, stderr } = await runProgram(
     'unshare',
     [...UNSHARE_FLAGS, 'sh', '-ec', OVERLAY_SCRIPT, 'sh', root],
     {
       input: JSON.stringify({ netplans, cloudInit: yamlFor(cloudInitOf(config, ...accountsIn(root))) }),
       env: { PATH: '/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C.UTF-8' },
-      extendEnv: false,
-      reject: false,
+      isEnvWhole: true,
     },
   )
   const { data: answer } = answerSchema.safeParse(jsonOrNull(stdout))

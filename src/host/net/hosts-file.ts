@@ -7,13 +7,14 @@
  *
  *     10.86.0.2 rack-2.shop-12.muster # muster0
  */
+
 import { open, readFile, realpath, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { execa } from 'execa'
 import { errorCode } from '../../core/base/error-text.ts'
 import type { MeshName } from '../../core/mesh-order.ts'
 import { syncDirectory } from '../base/files/durable-file.ts'
 import { nullIfMissing } from '../base/files/read.ts'
+import { runProgram } from '../base/run-program.ts'
 
 export const HOSTS_FILE = '/etc/hosts'
 
@@ -113,7 +114,7 @@ async function replaceAtomically(
   const temporary = join(dirname(path), name)
   try {
     // Start from a copy to preserve the owner, mode and SELinux label. If `cp` fails, the new file gets the defaults.
-    await execa('cp', ['-a', path, temporary], { reject: false, stdio: 'ignore' })
+    await runProgram('cp', ['-a', path, temporary])
     await writeFile(temporary, text, { encoding: ENCODING, mode: 0o644, flush: true })
     await assertUnchanged()
     await rename(temporary, path)

@@ -1,6 +1,6 @@
 /** Builds the installer: the OS image's kernel, and an initrd with drivers, busybox and config/installer/init.sh. */
 import { randomBytes } from 'node:crypto'
-import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { execa } from 'execa'
 import { findInode } from '../../host/os/images/debugfs.ts'
@@ -64,7 +64,7 @@ export async function makeInstaller(
   await rm(system)
   await writeFile(join(root, 'bin/busybox'), busybox, { mode: 0o755 })
   // Link /sbin to /bin, where busybox is, because the kernel runs /sbin/modprobe to load modules on demand.
-  await execa('ln', ['-s', 'bin', join(root, 'sbin')])
+  await symlink('bin', join(root, 'sbin'))
   await writeFile(join(root, 'init'), INSTALLER, { mode: 0o755 })
   await writeFile(
     join(root, 'boot-entry'),

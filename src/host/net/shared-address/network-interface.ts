@@ -1,4 +1,5 @@
 /** Adds, removes, probes and announces a secondary IP address on a network interface, using `ip`. */
+
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -6,10 +7,10 @@ import { writeFile } from 'node:fs/promises'
 import { isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { execa } from 'execa'
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { ipv4FromNumber, ipv4ToNumber } from '../../../core/base/ipv4.ts'
+import { runProgram } from '../../base/run-program.ts'
 import { runNetworkTool, toolEnvironment } from '../mesh/network-tools.ts'
 import { isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
 
@@ -221,14 +222,12 @@ const ARPING_MS = 3_000
  * @returns false if the arping of iputils or busybox is missing or fails
  */
 async function sendGratuitousArp(address: string, device: string): Promise<boolean> {
-  const { failed } = await execa('arping', ['-U', '-c', '1', '-I', device, address], {
+  const { ok } = await runProgram('arping', ['-U', '-c', '1', '-I', device, address], {
     env: toolEnvironment(),
-    extendEnv: false,
-    stdio: 'ignore',
-    reject: false,
-    timeout: ARPING_MS,
+    isEnvWhole: true,
+    timeoutMs: ARPING_MS,
   })
-  return !failed
+  return ok
 }
 
 /**

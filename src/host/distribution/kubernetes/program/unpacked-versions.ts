@@ -2,12 +2,13 @@
  * Verifies and prunes the `data/<hash>` directories into which k3s extracts itself (up to 300 MB each). k3s never
  * deletes them, as containers may use their binaries. It does not fsync them, and checks only that `bin/k3s` exists.
  */
+
 import { existsSync } from 'node:fs'
 import { readdir, readFile, readlink, rename, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { execa } from 'execa'
 import { sha256Of } from '../../../base/files/checksum.ts'
 import { syncDirectory, syncTree, writeDurably } from '../../../base/files/durable-file.ts'
+import { runProgram } from '../../../base/run-program.ts'
 import { filesIn, isBlank } from '../power-cut/torn-files.ts'
 
 const UNPACKED = /^[0-9a-f]{64}$/
@@ -23,7 +24,7 @@ export async function unpackAhead(program: string, data: string, signal: AbortSi
   if (existsSync(join(data, 'data'))) return
   // `k3s ctr` is run only because it makes k3s extract itself, so it does not matter that ctr then rejects --data-dir.
   // The flag is needed because old k3s releases ignore K3S_DATA_DIR.
-  await execa(program, ['ctr', '--data-dir', data], { reject: false, stdio: 'ignore', cancelSignal: signal })
+  await runProgram(program, ['ctr', '--data-dir', data], { signal })
 }
 
 /** Deletes extracted k3s versions, except for the last two and any that a running process uses. */
