@@ -2,7 +2,7 @@
 import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 
 /** Code in cli/ and import/ runs outside the daemon, and purity.ts covers core/. */
-const DAEMON_CODE = /^src\/features\/[\w-]+\/(?!cli\/|core\/|import\/)/
+export const DAEMON_CODE = /^src\/features\/[\w-]+\/(?!cli\/|core\/|import\/)/
 
 const RULES = [
   {

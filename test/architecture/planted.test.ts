@@ -4,6 +4,7 @@ import { featureErrors } from './features.ts'
 import { coreLayerErrors, importErrors } from './imports.ts'
 import { mentionErrors, pageErrors } from './mentions.ts'
 import { purityErrors } from './purity.ts'
+import { sharedToolErrors, unusedExceptions } from './shared-tools.ts'
 import { parseSource, type RuleViolation, type SourceFile } from './source.ts'
 import { lockErrors, styleErrors } from './style.ts'
 
@@ -256,4 +257,22 @@ it.for([
     { message: expect.stringContaining(fix) },
   ])
   expect(errorsOf(featureErrors, 'src/features/a/cli/planted.ts', text)).toEqual([])
+})
+
+it.for([
+  ["import { execa } from 'execa'", 'runProgram', 'host/os/shell.ts'],
+  ["import { spawn } from 'node:child_process'", 'runProgram', 'host/state/lock.ts'],
+  [
+    "import { setTimeout as sleep } from 'node:timers/promises'",
+    'context.clock',
+    'features/backups/peers.ts',
+  ],
+  ['setInterval(poll, 1)', 'context.clock', 'features/backups/peers.ts'],
+] as const)('%s needs an exception, which is reported once it is unused', ([text, fix, exempt]) => {
+  expect(errorsOf(sharedToolErrors, 'src/features/a/planted.ts', text)).toMatchObject([
+    { message: expect.stringContaining(fix) },
+  ])
+  expect(errorsOf(sharedToolErrors, `src/${exempt}`, text)).toEqual([])
+  expect(unusedExceptions([parseSource(`src/${exempt}`, text)])).not.toContain(exempt)
+  expect(unusedExceptions([parseSource(`src/${exempt}`, '')])).toContain(exempt)
 })

@@ -7,6 +7,7 @@ import { featureErrors } from './features.ts'
 import { COMPONENTS, coreLayerErrors, importErrors } from './imports.ts'
 import { mentionErrors, pageErrors, readKnown, readPages } from './mentions.ts'
 import { purityErrors } from './purity.ts'
+import { sharedToolErrors, unusedExceptions } from './shared-tools.ts'
 import { readSources } from './source.ts'
 import { lockErrors, styleErrors } from './style.ts'
 
@@ -37,6 +38,11 @@ describe('the source tree', () => {
 
   it('has features that take the time and the members from their context', () => {
     expect(sources.flatMap(featureErrors)).toEqual([])
+  })
+
+  it('uses the program runner and the injected clock, apart from the listed exceptions', () => {
+    expect(sources.flatMap(sharedToolErrors)).toEqual([])
+    expect(unusedExceptions(sources)).toEqual([])
   })
 
   it('has a pure core', () => {

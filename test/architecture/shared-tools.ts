@@ -1,0 +1,78 @@
+/** Checks that code uses the shared program runner and the injected clock, and lists the reason for each exception. */
+import { DAEMON_CODE } from './features.ts'
+import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
+
+interface Rule {
+  readonly files: RegExp
+  readonly pattern: RegExp
+  readonly message: string
+  /** Maps each exempt file, relative to src, to the reason. */
+  readonly exceptions: Readonly<Record<string, string>>
+}
+
+const RULES: readonly Rule[] = [
+  {
+    files: /^src\//,
+    pattern: /(?:from |import\()'(?:execa|node:child_process)'/g,
+    message: 'run programs with runProgram',
+    exceptions: {
+      'cli/config/edit.ts': 'gives the terminal to the editor',
+      'features/backups/import/existing-k3s.ts': 'keeps k3s running while it polls',
+      'features/volumes/backup-server/receive-window.ts': 'passes a socket to the program',
+      'features/volumes/machine/pause.ts': 'starts a watchdog that outlives the daemon',
+      'features/volumes/machine/transfer.ts': 'controls the program while it runs',
+      'features/volumes/tools.ts': 'streams the output',
+      'host/base/run-program.ts': 'implements runProgram',
+      'host/distribution/kubernetes/certificates/renewal.ts': 'the restart must outlive the daemon',
+      'host/distribution/kubernetes/start/hooks.ts': 'children of a hook may keep pipes open',
+      'host/distribution/manifests/guard.ts': 'starts a watchdog that outlives the daemon',
+      'host/distribution/service/detached.ts': 'starts services that outlive the daemon',
+      'host/net/mesh/wireguard-interface.ts': 'wireguard-go outlives the daemon',
+      'host/net/shared-address/network-interface.ts': 'starts a watchdog that outlives the daemon',
+      'host/observe/journal/journald.ts': 'streams the output, or limits its size',
+      'host/os/engines/kairos/slot-disk.ts': 'must unfreeze the file system even if the daemon exits',
+      'host/os/guarded-commands/gated-process.ts': 'records the PID before the command may start',
+      'host/os/images/debugfs.ts': 'reads only the start of binary output',
+      'host/os/rollout-step/health-checks.ts': 'children of a check may keep pipes open',
+      'host/os/shell.ts': 'children of an OS tool may keep pipes open',
+      'host/state/lock.ts': 'passes a file descriptor to flock',
+      'tools/disk-images/image-file.ts': 'streams the output',
+      'tools/kairos-provider/process.ts': 'starts services, which may keep pipes open',
+      'tools/pxe/dnsmasq.ts': 'follows the log of a long-running server',
+      'tools/pxe/installer.ts': 'lets the error of a failed or cancelled pipeline propagate',
+      'tools/system/kubernetes.ts': 'reports standard output and standard error interleaved',
+      'tools/system/mmdebstrap.ts': 'streams the output',
+      'tools/system/own-muster.ts': 'runs the build as another user',
+    },
+  },
+  {
+    files: DAEMON_CODE,
+    // I/O timeouts through `AbortSignal.timeout` or a socket's `setTimeout` method are allowed.
+    pattern: /(?<!\.)\bset(?:Timeout|Interval)\b/g,
+    message: 'a feature waits with context.clock',
+    exceptions: {
+      'features/apps/apps.ts': 'I/O timeout for refreshing the list of apps',
+      'features/backups/list-backups.ts': 'I/O timeout for listing a destination',
+      'features/backups/peers.ts': 'I/O timeout for a stalled download',
+      'features/dashboard/assets.ts': 'the script runs in the browser',
+      'features/disk-encryption/find-unlock-server.ts': 'runs at boot, without the daemon',
+      'features/disk-encryption/unlock.ts': 'runs at boot, without the daemon',
+      'features/volumes/room.ts': 'polls the free disk space while a real program writes',
+    },
+  },
+]
+
+export const sharedToolErrors = (source: SourceFile): RuleViolation[] =>
+  RULES.filter(
+    ({ files, exceptions }) => files.test(source.path) && !(source.path.slice('src/'.length) in exceptions),
+  ).flatMap(({ pattern, message }) =>
+    [...source.text.matchAll(pattern)].map(({ index }) => violationAt(source, index, message)),
+  )
+
+/** Returns the exempt files that no longer exist or no longer need their exception. */
+export const unusedExceptions = (sources: readonly SourceFile[]): string[] =>
+  RULES.flatMap(({ pattern, exceptions }) =>
+    Object.keys(exceptions).filter(
+      (file) => !sources.some(({ path, text }) => path === `src/${file}` && text.match(pattern)),
+    ),
+  )
