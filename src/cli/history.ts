@@ -12,7 +12,7 @@ import {
 } from './framework/context.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { plainly } from './terminal/plain.ts'
-import { table } from './terminal/table.ts'
+import { tableText } from './terminal/table.ts'
 
 const HELP = `
 The history contains the last ${HISTORY_MAX} changes. \`muster events\` keeps important changes for longer. Times are in
@@ -35,8 +35,7 @@ async function history(options: JsonOption & SocketOption, context: Context): Pr
   const entries = await context.connect(options).history()
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', history: entries })
   if (entries.length === 0) return context.print('no cluster yet')
-  const [header = '', ...lines] = table(['plan', 'term', 'when', 'what'], plainly(entries).map(row))
-  context.print([context.terminal.faint(header), ...lines].join('\n'))
+  context.print(tableText(['plan', 'term', 'when', 'what'], plainly(entries).map(row), context.terminal))
 }
 
 const row = ({ index, term, at, text }: HistoryEntry): string[] => [

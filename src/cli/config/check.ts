@@ -5,7 +5,7 @@ import type { Command } from 'commander'
 import { type ConfigIssue, errorLine } from '../../config/config-error.ts'
 import { readDiskConfig } from '../../config/image/disk-config.ts'
 import { readSystemRecipe } from '../../config/image/system-recipe.ts'
-import { KAIROS_BLOCKS } from '../../config/kairos/kairos.ts'
+import { KNOWN_BLOCKS } from '../../config/kairos/kairos.ts'
 import { appliesCloudConfig } from '../../config/machine/at-boot.ts'
 import { CLOUD_CONFIG } from '../../config/machine/carried.ts'
 import { judge } from '../../config/machine/judges.ts'
@@ -55,10 +55,7 @@ async function checkOwnFile(): Promise<string[]> {
 function isAboutMachines(file: string): boolean {
   // Skip pipes and other special files. Reading a pipe here would leave it empty when the configuration is validated.
   const document = statSync(file, { throwIfNoEntry: false })?.isFile() ? ConfigDocument.read(file, []) : null
-  return (
-    document?.isCloudConfig === true &&
-    document.topKeys().some((key) => !['muster', ...KAIROS_BLOCKS].includes(key))
-  )
+  return document?.isCloudConfig === true && document.topKeys().some((key) => !KNOWN_BLOCKS.includes(key))
 }
 
 function buildErrors(file: string, isAlone: boolean): readonly ConfigIssue[] {

@@ -1,6 +1,7 @@
 /** Turns errors into exit codes and messages. */
 import { ConfigError, locationText } from '../../config/config-error.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
+import type { Explanation } from '../../core/base/problem.ts'
 import { TokenError } from '../../core/base/token.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
 import { OnTrialError } from '../../host/os/rollout-step/trial-errors.ts'
@@ -13,11 +14,6 @@ export interface Failure {
   readonly hint: string
   readonly data: Readonly<Record<string, unknown>>
   readonly explanations: readonly Explanation[]
-}
-
-export interface Explanation {
-  readonly message: string
-  readonly hint: string
 }
 
 /** Converts an expected error to a failure. Returns null for an unexpected error, which indicates a bug. */

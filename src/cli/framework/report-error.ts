@@ -1,10 +1,12 @@
 /** Prints the error of a failed command. */
 
 import { CommanderError } from 'commander'
+import type { Explanation } from '../../core/base/problem.ts'
+import { stackOf } from '../../host/base/as-error.ts'
 import { plain } from '../terminal/plain.ts'
 import type { Context } from './context.ts'
 import { EXIT, UsageError } from './errors.ts'
-import { type Explanation, type Failure, failureOf } from './failure.ts'
+import { type Failure, failureOf } from './failure.ts'
 
 /** Prints the error on stderr, and with `isJson` also as JSON on stdout. Returns the exit code. */
 export function reportError(error: unknown, help: string, isJson: boolean, context: Context): number {
@@ -45,7 +47,7 @@ function withUsageError(error: unknown, help: string): unknown {
 }
 
 function unexpectedFailure(error: unknown): Failure {
-  const message = error instanceof Error ? (error.stack ?? error.message) : String(error)
+  const message = stackOf(error)
   const hint = 'this is a bug in muster: please report it with these lines'
   return {
     exitCode: EXIT.failed,

@@ -11,7 +11,7 @@ import {
   withSocket,
 } from '../framework/context.ts'
 import { plainly } from '../terminal/plain.ts'
-import { table } from '../terminal/table.ts'
+import { tableText } from '../terminal/table.ts'
 
 const HELP = `
 A machine with the role "pending" has the token but is not a member yet. If new machines need approval, admit it with
@@ -33,11 +33,9 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const { nodes } = await context.connect(options).status()
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', nodes })
   if (nodes.length === 0) return context.print('no machines discovered')
-  const [header = '', ...lines] = table(
-    ['name', 'role', 'stage', 'address', 'alive', 'id'],
-    plainly(nodes).map(row),
+  context.print(
+    tableText(['name', 'role', 'stage', 'address', 'alive', 'id'], plainly(nodes).map(row), context.terminal),
   )
-  context.print([context.terminal.faint(header), ...lines].join('\n'))
 }
 
 const row = ({ name, role, stage, address, alive, id }: StatusNode): string[] => [

@@ -20,7 +20,7 @@ import {
 } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
-import { table } from '../terminal/table.ts'
+import { tableText } from '../terminal/table.ts'
 
 interface AddOptions extends CommandOptions {
   readonly readOnly?: true
@@ -191,6 +191,5 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
     ...operators.map((key) => [key, 'read-write', mark(key)]),
     ...readers.map((key) => [key, 'read-only', mark(key)]),
   ]
-  const [header = '', ...lines] = table(['key', 'access', ''], rows)
-  context.print([context.terminal.faint(header), ...lines].join('\n'))
+  context.print(tableText(['key', 'access', ''], rows, context.terminal))
 }

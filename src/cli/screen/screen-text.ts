@@ -1,10 +1,10 @@
 /**
  * Renders the status text above the console's login prompt. The text is visible without a login, so it has no secrets.
  */
+import type { Explanation } from '../../core/base/problem.ts'
 import { mapTexts, redactOwnSentence } from '../../core/base/redact.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { bySeverity, waitingText } from '../../host/api/status-text.ts'
-import type { Explanation } from '../framework/failure.ts'
 import type { Link } from '../network-interfaces.ts'
 import { clusterWords, problemLines, selfWords } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'

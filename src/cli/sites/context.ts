@@ -6,7 +6,7 @@ import { UsageError } from '../framework/errors.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { nearest } from '../framework/nearest.ts'
 import { plain, plainly } from '../terminal/plain.ts'
-import { table } from '../terminal/table.ts'
+import { tableText } from '../terminal/table.ts'
 import type { Terminal } from '../terminal/terminal.ts'
 import { addContextAdd } from './context-add.ts'
 import { type ClusterContext, type ClusterContexts, changeContexts, readContexts } from './contexts-file.ts'
@@ -63,8 +63,7 @@ function listed(
   terminal: Terminal,
 ): string {
   const rows = [...all].map(([name, site]) => plainly(row(name, site, name === current)))
-  const [header = '', ...lines] = table(['cluster', '', 'network', 'machines', 'address', 'key'], rows)
-  return [terminal.faint(header), ...lines].join('\n')
+  return tableText(['cluster', '', 'network', 'machines', 'address', 'key'], rows, terminal)
 }
 
 const row = (name: string, site: ClusterContext, isCurrent: boolean): string[] => [

@@ -11,7 +11,7 @@ import { HELP_GROUPS } from '../framework/help-groups.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
 import { redrawing } from '../status/watch.ts'
 import { plain, plainly } from '../terminal/plain.ts'
-import { table } from '../terminal/table.ts'
+import { tableText } from '../terminal/table.ts'
 import type { Terminal } from '../terminal/terminal.ts'
 import { type ClusterContext, changeContexts, readContexts } from './contexts-file.ts'
 import { contextsPath } from './contexts-path.ts'
@@ -168,11 +168,7 @@ const unreachable = (
 function textOf(seen: readonly SiteSummary[], now: Date, terminal: Terminal): string {
   if (seen.length === 0) return 'no clusters yet: add one with `muster context add NAME ADDRESS --key FILE`'
   const rows = seen.map((site) => row(plainly(site), now, terminal))
-  const [header = '', ...lines] = table(
-    ['cluster', 'state', 'alive', 'rollout', 'seen', 'worst problem'],
-    rows,
-  )
-  return [terminal.faint(header), ...lines].join('\n')
+  return tableText(['cluster', 'state', 'alive', 'rollout', 'seen', 'worst problem'], rows, terminal)
 }
 
 function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {

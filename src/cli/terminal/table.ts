@@ -1,6 +1,6 @@
 /** Formats text tables. */
 
-import { widthOf } from './terminal.ts'
+import { type Terminal, widthOf } from './terminal.ts'
 
 /** Aligns the cells in columns, and omits columns that are empty in every row. */
 export function table(header: readonly string[], rows: readonly (readonly string[])[]): string[] {
@@ -15,6 +15,12 @@ export function table(header: readonly string[], rows: readonly (readonly string
       .join('  ')
       .trimEnd(),
   )
+}
+
+/** Formats a table for printing, with a faint header. */
+export function tableText(header: readonly string[], rows: readonly string[][], terminal: Terminal): string {
+  const [first = '', ...lines] = table(header, rows)
+  return [terminal.faint(first), ...lines].join('\n')
 }
 
 const padded = (cell: string, width: number): string => cell + ' '.repeat(Math.max(0, width - widthOf(cell)))

@@ -2,7 +2,7 @@
 import ipaddr from 'ipaddr.js'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../../core/base/settings.ts'
-import { K3S_FILES } from '../../core/kubernetes/k3s-release.ts'
+import { K3S_FILES, type ReleaseArchitecture } from '../../core/kubernetes/k3s-release.ts'
 import { releasesWith } from '../../core/kubernetes/releases.ts'
 import {
   type K3sArguments,
@@ -44,9 +44,7 @@ export interface KubernetesInputs {
   readonly inImage?: ReadonlyMap<string, Uint8Array> | undefined
 }
 
-type Arch = KubernetesSettings['artefacts'][number]['arch']
-
-export const ARCHES = ['amd64', 'arm64', 'arm'] as const satisfies readonly Arch[]
+export const ARCHES = ['amd64', 'arm64', 'arm'] as const satisfies readonly ReleaseArchitecture[]
 
 export function readK3s(
   inputs: KubernetesInputs,
@@ -218,7 +216,7 @@ export const roleArguments = (
  */
 export function readArtefacts(
   { muster, errors }: Pick<KubernetesInputs, 'muster' | 'errors'>,
-  releaseName: (arch: Arch) => string,
+  releaseName: (arch: ReleaseArchitecture) => string,
 ): KubernetesSettings['artefacts'] {
   const download = muster.values.distribution?.download ?? {}
   return ARCHES.flatMap((arch) => {

@@ -358,6 +358,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
 export const KAIROS_BLOCKS: readonly string[] = [
   ...new Set(KAIROS_TABLE.map(({ key }) => key.split('.')[0] ?? '')),
 ]
+export const KNOWN_BLOCKS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
 
 export const isOfK3s = (key: string): boolean =>
   /^(k3s|k3s-agent)\./.test(key) || key === 'p2p.auto.ha.external_db'

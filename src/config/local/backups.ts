@@ -9,20 +9,21 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { possibleBuckets, regionIn } from '../../host/base/s3/s3-address.ts'
 import { keysWarning } from '../../host/base/s3/s3-keys.ts'
-import type { ConfigIssue } from '../config-error.ts'
-import type { MergedConfig } from '../merging/merged-config.ts'
+import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile } from '../reading/config-files.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
 import { absolutePath, checked, duration, text, trueOrFalse, whole } from '../reading/values.ts'
 
-export interface BackupConfig {
+export interface BackupSettings {
   /** The backup schedule, or null if none is configured. */
   readonly schedule: BackupSchedule | null
   /** True if `every` is unset, so the cluster's default schedule applies (features/backups/default-schedule.ts). */
   readonly usesDefault: boolean
+  /** The number of backups to retain. Scheduled and manual backups are counted separately. */
   readonly keep: number
-  /** True in a recovery drill, which must not disturb the live cluster whose backups it restores. */
+  /** True in a trial cluster that practises disaster recovery, and must not write to the off-site backups. */
   readonly isDrill: boolean
+  /** A directory that receives a copy of each backup, such as a network mount. */
   readonly folder: string | null
   readonly s3: { readonly address: string; readonly region: string; readonly credentialsFile: string } | null
 }
@@ -74,13 +75,7 @@ function isBucketUrl(address: string): boolean {
   }
 }
 
-interface Inputs {
-  readonly muster: MergedConfig
-  readonly errors: ConfigIssue[]
-  readonly warnings: HostProblem[]
-}
-
-export function readBackups({ muster, errors, warnings }: Inputs): BackupConfig {
+export function readBackups({ muster, errors, warnings }: SectionInputs): BackupSettings {
   const {
     every: given,
     at,

@@ -1,8 +1,6 @@
 /** Reads the webhook settings under `muster.events:`. */
-import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
-import type { ConfigIssue } from '../config-error.ts'
-import type { MergedConfig } from '../merging/merged-config.ts'
+import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
@@ -40,13 +38,7 @@ function webhookError(value: string): string | null {
     : 'must not contain a user name or password: events are signed with the key in key_file'
 }
 
-interface Inputs {
-  readonly muster: MergedConfig
-  readonly errors: ConfigIssue[]
-  readonly warnings: HostProblem[]
-}
-
-export function readEvents(inputs: Inputs): EventSettings | null {
+export function readEvents(inputs: SectionInputs): EventSettings | null {
   const { muster, errors } = inputs
   const { webhook, key_file: named, format: given } = muster.values.events ?? {}
   if (webhook === undefined) {
@@ -84,7 +76,7 @@ function formatAt(webhook: string, hasKey: boolean): EventFormat {
   return hostname === 'ntfy.sh' && !hasKey ? 'ntfy' : 'json'
 }
 
-function readKey(named: string, { muster, errors, warnings }: Inputs): Secret<string> | null {
+function readKey(named: string, { muster, errors, warnings }: SectionInputs): Secret<string> | null {
   const place = muster.place('events.key_file')
   const file = besideFile(place.file, named)
   const source = readConfigFile(file, false, errors, place, KEY_BYTES_MAX)

@@ -11,7 +11,7 @@ import type { MergedConfig } from '../merging/merged-config.ts'
 import { DEFAULTS, INTERFACE_PATTERN, SOCKET_PATH_MAX } from '../merging/schema.ts'
 import { isKairos } from '../reading/config-files.ts'
 import { listenError } from './addresses.ts'
-import { type BackupConfig, readBackups } from './backups.ts'
+import { type BackupSettings, readBackups } from './backups.ts'
 import { type EventSettings, readEvents } from './events.ts'
 import { readExternalDb } from './external-db.ts'
 import { readReleaseSource } from './k3s-release.ts'
@@ -44,7 +44,7 @@ export interface HostSettings {
   readonly origin: OriginSettings
   /** The rate limit for file transfers in bytes per second in each direction, or null for no limit. */
   readonly contentRate: number | null
-  readonly backups: BackupConfig
+  readonly backups: BackupSettings
   readonly page: Listener
   readonly remote: Listener
   readonly os: OsSettings

@@ -2,13 +2,12 @@
 import { accessSync, constants } from 'node:fs'
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
-import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
 import { parseSigningKey } from '../../host/os/images/minisign.ts'
 import { parseReference, type RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import { type HealthSettings, SLOT_KINDS, type SlotsSettings } from '../../host/os/slot-settings.ts'
 import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
-import type { MergedConfig } from '../merging/merged-config.ts'
+import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
@@ -89,13 +88,7 @@ export function osKeys() {
   }
 }
 
-interface OsInputs {
-  readonly muster: MergedConfig
-  readonly errors: ConfigIssue[]
-  readonly warnings: HostProblem[]
-}
-
-export function readOs(inputs: OsInputs): OsSettings {
+export function readOs(inputs: SectionInputs): OsSettings {
   const { os: configured } = inputs.muster.values
   return {
     ...readSlots(inputs),
@@ -112,7 +105,7 @@ export function readOs(inputs: OsInputs): OsSettings {
   }
 }
 
-function readSlots({ muster, errors, warnings }: OsInputs): SlotsSettings {
+function readSlots({ muster, errors, warnings }: SectionInputs): SlotsSettings {
   const { slots = OS_DEFAULTS.slots, exec = null, talos_node: talosNode = null } = muster.values.os ?? {}
   const settings = { slots, exec, talosNode }
   const needs = [
@@ -151,7 +144,7 @@ function isExecutable(path: string): boolean {
 }
 
 /** Validates the registry settings at startup. Otherwise a typo would surface in the middle of an upgrade. */
-function readRegistries(inputs: OsInputs): ReadonlyMap<string, RegistrySettings> {
+function readRegistries(inputs: SectionInputs): ReadonlyMap<string, RegistrySettings> {
   const { muster, errors } = inputs
   const place = muster.place('os.registries')
   const read = new Map<string, RegistrySettings>()
@@ -199,7 +192,7 @@ function readPassword(
   named: string,
   login: Login,
   place: ConfigLocation,
-  { errors, warnings }: OsInputs,
+  { errors, warnings }: SectionInputs,
 ): Secret<string> | null {
   const file = besideFile(place.file, named)
   const source = readConfigFile(file, false, errors, place, PASSWORD_BYTES_MAX)

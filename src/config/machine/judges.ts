@@ -1,5 +1,4 @@
 /** Validates a cloud-config with the image's own netplan and cloud-init, and maps their errors to source lines. */
-
 import { isPair, isSeq, LineCounter, parseDocument, visit } from 'yaml'
 import * as z from 'zod'
 import { jsonOrNull } from '../../host/base/files/json.ts'

@@ -4,7 +4,7 @@ import { basename, join } from 'node:path'
 import { distance } from 'fastest-levenshtein'
 import { type ConfigIssue, keyText, NOWHERE, REPORTED_KEYS_MAX } from '../config-error.ts'
 import { RECIPE_KEYS } from '../image/system-recipe.ts'
-import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
+import { KAIROS_BLOCKS, KNOWN_BLOCKS } from '../kairos/kairos.ts'
 import { MACHINE_KEYS } from '../machine/machine-config.ts'
 import { MANIFEST_BYTES_MAX } from '../manifest/read-manifest.ts'
 import { inManual } from '../manual.ts'
@@ -18,8 +18,6 @@ import {
 } from '../reading/config-files.ts'
 import { ConfigDocument, mentions } from '../reading/document.ts'
 import { oldToken, overlookedFiles } from './overlooked.ts'
-
-const KNOWN_BLOCKS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
 
 const SETUP_HINT =
   'make a token with `muster token new --expect N --network NAME` and write it into /etc/muster/muster.yaml: `muster: {token: muster1…}`'

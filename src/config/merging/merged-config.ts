@@ -1,4 +1,5 @@
 /** Merges the `muster:` blocks of all files, and tracks where each key was set. */
+import type { HostProblem } from '../../core/base/problem.ts'
 import { type ConfigIssue, type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
 import { besideFile } from '../reading/config-files.ts'
 import { bareToken } from '../reading/pasted-token.ts'
@@ -68,4 +69,11 @@ function at(values: unknown, key: string): unknown {
     value = Object.entries(value).find(([name]) => name === step)?.[1]
   }
   return value
+}
+
+/** The merged `muster:` block, and the lists in which the reader of a section reports what is wrong. */
+export interface SectionInputs {
+  readonly muster: MergedConfig
+  readonly errors: ConfigIssue[]
+  readonly warnings: HostProblem[]
 }

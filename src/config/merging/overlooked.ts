@@ -1,11 +1,9 @@
 /** Finds settings in places that muster does not read, to explain why no configuration was found. */
 import { otherProvider, otherProviderProblem } from '../../host/os/kairos/other-provider.ts'
 import { type ConfigIssue, NOWHERE } from '../config-error.ts'
-import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
+import { KNOWN_BLOCKS } from '../kairos/kairos.ts'
 import { type ConfigFile, defaultFiles, readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument, hasHeader, mentions } from '../reading/document.ts'
-
-const KNOWN_BLOCKS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
 
 export function overlookedFiles(root: string): ConfigIssue[] {
   const { others, cloud } = defaultFiles(root)

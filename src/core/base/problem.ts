@@ -17,6 +17,12 @@ type CodesOf<Row> = Row extends `KIND.${infer Rest}`
 /** A problem code that is listed in problem-table.ts. Add a row there before you use a new code. */
 export type ProblemCode = CodesOf<ProblemRow>
 
+/** What is wrong, and how to fix it. */
+export interface Explanation {
+  readonly message: string
+  readonly hint: string
+}
+
 /** A problem received from a daemon or a peer. The code is any string, because the sender may be newer. */
 export interface ReportedProblem {
   readonly code: string

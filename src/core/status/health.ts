@@ -21,7 +21,7 @@ const machineSchema = z.object({
 })
 export type MachineHealth = Omit<Inferred<typeof machineSchema>, 'id'>
 
-export const riskSchema = z.object({
+const riskSchema = z.object({
   /** The machine that runs all ready pods of the app. */
   machine: z.string().max(253),
   /** Why the app runs on only one machine, and how to fix that. */
@@ -30,9 +30,9 @@ export const riskSchema = z.object({
 
 export const ENDPOINTS_MAX = 8
 export const ENDPOINT_LENGTH_MAX = 512
-export const endpointsSchema = z.array(z.string().max(ENDPOINT_LENGTH_MAX)).max(ENDPOINTS_MAX)
+const endpointsSchema = z.array(z.string().max(ENDPOINT_LENGTH_MAX)).max(ENDPOINTS_MAX)
 
-const appSchema = z.object({
+export const appSchema = z.object({
   kind: z.enum(['Deployment', 'StatefulSet', 'DaemonSet']),
   namespace: z.string(),
   name: z.string(),

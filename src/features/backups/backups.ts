@@ -7,12 +7,12 @@
  *     <state>/backups/work/            temporary
  */
 
+import type { BackupSettings } from '../../config/local/backups.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { Digest, NodeId } from '../../core/base/ids.ts'
-import type { HostProblem } from '../../core/base/problem.ts'
+import type { Explanation, HostProblem } from '../../core/base/problem.ts'
 import { type Token, TokenError } from '../../core/base/token.ts'
 import type { Manifest } from '../../core/kubernetes/settings.ts'
-import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
@@ -30,24 +30,11 @@ import { DefaultSchedule } from './default-schedule.ts'
 import type { BackupListing, ListedBackup } from './list-backups.ts'
 import { holdOpened, openForRestore } from './open-for-restore.ts'
 import { PeerCopies } from './peer-copies.ts'
-import type { S3Options } from './s3-destination.ts'
 import { BackupSaver, nameFor } from './save-backup.ts'
 import { ScheduledBackups } from './scheduled-backups.ts'
 import type { Takeover } from './takeover.ts'
 
-export interface BackupSettings {
-  /** The backup schedule, or null if backups are saved only on demand. */
-  readonly schedule: BackupSchedule | null
-  /** True if the configuration sets no schedule. */
-  readonly usesDefault: boolean
-  /** The number of backups to retain. Scheduled and manual backups are counted separately. */
-  readonly keep: number
-  /** True in a trial cluster that practises disaster recovery, and must not write to the off-site backups. */
-  readonly isDrill: boolean
-  /** A directory that receives a copy of each backup, such as a network mount. */
-  readonly folder: string | null
-  readonly s3: Omit<S3Options, 'origin' | 'signal'> | null
-}
+export type { BackupSettings }
 
 export interface BackupCluster {
   readonly id: Digest
@@ -215,7 +202,7 @@ export function startBackups(options: BackupOptions): Backups {
   }
 }
 
-export function refusalOf(error: unknown): { readonly message: string; readonly hint: string } | null {
+export function refusalOf(error: unknown): Explanation | null {
   if (error instanceof BackupError || error instanceof ContentError)
     return { message: error.message, hint: error.hint }
   if (error instanceof TokenError)

@@ -4,11 +4,11 @@
  * stores the flag in a file, and a new server copies it from the other servers.
  */
 
-import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { makeDirectoryDurably, writeDurably } from '../../host/base/files/durable-file.ts'
+import { readTextOrNull } from '../../host/base/files/read.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 
 /** The default schedule, which equals `every: 24h`. */
@@ -58,10 +58,6 @@ export class DefaultSchedule {
 }
 
 function noteIn(path: string): Note | null {
-  try {
-    const text = readFileSync(path, 'utf8')
-    return text === 'new' || text === 'daily' ? text : null
-  } catch {
-    return null
-  }
+  const text = readTextOrNull(path)
+  return text === 'new' || text === 'daily' ? text : null
 }

@@ -2,7 +2,6 @@
  * Transfers backups between servers with the file transfer protocol. Agents are refused: they know the token that
  * decrypts a backup, and must not learn the servers' secrets (rule 9 of docs/protocol.md).
  */
-
 import { open, stat } from 'node:fs/promises'
 import * as z from 'zod'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -118,12 +117,8 @@ export class BackupPeer implements BackupSource {
   }
 
   async fetch(backup: string, path: string): Promise<void> {
-    const file = await open(path, 'w', 0o600)
-    try {
-      await this.#download(backup, (chunk) => file.appendFile(chunk))
-    } finally {
-      await file.close()
-    }
+    await using file = await open(path, 'w', 0o600)
+    await this.#download(backup, (chunk) => file.appendFile(chunk))
   }
 
   /** Whether daily backups are the default on this peer. False for older releases. */

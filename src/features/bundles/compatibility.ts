@@ -1,4 +1,5 @@
 /** Checks whether a bundle suits this machine and its cluster. */
+import type { Explanation } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import type { EtcdArchives } from '../../host/distribution/etcd/release.ts'
@@ -13,11 +14,6 @@ export interface BundleTarget {
   readonly arch: string | null
 }
 
-export interface Incompatibility {
-  readonly message: string
-  readonly hint: string
-}
-
 /**
  * Returns why an offline bundle cannot be loaded, or null. Before the cluster has formed, the bundle must contain the
  * files that the configuration names, because the machines cannot start without them. Afterwards, different versions
@@ -26,7 +22,7 @@ export interface Incompatibility {
 export function findIncompatibility(
   manifest: BundleManifest,
   { settings, etcd, isFormed, arch }: BundleTarget,
-): Incompatibility | null {
+): Explanation | null {
   const { distribution, files } = manifest
   const programs = files.filter(({ what }) => what === 'program')
   if (programs.length > 0 && distribution.kind !== settings.distribution)

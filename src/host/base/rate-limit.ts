@@ -1,5 +1,6 @@
 /** Implements token bucket rate limiters. */
 import ipaddr from 'ipaddr.js'
+import { setBounded } from '../../core/base/bounded-map.ts'
 
 export class RateLimit {
   readonly #perSecond: number
@@ -79,12 +80,8 @@ export class KeyedRateLimits {
 
   take(key: string, now: number): boolean {
     const budget = this.#all.get(key) ?? new RateLimit(this.#perSecond, this.#burst, now)
-    // Delete and reinsert the key, so that the map stays ordered by last use. A full map then evicts an idle sender.
-    // Evicting a busy sender would reset its rate limit.
-    this.#all.delete(key)
-    const [oldest] = this.#all.keys()
-    if (oldest !== undefined && this.#all.size >= KEYS_MAX) this.#all.delete(oldest)
-    this.#all.set(key, budget)
+    // Set the key on every use, so that a full map evicts an idle sender. Evicting a busy sender would reset its limit.
+    setBounded(this.#all, key, budget, KEYS_MAX)
     return budget.take(1, now)
   }
 }

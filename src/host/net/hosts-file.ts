@@ -7,7 +7,6 @@
  *
  *     10.86.0.2 rack-2.shop-12.muster # muster0
  */
-
 import { open, readFile, realpath, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'

@@ -10,7 +10,7 @@ import {
 } from '../../../cli/framework/context.ts'
 import { plain, plainly } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
-import { table } from '../../../cli/terminal/table.ts'
+import { tableText } from '../../../cli/terminal/table.ts'
 import { ageText } from '../../../host/api/status-text.ts'
 import type { BackupDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'
@@ -37,10 +37,10 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const { terminal, io } = context
   const own = (await context.connect(options).status()).cluster.id
   const rows = plainly(found.backups).map((backup) => row(backup, own, io.now()))
-  const [header = '', ...lines] = table(['name', 'made', 'size', 'of', 'verified', 'on', 'cluster'], rows)
+  const header = ['name', 'made', 'size', 'of', 'verified', 'on', 'cluster']
   const servers = found.silent.filter(({ why }) => why === ONLY_SERVERS).map(({ name }) => name)
   const silent = found.silent.filter(({ why }) => why !== ONLY_SERVERS)
-  if (rows.length > 0) context.print([terminal.faint(header), ...lines].join('\n'))
+  if (rows.length > 0) context.print(tableText(header, rows, terminal))
   else if (servers.length === 0)
     context.print(
       `no backups${silent.length === 0 ? '' : ' on the reachable servers'}: \`muster snapshot save\` creates a backup`,

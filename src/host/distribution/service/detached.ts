@@ -5,12 +5,12 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync } from 'node:fs'
-import { readdir, readlink, stat } from 'node:fs/promises'
+import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { errorCode } from '../../../core/base/error-text.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { OutputLog } from '../../base/log/output-log.ts'
+import { signalIfThere } from '../../base/processes.ts'
 import { PRESENCE_MS } from '../timing.ts'
 
 export interface DetachedProcess {
@@ -63,22 +63,6 @@ export async function startDetached(
     isRunning,
     howItEnded: () => (child.signalCode === null ? `code ${child.exitCode}` : `signal ${child.signalCode}`),
     end: (graceMs) => endProcess(pid, isRunning, graceMs),
-  }
-}
-
-export async function findProcess(isIt: (pid: number) => Promise<boolean>): Promise<number | null> {
-  return (await findProcesses(isIt).next()).value ?? null
-}
-
-/** Finds matching processes in this network namespace only, because containers may share a PID namespace. */
-export async function* findProcesses(
-  isIt: (pid: number) => Promise<boolean>,
-): AsyncGenerator<number, undefined> {
-  const network = await readlink('/proc/self/ns/net')
-  for (const entry of await readdir('/proc')) {
-    const pid = Number(entry)
-    if (!/^\d+$/.test(entry) || !(await isIt(pid))) continue
-    if ((await readlink(`/proc/${pid}/ns/net`).catch(() => null)) === network) yield pid
   }
 }
 
@@ -140,17 +124,8 @@ export async function endProcess(
   killMs = Number.POSITIVE_INFINITY,
 ): Promise<void> {
   const deadline = performance.now() + graceMs
-  signal(pid, isRunning, 'SIGTERM')
+  if (isRunning()) signalIfThere(pid, 'SIGTERM')
   while (isRunning() && performance.now() < deadline) await sleep(25)
-  signal(pid, isRunning, 'SIGKILL')
+  if (isRunning()) signalIfThere(pid, 'SIGKILL')
   while (isRunning() && performance.now() < deadline + killMs) await sleep(25)
-}
-
-function signal(pid: number, isRunning: () => boolean, name: 'SIGTERM' | 'SIGKILL'): void {
-  if (!isRunning()) return
-  try {
-    process.kill(pid, name)
-  } catch (error) {
-    if (errorCode(error) !== 'ESRCH') throw error
-  }
 }

@@ -3,6 +3,7 @@
  * restored machine does not start its datastore. A reboot clears that file, and any one-time arguments.
  */
 import { join } from 'node:path'
+import { shellWord } from '../../../core/base/shell-quoted.ts'
 import type { KubernetesPaths, NodeRole } from '../kubernetes/paths.ts'
 import { fileHeader, type ProgramInfo } from '../kubernetes/program/program-info.ts'
 import type { Launch } from './service.ts'
@@ -130,8 +131,5 @@ function systemdWord(word: string): string {
     .replace(/\n/g, '\\n')
   return /^[\w@%+=:,./-]+$/.test(word) ? escaped : `"${escaped}"`
 }
-
-const shellWord = (word: string): string =>
-  /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replace(/'/g, `'\\''`)}'`
 
 const withinQuotes = (text: string): string => text.replace(/[\\"`$]/g, '\\$&')

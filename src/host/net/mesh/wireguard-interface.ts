@@ -4,11 +4,12 @@
  * because a PID file may be missing after a crash.
  */
 import { constants, readFileSync } from 'node:fs'
-import { open, readdir, readFile, readlink } from 'node:fs/promises'
+import { open, readFile } from 'node:fs/promises'
 import { createConnection } from 'node:net'
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { execa } from 'execa'
+import { findProcess, signalIfThere } from '../../base/processes.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
 import type { PacketCounters } from './interface-activity.ts'
 import { policyRuleFor } from './kernel-routes.ts'
@@ -174,15 +175,7 @@ function isListening(path: string): Promise<boolean> {
 }
 
 /** Returns the PID of the wireguard-go that serves the interface in this network namespace. */
-async function findUserspace(name: string): Promise<number | null> {
-  const here = await readlink('/proc/self/ns/net')
-  for (const entry of await readdir('/proc')) {
-    const pid = Number(entry)
-    if (!Number.isInteger(pid) || !(await isUserspace(pid, name))) continue
-    if ((await readlink(`/proc/${pid}/ns/net`).catch(() => null)) === here) return pid
-  }
-  return null
-}
+const findUserspace = (name: string): Promise<number | null> => findProcess((pid) => isUserspace(pid, name))
 
 async function isUserspace(pid: number, name: string): Promise<boolean> {
   const line = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
@@ -200,13 +193,5 @@ async function endUserspace(name: string, pid: number): Promise<void> {
       signalIfThere(pid, signal)
       await sleep(20)
     }
-  }
-}
-
-function signalIfThere(pid: number, signal: NodeJS.Signals): void {
-  try {
-    process.kill(pid, signal)
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
   }
 }

@@ -1,5 +1,4 @@
 /** Adds, removes, probes and announces a secondary IP address on a network interface, using `ip`. */
-
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'

@@ -5,10 +5,9 @@ import { isUnreachableMember } from '../../../core/status/apps/workloads.ts'
 import {
   type AppHealth,
   type AppWarnings,
+  appSchema,
   appWarningsSchema,
   type ClusterHealth,
-  endpointsSchema,
-  riskSchema,
 } from '../../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import { peerCall } from '../../net/rpc/call.ts'
@@ -50,18 +49,12 @@ export const machineHealthSchema = z.object({
 })
 export type MachineHealthReport = z.infer<typeof machineHealthSchema>
 
-const appHealthSchema = z.object({
-  kind: z.enum(['Deployment', 'StatefulSet', 'DaemonSet']),
+const appHealthSchema = appSchema.extend({
   namespace: z.string().max(253),
   name: z.string().max(253),
   ready: z.number().int().min(0),
   wanted: z.number().int().min(0),
   why: z.string().max(1_024).nullable(),
-  isUnreachable: z.boolean().optional(),
-  isStarting: z.boolean().optional(),
-  downMs: z.number().optional(),
-  risk: riskSchema.nullable().optional(),
-  endpoints: endpointsSchema.optional(),
 })
 
 interface Dated<T> {

@@ -1,4 +1,5 @@
 /** Reads the architecture, version and checksum of a k3s or k0s binary that the user supplies. */
+import type { Explanation } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { k3sVersion } from '../../../../core/kubernetes/settings.ts'
 import { sha256Of } from '../../../base/files/checksum.ts'
@@ -17,14 +18,9 @@ export interface ProgramFile {
   readonly version: string | null
 }
 
-interface Refused {
-  readonly message: string
-  readonly hint: string
-}
-
 const VERSION_MS = 60_000
 
-export async function inspectProgram(kind: KubernetesKind, path: string): Promise<ProgramFile | Refused> {
+export async function inspectProgram(kind: KubernetesKind, path: string): Promise<ProgramFile | Explanation> {
   const release = `use an official ${kind} release binary`
   const found = await readProgramFormat(path).catch(() => null)
   const own = ownArchitecture()

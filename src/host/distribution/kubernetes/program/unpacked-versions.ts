@@ -2,7 +2,6 @@
  * Verifies and prunes the `data/<hash>` directories into which k3s extracts itself (up to 300 MB each). k3s never
  * deletes them, as containers may use their binaries. It does not fsync them, and checks only that `bin/k3s` exists.
  */
-
 import { existsSync } from 'node:fs'
 import { readdir, readFile, readlink, rename, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'

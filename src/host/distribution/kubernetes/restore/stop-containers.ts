@@ -5,7 +5,8 @@
 import { readdir } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { readTextOrNull } from '../../../base/files/read.ts'
-import { commandLineOf, endProcess, findProcesses, processStat, startTimeOf } from '../../service/detached.ts'
+import { findProcesses } from '../../../base/processes.ts'
+import { commandLineOf, endProcess, processStat, startTimeOf } from '../../service/detached.ts'
 
 /** The wait after SIGKILL. A process that hangs in the kernel for longer will never run its own code again. */
 const KILL_MS = 5_000

@@ -1,5 +1,6 @@
 /** Derives this machine's public endpoints and NAT type from the source addresses that peers observe. */
 import { isIPv6 } from 'node:net'
+import { setBounded } from '../../../../core/base/bounded-map.ts'
 
 /** This machine's address as observed by one member or rendezvous server. */
 export interface ObservedEndpoint {
@@ -73,9 +74,7 @@ class LatestByObserver {
     const isConfirmed = former !== null && [...this.#seen.values()].some((seen) => seen.former === former)
     const past = [...this.#seen].filter(([, seen]) => seen.place === former && seen.at < now)
     if (isConfirmed || past.length === 1) for (const [other] of past) this.#seen.delete(other)
-    this.#seen.set(peer, { place, at: now, former })
-    const [oldest] = this.#seen.keys()
-    if (this.#seen.size > KEPT_MAX && oldest !== undefined) this.#seen.delete(oldest)
+    setBounded(this.#seen, peer, { place, at: now, former }, KEPT_MAX)
   }
 
   all(now: number): string[] {

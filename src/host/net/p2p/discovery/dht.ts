@@ -2,6 +2,7 @@
  * Runs muster's DHT inside the libp2p private network. Any peer can overwrite a value, so validators check signatures
  * and readers collect several answers.
  */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { type KadDHT, kadDHT, passthroughMapper } from '@libp2p/kad-dht'
 import { LogThrottle } from '../../../base/log/log-throttle.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
@@ -117,7 +118,7 @@ export function startDhtClient(
         ports.count('network.dht.published')
         ports.log('debug', 'network.dht.published', { key, takers })
       } else {
-        await sleep(pause, signal)
+        await sleep(pause, null, { signal }).catch(() => undefined)
         pause = Math.min(pause * 2, PUT_PAUSE_MAX_MS)
       }
     }
@@ -182,17 +183,5 @@ function collect(dht: KadDHT, key: string, signal: AbortSignal): Promise<Uint8Ar
       resolve([...values])
     }
     void ask()
-  })
-}
-
-function sleep(ms: number, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const done = (): void => {
-      clearTimeout(timer)
-      signal.removeEventListener('abort', done)
-      resolve()
-    }
-    const timer = setTimeout(done, ms)
-    signal.addEventListener('abort', done)
   })
 }
