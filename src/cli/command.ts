@@ -26,7 +26,6 @@ const COMMANDS: CommandLoaders = {
   image: async () => (await import('./image/image.ts')).addImage,
   'user-data': async () => (await import('./user-data.ts')).addUserData,
   operator: async () => (await import('./operator/operator.ts')).addOperator,
-  kubeconfig: async () => (await import('../features/access/cli/kubeconfig.ts')).addKubeconfig,
   context: async () => (await import('./sites/context.ts')).addContext,
   sites: async () => (await import('./sites/sites.ts')).addSites,
   history: async () => (await import('./history.ts')).addHistory,

@@ -8,6 +8,15 @@ export const CLI_FEATURES: readonly CliFeature[] = [
     settingsWarnings: async (...change) =>
       (await import('./apps/cli/manifest-warnings.ts')).manifestWarnings(...change),
   },
+  {
+    commands: {
+      kubeconfig: async () => (await import('./access/cli/kubeconfig.ts')).addKubeconfig,
+      kubectl: async () => (await import('./access/cli/kubectl.ts')).addKubectl,
+      'exec-credential': async () => (await import('./access/cli/plugin.ts')).addCredential,
+      'api-proxy': async () => (await import('./access/cli/plugin.ts')).addProxy,
+      forward: async () => (await import('./access/cli/forward.ts')).addForward,
+    },
+  },
   { commands: { bundle: async () => (await import('./bundles/cli/bundle.ts')).addBundle } },
   { commands: { snapshot: async () => (await import('./backups/cli/snapshot.ts')).addSnapshot } },
   { commands: { snapshot: async () => (await import('./recovery/cli/recover.ts')).addSnapshotRecover } },

@@ -1,5 +1,6 @@
 /** Lists the features that the daemon runs. A feature that depends on another one gets it as an argument. */
 import type { Feature, FeatureContext } from '../host/daemon/feature.ts'
+import { accessFeature } from './access/feature.ts'
 import { alertsFeature } from './alerts/feature.ts'
 import { appsFeature } from './apps/feature.ts'
 import { backupsFeature } from './backups/feature.ts'
@@ -28,6 +29,7 @@ export function startFeatures(context: FeatureContext): Feature[] {
     volumesFeature(context, backups),
     recoveryFeature(context, backups),
     longhornFeature(context),
+    accessFeature(context),
     rolloutResourceFeature(context),
     alertsFeature(context, shutdown),
     dashboardFeature(context),

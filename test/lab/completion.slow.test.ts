@@ -33,7 +33,7 @@ const CASES: readonly [string, readonly string[]][] = [
   ['muster lock b', ['break']],
   ['muster node res', ['reset']],
   ['muster status --w', ['--wait', '--watch']],
-  ['muster help kube', ['kubeconfig']],
+  ['muster help kubeco', ['kubeconfig']],
   ['muster completion z', ['zsh']],
   ['muster node remove nod', ['node-1']],
   ['muster --cluster nod', ['node-1']],

@@ -30,3 +30,10 @@ export function resolveAlias(argv: readonly string[]): readonly string[] {
   const found = ALIASES.find(([former]) => former.every((word, index) => path[index] === word))
   return found === undefined ? argv : [...before, ...found[1], ...between, ...path.slice(found[0].length)]
 }
+
+/** Inserts `--` after `muster kubectl`, so that kubectl gets its arguments unchanged, including its own `--`. */
+export function protectKubectlArguments(argv: readonly string[]): readonly string[] {
+  const [command, ...rest] = fromSubcommandOn(argv)
+  if (command !== 'kubectl' || ['--', '--help', '-h', undefined].includes(rest[0])) return argv
+  return argv.toSpliced(argv.length - rest.length, 0, '--')
+}

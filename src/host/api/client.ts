@@ -1,6 +1,7 @@
 /** Implements the API client, for the local daemon's socket (`connectTo`) or any other transport (`clientOver`). */
 
 import { request as httpRequest, type IncomingMessage } from 'node:http'
+import type { Socket } from 'node:net'
 import type * as z from 'zod'
 import type { Digest } from '../../core/base/ids.ts'
 import { LEVEL } from '../../core/base/levels.ts'
@@ -14,6 +15,7 @@ import { DaemonApiError, NoDaemonError } from './errors.ts'
 import type { ApiIssuer } from './request-schemas.ts'
 import type { PartOf, Route, RouteTable } from './route.ts'
 import { orderRoute, ROUTES } from './routes.ts'
+import { TUNNEL_HEADERS } from './tunnel.ts'
 
 export interface ApiRequest {
   readonly route: Route
@@ -37,7 +39,7 @@ type RouteMethods<Table> = {
     ...given: Arguments<Table[Name]>
   ) => Table[Name] extends { lines: z.ZodType }
     ? AsyncGenerator<PartOf<Table[Name], 'lines', 'output'>, void, undefined>
-    : Promise<PartOf<Table[Name], 'answer', 'output'>>
+    : Promise<Table[Name] extends { isTunnel: true } ? Socket : PartOf<Table[Name], 'answer', 'output'>>
 }
 
 /** Methods throw NoDaemonError if the daemon is unreachable, and DaemonApiError on an error or invalid response. */
@@ -51,10 +53,13 @@ export const connectTo = (socketPath: string): DaemonClient => clientOver(overSo
 export function clientOver(transport: DaemonTransport) {
   const methodOf = (route: Route) => {
     const { answer, lines } = route
-    const call = (given: object, signal?: AbortSignal) =>
-      lines
-        ? linesOf(transport, requestOf(route, given), lines, signal)
-        : answer && exchange(transport, requestOf(route, given), answer, signal)
+    const call = (given: object, signal?: AbortSignal) => {
+      const request = requestOf(route, given)
+      if (route.isTunnel) return openTunnel(transport, request, signal)
+      return lines
+        ? linesOf(transport, request, lines, signal)
+        : answer && exchange(transport, request, answer, signal)
+    }
     return route.request ? call : (signal?: AbortSignal) => call({}, signal)
   }
   const routes = <Table extends RouteTable>(table: Table): RouteMethods<Table> =>
@@ -185,13 +190,37 @@ async function exchange<T>(
   } catch (error) {
     cancel?.throwIfAborted()
     if (!timeout.aborted) throw error
-    throw new DaemonApiError(
-      'MUSTER_E_API_TIMEOUT',
-      `the daemon did not answer within ${timeoutMs / 1_000} s`,
-      "check the connection to the daemon, the daemon's log, and whether the machine is overloaded",
-    )
+    throw timedOut(timeoutMs)
   }
 }
+
+/** The route's timeout applies only until the tunnel is open. */
+async function openTunnel(
+  transport: DaemonTransport,
+  request: ApiRequest,
+  cancel?: AbortSignal,
+): Promise<Socket> {
+  const { timeoutMs } = request.route
+  const timeout = new AbortController()
+  const timer = setTimeout(() => timeout.abort(), timeoutMs)
+  const signal = cancel === undefined ? timeout.signal : AbortSignal.any([timeout.signal, cancel])
+  try {
+    const response = await transport.open({ ...request, headers: TUNNEL_HEADERS }, signal)
+    if (response.statusCode === 101) return response.socket
+    throw refusal(jsonOf(await textOf(response)))
+  } catch (error) {
+    throw timeout.signal.aborted ? timedOut(timeoutMs) : error
+  } finally {
+    clearTimeout(timer)
+  }
+}
+
+const timedOut = (timeoutMs: number): DaemonApiError =>
+  new DaemonApiError(
+    'MUSTER_E_API_TIMEOUT',
+    `the daemon did not answer within ${timeoutMs / 1_000} s`,
+    "check the connection to the daemon, the daemon's log, and whether the machine is overloaded",
+  )
 
 const overSocket = (socketPath: string): DaemonTransport => ({
   open: ({ route: { method }, path, headers, body }, signal) =>

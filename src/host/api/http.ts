@@ -1,6 +1,7 @@
 /** Creates HTTP servers with connection limits and timeouts, and shuts them down gracefully. */
 import { createServer, type Server } from 'node:http'
 import { getRequestListener } from '@hono/node-server'
+import { isTunnelRequest, routeUpgrades } from './tunnel.ts'
 
 /** The connection limit, which protects the daemon from a client that leaks connections. */
 const CONNECTIONS_MAX = 128
@@ -14,10 +15,15 @@ interface Routes {
 
 export function httpServer({ fetch }: Routes): Server {
   const server = createServer(
-    { requestTimeout: REQUEST_TIMEOUT_MS, headersTimeout: REQUEST_TIMEOUT_MS },
+    {
+      requestTimeout: REQUEST_TIMEOUT_MS,
+      headersTimeout: REQUEST_TIMEOUT_MS,
+      shouldUpgradeCallback: isTunnelRequest,
+    },
     getRequestListener(fetch),
   )
   server.maxConnections = CONNECTIONS_MAX
+  routeUpgrades(server)
   return server
 }
 

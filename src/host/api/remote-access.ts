@@ -66,7 +66,7 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
-  datastore: may('get the kubeconfig, make and list backups, restore and move volumes', [
+  datastore: may('get the administrator kubeconfig, make and list backups, restore and move volumes', [
     'yes',
     'no',
     'yes',
@@ -74,6 +74,15 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
+  kubernetes: may('use Kubernetes with a short-lived certificate (readers get the `view` role)', [
+    'no',
+    'no',
+    'yes',
+    'yes',
+    'no',
+    'no',
+  ]),
+  forward: may('forward a port to a machine or Service', ['no', 'no', 'yes', 'no', 'no', 'no']),
   power: may('power off the cluster', ['yes', 'no', 'yes', 'no', 'no', 'no']),
   token: may('get the network token, which lets a machine join as an agent', [
     'yes',

@@ -17,6 +17,8 @@ interface RouteDetails {
   readonly lines?: z.ZodType
   /** The stream runs until the daemon exits, so the client does not treat a closed connection as an error. */
   readonly isEndless?: true
+  /** The connection becomes a TCP tunnel (tunnel.ts). The handler and the client method both return a socket. */
+  readonly isTunnel?: true
   /** How long the client waits for a response that is not streamed. */
   readonly timeoutMs?: number
   /** Overrides the default size limit of the request body. */

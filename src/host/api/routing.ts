@@ -1,15 +1,21 @@
 /** Connects routes to their handlers, validates requests, and formats responses and errors. */
 
+import { Socket } from 'node:net'
 import { Readable } from 'node:stream'
+import { TLSSocket } from 'node:tls'
 import type { HttpBindings } from '@hono/node-server'
+import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response'
 import { type Context, Hono, type MiddlewareHandler } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
 import { pipe } from 'it-pipe'
 import * as z from 'zod'
+import type { NodeId } from '../../core/base/ids.ts'
 import { PeerCallError } from '../net/rpc/protocol.ts'
+import { peerIdOf } from '../state/identity/peer-id.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
 import { isUnsigned, type RemoteCaller, UNSIGNED_COMMAND } from './remote-access.ts'
 import type { PartOf, Route, RouteTable } from './route.ts'
+import { acceptTunnel, isTunnelRequest } from './tunnel.ts'
 
 interface Env {
   readonly Bindings: HttpBindings
@@ -18,17 +24,25 @@ export type Routes = Hono<Env>
 type RequestContext = Context<Env>
 export type RouteMiddleware = MiddlewareHandler<Env>
 
-/** A handler's result: the route's response value, a byte stream for NDJSON routes, or a raw Response. */
+/** A handler's result: the route's response value, a byte stream for NDJSON routes, a tunnel's target, or a raw Response. */
 type Reply<R> =
   | PartOf<R, 'answer', 'input'>
   | ([PartOf<R, 'lines', 'input'>] extends [never] ? never : Readable)
+  | (R extends { isTunnel: true } ? Socket : never)
   | Response
+
+/** The authenticated key of a remote client. */
+export interface RemoteClient {
+  readonly id: NodeId
+  readonly role: RemoteCaller
+}
 
 /** `signal` aborts when the client disconnects. `isLocal` is true if the request came through the Unix socket. */
 type Handler<Request, Result> = (
   request: Request,
   signal: AbortSignal,
   isLocal: boolean,
+  client: RemoteClient | null,
 ) => Result | Promise<Result>
 
 export type Handlers<Table> = {
@@ -79,15 +93,28 @@ export function serve(routes: Routes, route: BoundRoute, caller: RemoteCaller | 
     if (!request.success) return errorResponse(400, (isPost ? badBody : badQuery)(request.error))
     if (caller !== null && isUnsigned(caller, route, request.data))
       return errorResponse(403, UNSIGNED_COMMAND)
+    if (route.isTunnel && !isTunnelRequest(context.env.incoming)) return errorResponse(426, upgradeRequired)
     const reply = (await route.handle(
       request.data as never,
       context.req.raw.signal,
       caller === null,
+      caller && remoteClientOf(context.env, caller),
     )) as object
     if (reply instanceof Response) return reply
+    if (reply instanceof Socket) {
+      acceptTunnel(context.env.incoming.socket, reply)
+      return RESPONSE_ALREADY_SENT
+    }
     if (reply instanceof Readable) return ndjsonResponse(context, reply)
     return json(reply, 'ok' in reply && !reply.ok ? 409 : 200, route.isSecret ? NO_STORE : {})
   })
+}
+
+function remoteClientOf(env: HttpBindings | undefined, role: RemoteCaller): RemoteClient | null {
+  const socket = env?.incoming.socket
+  const key = socket instanceof TLSSocket ? socket.getPeerX509Certificate()?.publicKey : undefined
+  const id = key && peerIdOf(key)
+  return id ? { id, role } : null
 }
 
 async function requestInput({ req }: RequestContext, { method, takesBytes }: Route): Promise<unknown> {
@@ -150,6 +177,11 @@ const notFound: Refusal = {
   code: 'MUSTER_E_API_NOT_FOUND',
   message: 'this daemon has no such endpoint',
   hint: 'the CLI and the daemon may have different versions: compare `muster version` with the version in `muster status`',
+}
+const upgradeRequired: Refusal = {
+  code: 'MUSTER_E_API_UPGRADE',
+  message: 'this endpoint is a tunnel, which needs an HTTP upgrade on the remote API',
+  hint: 'use `muster forward` or `muster kubectl`',
 }
 const internal: Refusal = {
   code: 'MUSTER_E_API_INTERNAL',

@@ -45,7 +45,7 @@ const containers = listOf(
     name: text,
     image: text,
     imagePullPolicy: text,
-    ports: listOf(z.object({ containerPort: z.number(), protocol: text })),
+    ports: listOf(z.object({ name: z.string().optional(), containerPort: z.number(), protocol: text })),
     volumeMounts: listOf(z.object({ name: text, readOnly: z.boolean().nullish() })),
   }),
 )

@@ -1,0 +1,39 @@
+/** Declares the API routes for Kubernetes credentials and TCP tunnels. */
+import * as z from 'zod'
+import { boundedText, get, type RouteTable } from '../../host/api/route.ts'
+
+export const CERTIFICATE_LIFETIME_MS = 60 * 60_000
+/** The tolerated difference between the clock of the issuing server and the clock of an API server. */
+export const CLOCK_SKEW_MS = 10 * 60_000
+
+const label = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/)
+const port = z.coerce.number<number>().int().min(1).max(65_535)
+
+/** A forwarding target is always a name. The server looks up the address, so a client cannot choose an IP address. */
+export const targetSchema = z.union([
+  z.object({ machine: boundedText(253), port }),
+  z.object({ service: label, namespace: label, port }),
+])
+export type ForwardTarget = z.output<typeof targetSchema>
+
+export const targetText = (target: ForwardTarget): string =>
+  `${'machine' in target ? target.machine : `${target.namespace}/svc/${target.service}`}:${target.port}`
+
+const ON_SERVER = { needsServer: true, timeoutMs: 30_000 } as const
+
+export const ACCESS_ROUTES = {
+  /** Returns the URL and CA certificate of the API server. `address` has the same meaning as in /v1/kubeconfig. */
+  endpoint: get('/v1/kubernetes/endpoint', 'kubernetes', {
+    ...ON_SERVER,
+    request: z.object({ address: boundedText(253) }),
+    answer: z.object({ server: z.url({ protocol: /^https$/ }), ca: z.string() }),
+  }),
+  credential: get('/v1/kubernetes/credential', 'kubernetes', {
+    ...ON_SERVER,
+    answer: z.object({ cert: z.string(), key: z.string() }),
+    isSecret: true,
+  }),
+  /** Connects to an API server, which authenticates the client itself. */
+  kubernetesTunnel: get('/v1/kubernetes/tunnel', 'kubernetes', { ...ON_SERVER, isTunnel: true }),
+  forward: get('/v1/forward', 'forward', { ...ON_SERVER, request: targetSchema, isTunnel: true }),
+} satisfies RouteTable

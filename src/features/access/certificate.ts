@@ -1,0 +1,47 @@
+/**
+ * Issues short-lived client certificates for Kubernetes. It signs with the CA key directly, because a
+ * CertificateSigningRequest would write to etcd for each command, and stall while the controller manager fails over.
+ * This module is loaded lazily, like the other users of the X.509 library.
+ */
+import 'reflect-metadata'
+import { createPrivateKey, X509Certificate } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import * as x509 from '@peculiar/x509'
+import type { KeyCredentials } from '../../host/api/remote/certificate.ts'
+import { CERTIFICATE_LIFETIME_MS, CLOCK_SKEW_MS } from './api.ts'
+
+/** @param caPath the path of the client CA's files, without `.crt` or `.key` */
+export async function issueCertificate(
+  caPath: string,
+  { user, group }: { readonly user: string; readonly group: string },
+  now: number,
+): Promise<KeyCredentials> {
+  // The file of a custom CA holds a chain, which starts with the signing certificate.
+  const ca = new x509.X509Certificate(new X509Certificate(await readFile(`${caPath}.crt`)).toString())
+  const caKey = createPrivateKey(await readFile(`${caPath}.key`)).export({ type: 'pkcs8', format: 'der' })
+  // k3s uses ECDSA, and k0s uses RSA.
+  const signingAlgorithm = { ...ca.publicKey.algorithm, hash: 'SHA-256' }
+  const pair = await crypto.subtle.generateKey({ name: 'ECDSA', namedCurve: 'P-256' }, true, [
+    'sign',
+    'verify',
+  ])
+  const certificate = await x509.X509CertificateGenerator.create(
+    {
+      subject: [{ O: [group] }, { CN: [user] }],
+      issuer: ca.subjectName,
+      notBefore: new Date(now - CLOCK_SKEW_MS),
+      notAfter: new Date(now + CERTIFICATE_LIFETIME_MS),
+      signingAlgorithm,
+      publicKey: pair.publicKey,
+      signingKey: await crypto.subtle.importKey('pkcs8', caKey, signingAlgorithm, false, ['sign']),
+      extensions: [
+        new x509.BasicConstraintsExtension(false, undefined, true),
+        new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
+        new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.clientAuth]),
+      ],
+    },
+    crypto,
+  )
+  const key = await crypto.subtle.exportKey('pkcs8', pair.privateKey)
+  return { cert: certificate.toString('pem'), key: x509.PemConverter.encode(key, 'PRIVATE KEY') }
+}

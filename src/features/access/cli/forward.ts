@@ -1,0 +1,88 @@
+/** Implements `muster forward`. */
+import { once } from 'node:events'
+import { type AddressInfo, createServer, type Socket } from 'node:net'
+import type { Command } from 'commander'
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
+import { errorCode, errorText } from '../../../core/base/error-text.ts'
+import { joinSockets } from '../../../host/api/tunnel.ts'
+import { ACCESS_ROUTES, type ForwardTarget, targetSchema } from '../api.ts'
+import { explainOldServer, remoteClusterName, withRemoteCluster } from './remote.ts'
+
+interface Options {
+  readonly port?: string
+  readonly namespace: string
+}
+
+const HELP = `
+Prints the local address, which every user of this computer can connect to. The command needs an operator key, and the
+server logs each connection with that key. Other devices on the cluster's network cannot be reached.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 cluster unreachable.
+
+Examples:
+  muster --cluster shop-12 forward rack-2:22 --port 2222
+  muster --cluster shop-12 forward svc/grafana:80 --namespace monitoring`
+
+export function addForward(program: Command, context: Context): void {
+  withRemoteCluster(program.command('forward'))
+    .helpGroup(HELP_GROUPS.access)
+    .summary('forward a local port to a machine or Service')
+    .description(
+      'Forwards TCP connections to a machine or Service of a remote cluster, until you press Ctrl-C.',
+    )
+    .argument('<target>', 'MACHINE:PORT or svc/NAME:PORT')
+    .option('--port <number>', 'the TCP port to listen on at 127.0.0.1 (default: any free port)')
+    .option('-n, --namespace <name>', 'the namespace of the Service', 'default')
+    .addHelpText('after', HELP)
+    .action((target: string, options: Options) => forward(target, options, context))
+}
+
+function parseTarget(text: string, namespace: string): ForwardTarget {
+  const [, prefix, name, port] = /^(svc\/|service\/)?([^/:]+):(\d+)$/.exec(text) ?? []
+  const { data, success } = targetSchema.safeParse(
+    prefix ? { service: name, namespace, port } : { machine: name, port },
+  )
+  if (success) return data
+  throw new UsageError(
+    `${text}${prefix ? ` in the namespace ${namespace}` : ''} is not a valid target`,
+    'write MACHINE:PORT or svc/NAME:PORT, with a port from 1 to 65535. Use --namespace for the namespace, and --port for the local port',
+  )
+}
+
+async function forward(text: string, { port = '0', namespace }: Options, context: Context): Promise<void> {
+  const target = parseTarget(text, namespace)
+  if (!/^\d{1,5}$/.test(port) || Number(port) > 65_535)
+    throw new UsageError(`--port ${port} is not a port number`, 'specify a number up to 65535')
+  const cluster = remoteClusterName(context)
+  const open = (signal?: AbortSignal): Promise<Socket> =>
+    context.connect({}).routes(ACCESS_ROUTES).forward(target, signal).catch(explainOldServer)
+  // Try the target once, so that a wrong name or a missing permission fails the command.
+  const trial = await open()
+  trial.destroy()
+
+  const leaving = context.io.leaving()
+  const sockets = new Set<Socket>()
+  const server = createServer({ allowHalfOpen: true }, async (local) => {
+    sockets.add(local.on('error', () => undefined).once('close', () => sockets.delete(local)))
+    try {
+      joinSockets(local, await open(leaving))
+    } catch (error) {
+      local.destroy()
+      if (!leaving.aborted) context.printNote(`cannot forward a connection: ${errorText(error)}`)
+    }
+  })
+  await once(server.listen(Number(port), '127.0.0.1'), 'listening').catch((error: unknown) => {
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      `port ${port} cannot be used (${errorCode(error)})`,
+      'choose a different port with --port',
+    )
+  })
+  context.print(`127.0.0.1:${(server.address() as AddressInfo).port}`)
+  context.printNote(`forwarding to ${text} in ${cluster}; Ctrl-C stops`)
+  if (!leaving.aborted) await once(leaving, 'abort')
+  server.close()
+  for (const socket of sockets) socket.destroy()
+}

@@ -1,0 +1,63 @@
+/** Implements `muster kubeconfig`. */
+
+import type { Command as CliCommand } from 'commander'
+import {
+  type Context,
+  type JsonOption,
+  type SocketOption,
+  withJson,
+  withSocket,
+} from '../../../cli/framework/context.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
+import { execKubeconfig } from './plugin.ts'
+
+interface Options extends JsonOption, SocketOption {
+  readonly address?: string
+  readonly exec?: true
+}
+
+const HELP = `
+With --exec (recommended), the kubeconfig contains no secret. It calls muster for a one-hour certificate for your key,
+and connects through the remote API unless you pass --address. This form needs --cluster.
+
+Without --exec, a server prints the administrator's kubeconfig, for scripts and emergencies. Keep it secret, because it
+grants full control of the cluster and cannot be revoked. Its default address is lan.
+
+--address selects the API server address in the kubeconfig:
+  lan     the cluster's shared address if there is one, otherwise this server's address
+  mesh    this server's mesh address
+  vip     the cluster's shared address
+  HOST    any host name or IP address, such as that of a load balancer
+
+Exit codes: 0 success, 1 this machine has no kubeconfig, 2 usage error, 3 daemon unreachable. JSON output: {"kubeconfig"}.
+
+Examples:
+  muster --cluster shop-12 kubeconfig --exec > shop-12.yaml
+  muster kubeconfig > ~/.kube/config
+  ssh rack-1 muster kubeconfig --address api.shop-12.example > shop-12.yaml`
+
+export function addKubeconfig(program: CliCommand, context: Context): void {
+  withSocket(withJson(program.command('kubeconfig')))
+    .helpGroup(HELP_GROUPS.access)
+    .summary('print a kubeconfig for kubectl, helm or k9s')
+    .description('Prints a kubeconfig with short-lived credentials, or the administrator’s kubeconfig.')
+    .option('--exec', 'call muster for short-lived credentials instead of embedding a secret')
+    .option('--address <where>', 'lan, mesh, vip, or a name or address that reaches a server')
+    .addHelpText('after', HELP)
+    .action((options: Options) => kubeconfig(options, context))
+}
+
+async function kubeconfig(options: Options, context: Context): Promise<void> {
+  const text = await (options.exec
+    ? execKubeconfig(context, options.address ?? null)
+    : adminKubeconfig(options, context))
+  if (options.json) context.printJson({ kubeconfig: text })
+  else context.print(text.trimEnd())
+}
+
+async function adminKubeconfig(options: Options, context: Context): Promise<string> {
+  const answer = await context.connect(options).kubeconfig({ address: options.address ?? 'lan' })
+  if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  return answer.kubeconfig
+}

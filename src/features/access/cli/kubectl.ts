@@ -1,0 +1,57 @@
+/** Implements `muster kubectl`. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import type { Command } from 'commander'
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError, EXIT } from '../../../cli/framework/errors.ts'
+import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
+import { errorCode } from '../../../core/base/error-text.ts'
+import { ownCommandLine } from '../../../host/base/own-command-line.ts'
+import { execKubeconfig } from './plugin.ts'
+import { withRemoteCluster } from './remote.ts'
+
+const HELP = `
+kubectl must be installed on this computer. It gets all arguments after the word kubectl, so put --cluster first. For
+helm, k9s and other tools, save the output of \`muster kubeconfig --exec\`.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 cluster unreachable. Once kubectl runs, its exit code is used.
+
+Examples:
+  muster --cluster shop-12 kubectl get pods
+  muster --cluster shop-12 kubectl exec -it deploy/shop -- sh`
+
+export function addKubectl(program: Command, context: Context): void {
+  withRemoteCluster(program.command('kubectl'))
+    .helpGroup(HELP_GROUPS.access)
+    .summary('run kubectl against a remote cluster')
+    .description('Runs kubectl through the remote API, with a short-lived certificate for your key.')
+    .argument('[args...]', 'the arguments for kubectl')
+    .addHelpText('after', HELP)
+    .action((args: string[]) => kubectl(args, context))
+}
+
+async function kubectl(args: readonly string[], context: Context): Promise<void> {
+  const [node = '', ...words] = ownCommandLine()
+  const kubeconfig = await execKubeconfig(context, null, [resolve(node), ...words])
+  const directory = await mkdtemp(join(tmpdir(), 'muster-kubectl-'))
+  try {
+    const env = { ...context.io.env, KUBECONFIG: join(directory, 'config') }
+    await writeFile(env.KUBECONFIG, kubeconfig)
+    const child = spawn('kubectl', args, { env, stdio: 'inherit' })
+    await once(child, 'exit')
+      .finally(context.io.onSignal((name) => child.kill(name)))
+      .catch((error: unknown) => {
+        throw new CliError(
+          'MUSTER_E_REFUSED',
+          `cannot run kubectl (${errorCode(error)})`,
+          'install kubectl in a directory on the PATH',
+        )
+      })
+    context.end(child.exitCode ?? EXIT.failed)
+  } finally {
+    await rm(directory, { recursive: true, force: true })
+  }
+}

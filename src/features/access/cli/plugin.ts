@@ -1,0 +1,98 @@
+/** Implements the exec credential plugin for Kubernetes tools, and generates the kubeconfig that calls it. */
+import { isIPv4 } from 'node:net'
+import { resolve } from 'node:path'
+import type { Command } from 'commander'
+import { stringify } from 'yaml'
+import type { Context } from '../../../cli/framework/context.ts'
+import { UsageError } from '../../../cli/framework/errors.ts'
+import { chooseCluster } from '../../../cli/sites/choose-cluster.ts'
+import { contextsPath } from '../../../cli/sites/contexts-path.ts'
+import { ACCESS_ROUTES, CERTIFICATE_LIFETIME_MS, CLOCK_SKEW_MS } from '../api.ts'
+import { ensureProxy, PROXY_PORT, proxyHost, runProxy } from './proxy.ts'
+import { explainOldServer, remoteClusterName, withRemoteCluster } from './remote.ts'
+
+const apiVersion = 'client.authentication.k8s.io/v1'
+
+/**
+ * Returns a kubeconfig without secrets. It is built on this computer, because a kubeconfig can run any program.
+ * @param address the address for a direct connection to the API server, or null to use the local proxy
+ */
+export async function execKubeconfig(
+  context: Context,
+  address: string | null,
+  [command, ...args]: readonly string[] = ['muster'],
+): Promise<string> {
+  const name = remoteClusterName(context)
+  const { server, ca } = await context
+    .connect({})
+    .routes(ACCESS_ROUTES)
+    .endpoint({ address: address ?? 'mesh' })
+    .catch(explainOldServer)
+  const contexts = resolve(contextsPath(context.io))
+  const host = proxyHost(contexts, name)
+  const cluster = {
+    server: address === null ? `https://${host}:${PROXY_PORT}` : server,
+    'certificate-authority-data': Buffer.from(ca).toString('base64'),
+    'tls-server-name': 'kubernetes.default',
+  }
+  const exec = {
+    apiVersion,
+    command,
+    args: [...args, '--cluster', name, 'exec-credential', ...(address === null ? [host] : [])],
+    env: [{ name: 'MUSTER_CONTEXTS', value: contexts }],
+    interactiveMode: 'Never',
+    installHint: 'This kubeconfig needs muster on the PATH.',
+  }
+  const user = `muster@${name}`
+  const kubeconfig = {
+    apiVersion: 'v1',
+    kind: 'Config',
+    clusters: [{ name, cluster }],
+    users: [{ name: user, user: { exec } }],
+    contexts: [{ name, context: { cluster: name, user } }],
+    'current-context': name,
+  }
+  // kubectl parses YAML 1.1, in which a cluster name such as `no` needs quotes.
+  return stringify(kubeconfig, { lineWidth: 0, version: '1.1' })
+}
+
+function loopbackHost(host: string): string {
+  if (isIPv4(host) && host.startsWith('127.')) return host
+  throw new UsageError(
+    `${host} is not a loopback address`,
+    'create a new kubeconfig with `muster kubeconfig --exec`',
+  )
+}
+
+export function addCredential(program: Command, context: Context): void {
+  withRemoteCluster(program.command('exec-credential', { hidden: true }))
+    .argument('[host]', 'the address of the local proxy', loopbackHost)
+    .action(async (host: string | undefined) => {
+      const name = remoteClusterName(context)
+      const [{ cert, key }] = await Promise.all([
+        context.connect({}).routes(ACCESS_ROUTES).credential().catch(explainOldServer),
+        host && ensureProxy(host, name),
+      ])
+      // The tool compares the expiry with this computer's clock, so the certificate's own dates must not be used.
+      const expiry = new Date(context.io.now().getTime() + CERTIFICATE_LIFETIME_MS - CLOCK_SKEW_MS)
+      const status = {
+        clientCertificateData: cert,
+        clientKeyData: key,
+        expirationTimestamp: expiry.toISOString(),
+      }
+      context.print(JSON.stringify({ apiVersion, kind: 'ExecCredential', status }))
+    })
+}
+
+export function addProxy(program: Command, context: Context): void {
+  withRemoteCluster(program.command('api-proxy', { hidden: true }))
+    .argument('<host>', 'the address to listen on', loopbackHost)
+    .action((host: string, _: unknown, command: Command) => {
+      const name = remoteClusterName(context)
+      return runProxy(host, async () => {
+        // Reload the context, because its key and members can change while the proxy runs.
+        await chooseCluster(command, name, context)
+        return context.connect({}).routes(ACCESS_ROUTES).kubernetesTunnel()
+      })
+    })
+}

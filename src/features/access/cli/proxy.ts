@@ -1,0 +1,91 @@
+/**
+ * Runs the background proxy through which Kubernetes tools reach a remote API server. The credential plugin starts it
+ * on demand. The proxy only copies TLS traffic, so other users of this computer gain no credentials from it.
+ */
+import { spawn } from 'node:child_process'
+import { hash } from 'node:crypto'
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { connect, createServer, type Socket } from 'node:net'
+import { text } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { joinSockets } from '../../../host/api/tunnel.ts'
+import { ownCommandLine } from '../../../host/base/own-command-line.ts'
+
+export const PROXY_PORT = 17_948
+/** How long an unused proxy keeps running, so that consecutive commands share it. */
+const LINGER_SECONDS = 20
+const REGISTER_MS = 5_000
+const POLL_MS = 50
+
+/** Returns a stable loopback address for a user's cluster. Hashing to a port would collide among 200 clusters. */
+export function proxyHost(contextsFile: string, cluster: string): string {
+  const bytes = hash('sha256', `${contextsFile}\0${cluster}`, 'buffer').subarray(0, 3)
+  return `127.${bytes.map((byte) => 1 + (byte % 254)).join('.')}`
+}
+
+/**
+ * Serves until no connection is open and all registered tools have exited. An idle tool still needs the proxy, because
+ * it does not call the plugin again before its certificate expires.
+ */
+export async function runProxy(host: string, open: () => Promise<Socket>): Promise<void> {
+  const tools = new Set<string>()
+  let connections = 0
+  let idleSeconds = 0
+  const server = createServer((local) => {
+    connections += 1
+    idleSeconds = 0
+    local
+      .on('error', () => undefined)
+      .once('close', () => {
+        connections -= 1
+      })
+    local.once('data', (first) => {
+      const pid = /^register (\d{1,10})\n$/.exec(first.toString())?.[1]
+      if (pid === undefined) {
+        local.pause().unshift(first)
+        open().then(
+          (remote) => joinSockets(local, remote),
+          () => local.destroy(),
+        )
+      } else {
+        tools.add(pid)
+        local.end(`muster ${process.pid}\n`)
+      }
+    })
+  })
+  await once(server.listen(PROXY_PORT, host), 'listening')
+  while (idleSeconds < LINGER_SECONDS) {
+    await sleep(1_000)
+    for (const pid of tools) if (!existsSync(`/proc/${pid}`)) tools.delete(pid)
+    idleSeconds = connections + tools.size > 0 ? 0 : idleSeconds + 1
+  }
+  server.close()
+}
+
+/** Asks the proxy to keep running as long as the process `tool`. Returns the proxy's PID, or null if none answers. */
+export async function registerWithProxy(host: string, tool: number): Promise<number | null> {
+  const socket = connect({ host, port: PROXY_PORT, signal: AbortSignal.timeout(REGISTER_MS) })
+  socket.write(`register ${tool}\n`)
+  return Number(/^muster (\d+)\n$/.exec(await text(socket).catch(() => ''))?.[1]) || null
+}
+
+/** Starts the proxy unless it is running, and registers the tool that called the credential plugin. */
+export async function ensureProxy(host: string, cluster: string): Promise<void> {
+  const tool = process.ppid
+  if ((await registerWithProxy(host, tool)) !== null) return
+  const [program = '', ...args] = [...ownCommandLine(), '--cluster', cluster, 'api-proxy', host]
+  const child = spawn(program, args, { detached: true, stdio: 'ignore' }).on('error', () => undefined)
+  child.unref()
+  // Try once more after the child has exited, because another tool may have started a proxy at the same time.
+  for (let isRunning = true; isRunning; await sleep(POLL_MS)) {
+    isRunning = child.exitCode === null && child.signalCode === null
+    if ((await registerWithProxy(host, tool)) !== null) return
+  }
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    `cannot start the local proxy at ${host}:${PROXY_PORT}`,
+    `check with \`ss -ltnp\` whether another program uses port ${PROXY_PORT}`,
+  )
+}

@@ -1,0 +1,27 @@
+/** Holds what the access commands share: the selection of a remote cluster, and the error for outdated servers. */
+import { type Command, Option } from 'commander'
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
+
+/** Lets a command accept --cluster, which the CLI allows only for commands that have --socket. */
+export const withRemoteCluster = (command: Command): Command =>
+  command.addOption(new Option('--socket <path>').hideHelp())
+
+export function remoteClusterName(context: Context): string {
+  const name = context.cluster()
+  if (name !== null) return name
+  throw new UsageError(
+    'this command needs a remote cluster, because it authenticates with your key',
+    'put --cluster NAME before the command; `muster context add` adds a cluster. On a server, use `muster kubeconfig`',
+  )
+}
+
+export function explainOldServer(error: unknown): never {
+  if (!isUnknownRoute(error)) throw error
+  throw new CliError(
+    'MUSTER_E_OLDER',
+    'the server runs muster 0.3.0 or older, which has no tunnels or short-lived credentials',
+    'update muster on all servers. Until then, `muster kubeconfig` prints a kubeconfig for direct connections',
+  )
+}

@@ -1,0 +1,93 @@
+/** Gives remote clients short-lived Kubernetes credentials, and tunnels to the API server, machines and Services. */
+import { join } from 'node:path'
+import { errorText } from '../../core/base/error-text.ts'
+import { bindRoutes, errorResponse, type RemoteClient } from '../../host/api/routing.ts'
+import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { parseKubeconfig, withOwnApi } from '../../host/distribution/control-plane.ts'
+import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
+import { KubernetesApiError } from '../../host/distribution/kubernetes/api-error.ts'
+import { DEFAULT_DATA_DIRECTORY } from '../../host/distribution/kubernetes/paths.ts'
+import { ACCESS_ROUTES, targetText } from './api.ts'
+import { ensureBinding, groupOf } from './roles.ts'
+import { connectToFirst, machineAddress, serviceAddresses, TargetError } from './targets.ts'
+
+interface AccessContext
+  extends Pick<FeatureContext, 'self' | 'members' | 'distribution' | 'kubeconfig' | 'clock' | 'log'> {
+  readonly datastore: Pick<FeatureContext['datastore'], 'kubeconfig'>
+  readonly config: { readonly k3s: { readonly dataDirectory: string | null } }
+}
+
+/** The CA that the API server trusts for client certificates, relative to the data directory. */
+const CLIENT_CA = { k3s: 'server/tls/client-ca', k0s: 'pki/ca' }
+
+export const accessFeature = (context: AccessContext): Feature => ({
+  routes: bindRoutes(ACCESS_ROUTES, {
+    endpoint: forRemoteClient(async (_, { address }) => {
+      const { server, credentials } = parseKubeconfig(await context.datastore.kubeconfig(address))
+      return { server, ca: credentials.ca }
+    }),
+    credential: forRemoteClient(async ({ id, role }) => {
+      await withOwnApi(context, (api) =>
+        // If the local API server is down, the tunnel uses another one, and the binding normally exists already.
+        ensureBinding(api, role).catch((error: unknown) =>
+          context.log('warn', 'access.binding-failed', { role, error: errorText(error) }),
+        ),
+      )
+      const kind = context.distribution()?.kind === 'k0s' ? 'k0s' : 'k3s'
+      const ca = join(context.config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind], CLIENT_CA[kind])
+      const { issueCertificate } = await import('./certificate.ts')
+      context.log('info', 'access.credential', { key: id, role })
+      return issueCertificate(ca, { user: `muster:${id}`, group: groupOf(role) }, context.clock.now())
+    }),
+    kubernetesTunnel: forRemoteClient(async () => {
+      const port = Number(new URL(parseKubeconfig(await context.kubeconfig()).server).port)
+      // Never connect through 127.0.0.1, because k3s answers some requests from that address without authentication.
+      const servers = context
+        .members()
+        .filter(({ role, alive }) => role === 'server' && alive)
+        .toSorted((a, b) => Number(b.id === context.self) - Number(a.id === context.self))
+        .map(({ address }) => ({ host: address, port }))
+      return connectToFirst('the Kubernetes API', servers)
+    }),
+    forward: forRemoteClient(async ({ id }, target) => {
+      context.log('info', 'access.forward', { key: id, target: targetText(target) })
+      const addresses =
+        'machine' in target
+          ? [machineAddress(context.members(), target.machine, target.port)]
+          : await withOwnApi(context, (api) => serviceAddresses(api, target))
+      return connectToFirst(targetText(target), addresses)
+    }),
+  }),
+})
+
+/** Wraps a handler that needs the client's key, and turns expected failures into error responses. */
+function forRemoteClient<Request, Result>(
+  handle: (client: RemoteClient, request: Request) => Promise<Result>,
+) {
+  const code = 'MUSTER_E_REFUSED'
+  return async (
+    request: Request,
+    _signal: AbortSignal,
+    _isLocal: boolean,
+    client: RemoteClient | null,
+  ): Promise<Result | Response> => {
+    if (client === null)
+      return errorResponse(403, {
+        code,
+        message: 'this request needs an authorized key',
+        hint: 'use the remote API',
+      })
+    try {
+      return await handle(client, request)
+    } catch (error) {
+      if (error instanceof TargetError) return errorResponse(502, error)
+      if (error instanceof DatastoreError) return errorResponse(503, { ...error.problem, code })
+      if (!(error instanceof KubernetesApiError)) throw error
+      return errorResponse(503, {
+        code,
+        message: `the Kubernetes API failed: ${error.message}`,
+        hint: 'see `muster status`',
+      })
+    }
+  }
+}

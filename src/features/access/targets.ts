@@ -1,0 +1,111 @@
+/** Resolves the target of a tunnel to addresses inside the cluster, and connects to it. */
+import { once } from 'node:events'
+import { connect, type Socket } from 'node:net'
+import * as z from 'zod'
+import { errorCode } from '../../core/base/error-text.ts'
+import { HintedError } from '../../core/base/hinted-error.ts'
+import type { ClusterMember } from '../../core/status/report.ts'
+import { pathOf, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { listPods } from '../../host/distribution/kubernetes/pods.ts'
+import { listOf, section, stringMap, text } from '../../host/distribution/kubernetes/schemas.ts'
+import type { ForwardTarget } from './api.ts'
+
+export class TargetError extends HintedError {
+  override readonly name = 'TargetError'
+
+  constructor(message: string, hint: string) {
+    super('MUSTER_E_TUNNEL', message, hint)
+  }
+}
+
+interface Address {
+  readonly host: string
+  readonly port: number
+}
+
+export function machineAddress(members: readonly ClusterMember[], name: string, port: number): Address {
+  const member = members.find((each) => each.name === name)
+  if (member === undefined)
+    throw new TargetError(
+      `the cluster has no machine named ${name}`,
+      'use a name from `muster node list`, or svc/NAME for a Service',
+    )
+  // Without a mesh, another device on the LAN may have taken over the address of a machine that is switched off.
+  if (!member.alive) throw new TargetError(`${name} is unreachable`, 'see `muster status`')
+  return { host: member.address, port }
+}
+
+const serviceSchema = z.object({
+  spec: section({
+    type: text,
+    selector: stringMap,
+    ports: listOf(
+      z.object({ port: z.number(), protocol: text, targetPort: z.union([z.number(), z.string()]) }),
+    ),
+  }),
+})
+
+/**
+ * Returns the addresses of a Service's ready pods. The cluster IP is never used, because a custom EndpointSlice can
+ * route it to any address, even if the Service has a selector.
+ */
+export async function serviceAddresses(
+  api: Requests,
+  { service: name, namespace, port }: Extract<ForwardTarget, { service: string }>,
+): Promise<Address[]> {
+  const refuse = (reason: string, hint: string): TargetError =>
+    new TargetError(`the Service ${namespace}/${name} ${reason}`, hint)
+  const service = await readObject(api, pathOf('/api/v1', 'services', { namespace, name }), serviceSchema)
+  if (service === null) throw refuse('does not exist', 'check the name and --namespace')
+  const labelSelector = Object.entries(service.spec.selector)
+    .map((pair) => pair.join('='))
+    .join(',')
+  if (service.spec.type === 'ExternalName' || labelSelector === '')
+    throw refuse(
+      'does not select pods, so it may lead out of the cluster',
+      'use a Service that has a selector and is not of type ExternalName',
+    )
+  const ports = service.spec.ports.filter(({ protocol }) => protocol === 'TCP')
+  const target = ports.find((each) => each.port === port)?.targetPort
+  if (target === undefined)
+    throw refuse(
+      `has no TCP port ${port}`,
+      `its TCP ports are: ${ports.map((each) => each.port).join(', ') || 'none'}`,
+    )
+  const addresses = (await listPods(api, { namespace, labelSelector }))
+    .filter(({ isReady, isTerminating, status }) => isReady && !isTerminating && status.podIP !== '')
+    .flatMap(({ spec, status }) => {
+      const declared = [...spec.containers, ...spec.initContainers].flatMap((container) => container.ports)
+      const number =
+        typeof target === 'number' ? target : declared.find((each) => each.name === target)?.containerPort
+      return number === undefined ? [] : { host: status.podIP, port: number }
+    })
+  if (addresses.length === 0) throw refuse(`has no ready pod for port ${port}`, 'check its pods with kubectl')
+  return addresses
+}
+
+const CONNECT_MS = 4_000
+const ATTEMPTS_MAX = 5
+const KEEP_ALIVE = { keepAlive: true, keepAliveInitialDelay: 15_000 }
+
+/** Connects to the first address that accepts a connection. */
+export async function connectToFirst(name: string, addresses: readonly Address[]): Promise<Socket> {
+  const failures: string[] = []
+  for (const address of addresses.slice(0, ATTEMPTS_MAX)) {
+    const socket = connect({ ...address, ...KEEP_ALIVE }).on('error', () => undefined)
+    const signal = AbortSignal.timeout(CONNECT_MS)
+    try {
+      await once(socket, 'connect', { signal })
+      return socket
+    } catch (error) {
+      socket.destroy()
+      failures.push(
+        `${address.host} port ${address.port}: ${signal.aborted ? 'timed out' : errorCode(error)}`,
+      )
+    }
+  }
+  throw new TargetError(
+    `the cluster was reached, but ${name} accepts no connection (${failures.join('; ')})`,
+    'check that the program listens on that address, and that no firewall or NetworkPolicy blocks it',
+  )
+}

@@ -1,0 +1,47 @@
+/**
+ * Carries a TCP connection over a remote API connection, using an HTTP upgrade. The upgrade request passes the same
+ * routing and permission checks as any other request, and the tunnel ends when the API closes the client's connection.
+ */
+import { type IncomingMessage, type Server, ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
+
+export const TUNNEL_HEADERS = { connection: 'upgrade', upgrade: 'muster-tunnel' } as const
+
+/** Only the remote API uses TLS, so the local socket and the dashboard never upgrade a connection. */
+export const isTunnelRequest = ({ method, headers, socket }: IncomingMessage): boolean =>
+  method === 'GET' &&
+  headers.upgrade === TUNNEL_HEADERS.upgrade &&
+  headers.connection === TUNNEL_HEADERS.connection &&
+  'encrypted' in socket
+
+/** Passes upgrade requests to the server's request handlers. An ordinary response closes the connection. */
+export function routeUpgrades(server: Server): void {
+  server.on('upgrade', (request, _, head) => {
+    const { socket } = request
+    socket.on('error', () => undefined).unshift(head)
+    const response = new ServerResponse(request)
+    response.shouldKeepAlive = false
+    response.assignSocket(socket)
+    response.once('finish', () => socket.destroySoon())
+    server.emit('request', request, response)
+  })
+}
+
+export function acceptTunnel(client: Socket, target: Socket): void {
+  const headers = Object.entries(TUNNEL_HEADERS).map(([name, value]) => `${name}: ${value}\r\n`)
+  client.write(`HTTP/1.1 101 Switching Protocols\r\n${headers.join('')}\r\n`)
+  joinSockets(client, target)
+}
+
+/** Copies data in both directions until either socket closes. A half-close is passed on. */
+export function joinSockets(first: Socket, second: Socket): void {
+  const copy = (from: Socket, to: Socket): void => {
+    const close = (): void => void (from.readableEnded ? to.destroySoon() : to.destroy())
+    from.allowHalfOpen = true
+    from.on('error', () => undefined).setNoDelay(true)
+    if (from.destroyed) close()
+    else from.once('close', close).pipe(to)
+  }
+  copy(first, second)
+  copy(second, first)
+}

@@ -1,0 +1,158 @@
+import 'reflect-metadata'
+import { KeyObject, X509Certificate } from 'node:crypto'
+import { once } from 'node:events'
+import { existsSync, writeFileSync } from 'node:fs'
+import { get } from 'node:https'
+import { join } from 'node:path'
+import { json } from 'node:stream/consumers'
+import { X509CertificateGenerator } from '@peculiar/x509'
+import { execa } from 'execa'
+import { expect, it, onTestFinished } from 'vitest'
+import { parse } from 'yaml'
+import { writePrivately } from '../../../lab/k0s/pki.ts'
+import { registerWithProxy } from '../../../src/features/access/cli/proxy.ts'
+import { meshOnlyCluster } from '../../../src/host/distribution/datastore-problems.ts'
+import { NOW } from '../../cli/run.ts'
+import { type Site, startSite } from './site.ts'
+
+const BINDINGS = '/apis/rbac.authorization.k8s.io/v1/clusterrolebindings'
+const MAIN = join(import.meta.dirname, '../../../src/main.ts')
+const MINUTE = 60_000
+
+async function credentialOf(site: Site, context: string) {
+  const { stdout, stderr } = await site.muster(`${context} exec-credential`)
+  expect(stderr).toBe('')
+  const { status } = JSON.parse(stdout)
+  return {
+    certificate: new X509Certificate(status.clientCertificateData),
+    expiry: Date.parse(status.expirationTimestamp),
+  }
+}
+
+it.each([
+  ['operator', 'cluster-admin'],
+  ['reader', 'view'],
+] as const)('the %s gets a one-hour certificate for the role %s', async (role, clusterRole) => {
+  const site = await startSite()
+  const before = Date.now() - 1_000
+  const { certificate, expiry } = await credentialOf(site, role)
+  const group = `muster:${role}s`
+  expect(certificate.subject).toBe(`O=${group}\nCN=muster:${site.keys[role].id}`)
+  const issued = certificate.validToDate.getTime() - 60 * MINUTE
+  expect(issued).toBeGreaterThanOrEqual(before)
+  expect(issued).toBeLessThanOrEqual(Date.now())
+  expect(certificate.validFromDate.getTime()).toBe(issued - 10 * MINUTE)
+  // The laptop's clock, NOW, differs from the server's clock.
+  expect(expiry).toBe(NOW.getTime() + 50 * MINUTE)
+  expect([...site.objects.values()]).toMatchObject([
+    { roleRef: { name: clusterRole }, subjects: [{ kind: 'Group', name: group }] },
+  ])
+})
+
+it('keeps an edited binding, issues certificates while the local API server is down, and refuses a removed key', async () => {
+  const site = await startSite()
+  site.objects.set(`${BINDINGS}/muster:readers`, { subjects: [] })
+  await credentialOf(site, 'reader')
+  expect([...site.objects.values()]).toEqual([{ subjects: [] }])
+  site.api.close()
+  await credentialOf(site, 'reader')
+  site.member.lets({})
+  expect(await site.muster('reader exec-credential')).toEqual({
+    code: 1,
+    stdout: '',
+    stderr: expect.stringContaining('or was removed'),
+  })
+})
+
+it('signs with the RSA key of a k0s cluster', async () => {
+  const site = await startSite('k0s')
+  const rsa = {
+    name: 'RSASSA-PKCS1-v1_5',
+    hash: 'SHA-256',
+    modulusLength: 2_048,
+    publicExponent: Uint8Array.of(1, 0, 1),
+  }
+  const keys = await crypto.subtle.generateKey(rsa, true, ['sign', 'verify'])
+  const ca = await X509CertificateGenerator.createSelfSigned(
+    { name: 'CN=kubernetes-ca', keys, signingAlgorithm: rsa },
+    crypto,
+  )
+  writePrivately(join(site.directory, 'pki/ca.crt'), ca.toString('pem'))
+  writePrivately(
+    join(site.directory, 'pki/ca.key'),
+    KeyObject.from(keys.privateKey).export({ type: 'pkcs1', format: 'pem' }).toString(),
+  )
+  const { certificate } = await credentialOf(site, 'operator')
+  expect([certificate.issuer, certificate.verify(KeyObject.from(keys.publicKey))]).toEqual([
+    'CN=kubernetes-ca',
+    true,
+  ])
+})
+
+it('the kubeconfig has no secret, and its plugin starts a proxy that finds a working API server', async () => {
+  const site = await startSite()
+  const {
+    clusters: [{ cluster }],
+    users: [{ user }],
+  } = parse((await site.muster('reader kubeconfig --exec')).stdout)
+  expect(Object.keys(user)).toEqual(['exec'])
+  const [{ name, value }] = user.exec.env
+  const { stdout } = await execa(process.execPath, [MAIN, ...user.exec.args], { env: { [name]: value } })
+  const proxy = await registerWithProxy(new URL(cluster.server).hostname, process.pid)
+  onTestFinished(() => void (proxy && process.kill(proxy)))
+  const { clientCertificateData: cert, clientKeyData: key } = JSON.parse(stdout).status
+  const ca = Buffer.from(cluster['certificate-authority-data'], 'base64')
+  const whoami = () =>
+    once(
+      get(`${cluster.server}/whoami`, {
+        cert,
+        key,
+        ca,
+        servername: cluster['tls-server-name'],
+        agent: false,
+      }),
+      'response',
+    )
+  expect(await json((await whoami())[0])).toEqual({
+    O: 'muster:readers',
+    CN: `muster:${site.keys.reader.id}`,
+  })
+  site.member.lets({})
+  await expect(whoami()).rejects.toMatchObject({ code: 'ECONNRESET' })
+})
+
+it('the kubeconfig for --address connects directly', async () => {
+  const site = await startSite()
+  expect(parse((await site.muster('reader kubeconfig --exec --address lan')).stdout)).toMatchObject({
+    clusters: [{ cluster: { server: site.server } }],
+    users: [{ user: { exec: { command: 'muster', args: ['--cluster', 'reader', 'exec-credential'] } } }],
+  })
+  expect(site.adminKubeconfig).toHaveBeenCalledWith('lan')
+})
+
+it('muster kubectl passes on its arguments and the exit code, and deletes the kubeconfig', async () => {
+  const site = await startSite()
+  const args = 'exec shop -- ls --version --cluster x'
+  const kubectl = () => site.muster(`operator kubectl ${args}`, { env: { PATH: site.directory } })
+  expect((await kubectl()).stderr).toContain('cannot run kubectl (ENOENT)')
+  const script = `#!/bin/sh\n[ "$*" = '${args}' ] && [ -s "$KUBECONFIG" ] && /bin/ln -s "$KUBECONFIG" "$PATH/used" && exit 7`
+  writeFileSync(join(site.directory, 'kubectl'), script, { mode: 0o755 })
+  expect((await kubectl()).code).toBe(7)
+  expect(existsSync(join(site.directory, 'used'))).toBe(false)
+})
+
+it('explains a cluster without Kubernetes, and a server without these routes', async () => {
+  const site = await startSite()
+  const expectErrors = async (message: string): Promise<void> => {
+    for (const command of ['kubeconfig --exec', 'kubectl get pods', 'exec-credential', 'forward svc/web:80'])
+      expect(await site.muster(`operator ${command}`)).toEqual({
+        code: 1,
+        stdout: '',
+        stderr: expect.stringContaining(message),
+      })
+  }
+  site.adminKubeconfig.mockRejectedValue(meshOnlyCluster())
+  await expectErrors(meshOnlyCluster().problem.message)
+  await site.serve([])
+  await expectErrors('update muster on all servers')
+})
