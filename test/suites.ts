@@ -29,6 +29,7 @@ export const EXTENDED_UNIT: readonly string[] = [
   'test/core/{consensus/heartbeat-timing,datastore/etcd-heartbeat,guarded-commands/guarded-command}.test.ts',
   'test/core/{locks/isolated,membership/silence,rollouts/{apps-wait,decline,serving-order}}.test.ts',
   'test/core/plan/{os,rollback-restore,settings-rollout}.test.ts',
+  'test/features/access/{forward,kubernetes}.test.ts',
   'test/features/rollout-resource/controller.test.ts',
   'test/features/{alerts/cli,bundles/cli,dashboard/{cli,abort},longhorn/longhorn}.test.ts',
   'test/features/backups/{aws-lookups,backups,s3-destination}.test.ts',

@@ -29,6 +29,13 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'it needs a second cluster: test/lab/recovery.slow.test.ts, test/k3s/disaster.test.ts': [
     'muster snapshot recover',
   ],
+  'it needs the real k3s, kubectl and helm': [
+    'muster --cluster shop-12 kubectl ',
+    'muster --cluster shop-12 kubeconfig --exec',
+    'muster --cluster shop-12 forward ',
+    'export KUBECONFIG=$PWD/shop-12.kubeconfig',
+    'helm list',
+  ],
   'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
   'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
   'it needs machines that boot images: test/boot/from-blank.test.ts': ['muster image make'],

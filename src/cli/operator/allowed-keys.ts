@@ -28,7 +28,7 @@ interface AddOptions extends CommandOptions {
 
 const HELP = `
 An operator can manage the cluster from any member with --key FILE, or remotely with \`muster --cluster NAME\`. A key
-added with --read-only can only view the status, history, logs and events remotely.
+added with --read-only can only view the status, history, logs and events remotely, and gets the Kubernetes role view.
 
 If a file contains \`operators\`, \`muster config apply\` replaces the authorized keys with that list. Therefore, also
 remove a lost key from your configuration files.

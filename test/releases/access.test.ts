@@ -1,0 +1,32 @@
+import { rmSync } from 'node:fs'
+import { expect, it, onTestFinished } from 'vitest'
+import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { succeeds } from '../k3s/volume-checks.ts'
+import { createCluster, startAll, untilReady } from '../lab/cluster.ts'
+
+it('tunnels and short-lived credentials ask for an update if the server runs 0.3.0', async () => {
+  const old = await release(RELEASE_BEFORE)
+  onTestFinished(() => rmSync(old.directory, { recursive: true }))
+  const cluster = await createCluster({ name: 'old-access', hosts: 2, expect: 1, more: { remote: {} } })
+  onTestFinished(() => cluster.lab.destroy())
+  const server = cluster.host(1)
+  server.install(bringRelease(cluster.lab, old))
+  await startAll([server])
+  await untilReady([server])
+  const muster = (line: string) =>
+    cluster.host(2).muster(line.split(' '), { env: { MUSTER_CONTEXTS: '/run/contexts.yaml' } })
+  const key = await succeeds(muster('operator new /run/me.pem'))
+  await succeeds(server.muster(['operator', 'add', key, '--yes']))
+  await succeeds(muster(`context add shop ${server.address} --key /run/me.pem --yes`))
+  for (const command of [
+    'kubeconfig --exec',
+    'kubectl get pods',
+    'exec-credential',
+    `forward ${server.name}:22`,
+  ])
+    expect(await muster(`--cluster shop ${command}`)).toEqual({
+      exitCode: 1,
+      stdout: '',
+      stderr: expect.stringContaining('update muster on all servers'),
+    })
+})
