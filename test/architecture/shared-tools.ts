@@ -17,6 +17,8 @@ const RULES: readonly Rule[] = [
     message: 'run programs with runProgram',
     exceptions: {
       'cli/config/edit.ts': 'gives the terminal to the editor',
+      'features/access/cli/kubectl.ts': 'gives the terminal to kubectl',
+      'features/access/cli/proxy.ts': 'starts a proxy that outlives the credential plugin',
       'features/backups/import/existing-k3s.ts': 'keeps k3s running while it polls',
       'features/volumes/backup-server/receive-window.ts': 'passes a socket to the program',
       'features/volumes/machine/pause.ts': 'starts a watchdog that outlives the daemon',

@@ -18,7 +18,7 @@ const ALIASES: readonly (readonly [former: readonly string[], current: readonly 
   [['page'], ['dashboard']],
 ]
 
-/** Replaces an alias in a command line with the command's current name. */
+/** Replaces an alias in a command line with the command's current name. `kubectl` is short for `kubectl --`. */
 export function resolveAlias(argv: readonly string[]): readonly string[] {
   let words = fromSubcommandOn(argv)
   if (words[0] === 'help') words = words.slice(1)
@@ -28,11 +28,13 @@ export function resolveAlias(argv: readonly string[]): readonly string[] {
   const between = words.slice(1, words.length - rest.length)
   const path = [...words.slice(0, 1), ...rest]
   const found = ALIASES.find(([former]) => former.every((word, index) => path[index] === word))
-  return found === undefined ? argv : [...before, ...found[1], ...between, ...path.slice(found[0].length)]
+  return found === undefined
+    ? protectKubectlArguments(argv)
+    : [...before, ...found[1], ...between, ...path.slice(found[0].length)]
 }
 
 /** Inserts `--` after `muster kubectl`, so that kubectl gets its arguments unchanged, including its own `--`. */
-export function protectKubectlArguments(argv: readonly string[]): readonly string[] {
+function protectKubectlArguments(argv: readonly string[]): readonly string[] {
   const [command, ...rest] = fromSubcommandOn(argv)
   if (command !== 'kubectl' || ['--', '--help', '-h', undefined].includes(rest[0])) return argv
   return argv.toSpliced(argv.length - rest.length, 0, '--')

@@ -5,7 +5,7 @@ import { chooseCluster } from '../sites/choose-cluster.ts'
 import type { Io, Output } from '../terminal/io.ts'
 import { reflowed } from '../terminal/terminal.ts'
 import { versionText } from '../version.ts'
-import { fromSubcommandOn, protectKubectlArguments, resolveAlias } from './argv.ts'
+import { fromSubcommandOn, resolveAlias } from './argv.ts'
 import { type Connect, type Context, contextOf } from './context.ts'
 import { EXIT } from './errors.ts'
 import type { CliFeature } from './feature.ts'
@@ -72,7 +72,7 @@ export async function runCli(
   connectTo: Connect,
   features: readonly CliFeature[],
 ): Promise<number> {
-  const argv = protectKubectlArguments(resolveAlias(given))
+  const argv = resolveAlias(given)
   let exitCode: number = EXIT.fine
   const context = contextOf(
     io,
