@@ -255,6 +255,9 @@ muster:
     port: 0
     # The IP addresses on which the remote API listens.
     listen: [0.0.0.0, '::']
+    # Up to three hosts that run `muster rendezvous`, as HOST or HOST:PORT (default port 4002). Operators can then reach
+    # this server through those hosts from anywhere, even if `port` is 0 (docs/remote-sites.md).
+    rendezvous: []
 
   # The IDs of the machines that may form the cluster (self.id in `muster status --json`). This protects against a token
   # that leaks before the cluster has formed. By default, any machine with the token may take part.

@@ -16,6 +16,7 @@ import { paths } from './bench/paths.ts'
 import { pods } from './bench/pods.ts'
 import { ready } from './bench/ready.ts'
 import { recovery } from './bench/recovery.ts'
+import { remote } from './bench/remote.ts'
 import type { Bench } from './bench/setting.ts'
 import { staging } from './bench/staging.ts'
 import { throughput } from './bench/throughput.ts'
@@ -33,6 +34,7 @@ const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
   idle,
   throughput,
   paths,
+  remote,
   k3s: k3sFormation,
   replacement: k3sReplacement,
   egress: k3sEgress,

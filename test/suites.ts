@@ -38,6 +38,7 @@ export const EXTENDED_UNIT: readonly string[] = [
   'test/host/downloads/{blocks,content,store}.test.ts',
   'test/host/net/mesh/nat-traversal/{observed-address,udp-relay-client}.test.ts',
   'test/host/net/p2p/{admission/former-token,discovery/dht,hostile,network,relay/relay,rotation}.test.ts',
+  'test/features/remote-relay/remote-relay.test.ts',
   'test/host/net/rendezvous/{ports,rendezvous}.test.ts',
   'test/host/net/rpc/peers.test.ts',
   'test/host/os/{engines/kairos/engine,images/{parsers,prepare-image},sources/{image-offer,refused}}.test.ts',

@@ -1,11 +1,16 @@
 /** Implements `muster rendezvous`, which runs a rendezvous server. */
 
-import type { Command } from 'commander'
+import { type Command, InvalidArgumentError } from 'commander'
 import { DEFAULTS } from '../config/merging/schema.ts'
+import { errorText } from '../core/base/error-text.ts'
+import { REMOTE_RELAY_PORT } from '../host/base/host-port.ts'
+import { DEFAULT_LIMITS, flagOf, type LimitName, type Limits } from '../tools/rendezvous-server/limits.ts'
 import { type Context, collectValues } from './framework/context.ts'
+import { CliError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 
-interface Options {
+interface Options extends Limits {
+  readonly remotePort?: number
   readonly listen?: readonly string[]
   readonly state: string
   readonly protocol: string
@@ -13,12 +18,32 @@ interface Options {
 
 const STATE = '/var/lib/muster-rendezvous'
 
+const LIMITS: Readonly<Record<LimitName, string>> = {
+  maxMachines: 'registered machines in total',
+  maxMachinesPerAddress: 'registered machines per IP address',
+  maxMachinesPerCluster: 'machines per cluster, for discovery',
+  maxConnections: 'relayed connections in total',
+  maxConnectionsPerSite: 'relayed connections per site',
+  maxConnectionsPerKey: 'connections of one operator key to one server',
+  maxConnectionRate: 'new remote access connections per second and IP address',
+  maxMbits: 'relayed Mbit/s in total',
+  maxMbitsPerSite: 'relayed Mbit/s per site',
+}
+
+const wholeNumber =
+  (min: number, max: number) =>
+  (text: string): number => {
+    if (/^\d+$/.test(text) && Number(text) >= min && Number(text) <= max) return Number(text)
+    throw new InvalidArgumentError(`Use a whole number from ${min} to ${max}.`)
+  }
+
 const HELP = `
 A rendezvous server lets machines with the same token discover each other across networks. Add its address to
-\`discovery.rendezvous\` in their configuration.
+\`discovery.rendezvous\` in their configuration. It also lets operators reach sites behind NAT: add its host name to
+\`remote.rendezvous\` (docs/remote-sites.md).
 
-The server needs no token, and serves anyone who can reach it. It keeps IP addresses in memory for two days, without
-learning which cluster they belong to. It also relays encrypted messages between machines that cannot connect directly.
+The server needs no token, and serves anyone who can reach it. It keeps IP addresses in memory for two days. It cannot
+decrypt the traffic that it relays.
 
 Exit codes: 0 stopped by you, 1 failure, 2 usage error.
 
@@ -28,7 +53,7 @@ Examples:
   muster rendezvous --listen 192.0.2.7:4001 --state ./here`
 
 export function addRendezvous(program: Command, context: Context): void {
-  program
+  const command = program
     .command('rendezvous')
     .helpGroup(HELP_GROUPS.setup)
     .summary('run a discovery server for machines on different networks')
@@ -42,17 +67,46 @@ export function addRendezvous(program: Command, context: Context): void {
       STATE,
     )
     .option('--protocol <name>', 'the name of the DHT protocol', DEFAULTS.discovery.rendezvousProtocol)
+    .option(
+      '--remote-port <port>',
+      `the TCP port for remote access; 0 disables it (default: ${REMOTE_RELAY_PORT})`,
+      wholeNumber(0, 65_535),
+    )
     .addHelpText('after', HELP)
     .action((options: Options) => rendezvous(options, context))
+  for (const name of Object.keys(LIMITS) as LimitName[])
+    command.option(`${flagOf(name)} <n>`, LIMITS[name], wholeNumber(1, 1_000_000), DEFAULT_LIMITS[name])
 }
 
 async function rendezvous(
-  { listen, state, protocol }: Options,
+  { listen, state, protocol, remotePort, ...limits }: Options,
   { io, print, printNote }: Context,
 ): Promise<void> {
   const leaving = io.leaving()
   const { startRendezvousServer } = await import('../tools/rendezvous-server/rendezvous-server.ts')
-  const point = await startRendezvousServer({ state, listen: listen ?? DEFAULTS.listen, protocol })
+  const point = await startRendezvousServer({
+    state,
+    listen: listen ?? DEFAULTS.listen,
+    protocol,
+    limits,
+    warn: printNote,
+  })
+  const port = remotePort ?? REMOTE_RELAY_PORT
+  try {
+    if (port !== 0) {
+      await point.relayRemoteApi(port)
+      printNote(`for remote access, add this host with port ${port} to muster.remote.rendezvous`)
+    }
+  } catch (error) {
+    const message = `cannot listen for remote access: ${errorText(error)}`
+    const hint = 'choose another port with --remote-port, or disable remote access with --remote-port 0'
+    if (remotePort !== undefined) {
+      await point.stop()
+      throw new CliError('MUSTER_E_REFUSED', message, hint)
+    }
+    // A server that is used only for discovery must still start if the default port is taken.
+    printNote(`warning: ${message}; ${hint}`)
+  }
   printNote(
     'add one of these addresses to muster.discovery.rendezvous; behind NAT, replace the IP address with the public address:',
   )

@@ -1,8 +1,10 @@
 /** Renders the effective configuration and the cluster's settings as YAML, with secrets redacted. */
+
 import { stringify } from 'yaml'
 import type { NodeConfig } from '../config.ts'
 import { durationText } from '../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../core/base/settings.ts'
+import { hostPortText } from '../host/base/host-port.ts'
 import {
   clusterKeys,
   downloadKeys,
@@ -63,7 +65,11 @@ export function printableConfig(config: NodeConfig): string {
     content: orNothing({ rate: config.contentRate === null ? null : `${config.contentRate / 1_000}kB/s` }),
     backups: backupKeys(config),
     page: { port: config.page.port, listen: [...config.page.listen] },
-    remote: { port: config.remote.port, listen: [...config.remote.listen] },
+    remote: {
+      port: config.remote.port,
+      listen: [...config.remote.listen],
+      ...(config.remote.rendezvous.length > 0 && { rendezvous: config.remote.rendezvous.map(hostPortText) }),
+    },
     ...(config.events === null
       ? {}
       : {

@@ -11,6 +11,7 @@ import { factoryResetFeature } from './factory-reset/feature.ts'
 import { longhornFeature } from './longhorn/feature.ts'
 import { placementFeature } from './placement/feature.ts'
 import { recoveryFeature } from './recovery/feature.ts'
+import { remoteRelayFeature } from './remote-relay/feature.ts'
 import { rolloutResourceFeature } from './rollout-resource/feature.ts'
 import { shutdownFeature } from './shutdown/feature.ts'
 import { volumesFeature } from './volumes/feature.ts'
@@ -33,5 +34,6 @@ export function startFeatures(context: FeatureContext): Feature[] {
     rolloutResourceFeature(context),
     alertsFeature(context, shutdown),
     dashboardFeature(context),
+    remoteRelayFeature(context),
   ]
 }

@@ -18,7 +18,7 @@ beforeEach(() => {
   contexts = join(directory, 'contexts.yaml')
   key = join(directory, 'shop-12.pem')
   const token = makeToken(new Uint8Array(32), 3, 'shop-12', null)
-  cluster = { token, address: null, keys: [makeOperatorKey(key).operator], port: 7948 }
+  cluster = { token, address: null, keys: [makeOperatorKey(key).operator], port: 7948, rendezvous: [] }
 })
 afterEach(() => rmSync(directory, { recursive: true }))
 
@@ -80,4 +80,12 @@ it('an image that lets nobody in is called so, and nothing is said before a memb
   cluster = { ...cluster, port: 0 }
   expect(await adviceAfter()).toBe('')
   expect(await adviceAfter(member(1))).toContain('lacks `remote` or `operators`')
+})
+
+it('a site without an open port gets a context with its rendezvous and all of its servers', async () => {
+  cluster = { ...cluster, port: 0, rendezvous: ['192.0.2.7:4002'] }
+  const servers = [1, 2, 3, 4, 5].map((number) => member(number))
+  expect(await adviceAfter(...servers)).toContain('muster --cluster shop-12 status')
+  expect(site()).toMatchObject({ addresses: [], rendezvous: ['192.0.2.7:4002'] })
+  expect(Object.keys(site()?.members ?? {})).toEqual(servers.map(({ id }) => id))
 })

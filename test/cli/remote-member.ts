@@ -1,10 +1,12 @@
 /** A cluster elsewhere, for tests of `--cluster`: members on loopback that serve holders of keys. */
+
 import { generateKeyPairSync } from 'node:crypto'
 import { join } from 'node:path'
 import { afterEach } from 'vitest'
 import { freePort } from '../../lab/machines/free-port.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { AuthorizedKeys, ClusterSettings } from '../../src/core/base/settings.ts'
+import type { KeyCredentials } from '../../src/host/api/remote/certificate.ts'
 import { credentialsOf } from '../../src/host/api/remote/certificate.ts'
 import { type RemoteApi, type RemoteOptions, startRemoteApi } from '../../src/host/api/remote/https-server.ts'
 import { peerIdOf } from '../../src/host/state/identity/peer-id.ts'
@@ -28,6 +30,7 @@ const SETTINGS: ClusterSettings = {
 export interface RemoteMember {
   readonly id: NodeId
   readonly address: string
+  readonly credentials: KeyCredentials
   readonly daemon: FakeDaemon
   /** In the plan from now on. */
   lets(people: Partial<AuthorizedKeys>): void
@@ -85,6 +88,7 @@ export async function startMember(
   return {
     id,
     address: `${host}:${at}`,
+    credentials,
     daemon,
     lets: ({ operators = [], readers = [] }) => {
       daemon.planSettings = {

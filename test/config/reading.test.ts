@@ -64,8 +64,18 @@ describe('a token and a kind of distribution', () => {
   it('serve nobody elsewhere, until `remote` is there', () => {
     const of = (...more: string[]) => read([inFiles().write('muster.yaml', muster(...more))]).remote
     expect(of()).toMatchObject({ port: 0 })
-    expect(of('remote: {}')).toEqual({ port: 7948, listen: ['0.0.0.0', '::'] })
-    expect(of('remote: {port: 443, listen: [192.0.2.1]}')).toEqual({ port: 443, listen: ['192.0.2.1'] })
+    expect(of('remote: {}')).toEqual({ port: 7948, listen: ['0.0.0.0', '::'], rendezvous: [] })
+    expect(of('remote: {port: 443, listen: [192.0.2.1]}')).toEqual({
+      port: 443,
+      listen: ['192.0.2.1'],
+      rendezvous: [],
+    })
+    const discovery = '/ip4/192.0.2.7/tcp/4001/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8'
+    expect(of('remote: {}', `discovery: {rendezvous: [${discovery}]}`).rendezvous).toEqual([])
+    expect(of('remote: {rendezvous: [a.example, a.example:4002]}').rendezvous).toEqual([
+      { host: 'a.example', port: 4002 },
+    ])
+    expect(() => of(`remote: {rendezvous: [${discovery}]}`)).toThrow('must be HOST or HOST:PORT')
     expect(of('remote: {port: 0}')).toMatchObject({ port: 0 })
   })
 

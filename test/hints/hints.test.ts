@@ -71,6 +71,8 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/host/observe/preflight/neighbours.test.ts': ['clock.differs.NAME'],
   'test/host/observe/preflight/preflight.test.ts': ['mesh.range-taken'],
   'test/host/api/remote/https-server.test.ts': ['remote.address'],
+  'test/features/remote-relay/remote-relay.test.ts': ['remote.rendezvous'],
+  'test/tools/rendezvous-server/room-server.test.ts': ['rendezvous.full'],
   'test/features/shutdown/shutdown.test.ts': ['shutdown.failed', 'shutdown.returning'],
   'test/k3s/app-checks.ts': ['app.refused.NAME'],
   'test/k3s/changes.test.ts': ['KIND.not-fetched', 'KIND.unknown-flag'],

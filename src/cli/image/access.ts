@@ -1,4 +1,5 @@
 /** Sets up operator access in a disk image, so that the user can manage the cluster without logging in. */
+
 import { existsSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { withOperators } from '../../config/image/disk-operator.ts'
@@ -6,18 +7,25 @@ import { DEFAULTS } from '../../config/merging/schema.ts'
 import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { writtenKeys } from '../../core/base/settings.ts'
+import { deriveKeys } from '../../core/base/token.ts'
 import { memberAddressText } from '../../host/api/remote/https-client.ts'
+import { siteIdOf } from '../../host/api/remote/site-key.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { makeOperatorKey, readOperatorKey } from '../operator/operator-key.ts'
-import { readContexts } from '../sites/contexts-file.ts'
+import { type ClusterContext, RENDEZVOUS_MAX, readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
 import { changeContextsOf, giveTo, makeFolderFor, type Person } from '../sites/person.ts'
+import { findKey } from './first-context.ts'
 
 export const namesOperators = ({ settings }: NodeConfig): boolean => settings.cluster.operators.length > 0
 
 /** Returns a warning if the image allows neither remote operator access nor a login. */
 export function lockedOut(config: NodeConfig, hasLogin: boolean): string | null {
-  if (hasLogin || (namesOperators(config) && config.remote.port !== 0)) return null
+  if (
+    hasLogin ||
+    (namesOperators(config) && (config.remote.port !== 0 || config.remote.rendezvous.length > 0))
+  )
+    return null
   const fix = namesOperators(config)
     ? 'add `remote: {}` below `muster:`'
     : 'run `muster operator new me.pem`, and add `remote: {}` and `operators: [WHAT IT PRINTS]` below `muster:`'
@@ -58,6 +66,7 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
       ? `The file names no operators, so ${whose === 'you' ? 'you get' : `${whose} gets`} a key: ${keyFile}. Keep a copy: you need it to manage the cluster.`
       : `The file names no operators, so the machines get your existing key: ${keyFile}.`,
   ]
+  if (config.remote.rendezvous.length > 0) return { text: admitted, keyFile, warnings }
   const address = cluster.address ?? null
   if (known === undefined && address !== null) {
     const shared = memberAddressText({ host: address, port: config.remote.port || DEFAULTS.remote.port })
@@ -72,6 +81,40 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
     )
   }
   return { text: admitted, keyFile, warnings }
+}
+
+/**
+ * Saves a context that reaches the image's machines through their rendezvous, and returns a note for the user.
+ * @param keyFile the key that {@link admit} added to the image, if any
+ */
+export async function saveRelayedContext(
+  person: Person,
+  config: NodeConfig,
+  keyFile?: string,
+): Promise<string | null> {
+  const { network, cluster } = config.settings
+  const { port } = config.remote
+  const rendezvous = config.remote.rendezvous.map(memberAddressText)
+  if (rendezvous.length === 0) return null
+  const { all, faulty } = readContexts(person.contexts)
+  if (faulty.has(network)) throw faulty.get(network)
+  const known = all.get(network)
+  const save = (site: Partial<ClusterContext>) =>
+    changeContextsOf(person, () => ({ sites: new Map([[network, site]]) }))
+  if (Object.keys(known?.members ?? {}).length > 0) {
+    // The running machines keep their old rendezvous until they get this image.
+    await save({
+      rendezvous: [...new Set([...(known?.rendezvous ?? []), ...rendezvous])].slice(-RENDEZVOUS_MAX),
+    })
+    return `Your context ${network} keeps trusting its current machines. If this image is for a new cluster, run \`muster context remove ${network}\`, and build again.`
+  }
+  const key = keyFile ?? findKey(person, known, [...cluster.operators, ...(cluster.readers ?? [])])
+  const site = siteIdOf(deriveKeys(config.token).psk.reveal())
+  if (key === null)
+    return `None of the image’s operator keys is next to ${person.contexts}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${site}}`
+  const addresses = cluster.address && port !== 0 ? [memberAddressText({ host: cluster.address, port })] : []
+  await save({ ...(known === undefined && { addresses }), rendezvous, site, key, network })
+  return `${network} is now in ${person.contexts}. Once the machines run, try \`muster --cluster ${network} status\`.`
 }
 
 function newKey(person: Person, file: string): ReturnType<typeof makeOperatorKey> {

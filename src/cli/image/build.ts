@@ -22,7 +22,7 @@ import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { personOf } from '../sites/person.ts'
 import { sizeText } from '../terminal/size.ts'
-import { admit, lockedOut, namesOperators } from './access.ts'
+import { admit, lockedOut, namesOperators, saveRelayedContext } from './access.ts'
 import { type DiskOptions, DiskRun, withDiskOptions } from './disk-run.ts'
 import { recoveryKeyFor } from './recovery-key.ts'
 
@@ -100,9 +100,11 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
     run.warn(
       'warning: encryption does not protect a single machine, because the key is stored on the same disk. To protect it, set `disk_encryption.tang` to a Tang server',
     )
-  const admitted = namesOperators(config) ? null : await admit(await personOf(context.io), config, disk.text)
+  const person = await personOf(context.io)
+  const admitted = namesOperators(config) ? null : await admit(person, config, disk.text)
   if (admitted === null) run.warn(lockedOut(config, disk.hasLogin))
   for (const note of admitted?.warnings ?? []) run.warn(note)
+  run.warn(await saveRelayedContext(person, config, admitted?.keyFile))
 
   const proxies = config.origin.proxies.reveal()
   const origin = { caFile: null, env: proxies }

@@ -22,8 +22,10 @@ import { changeContextsOf, type Person } from '../sites/person.ts'
 export interface ClusterAccess extends ClusterOnDisk {
   /** The public keys of operators and readers. */
   readonly keys: readonly NodeId[]
-  /** The port of the remote API, or 0 if the remote API is disabled. */
+  /** The port of the remote API, or 0 if the machines do not listen for it. */
   readonly port: number
+  /** The addresses in `remote.rendezvous`. */
+  readonly rendezvous: readonly string[]
 }
 
 /**
@@ -57,10 +59,10 @@ export class FirstContext {
   /** Returns instructions for connecting to the cluster, or nothing if no member has been seen. */
   async advice(): Promise<readonly string[]> {
     await this.#writes.idle()
-    const { token, keys, port } = this.#cluster
+    const { token, keys, port, rendezvous } = this.#cluster
     const name = token.network
     if (this.#heard.size === 0) return []
-    if (port === 0 || keys.length === 0)
+    if ((port === 0 && rendezvous.length === 0) || keys.length === 0)
       return [
         `${name} cannot be reached from here: its image lacks \`remote\` or \`operators\` (docs/remote.md)`,
       ]
@@ -92,26 +94,32 @@ export class FirstContext {
     const own = all.filter(({ isInstalledHere }) => isInstalledHere)
     const members = (own.length > 0 ? own : all).slice(0, FIRST_MEMBERS_MAX)
     const words = [
-      ...['muster context add', this.#cluster.token.network, ...members.map(({ ip }) => this.#at(ip))],
+      ...['muster context add', this.#cluster.token.network, ...members.flatMap(({ ip }) => this.#at(ip))],
+      ...this.#cluster.rendezvous.map((at) => `--rendezvous ${shellWord(at)}`),
       ...['--key', shellWord(key ?? 'YOUR-KEY.pem'), ...members.map(({ id }) => `--member ${id}`)],
     ]
     return ['If the machines’ screens show these IDs, type this without sudo:', words.join(' ')]
   }
 
   async #trust(member: ConnectedMember): Promise<void> {
-    const { token, address, port } = this.#cluster
-    const isChanged = this.#trusted.get(member.id)?.ip !== member.ip
-    const isFull = this.#trusted.size >= FIRST_MEMBERS_MAX && !this.#trusted.has(member.id)
-    const key = member.isInstalledHere && isChanged && !isFull && port !== 0 ? this.#key() : null
+    const { token, address, port, rendezvous } = this.#cluster
+    const before = this.#trusted.get(member.id)
+    const isChanged = before?.ip !== member.ip || before.role !== member.role
+    // Only servers register at a rendezvous, so all of them are saved.
+    const isRelayed = rendezvous.length > 0 && member.role === 'server'
+    const isFull = !isRelayed && this.#trusted.size >= FIRST_MEMBERS_MAX && !this.#trusted.has(member.id)
+    const key =
+      member.isInstalledHere && isChanged && !isFull && (port !== 0 || isRelayed) ? this.#key() : null
     if (key === null) return
     await changeContextsOf(this.#person, ({ all }) => {
       const site = all.get(token.network)
       const known = Object.keys(site?.members ?? {})
       if (known.length > 0 && ![...this.#trusted.keys()].some((id) => known.includes(id))) return {}
       this.#trusted.set(member.id, member)
-      const given = site?.addresses ?? (address === null ? [] : [this.#at(address)])
+      const given = site?.addresses ?? (address === null ? [] : this.#at(address))
       const changed: Partial<ClusterContext> = {
-        addresses: [...new Set([...given, this.#at(member.ip)])],
+        addresses: [...new Set([...given, ...this.#at(member.ip)])],
+        ...(rendezvous.length > 0 && { rendezvous: [...rendezvous] }),
         key,
         network: token.network,
         members: { ...site?.members, [member.id]: { name: member.name, server: member.role === 'server' } },
@@ -121,7 +129,8 @@ export class FirstContext {
     })
   }
 
-  #at = (host: string): string => memberAddressText({ host, port: this.#cluster.port })
+  #at = (host: string): string[] =>
+    this.#cluster.port === 0 ? [] : [memberAddressText({ host, port: this.#cluster.port })]
 
   /** Reads this cluster's context. Throws if contexts.yaml or the entry is invalid. */
   #site(): ClusterContext | undefined {
@@ -131,23 +140,28 @@ export class FirstContext {
     return all.get(this.#cluster.token.network)
   }
 
-  /**
-   * Returns the path of a private key of the user that the disk image authorizes, or null. Searches the key files that
-   * contexts.yaml names, and the *.pem files in the directory of contexts.yaml.
-   */
-  #key(): string | null {
-    const { contexts, behindSudo } = this.#person
-    const folder = dirname(resolve(contexts))
-    const named = [this.#site(), ...readContexts(contexts).all.values()].flatMap((site) => site?.key ?? [])
-    const beside = globSync('*.pem', { cwd: folder }).map((file) => join(folder, file))
-    const isAllowed = (file: string): boolean => {
-      try {
-        return this.#cluster.keys.includes(readOperatorKey(expandHome(file, behindSudo?.home)).operator)
-      } catch (error) {
-        if (error instanceof CliError) return false
-        throw error
-      }
+  #key = (): string | null => findKey(this.#person, this.#site(), this.#cluster.keys)
+}
+
+/**
+ * Returns the path of the user's private key for one of `keys`, or null. Searches the key files that contexts.yaml
+ * names, and the *.pem files in the directory of contexts.yaml.
+ */
+export function findKey(
+  { contexts, behindSudo }: Person,
+  own: ClusterContext | undefined,
+  keys: readonly NodeId[],
+): string | null {
+  const folder = dirname(resolve(contexts))
+  const named = [own, ...readContexts(contexts).all.values()].flatMap((site) => site?.key ?? [])
+  const beside = globSync('*.pem', { cwd: folder }).map((file) => join(folder, file))
+  const isAllowed = (file: string): boolean => {
+    try {
+      return keys.includes(readOperatorKey(expandHome(file, behindSudo?.home)).operator)
+    } catch (error) {
+      if (error instanceof CliError) return false
+      throw error
     }
-    return [...named, ...beside].find(isAllowed) ?? null
   }
+  return [...named, ...beside].find(isAllowed) ?? null
 }

@@ -3,6 +3,7 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { ConfigError, readConfig } from '../../config.ts'
+import { hostPortText } from '../../host/base/host-port.ts'
 import type { Machine } from '../../tools/pxe/machines.ts'
 import { serveImage } from '../../tools/pxe/serve.ts'
 import type { Context } from '../framework/context.ts'
@@ -138,6 +139,7 @@ export function clusterIn(cloudConfig: string, printNote: (text: string) => void
       address: settings.cluster.address ?? null,
       keys: [...operators, ...readers],
       port: remote.port,
+      rendezvous: remote.rendezvous.map(hostPortText),
     }
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error

@@ -81,9 +81,11 @@ export async function chooseCluster(
     )
   }
   // The CLI connects only to the trusted members in the cluster's contexts.yaml entry. That list is still empty in an
-  // entry that `muster image build` has just created.
-  if (Object.keys(site.members).length === 0) {
+  // entry that `muster image build` has just created. With a site ID, the members are found through the rendezvous.
+  if (Object.keys(site.members).length === 0 && !(site.site && site.rendezvous?.length)) {
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
+    if (site.rendezvous?.length)
+      add.push(...site.rendezvous.map((at) => `--rendezvous ${shellWord(at)}`), '--member ID')
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `cannot connect to the cluster ${name}, because its context does not list any machines yet`,

@@ -1,24 +1,26 @@
 /** Implements `muster context add`, which connects to a cluster and asks the user to trust its members. */
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
-import type { NodeId } from '../../core/base/ids.ts'
+import { type NodeId, nodeId } from '../../core/base/ids.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { clientOver } from '../../host/api/client.ts'
 import { memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
+import { publicKeyOf } from '../../host/state/identity/peer-id.ts'
 import { type Context, collectValues, type JsonOption, withJson } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
 import { confirm } from '../terminal/confirm.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 import { table } from '../terminal/table.ts'
-import { type ClusterContext, CONTEXT_NAME, changeContexts } from './contexts-file.ts'
+import { type ClusterContext, CONTEXT_NAME, changeContexts, RENDEZVOUS_MAX } from './contexts-file.ts'
 import { contextsPath, expandHome } from './contexts-path.ts'
-import { parseMemberAddress } from './member-address.ts'
+import { parseMemberAddress, parseRendezvous, relayedAddresses, unnamedServers } from './member-address.ts'
 import { withStatus } from './remote-cluster.ts'
 
 interface Options extends JsonOption {
   readonly key: string
   readonly member?: readonly string[]
+  readonly rendezvous?: readonly string[]
   readonly yes?: true
 }
 
@@ -30,20 +32,28 @@ The command shows the member list from the first address that responds. Compare 
 server. After you confirm, this computer trusts only those machines and the machines that they admit. In a script, pass
 a trusted ID with --member instead.
 
+For a site behind NAT, pass --rendezvous, and a server's ID with --member. Addresses are then optional.
+
 Exit codes: 0 success, 1 failed or cancelled, 2 usage error, 3 cluster unreachable.
 
 Examples:
   muster context add shop-12 192.0.2.11 192.0.2.12 --key ~/.config/muster/me.pem
-  muster context add shop-12 shop-12.example:443 --key me.pem --member 12D3KooW…`
+  muster context add shop-12 shop-12.example:443 --key me.pem --member 12D3KooW…
+  muster context add shop-12 --rendezvous rendezvous.example --key me.pem --member 12D3KooW…`
 
 export function addContextAdd(group: Command, context: Context): void {
   withJson(group.command('add'))
     .argument('<name>', 'your name for the cluster')
-    .argument('<address...>', 'HOST or HOST:PORT of a member; give several in case one is down')
+    .argument('[address...]', 'HOST or HOST:PORT of a member; give several in case one is down')
     .summary('add a cluster')
     .description('Registers a cluster for use with `muster --cluster NAME`.')
     .requiredOption('--key <file>', "an operator's or a reader's private key")
     .option('--member <id>', 'trust this machine without asking; can be repeated', collectValues)
+    .option(
+      '--rendezvous <address>',
+      'a host in the cluster’s `remote.rendezvous`; can be repeated',
+      collectValues,
+    )
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
     .action((name: string, addresses: string[], options: Options) => add(name, addresses, options, context))
@@ -61,6 +71,8 @@ async function add(
       'use up to 64 characters from A-Z, a-z, 0-9, ., _ and -',
     )
   const addresses = words.map(parseMemberAddress)
+  const rendezvous = (options.rendezvous ?? []).map(parseRendezvous)
+  checkPaths(words, options)
   const isAsked = options.yes !== true && options.member === undefined
   const keyFile = resolve(expandHome(options.key))
   const key = readOperatorKey(keyFile)
@@ -69,7 +81,7 @@ async function add(
     overHttps({
       name,
       credentials: key.credentials(),
-      addresses: () => addresses,
+      addresses: () => [...addresses, ...relayedAddresses(rendezvous, unnamedServers(options.member ?? []))],
       isMember: (id) => options.member?.includes(id) ?? true,
       isServer: () => true,
       reached: (address, id) => {
@@ -89,6 +101,8 @@ async function add(
   const site: ClusterContext = withStatus(
     {
       addresses: addresses.map(memberAddressText),
+      rendezvous: rendezvous.length === 0 ? undefined : rendezvous.map(memberAddressText),
+      site: undefined,
       key: keyFile,
       network: status.cluster.network,
       shared: null,
@@ -99,7 +113,7 @@ async function add(
     status,
     context.io.now(),
   )
-  if (!options.json) context.print(membersTable(status, id, address))
+  if (!options.json) context.print(membersTable(status, id, site.reached ?? address))
   if (isAsked && context.io.stdin.isTTY !== true)
     throw new UsageError(
       'this command requires confirmation, but there is no terminal to prompt on',
@@ -113,6 +127,25 @@ async function add(
   await changeContexts(contextsPath(context.io), () => ({ sites: new Map([[name, site]]) }))
   if (options.json) context.printJson({ ok: true, name, ...site })
   else context.print(plain(`added: try \`muster --cluster ${name} status\``))
+}
+
+function checkPaths(addresses: readonly string[], { rendezvous = [], member = [] }: Options): void {
+  if (rendezvous.length > RENDEZVOUS_MAX)
+    throw new UsageError(
+      `--rendezvous can be given at most ${RENDEZVOUS_MAX} times`,
+      'list the hosts in `remote.rendezvous`',
+    )
+  if (addresses.length + rendezvous.length === 0)
+    throw new UsageError(
+      'the address of a member is missing',
+      'add HOST or HOST:PORT, or --rendezvous for a site behind NAT',
+    )
+  const isInvalid = member.some((id) => publicKeyOf(nodeId(id)) === null)
+  if (rendezvous.length > 0 && (isInvalid || addresses.length + member.length === 0))
+    throw new UsageError(
+      '--rendezvous needs the complete ID of a server, which begins with 12D3KooW',
+      'add --member ID; `muster node list --json` shows the IDs',
+    )
 }
 
 function membersTable({ cluster, nodes }: StatusDocument, id: string, address: string): string {

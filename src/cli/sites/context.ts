@@ -71,7 +71,7 @@ const row = (name: string, site: ClusterContext, isCurrent: boolean): string[] =
   isCurrent ? 'in use' : '',
   site.network ?? '',
   String(Object.keys(site.members).length),
-  site.reached ?? site.addresses[0] ?? '',
+  site.reached ?? site.addresses[0] ?? site.rendezvous?.[0] ?? '',
   site.key,
 ]
 

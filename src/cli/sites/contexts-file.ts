@@ -2,6 +2,7 @@
  * Reads and updates contexts.yaml, the user's list of clusters, and preserves its comments. The file defines which
  * machines the CLI trusts, so it must be writable only by its owner.
  */
+
 import {
   closeSync,
   existsSync,
@@ -34,6 +35,7 @@ import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { nodeIdSchema } from '../../core/base/record.ts'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
+import { parseRelayAddress } from '../../host/base/host-port.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
 
@@ -43,20 +45,37 @@ export const CONTEXT_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
 const wordSchema = z.union([z.string(), z.number()]).transform(String)
 
 const ADDRESSES_MAX = 64
+export const RENDEZVOUS_MAX = 3
 
-const siteSchema = z.strictObject({
-  addresses: z
-    .array(wordSchema.pipe(z.string().min(1).max(300)))
-    .min(1)
-    .max(ADDRESSES_MAX),
-  key: z.string().min(1).max(4_096),
-  network: wordSchema.nullable().default(null),
-  /** The trusted members, keyed by node ID. */
-  members: z.record(nodeIdSchema, z.strictObject({ name: wordSchema, server: z.boolean() })).default({}),
-  /** The address that responded most recently. */
-  reached: wordSchema.nullable().default(null),
-  seen: z.string().max(40).nullable().default(null),
-})
+const siteSchema = z
+  .strictObject({
+    addresses: z
+      .array(wordSchema.pipe(z.string().min(1).max(300)))
+      .max(ADDRESSES_MAX)
+      .default([]),
+    /** The rendezvous servers through which the cluster is reached if no address responds. */
+    rendezvous: z
+      .array(
+        z
+          .string()
+          .max(300)
+          .refine((text) => parseRelayAddress(text) !== null),
+      )
+      .max(RENDEZVOUS_MAX)
+      .optional(),
+    /** The site ID, which identifies the cluster's servers at the rendezvous while `members` is empty. */
+    site: nodeIdSchema.optional(),
+    key: z.string().min(1).max(4_096),
+    network: wordSchema.nullable().default(null),
+    /** The trusted members, keyed by node ID. */
+    members: z.record(nodeIdSchema, z.strictObject({ name: wordSchema, server: z.boolean() })).default({}),
+    /** The address that responded most recently. */
+    reached: wordSchema.nullable().default(null),
+    seen: z.string().max(40).nullable().default(null),
+  })
+  .refine(({ addresses, rendezvous = [] }) => addresses.length + rendezvous.length > 0, {
+    path: ['addresses'],
+  })
 
 export interface ClusterContext extends Readonly<z.infer<typeof siteSchema>> {
   /**
@@ -81,6 +100,8 @@ const FORMS: Readonly<Record<string, string>> = {
   contexts:
     'a map with the clusters’ names as keys, such as `shop: {addresses: [192.0.2.1], key: me.pem}`, without a - before them',
   addresses: `a list of 1 to ${ADDRESSES_MAX} addresses in [ ], such as [192.0.2.1]`,
+  rendezvous: `a list of up to ${RENDEZVOUS_MAX} hosts in [ ], such as [rendezvous.example:4002]`,
+  site: 'the ID that `muster image build` wrote, or be left out',
   key: 'the path of the file with your private key',
   network: 'the name of the network, or be left out',
   members: 'a map from node IDs to `{name: NAME, server: true}`; `muster context add` rewrites it',
@@ -97,7 +118,7 @@ export interface ClusterContexts {
   readonly faulty: ReadonlyMap<string, UsageError>
 }
 
-/** A partial update of contexts.yaml. A null entry removes that cluster, and omitted keys are kept. */
+/** A partial update of contexts.yaml. A null entry removes that cluster, and an undefined value removes that key. */
 export interface ContextsChange {
   readonly current?: string | null
   readonly sites?: ReadonlyMap<string, Partial<ClusterContext> | null>
@@ -317,7 +338,9 @@ export async function changeContexts(
         }
         const { shared, ...keys } = site
         const entry = known.get(name) ?? new YAMLMap()
-        for (const [key, item] of Object.entries(keys)) entry.set(key, document.createNode(item))
+        for (const [key, item] of Object.entries(keys))
+          if (item === undefined) entry.delete(key)
+          else entry.set(key, document.createNode(item))
         if (shared !== undefined) setShared(addressListOf(entry, document), shared, document)
         if (!known.has(name)) document.setIn(['contexts', name], entry)
       }

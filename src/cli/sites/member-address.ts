@@ -1,6 +1,13 @@
 /** Parses member addresses such as `192.0.2.11`, `rack-1.example:7948` and `[2001:db8::1]:443`. */
-import { isIPv6 } from 'node:net'
+import { nodeId } from '../../core/base/ids.ts'
 import type { MemberAddress } from '../../host/api/remote/https-client.ts'
+import { SERVERS_MAX } from '../../host/api/remote/relay-protocol.ts'
+import {
+  type HostPort,
+  parseHostPort,
+  parseRelayAddress,
+  REMOTE_RELAY_PORT,
+} from '../../host/base/host-port.ts'
 import { UsageError } from '../framework/errors.ts'
 
 /** The default of `muster.remote.port`. */
@@ -11,14 +18,33 @@ export function parseMemberAddress(text: string): MemberAddress {
     .trim()
     .replace(/^https:\/\//i, '')
     .replace(/\/$/, '')
-  if (isIPv6(bare)) return { host: bare, port: PORT }
-  const [, inBrackets, name, digits] = /^(?:\[([^\]]+)\]|([A-Za-z0-9._-]+))(?::(\d{1,5}))?$/.exec(bare) ?? []
-  const host = inBrackets ?? name
-  const port = digits === undefined ? PORT : Number(digits)
-  const isHost = inBrackets === undefined || isIPv6(inBrackets)
-  if (host !== undefined && isHost && port > 0 && port < 65_536) return { host, port }
+  const address = parseHostPort(bare, PORT)
+  if (address !== null) return address
   throw new UsageError(
     `${JSON.stringify(text)} is not an address`,
     `use HOST or HOST:PORT, such as 192.0.2.11 or rack-1.example:${PORT}`,
   )
 }
+
+export function parseRendezvous(text: string): HostPort {
+  const address = parseRelayAddress(text)
+  if (address !== null) return address
+  throw new UsageError(
+    `${JSON.stringify(text)} is not the address of a rendezvous`,
+    `use HOST or HOST:PORT as in \`remote.rendezvous\`, such as rendezvous.example:${REMOTE_RELAY_PORT}`,
+  )
+}
+
+/** Returns an address for each member at each rendezvous. Agents come last: they register only once promoted. */
+export const relayedAddresses = (
+  rendezvous: readonly HostPort[],
+  members: Readonly<Record<string, { readonly name: string; readonly server: boolean }>>,
+): MemberAddress[] =>
+  Object.entries(members)
+    .toSorted(([, a], [, b]) => Number(b.server) - Number(a.server))
+    .slice(0, SERVERS_MAX)
+    .flatMap(([id, { name }]) => rendezvous.map((at) => ({ ...at, relayTo: { id: nodeId(id), name } })))
+
+/** Describes servers of which only the IDs are known. */
+export const unnamedServers = (ids: readonly string[]) =>
+  Object.fromEntries(ids.map((id) => [id, { name: id, server: true }]))

@@ -7,10 +7,11 @@ import { isDeepStrictEqual } from 'node:util'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { clientOver, type DaemonClient } from '../../host/api/client.ts'
 import { type MemberAddress, memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
+import { lookUpSite } from '../../host/api/remote/relay-client.ts'
 import { type OperatorKey, readOperatorKey } from '../operator/operator-key.ts'
 import { type ClusterContext, changeContexts } from './contexts-file.ts'
 import { expandHome } from './contexts-path.ts'
-import { parseMemberAddress } from './member-address.ts'
+import { parseMemberAddress, parseRendezvous, relayedAddresses, unnamedServers } from './member-address.ts'
 
 export interface RemoteCluster {
   readonly name: string
@@ -33,21 +34,44 @@ export function remoteClusterOf(
 ): RemoteCluster & { learnt(): ClusterContext } {
   let known = site
   const given = site.addresses.map(parseMemberAddress)
+  const rendezvous = (site.rendezvous ?? []).map(parseRendezvous)
   /** Returns the addresses to try. The cluster's virtual IP comes first, because it is assigned to a healthy server. */
-  const addresses = (): readonly MemberAddress[] =>
-    known.shared === null ? given : [{ ...parseMemberAddress(known.shared), isShared: true }, ...given]
-  const client = clientOver(
-    overHttps({
-      name,
-      credentials: key.credentials(),
-      addresses: () => addresses().toSorted((a, b) => Number(isLast(b)) - Number(isLast(a))),
-      isMember: (id) => Object.hasOwn(known.members, id),
-      isServer: (id) => known.members[id]?.server !== false,
-      reached: (address) => {
-        known = { ...known, reached: memberAddressText(address) }
-      },
-    }),
-  )
+  const addresses = (): readonly MemberAddress[] => [
+    ...(known.shared === null ? [] : [{ ...parseMemberAddress(known.shared), isShared: true } as const]),
+    ...given,
+    ...relayedAddresses(rendezvous, known.members),
+  ]
+  const transport = overHttps({
+    name,
+    credentials: key.credentials(),
+    addresses: () => addresses().toSorted((a, b) => Number(isLast(b)) - Number(isLast(a))),
+    isMember: (id) => Object.hasOwn(known.members, id),
+    isServer: (id) => known.members[id]?.server !== false,
+    reached: (address) => {
+      known = { ...known, reached: memberAddressText(address) }
+    },
+  })
+  /** Finds the servers of a context that has no members yet. From then on, only the members are trusted. */
+  const learnMembers = async (signal: AbortSignal): Promise<void> => {
+    if (site.site === undefined || rendezvous.length === 0 || Object.keys(site.members).length > 0) return
+    known = {
+      ...known,
+      members: unnamedServers(await lookUpSite(name, site.site, rendezvous, await key.credentials())),
+    }
+    const status = await clientOver(transport).status(signal)
+    await learn(withStatus(known, status, new Date()))
+  }
+  let hasMembers: Promise<void> | null = null
+  const client = clientOver({
+    async open(request, signal) {
+      hasMembers ??= learnMembers(signal).catch((error: unknown) => {
+        hasMembers = null
+        throw error
+      })
+      await hasMembers
+      return await transport.open(request, signal)
+    },
+  })
   const isLast = (address: MemberAddress): boolean => memberAddressText(address) === known.reached
   let written = site
   const learn = async (news: ClusterContext): Promise<void> => {
@@ -68,7 +92,8 @@ export function remoteClusterOf(
    */
   const asking: DaemonClient['status'] = async (signal) => {
     let status = await client.status(signal)
-    const all = addresses()
+    const isRelayed = addresses().find(isLast)?.relayTo !== undefined
+    const all = addresses().filter(({ relayTo }) => !isRelayed || relayTo !== undefined)
     if (status.cluster.leader === null && all.length > 1) {
       const next = all[(all.findIndex(isLast) + 1) % all.length]
       known = { ...known, reached: next === undefined ? null : memberAddressText(next) }
@@ -108,9 +133,17 @@ export function withStatus(
   const members = nodes.filter(({ role }) => role !== 'pending')
   const list = members.map(({ id, name, role }) => [id, { name, server: role === 'server' }] as const)
   const seen = now.toISOString()
+  // A server that was reached through a rendezvous for the first time was known only by its ID.
+  const reached =
+    site.reached?.replace(/^\w+(?= via )/, (id) => members.find((each) => each.id === id)?.name ?? id) ?? null
   return cluster.id === null || list.length === 0
     ? { ...site, seen }
-    : { ...withShared(site, cluster.address?.address ?? null), seen, members: Object.fromEntries(list) }
+    : {
+        ...withShared(site, cluster.address?.address ?? null),
+        seen,
+        reached,
+        members: Object.fromEntries(list),
+      }
 }
 
 /**
@@ -119,9 +152,11 @@ export function withStatus(
  */
 function withShared(site: ClusterContext, address: string | null): ClusterContext {
   const isIt = (known: string): boolean => parseMemberAddress(known).host === address
-  if (address === null || isIP(address) === 0 || site.addresses.some(isIt)) return { ...site, shared: null }
+  if (address === null || isIP(address) === 0 || site.addresses.length === 0 || site.addresses.some(isIt))
+    return { ...site, shared: null }
   if (site.shared !== null && isIt(site.shared)) return site
   // Assume that all members use the same port.
-  const { port } = parseMemberAddress(site.reached ?? address)
+  const direct = site.reached?.includes(' via ') ? site.addresses[0] : site.reached
+  const { port } = parseMemberAddress(direct ?? address)
   return { ...site, shared: memberAddressText({ host: address, port }) }
 }

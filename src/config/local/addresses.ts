@@ -1,6 +1,7 @@
 /** Validates peer, rendezvous and listen addresses. */
 import { peerIdFromString } from '@libp2p/peer-id'
 import { multiaddr } from '@multiformats/multiaddr'
+import { parseRelayAddress } from '../../host/base/host-port.ts'
 import { ipOf, parseAddress, peerIdOf } from '../../host/net/p2p/addresses/addresses.ts'
 import { NetworkError } from '../../host/net/p2p/errors.ts'
 import { shown } from '../config-error.ts'
@@ -29,6 +30,9 @@ export function rendezvousError(text: string): string | null {
     ? null
     : `uses ${names.slice(0, -1).join('/').slice(0, 80)}, but muster connects only over TCP`
 }
+
+export const relayAddressError = (text: string): string | null =>
+  parseRelayAddress(text) === null ? `must be HOST or HOST:PORT, not ${shown(text)}` : null
 
 export function listenError(text: string): string | null {
   const issue = peerError(text)

@@ -37,6 +37,8 @@ const HINTS: Readonly<Record<string, string>> = {
     'write IP, IP:PORT, HOST:PORT, or a multiaddr such as /ip4/192.0.2.1/tcp/7946; IPv6 in quotes, such as "[2001:db8::1]:7946"',
   'discovery.rendezvous':
     'write /ip4/IP/tcp/PORT/p2p/ID, or /dnsaddr/NAME/p2p/ID; if a machine has several addresses, use the one with /tcp/',
+  'remote.rendezvous':
+    'list the hosts that run `muster rendezvous`, such as [rendezvous.example] or [192.0.2.7:4002], without /p2p/ID',
   listen: 'write IP or IP:PORT, such as 0.0.0.0; IPv6 in quotes, such as "::"',
   founders: 'leave it out to let every machine with the token take part in forming the cluster',
 }

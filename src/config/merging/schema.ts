@@ -11,7 +11,7 @@ import { distributionKeys } from '../cluster/distribution.ts'
 import { cidrError } from '../cluster/mesh-range.ts'
 import { addressKey } from '../cluster/shared-address.ts'
 import { shown } from '../config-error.ts'
-import { listenError, peerError, rendezvousError } from '../local/addresses.ts'
+import { listenError, peerError, relayAddressError, rendezvousError } from '../local/addresses.ts'
 import { backupKeys } from '../local/backups.ts'
 import { eventKeys } from '../local/events.ts'
 import { osKeys } from '../local/os.ts'
@@ -157,6 +157,12 @@ function makeKeys() {
       )
       .max(32, 'has more than 32 items'),
   }
+  const remote = {
+    ...listener,
+    rendezvous: z
+      .array(checked('an address', relayAddressError), wants('a list of addresses'))
+      .max(3, 'has more than 3 items'),
+  }
   const muster = {
     token: z.string(wants('a token')).min(1, wants('a token')),
     token_file: text('a path'),
@@ -180,7 +186,7 @@ function makeKeys() {
     content: section(content),
     backups: section(backups),
     page: section(listener),
-    remote: section(listener),
+    remote: section(remote),
     discovery: section(discovery),
     events: section(events),
     os: section(os),
@@ -209,7 +215,7 @@ function makeKeys() {
     content,
     backups,
     page: listener,
-    remote: listener,
+    remote,
     discovery,
     events,
     ...Object.fromEntries(

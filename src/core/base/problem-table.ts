@@ -260,8 +260,10 @@ export const PROBLEMS = {
   'release.too-old': 'Another machine’s muster is too old to work with this one.',
 
   'remote.address': 'muster cannot listen for remote commands at its address.',
+  'remote.rendezvous': 'This server cannot register for remote access at a rendezvous server.',
 
   'rendezvous.alone': 'No other machine with this token has registered with the rendezvous servers.',
+  'rendezvous.full': 'A rendezvous server refuses to relay for this machine, because it has reached a limit.',
   'rendezvous.shut': 'One of the rendezvous servers does not answer.',
   'rendezvous.unkept': 'No rendezvous server stores this machine’s address.',
   'rendezvous.unmet': 'The rendezvous servers know other machines, but this one reaches none of them.',

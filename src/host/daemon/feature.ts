@@ -10,6 +10,7 @@ import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
+import type { KeyCredentials } from '../api/remote/certificate.ts'
 import type { BoundRoute } from '../api/routing.ts'
 import type { DaemonView } from '../api/view.ts'
 import type { Clock } from '../base/clock.ts'
@@ -54,6 +55,8 @@ export interface FeatureContext
   settings(): ClusterSettings
   /** Returns the cluster's members, including this machine. The list is empty until this machine has a plan. */
   members(): readonly ClusterMember[]
+  /** Returns this machine's key and a certificate for it, as the remote API uses them. */
+  credentials(): Promise<KeyCredentials>
   withoutSecrets(text: string): string
 }
 

@@ -1,9 +1,11 @@
 /** Starts the features, and connects them to the daemon. */
 
 import { originOptionsOf } from '../../config.ts'
+import { credentialsOf } from '../api/remote/certificate.ts'
 import type { DaemonView } from '../api/view.ts'
 import { SYSTEM_CLOCK } from '../base/clock.ts'
 import type { PeerClient } from '../net/rpc/peers.ts'
+import { signingKeyOf } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
 import type { Feature, FeatureContext } from './feature.ts'
 import type { Parts } from './parts.ts'
@@ -33,6 +35,7 @@ export function runFeatures(
     onBug: base.bugs.note,
     origin: originOptionsOf(config),
     settings: () => base.core.settings(),
+    credentials: () => credentialsOf(signingKeyOf(base.identity)),
     withoutSecrets: (text) => base.redactor.text(text),
   })
   for (const feature of features) {

@@ -4,16 +4,17 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { RateLimit } from '../../host/base/rate-limit.ts'
-import { RELAYED_MAX, type RelayShare } from '../../host/net/p2p/relay/relay-budget.ts'
+import type { RelayShare } from '../../host/net/p2p/relay/relay-budget.ts'
+import type { LimitName, Limits, Refuse } from './limits.ts'
 
-/**
- * The limit on relayed connections per room (group of peers) and per client IP address. For scale, connecting every
- * pair of 16 machines takes 120 connections.
- */
-const RELAYED_EACH_MAX = RELAYED_MAX / 2
-/** The bandwidth limits: 100 Mbit/s in total, and 20 Mbit/s per room or client address. */
-const BYTES_PER_SECOND = 12_500_000
-const BYTES_PER_SECOND_EACH = 2_500_000
+/** The limits that the relay between machines and the remote API relay share. */
+export interface RelayPolicy {
+  readonly limits: Limits
+  readonly quotas: RelayQuotas
+  readonly refuse: Refuse
+}
+
+const BYTES_PER_MBIT = 125_000
 const BURST_SECONDS = 2
 /**
  * The bandwidth that each relayed connection gets even when the shared limits are used up. Otherwise large downloads
@@ -23,19 +24,32 @@ const GUARANTEED_BYTES_PER_SECOND = 4 * 1024
 const GUARANTEED_BURST = 64 * 1024
 
 export class RelayQuotas {
-  readonly #all = new RateLimit(BYTES_PER_SECOND, BYTES_PER_SECOND * BURST_SECONDS, performance.now())
+  readonly #limits: Limits
+  readonly #all: RateLimit
   readonly #each = new Map<string, RateLimit>()
   readonly #relayed = new Set<RelayQuota>()
 
-  take(names: readonly string[], now: number): RelayQuota | null {
+  constructor(limits: Limits) {
+    this.#limits = limits
+    this.#all = newBudget(limits.maxMbits, performance.now())
+  }
+
+  /** Returns the limit that one more connection for these rooms or addresses would exceed, or null. */
+  exceeded(names: readonly string[]): LimitName | null {
     const countOf = (name: string): number =>
       [...this.#relayed].filter((quota) => quota.names.includes(name)).length
-    if (this.#relayed.size >= RELAYED_MAX || names.some((name) => countOf(name) >= RELAYED_EACH_MAX))
-      return null
+    if (this.#relayed.size >= this.#limits.maxConnections) return 'maxConnections'
+    return names.some((name) => countOf(name) >= this.#limits.maxConnectionsPerSite)
+      ? 'maxConnectionsPerSite'
+      : null
+  }
+
+  take(names: readonly string[], now: number): RelayQuota {
+    const used = new Set([...this.#relayed].flatMap((quota) => quota.names))
     for (const [name, budget] of this.#each)
-      if (budget.isFull(now) && countOf(name) === 0) this.#each.delete(name)
+      if (budget.isFull(now) && !used.has(name)) this.#each.delete(name)
     const budgets = names.map((name) => {
-      const budget = this.#each.get(name) ?? newBudget(now)
+      const budget = this.#each.get(name) ?? newBudget(this.#limits.maxMbitsPerSite, now)
       this.#each.set(name, budget)
       return budget
     })
@@ -49,8 +63,8 @@ export class RelayQuotas {
   }
 }
 
-const newBudget = (now: number): RateLimit =>
-  new RateLimit(BYTES_PER_SECOND_EACH, BYTES_PER_SECOND_EACH * BURST_SECONDS, now)
+const newBudget = (mbits: number, now: number): RateLimit =>
+  new RateLimit(mbits * BYTES_PER_MBIT, mbits * BYTES_PER_MBIT * BURST_SECONDS, now)
 
 export class RelayQuota implements RelayShare {
   readonly names: readonly string[]

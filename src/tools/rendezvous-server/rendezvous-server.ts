@@ -1,10 +1,18 @@
 /** Implements `muster rendezvous`: a standalone DHT server and a relay. It has no token and never dials out. */
 import { join } from 'node:path'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import { dialableAddresses, parseAddress, withChosenPort } from '../../host/net/p2p/addresses/addresses.ts'
+import {
+  dialableAddresses,
+  ipOf,
+  parseAddress,
+  withChosenPort,
+} from '../../host/net/p2p/addresses/addresses.ts'
 import { listenError } from '../../host/net/p2p/addresses/listen-error.ts'
 import { ownAddresses } from '../../host/net/p2p/addresses/own-addresses.ts'
 import { startPublicNode } from '../../host/net/rendezvous/public-node.ts'
+import { type Limits, refusalsOf } from './limits.ts'
+import { RelayQuotas } from './quotas.ts'
+import { serveRemoteRelay } from './remote-listener.ts'
 import { RendezvousStore } from './rendezvous-store.ts'
 import { serveRooms } from './room-server.ts'
 import { loadOrCreateServerKey } from './server-key.ts'
@@ -13,13 +21,15 @@ import { loadOrCreateServerKey } from './server-key.ts'
 const RENDEZVOUS_PORT = 4001
 /** How long DHT entries are kept. Each entry is valid for one day, and the second day allows for clock skew. */
 const KEPT_MS = 48 * 60 * 60_000
-/** The maximum number of client connections. Above this limit, the least active connections are closed. */
-const CONNECTIONS_MAX = 500
+/** The connections for DHT lookups, in addition to one per machine. Above the sum, the least active are closed. */
+const LOOKUPS_MAX = 200
 /** The limit on new connections per second from one IP address, enough for a rack that boots behind one NAT. */
 const NEW_MAX = 50
 
 export interface RendezvousServer {
   addresses(): Multiaddr[]
+  /** Starts relaying the remote API, on the same IP addresses. Rejects if the port is not available. */
+  relayRemoteApi(port: number): Promise<void>
   stop(): Promise<void>
 }
 
@@ -27,7 +37,11 @@ export async function startRendezvousServer(options: {
   readonly state: string
   readonly listen: readonly string[]
   readonly protocol: string
+  readonly limits: Limits
+  warn(message: string): void
 }): Promise<RendezvousServer> {
+  const { limits } = options
+  const policy = { limits, quotas: new RelayQuotas(limits), refuse: refusalsOf(limits, options.warn) }
   const listen = options.listen.map((text) => parseAddress(text, RENDEZVOUS_PORT))
   const node = await startPublicNode({
     privateKey: await loadOrCreateServerKey(join(options.state, 'key')),
@@ -35,7 +49,7 @@ export async function startRendezvousServer(options: {
     datastore: new RendezvousStore(),
     peerStore: { maxAddressAge: KEPT_MS, maxPeerAge: KEPT_MS },
     connectionManager: {
-      maxConnections: CONNECTIONS_MAX,
+      maxConnections: limits.maxMachines + LOOKUPS_MAX,
       inboundConnectionThreshold: NEW_MAX,
       maxIncomingPendingConnections: NEW_MAX,
       inboundUpgradeTimeout: 5_000,
@@ -52,10 +66,19 @@ export async function startRendezvousServer(options: {
     throw listenError(error, listen)
   })
   const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(node)))
-  const closeRooms = await serveRooms(node, listeners)
+  const closeRooms = await serveRooms(node, listeners, policy)
+  let closeRemote: (() => void) | undefined
   return {
     addresses: () => dialableAddresses(ownAddresses(node), () => false),
+    relayRemoteApi: async (port) => {
+      closeRemote = await serveRemoteRelay(
+        listen.flatMap((address) => ipOf(address) ?? []),
+        port,
+        policy,
+      )
+    },
     stop: async () => {
+      closeRemote?.()
       await closeRooms()
       await node.stop()
     },

@@ -26,17 +26,10 @@ import {
   roomPlaceSchema,
 } from '../../host/net/rendezvous/protocol.ts'
 import { streamLimits } from '../../host/net/rpc/exchange.ts'
+import type { LimitName } from './limits.ts'
 import { PortObserver } from './port-observer.ts'
-import { type RelayQuota, RelayQuotas } from './quotas.ts'
+import type { RelayPolicy, RelayQuota } from './quotas.ts'
 
-/**
- * The maximum number of machines registered with the relay. It is lower than the server's connection limit, so that
- * connections remain available for DHT lookups.
- */
-const MEMBERS_MAX = 300
-const ROOM_MEMBERS_MAX = 128
-/** The limit on sessions from one client IP address, which all machines behind one NAT share. */
-const CLIENT_MEMBERS_MAX = 64
 const SESSION_TIMEOUT_MS = 3 * ROOM_KEEPALIVE_MS
 /** A relayed stream is closed after this long without data. Live connections send keepalives far more often. */
 const IDLE_MS = 10 * 60_000
@@ -62,10 +55,13 @@ interface RelayedPair {
   readonly quota: RelayQuota
 }
 
-export async function serveRooms(node: Libp2p, listeners: readonly Multiaddr[]): Promise<() => void> {
+export async function serveRooms(
+  node: Libp2p,
+  listeners: readonly Multiaddr[],
+  { limits, quotas, refuse }: RelayPolicy,
+): Promise<() => void> {
   const members = new Map<string, RoomMember>()
   const asked = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
-  const quotas = new RelayQuotas()
   const relayed = new Map<Stream, RelayedPair>()
   const nameOf = ({ table, seat }: RoomPlace): string => `${table} ${seat}`
 
@@ -79,13 +75,14 @@ export async function serveRooms(node: Libp2p, listeners: readonly Multiaddr[]):
     return quota
   }
 
-  const hasRoom = ({ table, client }: RoomMember): boolean => {
+  const exceededBy = ({ table, client }: RoomMember): LimitName | null => {
     const all = [...members.values()]
-    return (
-      all.length < MEMBERS_MAX &&
-      all.filter((member) => member.table === table).length < ROOM_MEMBERS_MAX &&
-      all.filter((member) => member.client === client).length < CLIENT_MEMBERS_MAX
-    )
+    if (all.length >= limits.maxMachines) return 'maxMachines'
+    if (all.filter((member) => member.table === table).length >= limits.maxMachinesPerCluster)
+      return 'maxMachinesPerCluster'
+    return all.filter((member) => member.client === client).length >= limits.maxMachinesPerAddress
+      ? 'maxMachinesPerAddress'
+      : null
   }
   const othersOf = ({ table, seat }: RoomPlace): readonly string[] =>
     shuffled([...members.values()].filter((other) => other.table === table && other.seat !== seat))
@@ -103,8 +100,9 @@ export async function serveRooms(node: Libp2p, listeners: readonly Multiaddr[]):
     }
     // Replace any stale session of the same machine, whose previous connection a NAT may have dropped.
     members.delete(nameOf(member))
-    if (!hasRoom(member)) {
-      await asked.send(JSON.stringify({ others: null }))
+    const limit = exceededBy(member)
+    if (limit !== null) {
+      await asked.send(JSON.stringify({ others: null, limit: refuse(limit) }))
       return await stream.close()
     }
     members.set(nameOf(member), member)
@@ -125,10 +123,14 @@ export async function serveRooms(node: Libp2p, listeners: readonly Multiaddr[]):
       const from = memberOf(connection)
       const to = from && members.get(nameOf({ table: from.table, seat: name }))
       if (from === undefined || to === undefined || to === from) return 'absent'
-      const quota = asked.take(from.client, now)
-        ? quotas.take([...new Set([from.table, from.client, to.client])], now)
-        : null
-      if (quota === null) return 'full'
+      if (!asked.take(from.client, now)) return 'full'
+      const names = [...new Set([from.table, from.client, to.client])]
+      const limit = quotas.exceeded(names)
+      if (limit !== null) {
+        refuse(limit)
+        return 'full'
+      }
+      const quota = quotas.take(names, now)
       relayed.set(stream, { pair: pairOf(from, to), quota })
       return {
         to: to.connection,

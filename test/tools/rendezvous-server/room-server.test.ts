@@ -3,8 +3,8 @@ import { createSocket } from 'node:dgram'
 import { afterEach, expect, it } from 'vitest'
 import { makeToken, type Token } from '../../../src/core/base/token.ts'
 import { pingWith, ticketIn } from '../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
-import { RELAYED_MAX } from '../../../src/host/net/p2p/relay/relay-budget.ts'
 import { testRendezvous } from '../../../src/host/net/rendezvous/dht-visit.ts'
+import { DEFAULT_LIMITS } from '../../../src/tools/rendezvous-server/limits.ts'
 import { RelayQuotas } from '../../../src/tools/rendezvous-server/quotas.ts'
 import { eventually } from '../../eventually.ts'
 import { bytes, freePort, type TestPeer, text } from '../../host/net/p2p/peers.ts'
@@ -153,22 +153,37 @@ it('datagrams pass the rendezvous by UDP beside a connection, and none without',
 })
 
 it('one room leaves capacity for others', () => {
-  const tolls = new RelayQuotas()
+  const tolls = new RelayQuotas(DEFAULT_LIMITS)
   const now = performance.now()
   const takeAll = (names: readonly string[]): number => {
     let count = 0
-    while (tolls.take(names, now) !== null) count += 1
+    for (; tolls.exceeded(names) === null; count += 1) tolls.take(names, now)
     return count
   }
-  expect(takeAll(['greedy', '192.0.2.1'])).toBe(RELAYED_MAX / 2)
+  expect(takeAll(['greedy', '192.0.2.1'])).toBe(DEFAULT_LIMITS.maxConnectionsPerSite)
+  expect(tolls.exceeded(['modest', '192.0.2.2'])).toBeNull()
   const own = tolls.take(['modest', '192.0.2.2'], now)
-  const greedy = new RelayQuotas()
+  const greedy = new RelayQuotas(DEFAULT_LIMITS)
   const [first, second] = [
     greedy.take(['greedy', '192.0.2.1'], now),
     greedy.take(['greedy', '192.0.2.3'], now),
   ]
-  for (let i = 0; i < 200; i++) first?.passed(64 * 1024)
-  expect(second?.passed(1024 * 1024)).toBe(false)
-  expect(own?.passed(64 * 1024)).toBe(true)
+  for (let i = 0; i < 200; i++) first.passed(64 * 1024)
+  expect(second.passed(1024 * 1024)).toBe(false)
+  expect(own.passed(64 * 1024)).toBe(true)
   expect(takeAll(['greedy', '192.0.2.3'])).toBe(0)
+})
+
+it('a machine reports the limit that keeps it out, until the limit is raised', async () => {
+  const place = [`127.0.0.1:${await freePort()}`, points.directory()] as const
+  const full = await points.open(...place, { maxMachines: 0 })
+  const { rendezvous } = await home(newToken(), [addressOf(full)])
+  const problem = expect.objectContaining({
+    code: 'rendezvous.full',
+    message: expect.stringContaining('--max-machines 0'),
+  })
+  await eventually(() => expect(rendezvous.problems()).toContainEqual(problem))
+  await full.stop()
+  await points.open(...place)
+  await eventually(() => expect(rendezvous.problems()).not.toContainEqual(problem))
 })

@@ -2,29 +2,33 @@
  * Sends API requests to a remote cluster over mutual TLS, using the first member that responds. No request is sent to a
  * machine whose key does not belong to a known member.
  */
+import { setMaxListeners } from 'node:events'
 import { request as httpRequest, type IncomingMessage } from 'node:http'
 import { isIP } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { connect, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls'
+import { connect, type TLSSocket } from 'node:tls'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
+import { type HostPort, hostPortText } from '../../base/host-port.ts'
 import { limitConcurrency } from '../../base/limit-concurrency.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ApiRequest, DaemonTransport } from '../client.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'
 import type { KeyCredentials } from './certificate.ts'
-import { sharedLookup } from './shared-lookup.ts'
+import { connectRelayed, RelayError, relayFailure } from './relay-client.ts'
+import { BY_NAME, contextOf, describeSocketError, KEEP_ALIVE_MS } from './sockets.ts'
 
-export interface MemberAddress {
-  readonly host: string
-  readonly port: number
+export interface MemberAddress extends HostPort {
+  /** Set if the host is a rendezvous, which relays the connection to this member. */
+  readonly relayTo?: { readonly id: NodeId; readonly name: string }
   /** Set if the cluster's status reports this address as its shared address (virtual IP). */
   readonly isShared?: true
 }
 
 export interface ClusterAccess {
   readonly name: string
+  /** Returns the addresses to try, beginning with the address that worked last. */
   addresses(): readonly MemberAddress[]
   readonly credentials: Promise<KeyCredentials>
   isMember(id: NodeId): boolean
@@ -38,6 +42,8 @@ const CONNECT_MS = 5_000
 /** The TLS handshake timeout. It equals the server's timeout, and allows for a member that is busy starting up. */
 const HANDSHAKE_MS = 15_000
 const STAGGER_MS = 400
+/** A relayed connection takes more round trips, so the other servers are tried later. */
+const RELAYED_STAGGER_MS = 700
 /** The HTTP status with which a member rejects a client key that it does not know. */
 const UNKNOWN_KEY = 401
 /** The limit on concurrent handshakes, which stays below the server's limit per client IP. */
@@ -73,7 +79,7 @@ export function overHttps(site: ClusterAccess): DaemonTransport {
             ? 'is an agent, and only servers can answer this'
             : null,
       }
-      let left = site.addresses()
+      let left = site.addresses().filter(({ relayTo }) => !relayTo || !bound || relayTo.id === bound.id)
       let refused: IncomingMessage | null = null
       for (;;) {
         let reached: ReachedMember
@@ -110,6 +116,10 @@ function ask(
   return new Promise((resolve, reject) => {
     const headers = { host: 'muster', ...asked.headers }
     const request = httpRequest({ createConnection: () => socket, method, path, headers, signal }, resolve)
+    request.once('upgrade', (response, _, head) => {
+      socket.unshift(head)
+      resolve(response)
+    })
     request.once('error', (error) => {
       if (error.name === 'AbortError') return reject(error)
       const hint =
@@ -143,15 +153,37 @@ async function reach(
 ): Promise<ReachedMember> {
   const found = new AbortController()
   const cancel = AbortSignal.any([signal, found.signal])
-  let before: Promise<unknown> = Promise.resolve()
-  const tries = addresses.map((address, index) => {
-    const mayStart = Promise.race([before, sleep(index * STAGGER_MS, undefined, { signal: cancel })])
-    const attempt = mayStart
-      .catch(() => undefined)
-      .then(() => connectWithRetry(site, address, wanted, cancel))
-    before = attempt
-    return attempt
-  })
+  setMaxListeners(0, cancel)
+  /** Starts each attempt after its delay, or as soon as the previous attempt has failed. */
+  const staggered = (
+    group: readonly MemberAddress[],
+    first: Promise<unknown>,
+    delayMs: (index: number) => number,
+  ) => {
+    let before = first
+    return group.map((address, index) => {
+      const attempt = Promise.race([before, sleep(delayMs(index), undefined, { signal: cancel })])
+        .catch(() => undefined)
+        .then(() => connectWithRetry(site, address, wanted, cancel))
+      before = attempt
+      return attempt
+    })
+  }
+  const { direct = [], relayed = [] } = Object.groupBy(addresses, ({ relayTo }) =>
+    relayTo ? 'relayed' : 'direct',
+  )
+  // Direct addresses get a head start unless they failed last time. They are still tried then, and a direct path that
+  // works again wins the race, because it needs fewer round trips.
+  const stepMs = addresses[0]?.relayTo ? 0 : STAGGER_MS
+  const directTries = staggered(direct, Promise.resolve(), (index) => index * stepMs)
+  const tries = [
+    ...directTries,
+    ...staggered(
+      relayed,
+      Promise.allSettled(directTries),
+      (index) => stepMs + (index === 0 ? 0 : RELAYED_STAGGER_MS),
+    ),
+  ]
   try {
     const reached = await Promise.any(tries)
     site.reached(reached.address, reached.id)
@@ -184,28 +216,25 @@ async function connectWithRetry(
   }
 }
 
-const BY_NAME = { lookup: sharedLookup(), autoSelectFamily: true }
-const contexts = new WeakMap<KeyCredentials, SecureContext>()
-
-/** Caches the TLS context, so that OpenSSL parses a key only once even when it is used for many clusters. */
-function contextOf(credentials: KeyCredentials): SecureContext {
-  const known = contexts.get(credentials) ?? createSecureContext({ ...credentials, minVersion: 'TLSv1.3' })
-  contexts.set(credentials, known)
-  return known
-}
-
-function connectTls(
+async function connectTls(
   { isMember }: ClusterAccess,
   credentials: KeyCredentials,
   address: MemberAddress,
   { bound, whyNot }: WantedMember,
   cancel: AbortSignal,
 ): Promise<ReachedMember> {
-  return new Promise((resolve, reject) => {
+  const { host, port, relayTo } = address
+  const relayed = relayTo && (await connectRelayed(address, credentials, relayTo.id, cancel))
+  if (cancel.aborted) relayed?.destroy()
+  return await new Promise((resolve, reject) => {
     if (cancel.aborted) return reject(new AddressError(address, 'was not needed'))
     // The certificates are self-signed, so the `secureConnect` handler checks the public key instead.
-    const options = { ...address, secureContext: contextOf(credentials), rejectUnauthorized: false } as const
-    const socket = connect({ ...options, servername: '', ...BY_NAME })
+    const options = { secureContext: contextOf(credentials), rejectUnauthorized: false } as const
+    const socket = connect({
+      ...options,
+      servername: '',
+      ...(relayed ? { socket: relayed } : { host, port, ...BY_NAME }),
+    })
     const fail = (why: string, who: AddressError['who'] = null): void => {
       cancel.removeEventListener('abort', leave)
       socket.destroy()
@@ -219,8 +248,8 @@ function connectTls(
       timer = setTimeout(() => fail(`does not answer within ${ms / 1_000} s`), ms)
     }
     // Start the timeout after the DNS lookup, which can be queued behind the lookups for many other clusters.
-    if (isIP(address.host) === 0) socket.once('lookup', () => wait(CONNECT_MS))
-    else wait(CONNECT_MS)
+    if (!relayed && isIP(host) === 0) socket.once('lookup', () => wait(CONNECT_MS))
+    else wait(relayed ? HANDSHAKE_MS : CONNECT_MS)
     socket.once('connect', () => wait(HANDSHAKE_MS))
     socket.once('close', () => clearTimeout(timer))
     socket.on('error', (error: NodeJS.ErrnoException) => fail(describeSocketError(error)))
@@ -248,35 +277,17 @@ function connectTls(
   })
 }
 
-/** The TCP keepalive delay. Keepalives detect a lost connection during a long stream, such as a followed log. */
-const KEEP_ALIVE_MS = 15_000
-
 class AddressError extends Error {
   readonly address: string
+  readonly isRelayed: boolean
   readonly who: 'stranger' | 'another' | null
 
   constructor(address: MemberAddress, why: string, who: AddressError['who'] = null) {
     super(`${memberAddressText(address)} ${why}`)
     this.name = 'AddressError'
     this.address = memberAddressText(address)
+    this.isRelayed = address.relayTo !== undefined
     this.who = who
-  }
-}
-
-function describeSocketError({ code, message }: NodeJS.ErrnoException): string {
-  switch (code) {
-    case 'ECONNREFUSED':
-      return 'refuses connections: nothing listens there'
-    case 'EHOSTUNREACH':
-    case 'ENETUNREACH':
-      return 'cannot be reached from here'
-    case 'ENOTFOUND':
-    case 'EAI_AGAIN':
-      return 'cannot be resolved'
-    case 'ECONNRESET':
-      return 'ended the connection'
-    default:
-      return `failed (${code ?? message})`
   }
 }
 
@@ -285,7 +296,11 @@ function unreachableError(
   { bound }: WantedMember,
   errors: readonly unknown[],
 ): Error {
-  const texts = errors.map(errorText)
+  // The rendezvous knows best what failed, unless it did relay a connection. An unknown machine at a direct address is
+  // then no sign of an attack, because the office may use the same private addresses as the site.
+  const wasRelayed = errors.some((error) => error instanceof AddressError && error.isRelayed)
+  if (!wasRelayed && errors.some((error) => error instanceof RelayError)) return relayFailure(name, errors)
+  const texts = errors.filter((error) => !(error instanceof RelayError && error.answer)).map(errorText)
   const isStranger = errors.some((error) => error instanceof AddressError && error.who === 'stranger')
   if (isStranger) {
     return new DaemonApiError(
@@ -309,5 +324,5 @@ function unreachableError(
   )
 }
 
-export const memberAddressText = ({ host, port }: MemberAddress): string =>
-  host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+export const memberAddressText = (address: MemberAddress): string =>
+  `${address.relayTo ? `${address.relayTo.name} via ` : ''}${hostPortText(address)}`

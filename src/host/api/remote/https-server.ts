@@ -16,6 +16,7 @@ import { allRoutes, type RouteOptions } from '../handlers.ts'
 import { httpServer } from '../http.ts'
 import type { AccessDenied, RemoteCaller } from '../remote-access.ts'
 import type { KeyCredentials } from './certificate.ts'
+import { endpointsOf, KEEP_ALIVE_MS } from './sockets.ts'
 
 export interface RemoteSettings {
   /** The TCP port. 0 disables the remote API. */
@@ -33,6 +34,8 @@ export interface RemoteOptions extends RouteOptions, RemoteSettings {
 }
 
 export interface RemoteApi {
+  /** Serves a connection that did not come from a listener. Connections with the same `from` share rate limits. */
+  accept(socket: Socket, from: string): void
   problems(): readonly HostProblem[]
   close(): Promise<void>
 }
@@ -48,8 +51,6 @@ const HANDSHAKES_MAX = 256
 const CONNECTIONS_PER_KEY = 256
 /** The TLS handshake timeout, which matches the client's timeout in https-client.ts. */
 const HANDSHAKE_MS = 15_000
-/** The TCP keepalive delay. Keepalives detect clients that were switched off without closing their connections. */
-const KEEP_ALIVE_MS = 15_000
 const FIRST_REQUEST_MS = 10_000
 /** How long a rejected connection stays open, so that the client can receive the error response. */
 const REJECTION_MS = 1_000
@@ -119,8 +120,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
   secure.on('tlsClientError', (_, socket) => socket.destroy())
   const connections = new KeyedRateLimits(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST)
   const unauthenticated = new Map<Socket, string>()
-  const accept = (socket: Socket): void => {
-    const from = rateLimitKey(socket.remoteAddress ?? '')
+  const accept = (socket: Socket, from = rateLimitKey(socket.remoteAddress ?? '')): void => {
     const others = [...unauthenticated.values()].filter((key) => key === from).length
     const isTooMany = others >= HANDSHAKES_PER_IP || unauthenticated.size >= HANDSHAKES_MAX
     socket.on('error', () => undefined)
@@ -132,10 +132,9 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     socket.once('close', () => unauthenticated.delete(socket))
     secure.emit('connection', socket)
   }
-  const markAuthenticated = ({ remoteAddress, remotePort }: TLSSocket): void => {
+  const markAuthenticated = (secured: TLSSocket): void => {
     for (const socket of unauthenticated.keys())
-      if (socket.remoteAddress === remoteAddress && socket.remotePort === remotePort)
-        unauthenticated.delete(socket)
+      if (endpointsOf(socket) === endpointsOf(secured)) unauthenticated.delete(socket)
   }
 
   const sharedAddress = (): string | null => view.settings()?.settings.address ?? null
@@ -182,6 +181,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
   }
 
   return {
+    accept,
     problems: () => [...listenErrors].map(([address, code]) => listenProblem(address, port, code)),
     async close() {
       clearInterval(recheck)
@@ -240,5 +240,5 @@ const listenProblem = (address: string, port: number, code: string): HostProblem
   code: 'remote.address',
   severity: 'warning',
   message: `cannot listen for remote commands at ${address}, port ${port}: ${code === 'EADDRINUSE' ? 'another program listens there' : code}`,
-  hint: 'set remote.listen to an address of this machine, and remote.port to a free port; port 0 disables remote access',
+  hint: 'set remote.listen to an address of this machine, and remote.port to a free port; port 0 disables the listener',
 })

@@ -23,9 +23,15 @@ export const OTHERS_MAX = 32
 export const OTHERS_BYTES_MAX = 2 * 1024
 /**
  * A rendezvous server's list of the other machines with the same token. `others` is null if the server has reached its
- * limit of machines, in total or for this token.
+ * limit of machines, in total or for this token. Servers of 0.4.0 and later then name the limit.
  */
-export const othersSchema = z.object({ others: z.array(name).max(OTHERS_MAX).nullable() })
+export const othersSchema = z.object({
+  others: z.array(name).max(OTHERS_MAX).nullable(),
+  limit: z
+    .string()
+    .regex(/^[\w -]{1,80}$/)
+    .optional(),
+})
 
 /** The keepalive interval of a rendezvous session, which is shorter than NAT timeouts for idle TCP connections. */
 export const ROOM_KEEPALIVE_MS = 25_000

@@ -41,6 +41,13 @@ export function rendezvousProblems(
   return [{ code: 'rendezvous.alone', severity: 'info', message, hint }]
 }
 
+export const limitProblem = (limits: readonly string[]): HostProblem => ({
+  code: 'rendezvous.full',
+  severity: 'warning',
+  message: `a rendezvous server does not relay for this machine, because it has reached its limit (${limits.join(', ')})`,
+  hint: 'raise this option of `muster rendezvous`, or use another rendezvous server',
+})
+
 /** Reports a partial outage of the rendezvous servers, which would otherwise go unnoticed until all have failed. */
 const someUnreached = (reached: string, unreached: readonly RendezvousStatus[]): HostProblem => ({
   code: 'rendezvous.shut',

@@ -16,7 +16,7 @@ import type { Network } from '../p2p/network.ts'
 import type { NetworkCallbacks } from '../p2p/network-callbacks.ts'
 import { type VisitResult, visitDht } from './dht-visit.ts'
 import { watchObservedPort } from './observed-port.ts'
-import { rendezvousProblems, type VisitOutcome } from './rendezvous-problems.ts'
+import { limitProblem, rendezvousProblems, type VisitOutcome } from './rendezvous-problems.ts'
 import { RoomClient } from './room-client.ts'
 import type { Rendezvous } from './start-if-configured.ts'
 import { VisitSchedule } from './visit-schedule.ts'
@@ -163,6 +163,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
       // its cluster or gained a peer.
       const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
       const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_REPORTED_MS
+      if (failingSince === null && rooms.limits.length > 0) return [limitProblem(rooms.limits)]
       return outcome === null || isBrief ? [] : rendezvousProblems(outcome, isSettled)
     },
     stop: async () => {

@@ -103,6 +103,11 @@ export class RoomClient implements RendezvousRelay {
     return this.#newestFirst().some(({ sessions }) => sessions.some((session) => session.isOpen))
   }
 
+  /** The limits because of which rendezvous servers currently refuse this machine. */
+  get limits(): readonly string[] {
+    return this.#newestFirst()[0]?.sessions.flatMap(({ limit }) => limit ?? []) ?? []
+  }
+
   async meet(): Promise<number> {
     let met = 0
     for (const room of this.#newestFirst()) met += await room.meet()
@@ -240,6 +245,7 @@ class RoomSession {
   readonly #node: Promise<Libp2p>
   readonly #addresses: readonly Multiaddr[]
   readonly #place: RoomPlace
+  limit: string | null = null
   #current: OpenSession | null = null
   #last: Promise<readonly string[]> = Promise.resolve([])
 
@@ -325,7 +331,10 @@ class RoomSession {
       const isNew = this.#current === null
       const { conversation } = this.#current ?? (await this.#open(signal))
       await conversation.send(isNew ? JSON.stringify(this.#place) : 'who is here?')
-      const { others } = othersSchema.parse(JSON.parse(await conversation.receive(textSchema, signal)))
+      const { others, limit = 'the number of machines' } = othersSchema.parse(
+        JSON.parse(await conversation.receive(textSchema, signal)),
+      )
+      this.limit = others === null ? limit : null
       if (others === null) throw new Error('the rendezvous server is full')
       return others
     } catch (error) {

@@ -132,7 +132,7 @@ const rawPublicKey = (key: KeyObject): Uint8Array =>
   Buffer.from(String(createPublicKey(key).export({ format: 'jwk' }).x), 'base64url')
 
 /** Imports a raw libp2p Ed25519 key, whose 64 bytes are the seed followed by the public key. */
-const ed25519PrivateKey = (raw: Uint8Array): KeyObject => pkcs8('70', raw.subarray(0, KEY_LENGTH))
+export const ed25519PrivateKey = (raw: Uint8Array): KeyObject => pkcs8('70', raw.subarray(0, KEY_LENGTH))
 
 const x25519PrivateKey = (raw: Uint8Array): KeyObject => pkcs8('6e', raw)
 

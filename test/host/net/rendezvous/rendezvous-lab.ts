@@ -1,4 +1,5 @@
 /** Rendezvous servers in the test's process, and machines that know them. */
+
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,6 +11,7 @@ import { ROOM_PROTOCOL } from '../../../../src/host/net/rendezvous/protocol.ts'
 import { startPublicNode } from '../../../../src/host/net/rendezvous/public-node.ts'
 import { type RendezvousOptions, startRendezvous } from '../../../../src/host/net/rendezvous/rendezvous.ts'
 import type { Rendezvous } from '../../../../src/host/net/rendezvous/start-if-configured.ts'
+import { DEFAULT_LIMITS, type Limits } from '../../../../src/tools/rendezvous-server/limits.ts'
 import {
   type RendezvousServer,
   startRendezvousServer,
@@ -26,7 +28,7 @@ export interface RendezvousLab {
   /** Deleted after the test. */
   directory(): string
   /** @param listen `ip:port` */
-  open(listen?: string, state?: string): Promise<RendezvousServer>
+  open(listen?: string, state?: string, limits?: Partial<Limits>): Promise<RendezvousServer>
   /** @param tokens one, or a function for those known now, the newest first */
   machine(
     tokens: Token | RendezvousOptions['tokens'],
@@ -49,8 +51,14 @@ export function makePoints(): RendezvousLab {
   }
   return {
     directory,
-    open: async (listen = '127.0.0.1:0', state = directory()) => {
-      const point = await startRendezvousServer({ state, listen: [listen], protocol: PROTOCOL })
+    open: async (listen = '127.0.0.1:0', state = directory(), limits = {}) => {
+      const point = await startRendezvousServer({
+        state,
+        listen: [listen],
+        protocol: PROTOCOL,
+        limits: { ...DEFAULT_LIMITS, ...limits },
+        warn: () => undefined,
+      })
       ends.push(point.stop)
       return point
     },

@@ -1,0 +1,164 @@
+/** Keeps this server registered at one rendezvous, and hands relayed connections to the remote API. */
+import { addAbortListener, setMaxListeners } from 'node:events'
+import { isDeepStrictEqual } from 'node:util'
+import { errorText } from '../../core/base/error-text.ts'
+import type { NodeId } from '../../core/base/ids.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import type { KeyCredentials } from '../../host/api/remote/certificate.ts'
+import { type RemoteApi, startRemoteApi } from '../../host/api/remote/https-server.ts'
+import {
+  type Announcement,
+  answerSchema,
+  dialRendezvous,
+  HEARTBEAT_MS,
+  HEARTBEAT_TIMEOUT_MS,
+  readMessage,
+  sendMessage,
+} from '../../host/api/remote/relay-protocol.ts'
+import { siteIdOf, siteProofOf } from '../../host/api/remote/site-key.ts'
+import { stackOf } from '../../host/base/as-error.ts'
+import { type HostPort, hostPortText } from '../../host/base/host-port.ts'
+import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
+import { coalescedSleep, pollEvery } from '../../host/base/shared-timer.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+
+const POLL_MS = 1_000
+const RETRY_MIN_MS = 500
+const RETRY_MAX_MS = 8_000
+/** The grace period before a failure is reported, to ignore restarts and brief uplink outages. */
+const REPORT_AFTER_MS = 15_000
+/** The limits on the connections that a rendezvous can make this server open: per key, and in progress. */
+const DIALS_PER_SECOND = 32
+const DIALS_BURST = 256
+const DIALS_MAX = 128
+
+type Context = Pick<FeatureContext, 'self' | 'view' | 'token' | 'members' | 'clock' | 'log'>
+
+export class Registration {
+  readonly #at: HostPort
+  readonly #credentials: KeyCredentials
+  readonly #context: Context
+  /** Each rendezvous gets its own API server, so that it cannot use up the connection limits of another path. */
+  readonly #api: RemoteApi
+  readonly #stopping = new AbortController()
+  readonly #dialRates = new KeyedRateLimits(DIALS_PER_SECOND, DIALS_BURST)
+  #dials = 0
+  #failure: { readonly since: number; readonly why: string } | null = null
+
+  constructor(at: HostPort, credentials: KeyCredentials, context: Context) {
+    const { view, log } = context
+    this.#at = at
+    this.#credentials = credentials
+    this.#context = context
+    const onFailure = (error: unknown): void => log('error', 'api.failed', { message: stackOf(error) })
+    this.#api = startRemoteApi({ view, log, onFailure, credentials, port: 0, listen: [] })
+    setMaxListeners(0, this.#stopping.signal)
+    void this.#run(this.#stopping.signal)
+  }
+
+  problems(): HostProblem[] {
+    if (this.#failure === null || this.#context.clock.monotonic() - this.#failure.since < REPORT_AFTER_MS)
+      return []
+    return [
+      {
+        code: 'remote.rendezvous',
+        severity: 'warning',
+        message: `operators cannot reach this machine through the rendezvous: ${hostPortText(this.#at)} ${this.#failure.why}`,
+        hint: 'check that `muster rendezvous` 0.4.0 or later runs there, and that this machine may connect to its port. If the message names a limit, raise that option of the rendezvous',
+      },
+    ]
+  }
+
+  async stop(): Promise<void> {
+    this.#stopping.abort()
+    await this.#api.close()
+  }
+
+  /** Machines without a cluster register too, so that the operator can tell them from a site that is offline. */
+  #shouldRegister(): boolean {
+    const members = this.#context.members()
+    return (
+      members.length === 0 || members.some(({ id, role }) => id === this.#context.self && role === 'server')
+    )
+  }
+
+  #keys(): NodeId[] | null {
+    const settings = this.#context.view.settings()?.settings
+    return settings === undefined ? null : [...settings.operators, ...(settings.readers ?? [])]
+  }
+
+  #announcement(): Announcement {
+    const { self, token } = this.#context
+    const { psk, former = [] } = token.keys()
+    const sites = new Map([psk, ...former.map((key) => key.psk)].map((key) => [siteIdOf(key), key]))
+    return {
+      keys: this.#keys(),
+      sites: [...sites].map(([site, key]) => ({ site, proof: siteProofOf(key, self) })),
+    }
+  }
+
+  async #run(signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#context
+    while (!signal.aborted) {
+      if (!this.#shouldRegister()) {
+        this.#failure = null
+        await coalescedSleep(POLL_MS, signal)
+        continue
+      }
+      const why = await this.#stayRegistered(signal).catch(errorText)
+      if (signal.aborted || !this.#shouldRegister()) continue
+      if (this.#failure === null)
+        log('warn', 'remote.unregistered', { rendezvous: hostPortText(this.#at), why })
+      this.#failure = { since: this.#failure?.since ?? clock.monotonic(), why }
+      const pauseMs = Math.min(RETRY_MIN_MS + clock.monotonic() - this.#failure.since, RETRY_MAX_MS)
+      await clock.sleep(pauseMs * (0.5 + Math.random() / 2), signal).catch(() => undefined)
+    }
+  }
+
+  async #stayRegistered(signal: AbortSignal): Promise<never> {
+    const request = { kind: 'register', announcement: this.#announcement() } as const
+    let announced = this.#state()
+    const socket = await dialRendezvous(this.#at, this.#credentials, request, signal)
+    using cleanup = new DisposableStack()
+    cleanup.defer(() => socket.destroy())
+    cleanup.use(addAbortListener(signal, () => socket.destroy()))
+    const update = (): void => {
+      const state = this.#state()
+      if (!this.#shouldRegister()) socket.end()
+      else if (state.token !== announced.token || !isDeepStrictEqual(state.keys, announced.keys))
+        sendMessage(socket, { announcement: this.#announcement() })
+      announced = state
+    }
+    cleanup.defer(pollEvery(POLL_MS, update))
+    // Each change of the plan is logged. Following the log makes a new key work without waiting for the next poll.
+    cleanup.defer(
+      this.#context.view.subscribe(({ event }) => event === 'plan.certified' && setImmediate(update)),
+    )
+    cleanup.defer(pollEvery(HEARTBEAT_MS, () => sendMessage(socket, {})))
+    for (let isFirst = true; ; isFirst = false) {
+      const message = await readMessage(socket, answerSchema, HEARTBEAT_TIMEOUT_MS)
+      if (message.kind === 'limit') throw new Error(`has reached its limit (${message.limit})`)
+      if (isFirst) this.#context.log('info', 'remote.registered', { rendezvous: hostPortText(this.#at) })
+      this.#failure = null
+      if (message.kind === 'incoming') void this.#accept(message.ticket, message.key)
+    }
+  }
+
+  /** Returns the inputs of the announcement, which are cheaper to compare than the announcement is to sign. */
+  #state() {
+    return { keys: this.#keys(), token: this.#context.token.known() }
+  }
+
+  /** The rendezvous could lie about `key`, so the key only selects a rate limit. The remote API checks the real key. */
+  async #accept(ticket: string, key: NodeId): Promise<void> {
+    const from = this.#keys()?.includes(key) ? key : 'unknown'
+    if (this.#dials >= DIALS_MAX || !this.#dialRates.take(from, this.#context.clock.monotonic())) return
+    this.#dials += 1
+    const request = { kind: 'accept', ticket } as const
+    const socket = await dialRendezvous(this.#at, this.#credentials, request, this.#stopping.signal).catch(
+      () => null,
+    )
+    this.#dials -= 1
+    if (socket !== null) this.#api.accept(socket, from)
+  }
+}

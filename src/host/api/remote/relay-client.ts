@@ -1,0 +1,132 @@
+/** Reaches a cluster's servers through a rendezvous, and explains which part failed if that is not possible. */
+
+import { addAbortListener } from 'node:events'
+import type { TLSSocket } from 'node:tls'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { NodeId } from '../../../core/base/ids.ts'
+import { type HostPort, hostPortText, REMOTE_RELAY_PORT } from '../../base/host-port.ts'
+import { DaemonApiError, NoDaemonError } from '../errors.ts'
+import { durationText } from '../status-text.ts'
+import type { KeyCredentials } from './certificate.ts'
+import {
+  ANSWER_MS,
+  answerSchema,
+  dialRendezvous,
+  type RelayAnswer,
+  type RelayRequest,
+  readMessage,
+} from './relay-protocol.ts'
+
+export class RelayError extends Error {
+  override readonly name = 'RelayError'
+  readonly rendezvous: string
+  /** The rendezvous' refusal, or null if the rendezvous did not answer. */
+  readonly answer: RelayAnswer | null
+
+  constructor(at: HostPort, answer: RelayAnswer | null, why = 'sent an unexpected answer') {
+    super(`${hostPortText(at)} ${why}`)
+    this.rendezvous = `the rendezvous ${hostPortText(at)}`
+    this.answer = answer
+  }
+}
+
+async function ask(at: HostPort, credentials: KeyCredentials, request: RelayRequest, signal: AbortSignal) {
+  try {
+    const socket = await dialRendezvous(at, credentials, request, signal)
+    using _cancel = addAbortListener(signal, () => socket.destroy())
+    return { socket, answer: await readMessage(socket, answerSchema, ANSWER_MS) }
+  } catch (error) {
+    throw new RelayError(at, null, errorText(error))
+  }
+}
+
+/** Returns a stream to a server's remote API. The caller must run TLS over it, and check the server's key. */
+export async function connectRelayed(
+  at: HostPort,
+  credentials: KeyCredentials,
+  server: NodeId,
+  signal: AbortSignal,
+): Promise<TLSSocket> {
+  const { socket, answer } = await ask(at, credentials, { kind: 'connect', server }, signal)
+  if (answer.kind === 'ok') return socket
+  socket.destroy()
+  throw new RelayError(at, answer)
+}
+
+/** Returns the servers that prove that they have the token behind a site ID. */
+export async function lookUpSite(
+  name: string,
+  site: NodeId,
+  rendezvous: readonly HostPort[],
+  credentials: KeyCredentials,
+): Promise<NodeId[]> {
+  const { isSiteProof } = await import('./site-key.ts')
+  const found = new AbortController()
+  const lookups = rendezvous.map(async (at) => {
+    const { socket, answer } = await ask(at, credentials, { kind: 'lookup', site }, found.signal)
+    socket.destroy()
+    if (answer.kind !== 'servers') throw new RelayError(at, answer)
+    if (answer.servers.length === 0) throw new RelayError(at, { kind: 'offline', forMs: null })
+    if (!answer.servers.every(({ id, proof }) => isSiteProof(site, id, proof)))
+      throw new RelayError(at, null, 'lists a machine that does not have the token of this site')
+    return answer.servers.map(({ id }) => id)
+  })
+  try {
+    return await Promise.any(lookups)
+  } catch (error) {
+    throw relayFailure(name, error instanceof AggregateError ? error.errors : [error])
+  } finally {
+    found.abort()
+  }
+}
+
+/** Explains the failed attempts to reach a cluster by the attempt that got furthest. */
+export function relayFailure(name: string, errors: readonly unknown[]): Error {
+  const relayed = errors.filter((error) => error instanceof RelayError)
+  const first = (kind: RelayAnswer['kind']) => relayed.find(({ answer }) => answer?.kind === kind)
+  const refusal =
+    first('limit') ?? first('unknown-key') ?? first('no-answer') ?? first('no-cluster') ?? first('offline')
+  const others = errors.filter((error) => !(refusal && error instanceof RelayError && error.answer))
+  const failure = (message: string, hint: string): Error =>
+    new NoDaemonError([message, ...new Set(others.map(errorText))].join('; '), hint)
+  const { answer, rendezvous } = refusal ?? {}
+  switch (answer?.kind) {
+    case 'limit':
+      return failure(
+        `${rendezvous} has reached its limit (${answer.limit})`,
+        'close some connections, or raise this option of `muster rendezvous`',
+      )
+    case 'unknown-key':
+      return new DaemonApiError(
+        'MUSTER_E_API_KEY',
+        `${name} is online, but this key belongs to no operator or reader of the cluster, or was removed`,
+        '`muster operator list` on a server shows the allowed keys, and `muster operator add` adds one',
+      )
+    case 'no-answer':
+      return failure(`${name} has stopped answering ${rendezvous}`, SITE_HINT)
+    case 'no-cluster':
+      return failure(
+        `${name} is online, but its machines have not formed a cluster yet`,
+        'wait, and check that all machines are powered on; their screens show the progress',
+      )
+    case 'offline': {
+      const ages = relayed.flatMap((each) =>
+        each.answer?.kind === 'offline' ? (each.answer.forMs ?? []) : [],
+      )
+      const age = ages.length === 0 ? null : durationText(Math.min(...ages))
+      return age === null
+        ? failure(
+            `${name} is offline: none of its servers is connected to ${rendezvous}`,
+            `${SITE_HINT}, and \`remote.rendezvous\` in the servers’ configuration. If all servers were replaced, run \`muster context add\` again`,
+          )
+        : failure(`${name} is offline: last seen ${age} ago by ${rendezvous}`, SITE_HINT)
+    }
+    default:
+      return failure(
+        `the rendezvous is unavailable, so the state of ${name} is unknown`,
+        `check this computer’s network, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open; its log names any limit that it has reached`,
+      )
+  }
+}
+
+const SITE_HINT = 'check the power and the uplink at the site'

@@ -1,0 +1,140 @@
+/**
+ * Defines how a rendezvous server relays the remote API (docs/protocol.md). Messages are lines of JSON over TLS, and
+ * the TLS client certificate identifies the caller. The rendezvous is not trusted, so nobody checks its certificate.
+ */
+import { isIP, type Socket } from 'node:net'
+import { connect, type TLSSocket } from 'node:tls'
+import * as z from 'zod'
+import { nodeIdSchema } from '../../../core/base/record.ts'
+import type { HostPort } from '../../base/host-port.ts'
+import type { KeyCredentials } from './certificate.ts'
+import { BY_NAME, contextOf, describeSocketError, KEEP_ALIVE_MS } from './sockets.ts'
+
+export const RELAY_ALPN = 'muster-remote/1'
+export const HEARTBEAT_MS = 10_000
+export const HEARTBEAT_TIMEOUT_MS = 25_000
+/** How many servers of one site a client tries. */
+export const SERVERS_MAX = 8
+/** These timeouts are shorter than that of an API request, so that the error can name the rendezvous. */
+const CONNECT_MS = 4_000
+export const ANSWER_MS = 8_000
+const LINE_BYTES_MAX = 8 * 1024
+
+const proof = z.base64().length(88)
+const ticket = z.uuid()
+
+export const announcementSchema = z.object({
+  /** The keys of the operators and readers. Null if the machine is not in a cluster yet. */
+  keys: z.array(nodeIdSchema).max(32).nullable(),
+  sites: z.array(z.object({ site: nodeIdSchema, proof })).max(10),
+})
+export type Announcement = z.infer<typeof announcementSchema>
+
+/** The first message of each connection. */
+export const requestSchema = z.discriminatedUnion('kind', [
+  z.object({ kind: z.literal('register'), announcement: announcementSchema }),
+  z.object({ kind: z.literal('lookup'), site: nodeIdSchema }),
+  z.object({ kind: z.literal('connect'), server: nodeIdSchema }),
+  z.object({ kind: z.literal('accept'), ticket }),
+])
+export type RelayRequest = z.infer<typeof requestSchema>
+
+export const heartbeatSchema = z.object({ announcement: announcementSchema.optional() })
+
+export const answerSchema = z.discriminatedUnion('kind', [
+  z.object({ kind: z.literal(['ok', 'unknown-key', 'no-cluster', 'no-answer']) }),
+  z.object({ kind: z.literal('offline'), forMs: z.int().min(0).max(1e12).nullable() }),
+  z.object({ kind: z.literal('limit'), limit: z.string().regex(/^[\w -]{1,80}$/) }),
+  z.object({
+    kind: z.literal('servers'),
+    servers: z.array(z.object({ id: nodeIdSchema, proof })).max(SERVERS_MAX),
+  }),
+  z.object({ kind: z.literal('incoming'), ticket, key: nodeIdSchema }),
+])
+export type RelayAnswer = z.infer<typeof answerSchema>
+
+export function sendMessage(
+  socket: Socket,
+  message: RelayRequest | RelayAnswer | z.infer<typeof heartbeatSchema>,
+): void {
+  // Do not buffer without limit for a peer that never reads.
+  if (socket.writableNeedDrain) socket.destroy(new Error('does not read its messages'))
+  else if (socket.writable) socket.write(`${JSON.stringify(message)}\n`)
+}
+
+/** Reads one message, and leaves the bytes after it in the socket. Any failure destroys the socket. */
+export function readMessage<T>(socket: Socket, schema: z.ZodType<T>, timeoutMs: number): Promise<T> {
+  return new Promise((resolve, reject) => {
+    let bytes = Buffer.alloc(0)
+    const timer = destroyAfter(socket, timeoutMs)
+    const onClose = (): void => {
+      clearTimeout(timer)
+      reject(failureOf(socket))
+    }
+    const onReadable = (): void => {
+      for (let chunk = socket.read(); chunk !== null; chunk = socket.read())
+        bytes = Buffer.concat([bytes, chunk])
+      const end = bytes.subarray(0, LINE_BYTES_MAX).indexOf('\n')
+      if (end < 0 && bytes.length < LINE_BYTES_MAX) return
+      try {
+        resolve(schema.parse(JSON.parse(bytes.toString('utf8', 0, end))))
+        clearTimeout(timer)
+        socket.off('readable', onReadable).off('close', onClose)
+        if (end + 1 < bytes.length) socket.unshift(bytes.subarray(end + 1))
+      } catch {
+        socket.destroy(new Error('sent an invalid message'))
+      }
+    }
+    if (socket.destroyed) return onClose()
+    socket.on('readable', onReadable).once('close', onClose)
+    onReadable()
+  })
+}
+
+/** Connects to a rendezvous and sends the first message. `signal` cancels only this step. */
+export function dialRendezvous(
+  { host, port }: HostPort,
+  credentials: KeyCredentials,
+  request: RelayRequest,
+  signal: AbortSignal,
+): Promise<TLSSocket> {
+  return new Promise((resolve, reject) => {
+    signal.throwIfAborted()
+    const tls = {
+      secureContext: contextOf(credentials),
+      rejectUnauthorized: false,
+      ALPNProtocols: [RELAY_ALPN],
+    }
+    const socket = connect({ host, port, ...tls, ...BY_NAME })
+    const cancel = (): void => void socket.destroy()
+    let timer: NodeJS.Timeout | undefined
+    const wait = (ms: number): void => {
+      clearTimeout(timer)
+      timer = destroyAfter(socket, ms)
+    }
+    const settle = (): void => {
+      clearTimeout(timer)
+      signal.removeEventListener('abort', cancel)
+      if (socket.destroyed) reject(failureOf(socket))
+      else resolve(socket)
+    }
+    signal.addEventListener('abort', cancel)
+    if (isIP(host) === 0) socket.once('lookup', () => wait(CONNECT_MS))
+    else wait(CONNECT_MS)
+    socket.on('error', () => undefined).once('close', settle)
+    socket.once('connect', () => wait(ANSWER_MS))
+    socket.once('secureConnect', () => {
+      socket.setNoDelay().setKeepAlive(true, KEEP_ALIVE_MS)
+      socket.write(`${JSON.stringify(request)}\n`, settle)
+    })
+  })
+}
+
+const destroyAfter = (socket: Socket, ms: number): NodeJS.Timeout =>
+  setTimeout(() => socket.destroy(new Error(`does not answer within ${ms / 1_000} s`)), ms)
+
+/** Returns an error whose message continues the sentence "the rendezvous …". */
+const failureOf = ({ errored }: Socket): Error =>
+  errored !== null && 'code' in errored
+    ? new Error(describeSocketError(errored as NodeJS.ErrnoException))
+    : (errored ?? new Error('ended the connection'))

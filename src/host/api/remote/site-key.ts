@@ -1,0 +1,24 @@
+/**
+ * Derives the site key from a network token. With this key, a server proves that it has the token to a client that
+ * knows no member yet. The client needs only the public key, which is called the site ID.
+ */
+import { hkdfSync, type KeyObject, sign, verify } from 'node:crypto'
+import type { NodeId } from '../../../core/base/ids.ts'
+import { ed25519PrivateKey } from '../../state/identity/crypto.ts'
+import { peerIdOf, publicKeyOf } from '../../state/identity/peer-id.ts'
+
+/** The input is the token's pre-shared key, because machines keep that key after a token rotation. */
+const siteKeyOf = (psk: Uint8Array): KeyObject =>
+  ed25519PrivateKey(new Uint8Array(hkdfSync('sha256', psk, '', 'muster site key', 32)))
+
+const statementOf = (server: NodeId): Buffer => Buffer.from(`muster site server ${server}`)
+
+export const siteIdOf = (psk: Uint8Array): NodeId => peerIdOf(siteKeyOf(psk)) as NodeId
+
+export const siteProofOf = (psk: Uint8Array, server: NodeId): string =>
+  sign(null, statementOf(server), siteKeyOf(psk)).toString('base64')
+
+export function isSiteProof(site: NodeId, server: NodeId, proof: string): boolean {
+  const key = publicKeyOf(site)
+  return key !== null && verify(null, statementOf(server), key, Buffer.from(proof, 'base64'))
+}

@@ -1,0 +1,39 @@
+/** Socket helpers that direct and relayed connections to the remote API share. */
+import type { Socket } from 'node:net'
+import { createSecureContext, type SecureContext } from 'node:tls'
+import type { KeyCredentials } from './certificate.ts'
+import { sharedLookup } from './shared-lookup.ts'
+
+/** The TCP keepalive delay. Keepalives detect a lost connection during a long stream, such as a followed log. */
+export const KEEP_ALIVE_MS = 15_000
+
+export const BY_NAME = { lookup: sharedLookup(), autoSelectFamily: true }
+const contexts = new WeakMap<KeyCredentials, SecureContext>()
+
+/** Caches the TLS context, so that OpenSSL parses a key only once even when it is used for many clusters. */
+export function contextOf(credentials: KeyCredentials): SecureContext {
+  const known = contexts.get(credentials) ?? createSecureContext({ ...credentials, minVersion: 'TLSv1.3' })
+  contexts.set(credentials, known)
+  return known
+}
+
+export function describeSocketError({ code, message }: NodeJS.ErrnoException): string {
+  switch (code) {
+    case 'ECONNREFUSED':
+      return 'refuses connections: nothing listens there'
+    case 'EHOSTUNREACH':
+    case 'ENETUNREACH':
+      return 'cannot be reached from here'
+    case 'ENOTFOUND':
+    case 'EAI_AGAIN':
+      return 'cannot be resolved'
+    case 'ECONNRESET':
+      return 'ended the connection'
+    default:
+      return `failed (${code ?? message})`
+  }
+}
+
+/** Identifies a TCP connection. A TLS socket has the same value as the socket that it wraps. */
+export const endpointsOf = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
+  `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`

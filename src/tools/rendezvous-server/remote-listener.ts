@@ -1,0 +1,98 @@
+/** Accepts the TLS connections of the remote API relay, and limits the callers that have not sent a request yet. */
+import { generateKeyPairSync } from 'node:crypto'
+import { once } from 'node:events'
+import { createServer, type Socket } from 'node:net'
+import { createServer as createTlsServer, type TLSSocket } from 'node:tls'
+import { errorCode } from '../../core/base/error-text.ts'
+import { credentialsOf } from '../../host/api/remote/certificate.ts'
+import { ANSWER_MS, RELAY_ALPN, readMessage, requestSchema } from '../../host/api/remote/relay-protocol.ts'
+import { endpointsOf, KEEP_ALIVE_MS } from '../../host/api/remote/sockets.ts'
+import { KeyedRateLimits, rateLimitKey } from '../../host/base/rate-limit.ts'
+import { peerIdOf } from '../../host/state/identity/peer-id.ts'
+import type { RelayPolicy } from './quotas.ts'
+import { RemoteRelay } from './remote-relay.ts'
+
+const HANDSHAKES_MAX = 1_024
+/** The burst allows `muster sites` to query all sites at once. */
+const BURST_SECONDS = 10
+
+/** Starts the relay, and returns a function that stops it. */
+export async function serveRemoteRelay(
+  hosts: readonly string[],
+  port: number,
+  policy: RelayPolicy,
+): Promise<() => void> {
+  const relay = new RemoteRelay(policy)
+  const { maxConnectionRate } = policy.limits
+  const rates = new KeyedRateLimits(maxConnectionRate, maxConnectionRate * BURST_SECONDS)
+  const sockets = new Set<Socket>()
+  const handshakes = new Map<string, { readonly socket: Socket; readonly address: string }>()
+
+  const serve = async (socket: TLSSocket): Promise<void> => {
+    socket.on('error', () => undefined)
+    const key = socket.getPeerX509Certificate()?.publicKey
+    const id = key === undefined ? null : peerIdOf(key)
+    if (id === null) throw new Error('the caller has no Ed25519 key')
+    const address = rateLimitKey(socket.remoteAddress ?? '')
+    const request = await readMessage(socket, requestSchema, ANSWER_MS)
+    handshakes.delete(endpointsOf(socket))
+    await relay.serve({ socket, id, address }, request)
+  }
+  const secure = createTlsServer(
+    {
+      ...(await credentialsOf(generateKeyPairSync('ed25519').privateKey)),
+      minVersion: 'TLSv1.3',
+      ALPNProtocols: [RELAY_ALPN],
+      handshakeTimeout: ANSWER_MS,
+      requestCert: true,
+      rejectUnauthorized: false,
+    },
+    (socket) => void serve(socket).catch(() => socket.destroy()),
+  )
+  secure.on('tlsClientError', (_, socket) => socket.destroy())
+
+  const accept = (socket: Socket): void => {
+    socket.on('error', () => undefined)
+    const [address, endpoints] = [rateLimitKey(socket.remoteAddress ?? ''), endpointsOf(socket)]
+    if (!rates.take(address, performance.now())) {
+      policy.refuse('maxConnectionRate')
+      socket.destroy()
+      return
+    }
+    if (handshakes.size >= HANDSHAKES_MAX) {
+      // Drop a handshake of the busiest address, so that a flood displaces only its own connections.
+      const groups = [...Map.groupBy(handshakes.values(), (each) => each.address).values()]
+      const busiest = groups.reduce((most, group) => (group.length > most.length ? group : most))
+      busiest.find((each) => !each.socket.destroyed)?.socket.destroy()
+    }
+    sockets.add(socket)
+    handshakes.set(endpoints, { socket, address })
+    socket.once('close', () => {
+      sockets.delete(socket)
+      handshakes.delete(endpoints)
+    })
+    secure.emit('connection', socket)
+  }
+
+  const stopping = new AbortController()
+  const stop = (): void => {
+    stopping.abort()
+    for (const socket of sockets) socket.destroy()
+  }
+  for (const host of new Set(hosts)) {
+    const server = createServer(
+      { noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS },
+      accept,
+    )
+    server
+      .on('error', () => undefined)
+      .listen({ host, port, ipv6Only: host.includes(':'), signal: stopping.signal })
+    await once(server, 'listening').catch((error: unknown) => {
+      // The machine may have no IPv6.
+      if (host === '::' && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(errorCode(error) ?? '')) return
+      stop()
+      throw error
+    })
+  }
+  return stop
+}

@@ -1,0 +1,200 @@
+/**
+ * Relays operators' connections to servers behind NAT. A server is registered under the key of its TLS certificate, so
+ * nobody else can take its place. Only the keys that a server announces can use its share of the limits.
+ */
+import { randomUUID } from 'node:crypto'
+import type { Socket } from 'node:net'
+import { Transform } from 'node:stream'
+import type { NodeId } from '../../core/base/ids.ts'
+import {
+  ANSWER_MS,
+  type Announcement,
+  HEARTBEAT_TIMEOUT_MS,
+  heartbeatSchema,
+  type RelayAnswer,
+  type RelayRequest,
+  readMessage,
+  SERVERS_MAX,
+  sendMessage,
+} from '../../host/api/remote/relay-protocol.ts'
+import { isSiteProof } from '../../host/api/remote/site-key.ts'
+import { RateLimit } from '../../host/base/rate-limit.ts'
+import type { LimitName } from './limits.ts'
+import type { RelayPolicy, RelayQuota } from './quotas.ts'
+
+/** Each server can have this many connections even if other sites have used up the shared limits. */
+const GUARANTEED_CONNECTIONS = 4
+/** How long a server may take to accept a connection. The client waits slightly longer for the answer. */
+const ACCEPT_MS = ANSWER_MS - 1_000
+const HEARTBEATS_PER_SECOND = 1
+const HEARTBEATS_BURST = 64
+
+interface Caller {
+  readonly socket: Socket
+  readonly id: NodeId
+  /** The IPv4 address or IPv6 prefix. */
+  readonly address: string
+}
+
+interface LastSeen {
+  announcement: Announcement
+  seenAt: number
+}
+
+interface Registration extends Caller, LastSeen {
+  readonly clients: Set<Caller>
+}
+
+export class RemoteRelay {
+  readonly #policy: RelayPolicy
+  readonly #online = new Map<NodeId, Registration>()
+  readonly #offline = new Map<NodeId, LastSeen>()
+  /** The connections that wait for their server, keyed by server ID and ticket. */
+  readonly #waiting = new Map<string, (socket: Socket) => void>()
+
+  constructor(policy: RelayPolicy) {
+    this.#policy = policy
+  }
+
+  async serve(caller: Caller, request: RelayRequest): Promise<void> {
+    switch (request.kind) {
+      case 'register':
+        return await this.#register(caller, verified(caller.id, request.announcement))
+      case 'lookup':
+        return finish(caller, this.#lookUp(request.site))
+      case 'connect':
+        return await this.#connect(caller, request.server)
+      case 'accept': {
+        const accept = this.#waiting.get(`${caller.id} ${request.ticket}`)
+        if (accept === undefined) throw new Error('no client waits for this ticket')
+        return accept(caller.socket)
+      }
+    }
+  }
+
+  async #register(caller: Caller, announcement: Announcement): Promise<void> {
+    const { id, socket, address } = caller
+    const { limits } = this.#policy
+    const others = [...this.#online.values()].filter((other) => other.id !== id)
+    if (others.length >= limits.maxMachines) return this.#refuse(caller, 'maxMachines')
+    if (others.filter((other) => other.address === address).length >= limits.maxMachinesPerAddress)
+      return this.#refuse(caller, 'maxMachinesPerAddress')
+    this.#online.get(id)?.socket.destroy(new Error('has registered again'))
+    const server: Registration = { ...caller, announcement, seenAt: performance.now(), clients: new Set() }
+    this.#online.set(id, server)
+    this.#offline.delete(id)
+    const heartbeats = new RateLimit(HEARTBEATS_PER_SECOND, HEARTBEATS_BURST, server.seenAt)
+    try {
+      while (heartbeats.take(1, server.seenAt)) {
+        sendMessage(socket, { kind: 'ok' })
+        const heartbeat = await readMessage(socket, heartbeatSchema, HEARTBEAT_TIMEOUT_MS)
+        if (heartbeat.announcement) server.announcement = verified(id, heartbeat.announcement)
+        server.seenAt = performance.now()
+      }
+    } finally {
+      socket.destroy()
+      this.#unregister(server)
+    }
+  }
+
+  #unregister(server: Registration): void {
+    const { id, socket, clients, announcement, seenAt } = server
+    // After an orderly close, the server's last responses may still be on their way.
+    setTimeout(
+      () => {
+        for (const client of clients) client.socket.destroy()
+      },
+      socket.errored ? 0 : ANSWER_MS,
+    ).unref()
+    if (this.#online.get(id) !== server) return
+    this.#online.delete(id)
+    this.#offline.set(id, { announcement, seenAt })
+    const [oldest = id] = this.#offline.keys()
+    if (this.#offline.size > this.#policy.limits.maxMachines) this.#offline.delete(oldest)
+  }
+
+  #lookUp(wanted: NodeId): RelayAnswer {
+    const servers = [...this.#online, ...this.#offline].flatMap(([id, { announcement }]) => {
+      const proof = announcement.sites.find(({ site }) => site === wanted)?.proof
+      return proof === undefined ? [] : [{ id, proof }]
+    })
+    return { kind: 'servers', servers: servers.slice(0, SERVERS_MAX) }
+  }
+
+  async #connect(client: Caller, id: NodeId): Promise<void> {
+    const { limits, quotas } = this.#policy
+    const server = this.#online.get(id)
+    if (server === undefined) {
+      const last = this.#offline.get(id)
+      const forMs = last?.announcement.keys?.includes(client.id)
+        ? Math.round(performance.now() - last.seenAt)
+        : null
+      return finish(client, { kind: 'offline', forMs })
+    }
+    const { announcement, clients, address } = server
+    if (announcement.keys === null) return finish(client, { kind: 'no-cluster' })
+    if (!announcement.keys.includes(client.id)) return finish(client, { kind: 'unknown-key' })
+    if ([...clients].filter((other) => other.id === client.id).length >= limits.maxConnectionsPerKey)
+      return this.#refuse(client, 'maxConnectionsPerKey')
+    // Only the site's address is charged, because one office serves many sites.
+    const limit = clients.size < GUARANTEED_CONNECTIONS ? null : quotas.exceeded([address])
+    if (limit !== null) return this.#refuse(client, limit)
+    const quota = quotas.take([address], performance.now())
+    clients.add(client)
+    try {
+      const accepted = await this.#offer(server, client)
+      if (accepted === null) return finish(client, { kind: 'no-answer' })
+      sendMessage(client.socket, { kind: 'ok' })
+      await Promise.all([forward(client.socket, accepted, quota), forward(accepted, client.socket, quota)])
+    } finally {
+      clients.delete(client)
+      quotas.giveBack(quota)
+    }
+  }
+
+  /** Asks the server to open a connection for a client. Returns null if the server does not do so in time. */
+  #offer(server: Registration, client: Caller): Promise<Socket | null> {
+    const ticket = randomUUID()
+    const key = `${server.id} ${ticket}`
+    return new Promise((resolve) => {
+      const settle = (socket: Socket | null): void => {
+        clearTimeout(timer)
+        this.#waiting.delete(key)
+        resolve(socket)
+      }
+      const timer = setTimeout(settle, ACCEPT_MS, null).unref()
+      this.#waiting.set(key, settle)
+      sendMessage(server.socket, { kind: 'incoming', ticket, key: client.id })
+    })
+  }
+
+  #refuse(caller: Caller, name: LimitName): void {
+    finish(caller, { kind: 'limit', limit: this.#policy.refuse(name) })
+  }
+}
+
+function verified(server: NodeId, announcement: Announcement): Announcement {
+  if (announcement.sites.every(({ site, proof }) => isSiteProof(site, server, proof))) return announcement
+  throw new Error('the server does not have the key of a site that it announces')
+}
+
+function finish({ socket }: Caller, answer: RelayAnswer): void {
+  sendMessage(socket, answer)
+  socket.destroySoon()
+}
+
+/** Copies one direction of a connection within its bandwidth quota. Resolves when `from` has closed. */
+async function forward(from: Socket, to: Socket, quota: RelayQuota): Promise<void> {
+  const throttle = new Transform({
+    transform(chunk: Buffer, _, done) {
+      if (quota.passed(chunk.length)) done(null, chunk)
+      else void quota.waitForBudget().then(() => done(null, chunk))
+    },
+  })
+  from.allowHalfOpen = true
+  from.pipe(throttle).pipe(to)
+  if (!from.destroyed) await new Promise((resolve) => from.once('close', resolve))
+  // Deliver the remaining bytes only if the sender has finished, and do not wait forever for the receiver.
+  if (from.readableEnded) setTimeout(() => to.destroy(), HEARTBEAT_TIMEOUT_MS).unref()
+  else to.destroy()
+}
