@@ -95,7 +95,7 @@ items:
     [
       'a template of Helm',
       `${HEAD}  namespace: {{ .Release.Namespace }}\n`,
-      /helm install.*muster kubeconfig/,
+      /folder or archive.*muster app apply/,
     ],
     ['another template', `${HEAD}  namespace: {{ site }}\n`, /template’s \{\{ … \}\} at line 5/],
     ['a compressed file', gzipSync(HEAD), /gzip/],

@@ -107,10 +107,12 @@ export async function programOf(
   argv: readonly string[] = [],
 ): Promise<Command> {
   const { stdout, stderr } = context.io
+  // In `muster app apply`, --version is the version of a chart. A global option of that name would take precedence.
+  const versionFlags = fromSubcommandOn(argv)[0] === 'app' && argv.includes('apply') ? '-V' : '-V, --version'
   const program = new Command('muster')
     .usage('<command> [options]')
     .description('Turns identical machines into one cluster, from one network token.')
-    .version(versionText(context), '-V, --version', 'show the version')
+    .version(versionText(context), versionFlags, 'show the version')
     .option(
       '--cluster <cluster>',
       'run the command against this cluster from `muster context list` (default: $MUSTER_CLUSTER)',

@@ -97,6 +97,14 @@ export function distributionKeys() {
       file: text('a path'),
       content: text('the text of a manifest'),
       name: text('a name').max(200, wants('a short name')),
+      chart: text('the name of a Helm chart, or an oci:// URL'),
+      repo: url,
+      version: text('a chart version such as 1.5.0'),
+      namespace: text('a namespace').regex(
+        /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/,
+        wants('a namespace such as shop'),
+      ),
+      values: text('the text of a values file, written after `values: |`'),
     }),
   )
 

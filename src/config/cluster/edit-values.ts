@@ -75,7 +75,7 @@ function nameOf(key: string, item: Node): string {
   const isManifest = key === 'distribution.manifests'
   if (!isManifest && key !== 'distribution.images') return textOf(item)
   const word = isMap(item)
-    ? String(item.get('name') ?? item.get('url') ?? item.get('file') ?? '')
+    ? String(item.get('name') ?? item.get('url') ?? item.get('file') ?? item.get('chart') ?? '')
     : textOf(item)
   const name = /^https?:/.test(word) && URL.canParse(word) ? fileNameOf(word) : basename(word)
   return isManifest ? manifestName(name) : name

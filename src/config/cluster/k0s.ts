@@ -48,7 +48,7 @@ export function readK0s(
     version: given.version ?? null,
     artefacts: readArtefacts(inputs, (arch) => `k0s-${given.version ?? ''}-${arch}`),
     images: readImages(inputs),
-    ...readManifests(inputs),
+    ...readManifests(inputs, 'k0s'),
     server: { ...roleArguments(given), replaceArgs: false, replaceEnv: false },
     agent: { ...roleArguments(given.agent ?? {}), replaceArgs: false, replaceEnv: false },
     rules: readRules(inputs),

@@ -59,7 +59,7 @@ export function readK3s(
     version: given.version ?? null,
     artefacts: readArtefacts(inputs, (arch) => K3S_FILES[arch]),
     images: readImages(inputs),
-    ...readManifests(inputs),
+    ...readManifests(inputs, 'k3s'),
     server: roleArguments(given, fromKairos.server),
     agent: roleArguments(given.agent ?? {}, fromKairos.agent),
     flannel: given.flannel ?? fromKairos.flannel ?? DISTRIBUTION_DEFAULTS.flannel,

@@ -1,4 +1,5 @@
 /** Reads `muster.distribution.manifests`. Other machines fetch local manifests from this machine. */
+
 import { basename, isAbsolute } from 'node:path'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
@@ -6,6 +7,7 @@ import { type ConfigLocation, shown } from '../config-error.ts'
 import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
 import { besideFile, readBytes } from '../reading/config-files.ts'
+import { isChartEntry, readChartEntry } from './charts.ts'
 import type { KubernetesInputs } from './k3s.ts'
 
 const NAME_MAX = 40
@@ -14,29 +16,44 @@ export interface LocalManifest {
   readonly name: string
   readonly sha256: string
   readonly text: string
+  /** True for a Helm chart that the cluster downloads from a repository or registry. */
+  readonly isRemoteChart?: boolean
 }
 
 type Manifests = NonNullable<KubernetesSettings['manifests']>
 
 /** Reads the manifest list. An empty list yields no `manifests` key, because older releases reject that key. */
-export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests } {
+export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { manifests?: Manifests } {
   const { muster, errors, bootstrapErrors } = inputs
   const given = muster.values.distribution?.manifests ?? []
   const all = given.flatMap((item, index) => {
     const place = muster.place(`distribution.manifests.${index}`)
-    const { url, file, content, checksum, name } = item
+    const { url, file, content, chart, checksum, name } = item
     const refuse = (message: string, hint: string): [] => {
       errors.push({ ...place, message, hint })
       return []
     }
-    if ([url, file, content].filter((each) => each !== undefined).length > 1)
-      return refuse('has more than one source', 'keep only one of url, file and content')
-    const called = name ?? (url !== undefined ? fileNameOf(url) : file && basename(file))
+    if ([url, file, content, chart].filter((each) => each !== undefined).length > 1)
+      return refuse('has more than one source', 'keep only one of url, file, content and chart')
+    const path = file ?? chart
+    const called = name ?? (url !== undefined ? fileNameOf(url) : path && basename(path))
     if (called === undefined) return refuse('has no name', 'add a short name, such as shop')
     const kept = manifestName(called)
     if (kept === '')
       return refuse(`cannot be named ${shown(called)}`, 'use a name that contains letters, such as shop')
     const at = muster.place(`distribution.manifests.${index}.checksum`)
+    if (isChartEntry(item)) {
+      const archive = file === undefined ? undefined : fromFile(file, place, inputs)
+      if (archive === null) return []
+      const text = readChartEntry(kept, item, archive?.bytes ?? null, kind)
+      if (typeof text !== 'string') {
+        bootstrapErrors.push({ ...place, ...text })
+        return []
+      }
+      const sha256 = sha256Hex(text)
+      inputs.localManifests.push({ name: kept, sha256, text, isRemoteChart: archive === undefined })
+      return [{ name: kept, url: null, sha256 }]
+    }
     if (file === undefined && content === undefined) {
       if (checksum === undefined)
         return refuse(
@@ -98,6 +115,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
 export const manifestName = (name: string): string =>
   name
     .replace(/\.(ya?ml|json)$/i, '')
+    .replace(/(-v?\d+\.\d+\.\d+.*)?\.tgz$/, '')
     .toLowerCase()
     .replace(/[^a-z0-9]+/g, '-')
     .slice(0, NAME_MAX)

@@ -26,6 +26,14 @@ export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names
       message: `has ${called}, a Helm hook for tests, deletion or rollback: without Helm, it is created immediately`,
       hint: 'pass the chart itself to `muster app apply`, or remove the object',
     })
+  if (
+    apiVersion === 'helm.cattle.io/v1' &&
+    (at(value, 'spec', 'failurePolicy') || 'reinstall') === 'reinstall'
+  )
+    warnings.push({
+      message: `has ${called} with the failure policy reinstall: after a failed upgrade, k3s uninstalls the release and deletes its volumes`,
+      hint: 'set spec.failurePolicy to abort, or pass the chart itself to `muster app apply`',
+    })
   const containers = containersOf(value)
   const maps = [...TEXT_MAPS, ...(apiVersion === 'v1' ? (DATA.get(kind) ?? []) : [])]
   const texts = [

@@ -132,7 +132,7 @@ function wrongFileType(text: string): ManifestIssue | null {
   if (!/\{\{-? *(\.(Values|Release|Chart)\b|include ")/.test(text)) return null
   return {
     message: 'is a Helm template, not a manifest',
-    hint: 'install the chart with `helm install NAME CHART`, using the kubeconfig that `muster kubeconfig` prints',
+    hint: 'pass the chart’s folder or archive to `muster app apply`',
   }
 }
 

@@ -4,7 +4,14 @@ import * as z from 'zod'
 import { appArchiveSchema } from '../../core/kubernetes/app-archives.ts'
 import { ENDPOINT_LENGTH_MAX } from '../../core/status/health.ts'
 import { boundedText, COMMAND_MS, get, post, queryFlag, type RouteTable } from '../../host/api/route.ts'
-import { appStateSchema, appsSchema, leftoversSchema, REASON_MAX } from './app-report.ts'
+import {
+  appStateSchema,
+  appsSchema,
+  leftoversSchema,
+  REASON_MAX,
+  releaseReportSchema,
+  releaseRequestSchema,
+} from './app-report.ts'
 import { imageReportSchema } from './images/app-images.ts'
 
 export const APP_ROUTES = {
@@ -85,5 +92,16 @@ export const WORKLOAD_ROUTES = {
     request: z.strictObject({ name: objectName }),
     answer: z.object({ isNew: z.boolean() }),
     needsServer: true,
+  }),
+} satisfies RouteTable
+
+export const CHART_ROUTES = {
+  /** Returns a chart app's Helm release, including its values. */
+  release: post('/v1/apps/release', 'datastore', {
+    request: releaseRequestSchema,
+    answer: releaseReportSchema,
+    needsServer: true,
+    isFirstStep: true,
+    isSecret: true,
   }),
 } satisfies RouteTable

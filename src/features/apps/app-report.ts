@@ -2,6 +2,7 @@
 import * as z from 'zod'
 
 export const REASON_MAX = 600
+export const HELM_FAILED = 'Helm failed: operators can see its error with `muster app list`'
 
 const word = z.string().max(253)
 export const appObjectSchema = z.object({
@@ -47,6 +48,35 @@ export const appsSchema = z.object({
 })
 
 export const leftoversSchema = z.object({ hasLeftovers: z.boolean() })
+
+const label = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/)
+export const releaseRequestSchema = z.strictObject({
+  name: label,
+  /** Where to look for the release if the app has no HelmChart. */
+  namespace: label.optional(),
+  /** Makes Helm keep the objects of `withData` in all later upgrades. */
+  protect: z.boolean().optional(),
+})
+export type ReleaseRequest = z.infer<typeof releaseRequestSchema>
+
+/** The Helm release of a chart app. Unlike the app's report, it contains secrets. */
+export const releaseReportSchema = z.object({
+  /** Whether k3s' Helm controller has the failure policy `retry`. */
+  isSupported: z.boolean(),
+  /** Whether a HelmChart of this name belongs to k3s, to another app, or to no app. */
+  isNameTaken: z.boolean(),
+  namespace: label,
+  attempt: z.string(),
+  isDeployed: z.boolean(),
+  error: z.string().nullable(),
+  objects: z.array(appObjectSchema),
+  keptOnUninstall: z.array(appObjectSchema),
+  withData: z.array(appObjectSchema),
+  /** The YAML of the deployed objects and hooks, or null if there is no release. */
+  rendered: z.string().nullable(),
+  values: z.record(z.string(), z.unknown()),
+})
+export type ReleaseReport = z.infer<typeof releaseReportSchema>
 
 export const groupOf = (apiVersion: string): string =>
   apiVersion.slice(0, Math.max(0, apiVersion.indexOf('/')))

@@ -17,6 +17,7 @@ import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import { firstResponse, itemFrom, itemsFrom, liveServers } from '../../host/net/rpc/collect.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
+import type { ReleaseReport, ReleaseRequest } from './app-report.ts'
 import {
   ALL_APPS,
   type AppObject,
@@ -29,6 +30,7 @@ import {
   type Stray,
   straySchema,
 } from './app-report.ts'
+import { releaseReport } from './charts/release-report.ts'
 import { stackHasObjects } from './k0s-stacks.ts'
 import { addonHasObjects } from './k3s-addons.ts'
 import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-back.ts'
@@ -47,6 +49,7 @@ export interface Apps {
    * no server responds.
    */
   hasLeftovers(name: string): Promise<boolean>
+  release(request: ReleaseRequest): Promise<ReleaseReport>
   readonly peerCalls: readonly PeerCallHandler[]
   problems(): HostProblem[]
   stop(): void
@@ -253,6 +256,12 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
       const others = options.distribution()?.kind === 'k0s' ? otherServers() : []
       await Promise.all(others.map((id) => itemsFrom(ask, id, APPLY_AGAIN_CALL, { name, sha256 })))
       return true
+    },
+    async release(request) {
+      if (!isServer()) throw noApiHere()
+      return await withOwnApi(options, (api) =>
+        releaseReport(api, request, readBack.helmErrorOf(request.name)),
+      )
     },
     hasLeftovers: (name) => answerLeftovers(name).catch(() => askLeftovers(name)),
     problems: () => states().flatMap((app) => (app.state === 'refused' ? [refusedApp(app)] : [])),

@@ -43,6 +43,12 @@ export class ClusterObjects {
     return (await this.#resourcesOf(apiVersion)).some((each) => each.kind === kind)
   }
 
+  /** Returns the namespace in which the object is created, or null for a cluster-scoped kind. */
+  async namespaceOf({ apiVersion, kind, namespace }: ObjectName): Promise<string | null> {
+    const resource = (await this.#resourcesOf(apiVersion)).find((each) => each.kind === kind)
+    return resource?.namespaced === false ? null : (namespace ?? this.#defaultNamespace)
+  }
+
   async stored(object: ObjectName): Promise<StoredObject | null> {
     const place = await this.#placeOf(object)
     return 'error' in place ? null : await readObject(this.#api, place.object, storedSchema)

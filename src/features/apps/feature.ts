@@ -10,7 +10,7 @@ import { DEFAULT_DATA_DIRECTORY } from '../../host/distribution/kubernetes/paths
 import { manifestDirectory, manifestPath, ownerOf } from '../../host/distribution/manifests/files.ts'
 import { handleCall } from '../../host/net/rpc/call.ts'
 import { platformArchitecture } from '../../host/os/images/oci.ts'
-import { APP_ROUTES } from './api.ts'
+import { APP_ROUTES, CHART_ROUTES } from './api.ts'
 import { type Apps, startApps } from './apps.ts'
 import { IMAGES_CALL, imageReports } from './image-reports.ts'
 import { AppImages } from './images/app-images.ts'
@@ -47,7 +47,7 @@ export function appsFeature(context: FeatureContext): Feature {
     routes: appRoutes(apps, async ({ machines }) => ({
       archives: driver.plan()?.archives ?? [],
       machines: machines ? await imageReports(context) : [],
-    })).concat(workloads.routes),
+    })).concat(workloads.routes, bindRoutes(CHART_ROUTES, apps)),
     peerCalls: [...workloads.peerCalls, ...apps.peerCalls, handleCall(IMAGES_CALL, () => [images.report()])],
   }
 }

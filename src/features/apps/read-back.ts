@@ -1,12 +1,16 @@
 /** Checks through this server's Kubernetes API whether each manifest in the plan has been applied. */
 
 import { lutimes, readFile, stat } from 'node:fs/promises'
+import { printableText } from '../../core/base/redact.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { ChecksumCache } from '../../host/distribution/kubernetes/program/fetch.ts'
 import type { AppObject, AppState, Stray } from './app-report.ts'
-import type { ReadApplier } from './applier.ts'
+import { HELM_FAILED } from './app-report.ts'
+import type { ManifestCheck, ReadApplier } from './applier.ts'
+import { chartProgress } from './charts/helm-job.ts'
+import { dataObjects, readHelmChart, releaseObjects } from './charts/release.ts'
 import { readStack } from './k0s-stacks.ts'
 import { forgetAddon, readAddon } from './k3s-addons.ts'
 import { contentOf, type ManifestContent, type ReadObjects } from './manifest-content.ts'
@@ -63,6 +67,8 @@ interface Tracked extends PlannedManifest {
   objects: readonly KnownObject[] | null
   /** True if a user asked to reapply the manifest, and k3s or k0s has not been triggered yet. */
   isWantedAgain: boolean
+  /** Helm's last error for this version of a chart app. It may quote the values, so the verdict omits it. */
+  helmError: string | null
 }
 
 export class ReadBack {
@@ -96,6 +102,7 @@ export class ReadBack {
           content: null,
           objects: null,
           isWantedAgain: false,
+          helmError: null,
         },
     )
     return (
@@ -114,7 +121,13 @@ export class ReadBack {
 
   async straysOf(name: string, kind: KubernetesKind, api: Requests): Promise<Stray[]> {
     const known = (await this.#knownObjects(name)) ?? []
-    return await findStrays(api, kind, this.#options.placeOf(kind, name).owner, known)
+    const chart = kind === 'k3s' ? await readHelmChart(api, name) : null
+    const ofRelease = chart?.digest === undefined ? [] : (await releaseObjects(api, chart)).map(knownObjectOf)
+    return await findStrays(api, kind, this.#options.placeOf(kind, name).owner, [...known, ...ofRelease])
+  }
+
+  helmErrorOf(name: string): string | null {
+    return this.#tracked.find((each) => each.name === name)?.helmError ?? null
   }
 
   /**
@@ -188,7 +201,7 @@ export class ReadBack {
       await touch()
       app.isWantedAgain = false
     }
-    const found = await APPLIERS[kind]({
+    const check: ManifestCheck = {
       ...server,
       owner,
       sha256,
@@ -199,17 +212,20 @@ export class ReadBack {
         return clock.monotonic() - app.stalled.since
       },
       touch,
-    })
+    }
+    const found = await APPLIERS[kind](check)
+    const ofChart = kind === 'k3s' && found.kind === 'applied' ? await this.#checkChart(app, check) : null
     // If a user asked to reapply the manifest while its state was being read, discard that state as outdated.
     if (app.isWantedAgain) return
-    if (found.kind === 'applied') {
+    if (found.kind === 'applied' && ofChart === null) {
       app.verdict = { state: 'applied', reason: null }
       app.missingSince = app.stalled = app.content = null
       return
     }
     app.missingSince ??= clock.monotonic()
     const isOverdue = clock.monotonic() - app.missingSince >= PENDING_MAX_MS
-    if (found.reason !== null) {
+    if (ofChart !== null) app.verdict = isOverdue ? { ...ofChart, state: 'refused' } : ofChart
+    else if (found.kind === 'missing' && found.reason !== null) {
       const text = await content()
       const state = mayPass(found.reason, text) && !isOverdue ? 'pending' : 'refused'
       app.verdict = { state, reason: shownReason(found.reason, text) }
@@ -219,6 +235,19 @@ export class ReadBack {
         reason: `${kind} has not applied the manifest, and has reported no error`,
       }
     else if (app.verdict.state === 'applied') app.verdict = { state: 'pending', reason: null }
+  }
+
+  /** Returns the verdict on a chart app that Helm has not deployed, and null for every other app. */
+  async #checkChart(app: Tracked, check: ManifestCheck): Promise<Tracked['verdict'] | null> {
+    const chart = await readHelmChart(check.api, app.name)
+    if (chart?.digest === undefined) return null
+    const progress = await chartProgress(chart, check)
+    const state = progress.kind === 'deployed' ? 'applied' : 'refused'
+    if (progress.kind !== 'pending') {
+      if (app.verdict.state !== state) await dataObjects(check.api, chart, true)
+      app.helmError = progress.kind === 'failed' ? progress.message : null
+    } else if (app.helmError === null) return { state: 'pending', reason: printableText(progress.reason) }
+    return state === 'applied' ? null : { state, reason: HELM_FAILED }
   }
 
   async #read(path: string): Promise<ManifestContent> {

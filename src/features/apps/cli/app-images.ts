@@ -38,16 +38,16 @@ const change = (
   drop,
 })
 
-/** Opens the image archives, and rejects any that no pod of the manifest could use. */
+/** Opens the image archives, and rejects any that no pod of the manifest could use. A null manifest is unknown. */
 export async function archivesFor(
   paths: readonly string[],
-  manifest: string,
+  manifest: string | null,
   isUpdate: boolean,
   options: AppOptions,
   context: Context,
 ): Promise<GivenArchive[]> {
   if (paths.length === 0) return []
-  const named = imagesNamedIn(manifest)
+  const named = imagesNamedIn(manifest ?? '')
   const known = await context
     .connect(options)
     .routes(APP_ROUTES)
@@ -55,7 +55,7 @@ export async function archivesFor(
     .catch(nullFromOlderDaemon)
   const architectures = [...new Set(known?.machines.flatMap(({ report }) => report?.architecture ?? []))]
   const all = await Promise.all(paths.map(openArchive))
-  for (const warning of checkImages(all, manifest, { architectures, isUpdate }))
+  for (const warning of manifest === null ? [] : checkImages(all, manifest, { architectures, isUpdate }))
     context.printNote(`warning: ${warning}`)
   for (const { archive } of all) {
     const used = archive.images.filter((name) => named.has(name))

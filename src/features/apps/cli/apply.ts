@@ -19,6 +19,9 @@ import {
   warnAndAsk,
   withAppOptions,
 } from './change-app.ts'
+import { applyChart } from './charts/apply-chart.ts'
+import type { ChartOptions } from './charts/chart-source.ts'
+import { chartFrom } from './charts/chart-source.ts'
 import {
   fateOf,
   inBoth,
@@ -35,7 +38,7 @@ import { nullFromOlderDaemon } from './manifest-warnings.ts'
 import { namespaceName } from './namespace.ts'
 import { readyLines, untilReady } from './wait.ts'
 
-interface ApplyOptions extends AppOptions, SourceOptions {
+export interface ApplyOptions extends AppOptions, SourceOptions, ChartOptions {
   readonly name?: string
   readonly wait?: true
   readonly image?: readonly string[]
@@ -43,6 +46,8 @@ interface ApplyOptions extends AppOptions, SourceOptions {
 
 const HELP = `
 A folder is read like \`kubectl apply -f\`, or like \`kubectl apply -k\` if it has a kustomization file.
+
+A Helm chart is a .tgz archive, a folder with Chart.yaml, an oci:// URL, or a name with --repo. k3s installs it with Helm.
 
 The app is named after the file without its version, so shop-1.5.yaml updates the app "shop". Objects that are no longer
 in the manifest are deleted together with their volumes. The command lists them and asks for confirmation first.
@@ -58,12 +63,13 @@ ${COMMAND_HELP} The output also contains "name", "sha256", "added" and "deleted"
 Examples:
   muster app apply shop.yaml
   muster app apply ./paperless/ --namespace paperless --wait
+  muster app apply ./pihole-2.31.0.tgz --values pihole.yaml --namespace dns
   muster app apply shop.yaml --image shop.tar
   muster app apply https://get.example/v1.5/install.yaml --name till`
 
 export function addAppApply(app: CliCommand, context: Context): void {
   withAppOptions(app.command('apply'))
-    .argument('<source...>', 'files, folders, URLs, or - for stdin')
+    .argument('<source...>', 'files, folders, URLs, - for stdin, or one Helm chart')
     .option(
       '-n, --namespace <name>',
       'the namespace for objects that specify none; created if missing',
@@ -78,6 +84,15 @@ export function addAppApply(app: CliCommand, context: Context): void {
       'a file from `docker save` to distribute to all machines; can be repeated',
       (path, before: string[] = []) => [...before, path],
     )
+    .option(
+      '--values <file>',
+      'the values of a Helm chart; can be repeated',
+      (path, before: string[] = []) => [...before, path],
+    )
+    .option('--repo <url>', 'the Helm repository that has the chart')
+    .option('--version <version>', 'the version of a chart in a repository or registry (default: the latest)')
+    .option('--plain-http', 'allow a chart repository or registry without TLS')
+    .option('--pull-in-cluster', 'let the cluster download the chart, instead of storing it in the app')
     .summary('add or update an app, and wait until Kubernetes has applied it')
     .description('Distributes a manifest to all servers, and waits until Kubernetes has applied it.')
     .addHelpText('after', HELP)
@@ -85,6 +100,8 @@ export function addAppApply(app: CliCommand, context: Context): void {
 }
 
 async function apply(sources: readonly string[], options: ApplyOptions, context: Context): Promise<void> {
+  const chart = await chartFrom(sources, options, context)
+  if (chart !== null) return await applyChart(chart, options, context)
   const given = await manifestFrom(sources, options, context)
   const apps = await presentApps(options, context)
   const name = appNameOf(

@@ -56,7 +56,7 @@ const LOSSES: ReadonlyMap<string, string> = new Map([
   ['PersistentVolumeClaim', 'with the data on its volume'],
   ['PersistentVolume', 'perhaps with its data'],
   ['CustomResourceDefinition', 'with all objects of that kind'],
-  ['HelmChart', 'with everything that the chart installed'],
+  ['HelmChart', 'with everything that the chart installed, volumes too'],
 ])
 const OTHERS_SHOWN = 20
 

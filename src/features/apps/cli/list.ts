@@ -11,7 +11,8 @@ import {
 import { plain } from '../../../cli/terminal/plain.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
-import { ALL_APPS, type AppReport } from '../app-report.ts'
+import { ALL_APPS, type AppReport, HELM_FAILED } from '../app-report.ts'
+import { releaseOf } from './charts/release.ts'
 import { objectsText, straysOf } from './deletions.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
 import { NO_OBJECTS_SHA256 } from './remove.ts'
@@ -42,6 +43,11 @@ export function addAppList(app: CliCommand, context: Context): void {
         const ready = found === undefined ? null : row.state === 'applied' && waitingFor.length === 0
         return { ...row, ready, urls: found?.urls ?? [], waitingFor }
       })
+      for (const app of apps.filter(({ reason }) => reason === HELM_FAILED)) {
+        // Readers and agents cannot get the release, and keep the general reason.
+        const release = await releaseOf({ name: app.name }, options, context).catch(() => null)
+        app.reason = release?.error ?? app.reason
+      }
       if (options.json) return context.printJson({ apps })
       if (apps.length === 0)
         return context.print('no apps are installed: add one with `muster app apply FILE`')

@@ -77,7 +77,7 @@ function nameOf(path: string): string | null {
 }
 
 /** Returns the bytes of one source, after verifying the checksum. */
-export async function load(
+async function load(
   { path: source, isKustomization }: ManifestSource,
   checksum: string | undefined,
   context: Context,
@@ -100,6 +100,12 @@ export async function load(
     )
   return { bytes, label }
 }
+
+export const bytesFrom = async (
+  path: string,
+  checksum: string | undefined,
+  context: Context,
+): Promise<Buffer> => (await load({ path }, checksum, context)).bytes
 
 export const appObjectOf = ({
   apiVersion,

@@ -20,7 +20,8 @@ import {
   warnAndAsk,
   withAppOptions,
 } from './change-app.ts'
-import { fateOf } from './deletions.ts'
+import { isChartApp, releaseOf } from './charts/release.ts'
+import { fateOf, without } from './deletions.ts'
 
 const NO_OBJECTS = '# This app is being removed.\napiVersion: v1\nkind: List\nitems: []\n'
 export const NO_OBJECTS_SHA256 = sha256Hex(NO_OBJECTS)
@@ -60,7 +61,14 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   }
   const others = apps.filter((each) => each !== app)
   const heading = `Kubernetes deletes the objects of ${name}:`
-  const fate = fateOf(app.objects ?? [], await checked(app, options, context), others, heading)
+  const release = isChartApp(app) ? await releaseOf({ name }, options, context) : null
+  const ofRelease = release === null ? [] : without(release.objects, release.keptOnUninstall)
+  const fate = fateOf(
+    [...ofRelease, ...(app.objects ?? [])],
+    await checked(app, options, context),
+    others,
+    heading,
+  )
   const deleted = app.objects && fate.deleted
   const warnings =
     deleted === null
@@ -87,5 +95,15 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     )
   await dropUnusedImages(name, '', options, context)
   await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)
+  // k3s' Helm job also completes if `helm uninstall` fails.
+  if (
+    release !== null &&
+    (await releaseOf({ name, namespace: release.namespace }, options, context)).rendered !== null
+  )
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      `the app ${name} is removed, but Helm could not uninstall its release`,
+      `run \`helm uninstall ${name} --namespace ${release.namespace}\` to see why; --no-hooks skips a failing hook`,
+    )
   print(`${name} is removed`)
 }

@@ -93,11 +93,19 @@ async function make(files: readonly string[], options: Options, context: Context
   const folders = [
     ...new Set([...(options.from ?? []), ...config.sources.map(dirname)].map((path) => resolve(path))),
   ]
-  const { parts, remarks } = partsToBundle(cluster, config.etcd, options, {
+  const { parts, remarks: missingParts } = partsToBundle(cluster, config.etcd, options, {
     version: context.version,
     folders,
     program: process.argv[1] ?? '',
   })
+  const remarks = missingParts.concat(
+    config.manifests
+      .filter(({ isRemoteChart }) => isRemoteChart)
+      .map(
+        ({ name }) =>
+          `the chart ${name} is missing: download it with \`helm pull\`, and list it as {file: CHART.tgz}`,
+      ),
+  )
   for (const each of remarks) printNote(each)
   const distribution = { kind: cluster.distribution, version: cluster.k3s?.version ?? null }
   const output = resolve(options.output ?? fileName(network, distribution))

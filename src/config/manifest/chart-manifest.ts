@@ -1,0 +1,100 @@
+/** Wraps a Helm chart and its values in a manifest for k3s' Helm controller. */
+import { stringify } from 'yaml'
+import { sha256Hex } from '../../host/base/files/checksum.ts'
+import { isRecord } from '../../host/base/files/json.ts'
+import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
+
+/** The annotation that marks muster's HelmCharts. Its value identifies the chart together with its values. */
+export const CHART_DIGEST = 'muster.dev/chart-digest'
+export const CHART_ATTEMPT = 'muster.dev/chart-attempt'
+/** k3s stores the archive in base64 in a ConfigMap, which holds 1 MiB. */
+const CHART_BYTES_MAX = 768 * 1024
+const VALUES_BYTES_MAX = 512 * 1024
+export const EXACT_VERSION = /^v?\d+\.\d+\.\d+([-+][\w.+-]+)?$/
+
+export const NEEDS_K3S: ManifestIssue = {
+  message: 'muster installs Helm charts only with k3s, and this cluster uses k0s',
+  hint: 'run `helm install` with the kubeconfig that `muster kubeconfig` prints',
+}
+
+/** A chart that the Helm job downloads. The keys are those of a HelmChart's spec. */
+export interface ChartReference {
+  readonly chart: string
+  readonly version: string
+  readonly repo?: string | undefined
+  readonly plainHTTP?: boolean | undefined
+}
+
+export interface Chart {
+  readonly source: Uint8Array | ChartReference
+  /** The contents of the values files. Later files take precedence. */
+  readonly values: readonly string[]
+}
+
+export const isGzip = (bytes: Uint8Array): boolean => bytes[0] === 0x1f && bytes[1] === 0x8b
+
+/** Checks the size limits and the syntax of the values. The error never quotes a value. */
+export function chartError({ source, values }: Chart): ManifestIssue | null {
+  if (source instanceof Uint8Array && source.length > CHART_BYTES_MAX)
+    return {
+      message: 'the chart’s archive is larger than 768 KiB, the most that k3s can store',
+      hint: 'list unneeded files in .helmignore, or let the cluster download the chart: `muster app apply CHART --repo URL --version VERSION --pull-in-cluster`',
+    }
+  if (Buffer.byteLength(values.join('')) > VALUES_BYTES_MAX)
+    return { message: 'the values are larger than the limit of 512 KiB', hint: 'omit the default values' }
+  for (const [index, text] of values.entries())
+    for (const document of yamlDocuments(text)) {
+      const label = values.length === 1 ? 'the values file' : `values file ${index + 1}`
+      if ('error' in document) return { ...document.error, message: `${label} ${document.error.message}` }
+      if (document.value !== null && !isRecord(document.value))
+        return { message: `${label} is not a YAML map`, hint: 'write lines such as `replicaCount: 2`' }
+    }
+  return null
+}
+
+/** Builds the manifest of a chart app. A different `attempt` makes Helm run again for the same chart and values. */
+export function chartManifest(
+  name: string,
+  namespace: string,
+  { source, values }: Chart,
+  attempt = '',
+): string {
+  const chart =
+    source instanceof Uint8Array ? { chartContent: Buffer.from(source).toString('base64') } : source
+  const digest = sha256Hex(JSON.stringify([chart, values, namespace, attempt])).slice(0, 16)
+  // k3s updates the Secret and the HelmChart one after the other. With the digest in the keys, a Helm job cannot start
+  // with the chart of one version and the values of another.
+  const data = Object.fromEntries(
+    (values.length === 0 ? ['{}'] : values).map((text, index) => [
+      `${digest}-${index}.yaml`,
+      Buffer.from(text).toString('base64'),
+    ]),
+  )
+  const secret = `${name}-chart-values`
+  return [
+    { apiVersion: 'v1', kind: 'Secret', metadata: { name: secret, namespace: 'kube-system' }, data },
+    {
+      apiVersion: 'helm.cattle.io/v1',
+      kind: 'HelmChart',
+      metadata: {
+        name,
+        namespace: 'kube-system',
+        annotations: { [CHART_DIGEST]: digest, [CHART_ATTEMPT]: attempt },
+      },
+      spec: {
+        targetNamespace: namespace,
+        createNamespace: true,
+        // `reinstall` deletes the release with its volumes after a failure, and `abort` also blocks a corrected chart.
+        failurePolicy: 'retry',
+        // As with a manifest, the chart overrides changes that were made with kubectl.
+        forceConflicts: true,
+        valuesSecrets: [{ name: secret, keys: Object.keys(data) }],
+        ...chart,
+      },
+    },
+  ]
+    .map((object) =>
+      stringify(object, { lineWidth: 0, defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' }),
+    )
+    .join('---\n')
+}

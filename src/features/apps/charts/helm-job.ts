@@ -1,0 +1,101 @@
+/**
+ * Follows the Job in which k3s runs Helm (helm-controller source: pkg/controllers/chart/chart.go). Only the release's
+ * status shows success, because the Job also completes after a failed upgrade.
+ */
+import * as z from 'zod'
+import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
+import {
+  listObjects,
+  patchObject,
+  pathOf,
+  type Requests,
+  readObject,
+} from '../../../host/distribution/kubernetes/objects.ts'
+import {
+  conditionOf,
+  metadataSchema,
+  podSchema,
+  section,
+  stringMap,
+} from '../../../host/distribution/kubernetes/schemas.ts'
+import type { ManifestCheck } from '../applier.ts'
+import { CONFIG_HASH, type HelmChart, revisionsOf } from './release.ts'
+
+export type ChartProgress =
+  | { readonly kind: 'deployed' }
+  | { readonly kind: 'pending'; readonly reason: string }
+  /** `message` is Helm's error, which may quote the values. */
+  | { readonly kind: 'failed'; readonly message: string }
+
+const PAUSED = 'muster.dev/paused'
+const PAUSE_AFTER_FAILURES = 3
+const PAUSE_MS = 10 * 60_000
+
+const jobSchema = z.object({
+  metadata: metadataSchema,
+  spec: section({
+    suspend: z.boolean().default(false),
+    template: section({ metadata: section({ annotations: stringMap }), spec: z.unknown() }),
+  }),
+})
+type Job = z.infer<typeof jobSchema>
+type Check = Pick<ManifestCheck, 'api' | 'isLeader' | 'stalledMs'>
+
+const jobPath = (name: string): string => pathOf('/apis/batch/v1', 'jobs', { namespace: 'kube-system', name })
+
+export async function chartProgress(chart: HelmChart, check: Check): Promise<ChartProgress> {
+  if (chart.isDeleted) return { kind: 'pending', reason: 'Helm is uninstalling the release' }
+  const job = await readObject(check.api, jobPath(`helm-install-${chart.name}`), jobSchema)
+  // The Job belongs to this version of the app if it mounts the values whose keys contain the digest.
+  if (job === null || !JSON.stringify(job.spec.template).includes(`"${chart.digest}-`))
+    return { kind: 'pending', reason: 'k3s has not started the Helm job' }
+  const hash = job.spec.template.metadata.annotations[CONFIG_HASH]?.replace('SHA256=', '').slice(0, 63) ?? ''
+  const revisions = await revisionsOf(check.api, chart)
+  const older = revisions.findIndex((revision) => revision.hash !== hash)
+  const own = older < 0 ? revisions : revisions.slice(0, older)
+  if (own[0]?.status === 'deployed') return { kind: 'deployed' }
+  const failed = own.filter(({ status }) => status === 'failed')
+  if (check.isLeader)
+    await backOff(job, own[0]?.status === 'failed' && failed.length >= PAUSE_AFTER_FAILURES, check)
+  const message = failed[0]?.content().info.description
+  // The Job forces the status of an interrupted revision to `failed`, and then repeats the upgrade.
+  if (message !== undefined && !message.startsWith('status forced')) return { kind: 'failed', message }
+  return await podProgress(check.api, job)
+}
+
+/** Suspends each Job of a failing chart once. k3s itself repeats a failed upgrade and its hooks without any delay. */
+async function backOff(job: Job, isFailing: boolean, { api, stalledMs }: Check): Promise<void> {
+  const { metadata, spec } = job
+  const isDue =
+    PAUSED in metadata.annotations
+      ? spec.suspend && stalledMs(metadata.uid) >= PAUSE_MS
+      : isFailing && !spec.suspend
+  const patch = { metadata: { annotations: { [PAUSED]: 'true' } }, spec: { suspend: !spec.suspend } }
+  if (isDue) await nullOnStatus(409, patchObject(api, jobPath(metadata.name), job, patch))
+}
+
+/** Finds what keeps the Job's pod from starting, or an error that creates no revision, such as a template error. */
+async function podProgress(api: Requests, { metadata }: Job): Promise<ChartProgress> {
+  const labelSelector = `batch.kubernetes.io/controller-uid=${metadata.uid}`
+  const pods = await listObjects(api, '/api/v1/namespaces/kube-system/pods', podSchema, { labelSelector })
+  for (const { metadata, status } of pods) {
+    if (status.phase === 'Pending') {
+      const why =
+        conditionOf(status.conditions, 'PodScheduled', 'False')?.message ??
+        status.containerStatuses[0]?.state.waiting?.message
+      if (why) return { kind: 'pending', reason: `the Helm job cannot start: ${why}` }
+      continue
+    }
+    const log = await api
+      .request('GET', `${pathOf('/api/v1', 'pods', metadata)}/log?tailLines=200`)
+      .catch(() => '')
+    // The log is a shell trace, in which each command starts with a plus sign.
+    const message = log
+      .split(/^\++ /m)
+      .filter((command) => /^helm (install|upgrade|repo add) /.test(command))
+      .flatMap((command) => /^Error: (.*)/ms.exec(command)?.[1] ?? [])[0]
+    if (message !== undefined && !/cluster unreachable/i.test(message))
+      return { kind: 'failed', message: message.trim() }
+  }
+  return { kind: 'pending', reason: 'the Helm job has not finished' }
+}

@@ -1,0 +1,127 @@
+/** Reads a chart app's Helm release from the Secrets in which Helm stores its revisions, and protects its data. */
+import { gunzipSync } from 'node:zlib'
+import * as z from 'zod'
+import { CHART_ATTEMPT, CHART_DIGEST } from '../../../config/manifest/chart-manifest.ts'
+import { manifestObjects } from '../../../config.ts'
+import { secretPath } from '../../../host/distribution/kubernetes/api.ts'
+import {
+  listObjects,
+  type ObjectName,
+  parseResponse,
+  pathOf,
+  type Requests,
+  readObject,
+} from '../../../host/distribution/kubernetes/objects.ts'
+import { listOf, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
+import type { AppObject } from '../app-report.ts'
+import { ClusterObjects } from '../cluster-objects.ts'
+import { contentOf, type WantedObject } from '../manifest-content.ts'
+
+/** The label of a revision, and the annotation of a Helm job's pod, that identifies the job's configuration. */
+export const CONFIG_HASH = 'helmcharts.helm.cattle.io/configHash'
+const RESOURCE_POLICY = 'helm.sh/resource-policy'
+const RELEASE_BYTES_MAX = 32 * 1024 ** 2
+
+const chartSchema = z
+  .object({ metadata: metadataSchema, spec: section({ targetNamespace: text }) })
+  .transform(({ metadata, spec }) => ({
+    name: metadata.name,
+    namespace: spec.targetNamespace || metadata.namespace,
+    /** Undefined for a HelmChart that muster did not generate. */
+    digest: metadata.annotations[CHART_DIGEST],
+    attempt: metadata.annotations[CHART_ATTEMPT],
+    owner: metadata.annotations['objectset.rio.cattle.io/owner-name'],
+    isDeleted: metadata.deletionTimestamp != null,
+  }))
+export type HelmChart = z.infer<typeof chartSchema>
+
+export const readHelmChart = (api: Requests, name: string): Promise<HelmChart | null> =>
+  readObject(
+    api,
+    pathOf('/apis/helm.cattle.io/v1', 'helmcharts', { namespace: 'kube-system', name }),
+    chartSchema,
+  )
+
+const contentSchema = z.object({
+  info: section({ description: text }),
+  manifest: text,
+  hooks: listOf(z.object({ manifest: text })),
+  config: z.record(z.string(), z.unknown()).nullish(),
+})
+const revisionSchema = z
+  .object({ metadata: metadataSchema, data: section({ release: text }) })
+  .transform(({ metadata: { labels }, data }) => ({
+    number: Number(labels.version),
+    status: labels.status,
+    hash: labels[CONFIG_HASH],
+    content() {
+      const packed = Buffer.from(atob(data.release), 'base64')
+      return parseResponse(
+        contentSchema,
+        gunzipSync(packed, { maxOutputLength: RELEASE_BYTES_MAX }).toString(),
+      )
+    },
+  }))
+type Revision = z.infer<typeof revisionSchema>
+
+/** Lists the revisions that are not superseded, newest first. */
+export async function revisionsOf(api: Requests, { namespace, name }: ObjectName): Promise<Revision[]> {
+  const labelSelector = `owner=helm,name=${name},status!=superseded`
+  const revisions = await listObjects(api, secretPath(namespace), revisionSchema, { labelSelector })
+  return revisions.sort((a, b) => b.number - a.number)
+}
+
+/** Returns the objects of the deployed and the newest revision. These revisions differ after a failed upgrade. */
+export async function releaseObjects(api: Requests, release: ObjectName): Promise<WantedObject[]> {
+  const revisions = (await revisionsOf(api, release)).filter(
+    ({ status }, index) => index === 0 || status === 'deployed',
+  )
+  const yaml = revisions.map((revision) => revision.content().manifest).join('\n---\n')
+  const { objects } = await contentOf(Buffer.from(yaml), manifestObjects)
+  const cluster = new ClusterObjects(api, release.namespace)
+  const distinct = new Map<string, WantedObject>()
+  for (const object of objects.toReversed()) {
+    const namespace = await cluster.namespaceOf(object)
+    distinct.set([object.group, object.kind, namespace, object.name].join(), { ...object, namespace })
+  }
+  return [...distinct.values()]
+}
+
+export const isKeptOnUninstall = ({ value }: WantedObject): boolean =>
+  storedSchema.safeParse(value).data?.metadata.annotations[RESOURCE_POLICY] === 'keep'
+
+const storedSchema = z.object({ metadata: metadataSchema })
+/** The kinds whose deletion destroys data, with their API groups. */
+const DATA_KINDS = {
+  PersistentVolumeClaim: '',
+  PersistentVolume: '',
+  Namespace: '',
+  CustomResourceDefinition: 'apiextensions.k8s.io',
+}
+
+/**
+ * Returns the objects with data that the release has ever created. With `protect`, also annotates them so that no
+ * upgrade deletes them. A preview could not guarantee this, because a template can depend on the cluster's state.
+ * `helm uninstall` ignores the annotation of a live object.
+ */
+export async function dataObjects(
+  api: Requests,
+  release: ObjectName,
+  protect: boolean,
+): Promise<AppObject[]> {
+  const found: AppObject[] = []
+  for (const [kind, group] of Object.entries(DATA_KINDS)) {
+    const [base, plural] = [group === '' ? '/api/v1' : `/apis/${group}/v1`, `${kind.toLowerCase()}s`]
+    const query = { labelSelector: 'app.kubernetes.io/managed-by=Helm', limit: 10 }
+    for (const { metadata } of await listObjects(api, `${base}/${plural}`, storedSchema, query)) {
+      const { name, namespace, annotations } = metadata
+      if (annotations['meta.helm.sh/release-name'] !== release.name) continue
+      if (annotations['meta.helm.sh/release-namespace'] !== release.namespace) continue
+      found.push({ group, kind, namespace: namespace || null, name })
+      if (!protect || annotations[RESOURCE_POLICY] === 'keep') continue
+      const path = namespace === '' ? `${base}/${plural}/${name}` : pathOf(base, plural, metadata)
+      await api.request('PATCH', path, { metadata: { annotations: { [RESOURCE_POLICY]: 'keep' } } })
+    }
+  }
+  return found
+}

@@ -1,0 +1,157 @@
+/** Implements `muster app apply` for a Helm chart. */
+
+import type { Context } from '../../../../cli/framework/context.ts'
+import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
+import { manifestName } from '../../../../config/cluster/manifests.ts'
+import { chartManifest, NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
+import { sha256Hex } from '../../../../host/base/files/checksum.ts'
+import { APP_ROUTES } from '../../api.ts'
+import type { AppReport, ReleaseReport } from '../../app-report.ts'
+import { archiveLine, archivesFor, bringImages, dropUnusedImages } from '../app-images.ts'
+import { appNameOf } from '../app-name.ts'
+import type { ApplyOptions } from '../apply.ts'
+import {
+  checked,
+  presentApps,
+  requireManifestAccepted,
+  sendManifest,
+  settled,
+  shown,
+  warnAndAsk,
+} from '../change-app.ts'
+import {
+  fateOf,
+  lacksHeading,
+  leftoverDeletions,
+  objectsText,
+  straysOf,
+  unknownDeletions,
+  without,
+} from '../deletions.ts'
+import { readyLines, untilReady } from '../wait.ts'
+import type { GivenChart } from './chart-source.ts'
+import { previewChart } from './preview.ts'
+import { releaseOf, wrapperObjects } from './release.ts'
+
+export async function applyChart(chart: GivenChart, options: ApplyOptions, context: Context): Promise<void> {
+  const apps = await presentApps(options, context)
+  const name = appNameOf(null, options.name ?? manifestName(chart.name), [])
+  const before = await installableRelease(name, options, context)
+  const { namespace } = before
+  const listed = apps.find((app) => app.name === name)
+  const old = listed && (await checked(listed, options, context))
+  const others = apps.filter((app) => app !== listed)
+  const needsRetry = old?.state === 'refused' || straysOf(old, 'deleted').length > 0
+  const text = chartManifest(name, namespace, chart, needsRetry ? old?.sha256 : before.attempt)
+  const sha256 = sha256Hex(text)
+  const isSame = old?.sha256 === sha256
+  const { rendered, added, deleted, lines } = await previewChart(
+    name,
+    chart,
+    before,
+    isSame,
+    options,
+    context,
+  )
+  const archives = await archivesFor(options.image ?? [], rendered, old !== undefined, options, context)
+  const hasLeftovers = !old && (await context.connect(options).routes(APP_ROUTES).hasLeftovers({ app: name }))
+  const replaced = fateOf(without(old?.objects ?? [], wrapperObjects(name)), old, others, lacksHeading(name))
+  const warnings = [
+    ...(hasLeftovers
+      ? [leftoverDeletions(name)]
+      : old?.objects === null
+        ? [unknownDeletions(name)]
+        : replaced.lines),
+    ...(old || before.rendered === null
+      ? []
+      : [`muster takes over the existing Helm release ${namespace}/${name}.`]),
+    ...lines,
+  ]
+  const print = (state: string, more: readonly string[], urls?: readonly string[]): void => {
+    const message = `${name} ${state}: chart ${chart.name} ${chart.version} in the namespace ${namespace}`
+    if (!options.json) return context.print([message, ...more].map(shown).join('\n'))
+    context.printJson({
+      ok: true,
+      message,
+      name,
+      sha256,
+      added,
+      deleted: deleted && [...replaced.deleted, ...deleted],
+      urls,
+    })
+  }
+  if (options.dryRun) {
+    if (!isSame) await requireManifestAccepted(name, sha256, options, context)
+    return print(isSame ? 'is unchanged' : `would be ${old ? 'updated' : 'added'}`, [
+      ...warnings,
+      ...archives.map(archiveLine),
+    ])
+  }
+  await warnAndAsk(warnings, options, context)
+  await bringImages(name, archives, options, context)
+  if (!isSame) {
+    await releaseOf({ name, namespace, protect: true }, options, context)
+    await sendManifest(name, text, old?.sha256 ?? null, options, context)
+    context.printNote(`Waiting for Helm to ${before.rendered === null ? 'install' : 'upgrade'} ${name}.`)
+  }
+  const app = await settled({ name, sha256 }, `applied ${name}`, options, context)
+  const after = await releaseOf({ name, namespace }, options, context)
+  requireDeployed(app, after)
+  await dropUnusedImages(name, after.rendered ?? '', options, context)
+  const unused = without(after.withData, after.objects)
+  if (unused.length > 0)
+    context.printNote(
+      `The chart no longer has ${objectsText(unused)}. muster keeps the data until you delete it with kubectl.`,
+    )
+  const urls = options.wait && (await untilReady(app, options, context))
+  print(
+    isSame ? 'is applied, and is unchanged' : 'is applied',
+    urls ? readyLines(name, urls, after.objects) : [],
+    urls,
+  )
+}
+
+/** Returns the current release, and throws if the cluster cannot safely install a chart with this name. */
+async function installableRelease(
+  name: string,
+  options: ApplyOptions,
+  context: Context,
+): Promise<ReleaseReport> {
+  if ((await context.connect(options).settings()).settings.distribution === 'k0s')
+    throw new CliError('MUSTER_E_REFUSED', NEEDS_K3S.message, NEEDS_K3S.hint)
+  const release = await releaseOf({ name, namespace: options.namespace }, options, context)
+  if (!release.isSupported)
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      'the Helm controller of this k3s is disabled, or is too old to retry a failed upgrade without deleting data',
+      `upgrade to k3s v1.36.3+k3s1 or later, or ${NEEDS_K3S.hint}`,
+    )
+  if (release.isNameTaken)
+    throw new UsageError(
+      `the HelmChart kube-system/${name} exists, and does not belong to this app`,
+      'choose a different --name',
+    )
+  if ((options.namespace ?? release.namespace) === release.namespace) return release
+  throw new UsageError(
+    `${name} is installed in the namespace ${release.namespace}, and Helm cannot move a release`,
+    'omit --namespace, or choose a different --name to install a second release',
+  )
+}
+
+/** Checks the release too, because a server with an older muster reports a chart as applied before Helm has run. */
+function requireDeployed({ name, state, reason }: AppReport, { isDeployed, error }: ReleaseReport): void {
+  if (state === 'applied' && isDeployed) return
+  const why = error ?? reason
+  if (why === null)
+    throw new CliError(
+      'MUSTER_E_NOT_REACHED',
+      `Helm has not deployed ${name} yet`,
+      'run the command again to wait longer',
+    )
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    `Helm cannot deploy ${name}: ${why}`,
+    'correct the chart or its values, and apply it again; the release is neither rolled back nor uninstalled',
+    { name, reason: why },
+  )
+}

@@ -1,0 +1,195 @@
+/** Reads a Helm chart and its values. The local Helm packages folders, downloads charts and renders previews. */
+
+import { existsSync } from 'node:fs'
+import { mkdtempDisposable, readdir, readFile, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { basename, join } from 'node:path'
+import { gunzipSync, gzipSync } from 'node:zlib'
+import { packTar, unpackTar } from 'modern-tar'
+import { parse } from 'yaml'
+import * as z from 'zod'
+import type { Context } from '../../../../cli/framework/context.ts'
+import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
+import {
+  type Chart,
+  type ChartReference,
+  chartError,
+  EXACT_VERSION,
+} from '../../../../config/manifest/chart-manifest.ts'
+import { decodeText } from '../../../../host/base/files/text-encoding.ts'
+import { runProgram } from '../../../../host/base/run-program.ts'
+import { bytesFrom } from '../manifest-source.ts'
+
+export interface ChartOptions {
+  readonly values?: readonly string[]
+  readonly version?: string
+  readonly repo?: string
+  readonly plainHttp?: true
+  readonly pullInCluster?: true
+  readonly checksum?: string
+}
+
+export interface GivenChart extends Chart {
+  readonly name: string
+  readonly version: string
+}
+
+const HELM_MS = 5 * 60_000
+/** Helm's own limit for an unpacked chart. */
+const UNPACKED_BYTES_MAX = 100 * 1024 ** 2
+const ARCHIVE = /\.(tgz|tar\.gz)(\?.*)?$/
+const FORMS = 'pass one chart: a .tgz archive, a folder with Chart.yaml, an oci:// URL, or a name with --repo'
+
+/** Returns null if the sources are not a chart. */
+export async function chartFrom(
+  sources: readonly string[],
+  options: ChartOptions,
+  context: Context,
+): Promise<GivenChart | null> {
+  const [first = ''] = sources
+  const form = formOf(first, options)
+  const hasRemoteOption = (options.version ?? options.plainHttp ?? options.pullInCluster) !== undefined
+  if (sources.length > 1 && sources.some((each) => formOf(each, options) !== null))
+    throw new UsageError(
+      'a Helm chart cannot be combined with other files',
+      `${FORMS}; pass its values with --values`,
+    )
+  if (form !== 'remote' && hasRemoteOption)
+    throw new UsageError(
+      '--version, --plain-http and --pull-in-cluster are only for charts in a repository or registry',
+      'omit the option',
+    )
+  if (form === null && options.values !== undefined)
+    throw new UsageError('--values is only for Helm charts', FORMS)
+  if (form === null) return null
+  if (form !== 'archive' && options.checksum !== undefined)
+    throw new UsageError(
+      '--checksum works only for a chart’s archive',
+      'omit it, or pass the .tgz file or its URL',
+    )
+  const values = await Promise.all((options.values ?? []).map((path) => valuesFrom(path, context)))
+  const source = await READERS[form](first, options, context)
+  const error = chartError({ source, values })
+  if (error !== null) throw new UsageError(error.message, error.hint)
+  const identity =
+    'chart' in source ? { name: basename(source.chart), version: source.version } : await identify(source)
+  return { ...identity, source, values }
+}
+
+function formOf(source: string, { repo, version }: ChartOptions): keyof typeof READERS | null {
+  if (repo !== undefined || source.startsWith('oci://')) return 'remote'
+  if (existsSync(join(source, 'Chart.yaml'))) return 'folder'
+  if (ARCHIVE.test(source)) return 'archive'
+  // REPOSITORY/CHART refers to a repository from `helm repo add`.
+  return version !== undefined && /^[\w-]+\/[\w-]+$/.test(source) && !existsSync(source) ? 'remote' : null
+}
+
+const READERS = {
+  archive: (source, { checksum }, context) => bytesFrom(source, checksum, context),
+  async folder(source, _, context) {
+    const hint = 'correct the chart; if it lacks dependencies, run `helm dependency build` in its folder'
+    const entries = await unpack(await helmArchive(['package', '--', source], hint, context))
+    // Reset the timestamps, so that an unchanged folder gives an unchanged app.
+    const files = entries.map(({ header, data }) => ({
+      header: { ...header, mtime: new Date(0) },
+      body: data ?? '',
+    }))
+    return gzipSync(await packTar(files))
+  },
+  async remote(chart, { repo, version = '', plainHttp, pullInCluster }, context) {
+    if (repo !== undefined && !(plainHttp ? /^https?:\/\// : /^https:\/\//).test(repo))
+      throw new UsageError(
+        '--repo must be an https:// URL',
+        'add --plain-http to allow http://; for a registry, pass oci://HOST/CHART without --repo',
+      )
+    const reference = { chart, repo, version, plainHTTP: plainHttp }
+    if (pullInCluster !== true)
+      return await helmArchive(
+        ['pull', ...referenceArguments(reference)],
+        'check the name and the version; a private chart needs `helm registry login` or `helm repo add`',
+        context,
+      )
+    if (EXACT_VERSION.test(version) && (repo !== undefined || chart.startsWith('oci://'))) return reference
+    throw new UsageError(
+      '--pull-in-cluster needs an exact version, and --repo or an oci:// URL',
+      'add, for example, --version 1.5.0',
+    )
+  },
+} satisfies Record<
+  string,
+  (source: string, options: ChartOptions, context: Context) => Promise<Chart['source']>
+>
+
+async function valuesFrom(path: string, context: Context): Promise<string> {
+  const { text } = decodeText(await bytesFrom(path, undefined, context))
+  if (text === null) throw new UsageError(`${path} is not UTF-8 text`, 'save the values as YAML in UTF-8')
+  return text
+}
+
+const unpack = (archive: Uint8Array) =>
+  unpackTar(gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX }))
+
+async function identify(archive: Uint8Array): Promise<Pick<GivenChart, 'name' | 'version'>> {
+  try {
+    const entry = (await unpack(archive)).find(({ header }) => /^[^/]+\/Chart\.yaml$/.test(header.name))
+    const metadata: unknown = parse(new TextDecoder().decode(entry?.data), {
+      schema: 'failsafe',
+      uniqueKeys: false,
+    })
+    return z.object({ name: z.string(), version: z.string() }).parse(metadata)
+  } catch {
+    throw new UsageError(
+      'the archive is damaged, or has no valid Chart.yaml',
+      'download the chart again, or create it with `helm package`',
+    )
+  }
+}
+
+const referenceArguments = ({ chart, repo = '', version, plainHTTP }: ChartReference): string[] => [
+  ...(plainHTTP ? ['--plain-http'] : []),
+  ...[`--repo=${repo}`, `--version=${version}`, '--', chart],
+]
+
+/** Returns Helm's output, or null if Helm is not installed. */
+async function helm(args: readonly string[], hint: string, { io }: Context): Promise<string | null> {
+  const { ok, errno, stdout, why } = await runProgram('helm', args, { env: io.env, timeoutMs: HELM_MS })
+  if (errno === 'ENOENT') return null
+  if (ok) return stdout
+  throw new CliError('MUSTER_E_REFUSED', `helm ${args[0]} failed: ${why.replace(/^Error: /m, '')}`, hint)
+}
+
+async function helmArchive(
+  [command = '', ...args]: readonly string[],
+  hint: string,
+  context: Context,
+): Promise<Buffer> {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'muster-chart-'))
+  if ((await helm([command, '--destination', folder.path, ...args], hint, context)) === null)
+    throw new UsageError(
+      `muster needs Helm to ${command} this chart, and helm is not on the PATH`,
+      `install Helm${command === 'pull' ? ', add --pull-in-cluster,' : ''} or pass the chart’s .tgz archive`,
+    )
+  const [file = ''] = await readdir(folder.path)
+  return await readFile(join(folder.path, file))
+}
+
+/** Renders the chart without access to the cluster. Returns null if Helm is not installed. */
+export async function renderChart(
+  name: string,
+  namespace: string,
+  { source, values }: Chart,
+  flags: readonly string[],
+  context: Context,
+): Promise<string | null> {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'muster-chart-'))
+  const saved = async (file: string, content: string | Uint8Array): Promise<string> => {
+    await writeFile(join(folder.path, file), content)
+    return join(folder.path, file)
+  }
+  const files = await Promise.all(
+    values.map(async (text, index) => `--values=${await saved(`${index}.yaml`, text)}`),
+  )
+  const chart = 'chart' in source ? referenceArguments(source) : [await saved('chart.tgz', source)]
+  const hint = 'correct the chart or its values; a chart that must query the cluster cannot be previewed'
+  return await helm(['template', name, '--namespace', namespace, ...flags, ...files, ...chart], hint, context)
+}

@@ -1,0 +1,81 @@
+/** Predicts which objects Helm adds and deletes, by rendering the chart locally. */
+
+import type { Context } from '../../../../cli/framework/context.ts'
+import type { Chart } from '../../../../config/manifest/chart-manifest.ts'
+import { at } from '../../../../config/manifest/object-checks.ts'
+import { objectOf, valuesOf } from '../../../../config/manifest/read-manifest.ts'
+import { errorText } from '../../../../core/base/error-text.ts'
+import type { AppObject, ReleaseReport } from '../../app-report.ts'
+import type { ApplyOptions } from '../apply.ts'
+import { deletionLines, objectsText, without } from '../deletions.ts'
+import { appObjectOf } from '../manifest-source.ts'
+import { renderChart } from './chart-source.ts'
+
+/** The first three fields are null if the chart could not be rendered. */
+interface Preview {
+  readonly rendered: string | null
+  readonly added: readonly AppObject[] | null
+  readonly deleted: readonly AppObject[] | null
+  /** The warnings that the user must confirm. */
+  readonly lines: readonly string[]
+}
+
+const objectsIn = (rendered: string) =>
+  valuesOf(rendered).flatMap((value) =>
+    at(value, 'metadata', 'annotations', 'helm.sh/hook') ? [] : (objectOf(value) ?? []),
+  )
+
+export async function previewChart(
+  name: string,
+  chart: Chart,
+  release: ReleaseReport,
+  isSame: boolean,
+  { dryRun, image }: ApplyOptions,
+  context: Context,
+): Promise<Preview> {
+  if (isSame)
+    return { rendered: release.isDeployed ? release.rendered : null, added: [], deleted: [], lines: [] }
+  // An upgrade without values keeps those of the release.
+  const values = chart.values.length > 0 ? chart.values : [JSON.stringify(release.values)]
+  const apis = new Set(
+    objectsIn(release.rendered ?? '').flatMap(({ apiVersion, kind }) => [
+      apiVersion,
+      `${apiVersion}/${kind}`,
+    ]),
+  )
+  const flags = ['--skip-tests', ...[...apis].map((api) => `--api-versions=${api}`)]
+  let why = 'helm is not on the PATH'
+  const rendered = await renderChart(name, release.namespace, { ...chart, values }, flags, context).catch(
+    (error: unknown) => {
+      if (dryRun) throw error
+      why = errorText(error)
+      return null
+    },
+  )
+  if (rendered === null) {
+    const line = `muster cannot preview the chart: ${why}`
+    const isUpgrade = release.objects.length > 0
+    if (!isUpgrade && (dryRun || image)) context.printNote(`warning: ${line}`)
+    const lines = isUpgrade
+      ? [line, 'Helm deletes the objects that the chart no longer has, except its claims.']
+      : []
+    return { rendered, added: null, deleted: null, lines }
+  }
+  const placed = (object: AppObject): AppObject => ({
+    ...object,
+    namespace: object.namespace ?? release.namespace,
+  })
+  const onlyIn = (these: readonly AppObject[], those: readonly AppObject[]): AppObject[] =>
+    these.filter((object) => without([placed(object)], those.map(placed)).length > 0)
+  const wanted = objectsIn(rendered).map(appObjectOf)
+  const dropped = onlyIn(release.objects, wanted)
+  const deleted = without(dropped, [...release.withData, ...release.keptOnUninstall])
+  const kept = without(dropped, deleted)
+  const lines = [
+    ...(deleted.length === 0
+      ? []
+      : ['The chart no longer has these objects. Helm deletes them:', ...deletionLines(deleted, [])]),
+    ...(kept.length === 0 ? [] : [`The chart no longer has ${objectsText(kept)}, which muster keeps.`]),
+  ]
+  return { rendered, added: onlyIn(wanted, release.objects), deleted, lines }
+}

@@ -1,0 +1,226 @@
+import { randomBytes } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { gzipSync } from 'node:zlib'
+import { packTar } from 'modern-tar'
+import { beforeEach, describe, expect, it } from 'vitest'
+import { takeManifests } from '../../../src/config/image/disk-manifests.ts'
+import { chartManifest } from '../../../src/config/manifest/chart-manifest.ts'
+import { readManifest, valuesOf } from '../../../src/config/manifest/read-manifest.ts'
+import { CHART_ROUTES } from '../../../src/features/apps/api.ts'
+import type { ReleaseReport } from '../../../src/features/apps/app-report.ts'
+import { chartProgress } from '../../../src/features/apps/charts/helm-job.ts'
+import { CONFIG_HASH } from '../../../src/features/apps/charts/release.ts'
+import { PERMISSIONS } from '../../../src/host/api/remote-access.ts'
+import { bindRoutes } from '../../../src/host/api/routing.ts'
+import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import { run } from '../../cli/run.ts'
+import { errorsOf, read, TOKEN } from '../../config/config-files.ts'
+
+const lab = useDaemon()
+const body = 'apiVersion: v2\nname: till\nversion: 1.5.0\n'
+const ARCHIVE = gzipSync(await packTar([{ header: { name: 'till/Chart.yaml', size: body.length }, body }]))
+
+function file(name: string, content: string | Buffer): string {
+  writeFileSync(join(lab().directory, name), content)
+  return join(lab().directory, name)
+}
+const configText = (entry: string, kind = 'k3s'): string =>
+  `muster: {token: ${TOKEN}, distribution: {kind: ${kind}, manifests: [${entry}]}}`
+const config = (entry: string, kind?: string): string[] => [file('muster.yaml', configText(entry, kind))]
+
+describe('muster app apply without Helm', () => {
+  let release: ReleaseReport
+  const apply = (...words: string[]) =>
+    run(['app', 'apply', ...words, '--socket', lab().socket], { env: { PATH: lab().directory } })
+  const useDistribution = (kind: string): void => {
+    lab().daemon.planSettings = { index: 4, settings: read(config('', kind)).settings.cluster }
+  }
+
+  beforeEach(async () => {
+    const { daemon } = lab()
+    release = {
+      isSupported: true,
+      isNameTaken: false,
+      namespace: 'shop',
+      attempt: '',
+      isDeployed: true,
+      error: null,
+      objects: [],
+      keptOnUninstall: [],
+      withData: [],
+      rendered: null,
+      values: {},
+    }
+    const others = daemon.featureRoutes()
+    daemon.featureRoutes = () => [...others, ...bindRoutes(CHART_ROUTES, { release: () => release })]
+    daemon.onOrder = () => {
+      const { name = '', text = '' } = daemon.manifestsTaken.at(-1) ?? {}
+      daemon.appsNow = [{ name, sha256: sha256Hex(text), state: 'applied', reason: null, objects: [] }]
+    }
+    useDistribution('k3s')
+    await lab().start()
+  })
+
+  it('names the app after the chart, and sends the manifest that a cloud-config gives', async () => {
+    const { stdout } = await apply(
+      file('download.tgz', ARCHIVE),
+      '--values',
+      file('v.yaml', '\uFEFFa: 1\r\n'),
+    )
+    expect(stdout).toBe('till is applied: chart till 1.5.0 in the namespace shop\n')
+    const { manifests } = read(config('{file: download.tgz, name: till, namespace: shop, values: "a: 1\\n"}'))
+    expect(manifests).toMatchObject(lab().daemon.manifestsTaken)
+  })
+
+  it('takes --version as the version of the chart', async () => {
+    const { stdout } = await apply('oci://registry.example/till', '--version', '1.4.0', '--pull-in-cluster')
+    expect(stdout).toContain('chart till 1.4.0')
+  })
+
+  it('fails if an older server reports the app as applied, but the release has failed', async () => {
+    release = { ...release, isDeployed: false, error: 'hook failed' }
+    expect(await apply(file('till.tgz', ARCHIVE))).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('hook failed'),
+    })
+  })
+
+  it.for<[string, () => string[]]>([
+    ['larger than 768 KiB', () => [file('till.tgz', randomBytes(768 * 1024 + 1))]],
+    ['the archive is damaged', () => [file('till.tgz', ARCHIVE.subarray(0, 50))]],
+    ['not a YAML map', () => [file('till.tgz', ARCHIVE), '--values', file('v.yaml', 'a=1')]],
+    ['cannot be combined', () => [file('till.tgz', ARCHIVE), 'values.yaml']],
+    ['only for Helm charts', () => ['shop.yaml', '--values', 'values.yaml']],
+    ['helm is not on the PATH', () => ['oci://registry.example/till']],
+    ['needs an exact version', () => ['oci://registry.example/till', '--version', '^1', '--pull-in-cluster']],
+    ['must be an https:// URL', () => ['till', '--repo', 'http://charts.example']],
+    ['cannot move a release', () => [file('till.tgz', ARCHIVE), '--namespace', 'other']],
+  ])('refuses with "%s"', async ([message, words]) => {
+    expect(await apply(...words())).toMatchObject({ code: 2, stderr: expect.stringContaining(message) })
+  })
+
+  it.for<[string, string, Partial<ReleaseReport>]>([
+    ['only with k3s', 'k0s', {}],
+    ['too old to retry', 'k3s', { isSupported: false }],
+    ['does not belong to this app', 'k3s', { isNameTaken: true }],
+    ['takes over the existing Helm release', 'k3s', { rendered: '' }],
+    ['cannot preview', 'k3s', { objects: [{ group: '', kind: 'Service', namespace: 'shop', name: 'till' }] }],
+  ])('stops with "%s"', async ([message, kind, changes]) => {
+    useDistribution(kind)
+    release = { ...release, ...changes }
+    expect((await apply(file('till.tgz', ARCHIVE))).stderr).toContain(message)
+    expect(lab().daemon.manifestsTaken).toEqual([])
+  })
+})
+
+it('a reader cannot request a release', () => {
+  expect(PERMISSIONS[CHART_ROUTES.release.may].reader).toBe('no')
+})
+
+it.for([
+  ['{}', 1],
+  ['{failurePolicy: reinstall}', 1],
+  ['{failurePolicy: abort}', 0],
+] as const)('a hand-written HelmChart with the spec %s gets %i warnings', ([spec, count]) => {
+  const text = `apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: till}\nspec: ${spec}`
+  expect(readManifest(Buffer.from(text), 'it')).toHaveProperty('warnings.length', count)
+})
+
+describe('a chart in a cloud-config', () => {
+  it('goes into a disk image together with its values', () => {
+    file('till-1.5.0.tgz', ARCHIVE)
+    const entry = '{file: till-1.5.0.tgz, values: "a: 1"}'
+    const { files, text } = takeManifests(configText(entry), read(config(entry)).manifests)
+    expect([...files]).toEqual([
+      ['manifests/till.manifest', chartManifest('till', 'default', { source: ARCHIVE, values: ['a: 1'] })],
+    ])
+    expect(text).not.toContain('values')
+  })
+
+  it('has a fixed checksum, because machines with different releases compare their settings', () => {
+    const [manifest] = read(config('{chart: till, repo: "https://charts.example", version: 1.5.0}')).manifests
+    expect(valuesOf(manifest?.text ?? '')[1]).toMatchObject({
+      spec: { chart: 'till', version: '1.5.0', failurePolicy: 'retry' },
+    })
+    expect(manifest?.sha256).toMatchInlineSnapshot(
+      `"e49dcfd6148ac48455344f306f3699d38b26e63a5b3e7180f833c29c098b6bdd"`,
+    )
+  })
+
+  it.for([
+    ['{chart: "oci://registry.example/till"}', 'k3s', 'no exact chart version'],
+    ['{chart: till, version: 1.5.0}', 'k3s', 'not a valid entry'],
+    ['"https://charts.example/till-1.5.0.tgz"', 'k3s', 'not a valid entry'],
+    ['{chart: "oci://registry.example/till", version: 1.5.0}', 'k0s', 'only with k3s'],
+  ] as const)('%s is refused with %s', ([entry, kind, message]) => {
+    expect(errorsOf(config(entry, kind))[0]?.message).toContain(message)
+  })
+})
+
+describe('the progress of a chart', () => {
+  type Revision = readonly [hash: string, status: string, description?: string]
+  const HOOK_FAILED: Revision = ['NEW', 'failed', 'hook failed']
+
+  async function check(
+    revisions: readonly Revision[],
+    { digest = 'd2', log = '', annotations = {}, suspend = false, stalledMs = 0 } = {},
+  ) {
+    const patches: unknown[] = []
+    const template = {
+      metadata: { annotations: { [CONFIG_HASH]: 'SHA256=NEW' } },
+      spec: { key: `${digest}-0.yaml` },
+    }
+    const secrets = revisions.map(([hash, status, description], index) => ({
+      metadata: { name: '', labels: { [CONFIG_HASH]: hash, status, version: String(index + 9) } },
+      data: { release: btoa(gzipSync(JSON.stringify({ info: { description } })).toString('base64')) },
+    }))
+    const request = async (method: string, path: string, patch?: object | null): Promise<string> => {
+      if (method === 'PATCH') patches.push(patch)
+      if (path.includes('/log')) return log
+      if (path.includes('/jobs/'))
+        return JSON.stringify({ metadata: { name: 'job', annotations }, spec: { suspend, template } })
+      return JSON.stringify({ items: path.includes('/secrets') ? secrets : [{ metadata: { name: 'pod' } }] })
+    }
+    const chart = { name: 'till', namespace: 'shop', digest: 'd2', attempt: '', owner: '', isDeleted: false }
+    return {
+      ...(await chartProgress(chart, { api: { request }, isLeader: true, stalledMs: () => stalledMs })),
+      patches,
+    }
+  }
+
+  it.for<[string, Revision[]]>([
+    ['pending', [['OLD', 'deployed']]],
+    ['pending', [HOOK_FAILED, ['OLD', 'failed']]],
+    ['pending', [['NEW', 'failed', 'status forced by helm-set-status']]],
+    ['failed', [['OLD', 'deployed'], HOOK_FAILED, ['NEW', 'pending-upgrade']]],
+    ['deployed', [HOOK_FAILED, ['NEW', 'deployed']]],
+  ])('is %s with the revisions %j', async ([kind, revisions]) => {
+    expect(await check(revisions)).toMatchObject({ kind, patches: [] })
+  })
+
+  it('ignores the Job of the previous version', async () => {
+    expect((await check([['NEW', 'deployed']], { digest: 'd1' })).kind).toBe('pending')
+  })
+
+  it('takes an error only from the command that installs', async () => {
+    const log = '++ helm status till\nError: release: not found\n+ helm install till\n'
+    expect((await check([], { log })).kind).toBe('pending')
+    expect(await check([], { log: `${log}Error: schema:\n- port\n+ exit\n` })).toMatchObject({
+      message: 'schema:\n- port',
+    })
+  })
+
+  it('suspends a Job once after three failures, and resumes it after ten minutes', async () => {
+    const patches = async (job: Parameters<typeof check>[1]) =>
+      (await check([HOOK_FAILED, HOOK_FAILED, HOOK_FAILED], job)).patches
+    const annotations = { 'muster.dev/paused': 'true' }
+    expect(await patches({})).toMatchObject([{ metadata: { annotations }, spec: { suspend: true } }])
+    expect(await patches({ annotations, suspend: true, stalledMs: 599_000 })).toEqual([])
+    expect(await patches({ annotations, suspend: true, stalledMs: 600_000 })).toMatchObject([
+      { spec: { suspend: false } },
+    ])
+    expect(await patches({ annotations })).toEqual([])
+  })
+})
