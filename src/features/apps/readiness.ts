@@ -170,8 +170,17 @@ function whyNotReady(object: LiveObject, { index, health, events }: ClusterState
     }
     case 'Ingress': {
       const group = ingressGroupsOf(index).find(({ ingresses }) => ingresses.some(isThis))
-      if (!group?.isKnown || group.controllers.length > 0) return null
-      return `the cluster has no Ingress controller for the class ${group.className ?? '(default)'}`
+      if (!group?.isKnown) return null
+      if (group.controllers.length === 0)
+        return `the cluster has no Ingress controller for the class ${group.className ?? '(default)'}`
+      // A controller behind a load balancer is reachable only after the load balancer has assigned an address.
+      const balancers = index.read.services.filter(
+        (each) =>
+          each.type === 'LoadBalancer' && index.behind(each).some((one) => group.controllers.includes(one)),
+      )
+      return balancers.length > 0 && balancers.every(({ addresses }) => addresses.length === 0)
+        ? 'its controller has no address'
+        : null
     }
     default: {
       const workload = health.get(key)

@@ -18,7 +18,7 @@ const STABLE_POLLS = 4
 
 /** Waits until the app is ready, and returns its URLs. Each reason for waiting is printed once, when it appears. */
 export async function untilReady(
-  { name, sha256 }: AppReport,
+  { name, sha256 }: Pick<AppReport, 'name' | 'sha256'>,
   options: AppOptions,
   context: Context,
 ): Promise<readonly string[]> {
