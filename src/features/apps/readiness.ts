@@ -133,8 +133,16 @@ function objectsOf(manifest: readonly AppObject[], all: readonly LiveObject[]): 
   const keys = new Set(manifest.map((object) => keyOf(object.kind, object)))
   const releases = new Set<string>()
   for (const { metadata, spec } of all.filter(({ kind, key }) => kind === 'HelmChart' && keys.has(key))) {
-    releases.add(`${spec.targetNamespace || metadata.namespace}/${metadata.name}`)
-    keys.add(keyOf('Job', { ...metadata, name: `helm-install-${metadata.name}` }))
+    const namespace = spec.targetNamespace || metadata.namespace
+    const job = keyOf('Job', { ...metadata, name: `helm-install-${metadata.name}` })
+    releases.add(`${namespace}/${metadata.name}`)
+    keys.add(job)
+    if (all.some(({ key, status }) => key === job && conditionOf(status.conditions, 'Complete', 'True')))
+      continue
+    // Hooks do not name their release, so all hooks in the namespace count while Helm is running.
+    for (const { key, metadata: other } of all)
+      if (other.namespace === namespace && /install|upgrade/.test(other.annotations['helm.sh/hook'] ?? ''))
+        keys.add(key)
   }
   return all.filter(
     ({ key, metadata: { annotations } }) =>
@@ -219,6 +227,7 @@ function podBlockers(pod: Pod): Blocker[] {
     const exit = state.terminated ?? lastState.terminated
     // The kubelet reports the reason `Unknown` for a container that a reboot stopped.
     if (exit == null || exit.reason === 'Unknown') return []
+    if (exit.exitCode === 0 && pod.spec.restartPolicy !== 'Always') return []
     const crashed = {
       namespace: metadata.namespace,
       pod: metadata.name,

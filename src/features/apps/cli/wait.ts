@@ -45,15 +45,12 @@ export async function untilReady(
     stable = app.blockers.length === 0 && app.restarts === (last ?? app).restarts ? stable + 1 : 0
     if (stable === STABLE_POLLS) return app.urls
     last = app
-    for (const { reason, crashed } of app.blockers.filter(({ reason }) => !printed.has(reason))) {
-      printed.add(reason)
-      context.printNote(`not yet: ${reason}`)
-      if (crashed === undefined) continue
-      const lines = await routes
-        .containerLog(crashed, over)
-        .catch((error: unknown) => [`(no log: ${errorText(error)})`])
-      for (const line of lines) context.io.stderr.write(`  | ${shown(line)}\n`)
-    }
+    await printBlockers(
+      app.blockers.filter(({ reason }) => !printed.has(reason)),
+      options,
+      context,
+    )
+    for (const { reason } of app.blockers) printed.add(reason)
   }
   const reasons = last?.blockers.map(({ reason }) => reason) ?? ['no server reports its readiness']
   throw new CliError(
@@ -62,6 +59,32 @@ export async function untilReady(
     'Kubernetes keeps trying. Fix the cause and apply the app again, or watch it with `muster app list`',
     { name, reasons },
   )
+}
+
+/** Prints why an app's pods are not ready after its installation has failed, for example in a Helm hook. */
+export async function explainFailure(name: string, options: AppOptions, context: Context): Promise<void> {
+  const answer = await context
+    .connect(options)
+    .routes(WORKLOAD_ROUTES)
+    .readiness({ app: name })
+    .catch(() => null)
+  await printBlockers(answer?.apps[0]?.blockers ?? [], options, context)
+}
+
+async function printBlockers(
+  blockers: Readiness['blockers'],
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  const routes = context.connect(options).routes(WORKLOAD_ROUTES)
+  for (const { reason, crashed } of blockers) {
+    context.printNote(`not yet: ${reason}`)
+    if (crashed === undefined) continue
+    const lines = await routes
+      .containerLog(crashed)
+      .catch((error: unknown) => [`(no log: ${errorText(error)})`])
+    for (const line of lines) context.io.stderr.write(`  | ${shown(line)}\n`)
+  }
 }
 
 export function readyLines(name: string, urls: readonly string[], objects: readonly AppObject[]): string[] {

@@ -1,0 +1,124 @@
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import type { Context } from '../../../src/cli/framework/context.ts'
+import type { Readiness } from '../../../src/features/apps/api.ts'
+import { untilReady } from '../../../src/features/apps/cli/wait.ts'
+import { readCluster, readinessOf } from '../../../src/features/apps/readiness.ts'
+import { readyStatus } from '../../host/api/fixtures.ts'
+import {
+  apiOf,
+  claiming,
+  ingress,
+  type Lists,
+  named,
+  pod,
+  service,
+  waiting,
+  workload,
+} from '../../host/observe/health/kubernetes.ts'
+
+const TILL = { ...workload('till'), status: { replicas: 1, updatedReplicas: 1 } }
+const RUNNING = pod('till', 'rack-1')
+
+/** Returns why an app is not ready. Its manifest has one object of this kind, named shop/till. */
+async function reasons(lists: Lists, kind = 'Deployment'): Promise<string> {
+  const cluster = await readCluster(
+    apiOf({ deployments: [TILL], pods: [RUNNING], ...lists }),
+    readyStatus(),
+    Date.now(),
+  )
+  const { blockers } = readinessOf(
+    [{ group: kind === 'Deployment' ? 'apps' : '', kind, namespace: 'shop', name: 'till' }],
+    cluster,
+  )
+  return blockers.map(({ reason }) => reason).join('\n')
+}
+
+describe('an app', () => {
+  it('is ready regardless of other apps', async () => {
+    expect(await reasons({ deployments: [TILL, workload('other')] })).toBe('')
+  })
+
+  it('is not ready while only its previous version runs', async () => {
+    const unseen = { ...TILL, metadata: { ...TILL.metadata, generation: 2 } }
+    expect(await reasons({ deployments: [unseen] })).toContain('updated pods are not ready')
+    const deployments = [{ ...TILL, status: { replicas: 2, updatedReplicas: 1 } }]
+    const pods = [RUNNING, pod('till', 'rack-2', { status: waiting('ErrImagePull') })]
+    expect(await reasons({ deployments, pods })).toContain('cannot pull the image shop/till:3')
+  })
+
+  it('waits for a claim that only its pod names', async () => {
+    const pods = [pod('till', null, { spec: claiming('data'), status: {} })]
+    expect(await reasons({ pods, persistentvolumeclaims: [{ metadata: named('data') }] })).toContain(
+      'shop/data: it has no volume',
+    )
+  })
+
+  it.for([
+    ['Deployment', { deployments: [] }, 'it does not exist'],
+    ['Job', { jobs: [{ metadata: named('till') }] }, 'it has not completed'],
+    ['Service', { services: [service('till', { type: 'LoadBalancer' })] }, 'no address'],
+    ['Ingress', { ingresses: [ingress('till', 'nginx')] }, 'no Ingress controller for the class nginx'],
+  ] as const)('waits for its %s', async ([kind, lists, reason]) => {
+    expect(await reasons(lists, kind)).toContain(reason)
+  })
+
+  it('includes the workloads of its Helm release', async () => {
+    const annotations = { 'meta.helm.sh/release-name': 'till', 'meta.helm.sh/release-namespace': 'shop' }
+    const deployments = [{ ...TILL, metadata: { ...named('db'), annotations } }, workload('other')]
+    expect(await reasons({ deployments, helmcharts: [{ metadata: named('till') }] }, 'HelmChart')).toBe(
+      'Deployment shop/db: it has no pods yet',
+    )
+  })
+})
+
+describe('--wait', () => {
+  const READY: Readiness = {
+    name: 'till',
+    sha256: 'a',
+    blockers: [],
+    urls: ['http://till.example/'],
+    restarts: 0,
+  }
+
+  /** Answers each poll with the next state, and then times out. Returns the URLs or the error, and stderr. */
+  async function wait(...states: Readiness[]) {
+    vi.useFakeTimers({ fakeNodeBuiltins: true })
+    onTestFinished(() => void vi.useRealTimers())
+    const over = new AbortController()
+    const lines: string[] = []
+    const write = (line: string) => lines.push(line.trimEnd())
+    const routes = () => ({
+      containerLog: async () => ['\x1b[31mno database'],
+      async readiness() {
+        if (states.length === 0) over.abort()
+        return { apps: states.splice(0, 1) }
+      },
+    })
+    const context = {
+      connect: () => ({ routes }),
+      printNote: write,
+      io: { stderr: { write }, timeout: () => over.signal },
+    }
+    const result = untilReady(READY, { timeout: '1m' }, context as unknown as Context).catch(String)
+    await vi.runAllTimersAsync()
+    return { result: await result, lines }
+  }
+
+  it('ends only after the app has stayed ready without a restart', async () => {
+    expect((await wait(READY, READY, READY, READY)).result).toEqual(READY.urls)
+    expect((await wait(READY, READY, READY, { ...READY, restarts: 1 })).result).toContain(
+      'has not stayed ready',
+    )
+  })
+
+  it('fails if the readiness is unknown, or the app was changed', async () => {
+    expect((await wait()).result).toContain('no server reports')
+    expect((await wait(READY, { ...READY, sha256: 'b' })).result).toContain('somebody else changed till')
+  })
+
+  it('prints a crash and its log once, without escape sequences', async () => {
+    const crashed = { namespace: 'shop', pod: 'till', container: 'web', previous: false }
+    const state = { ...READY, blockers: [{ reason: 'exit 3', crashed }] }
+    expect((await wait(state, state)).lines.slice(1)).toEqual(['not yet: exit 3', '  | no database'])
+  })
+})
