@@ -38,6 +38,10 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   ],
   'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
   'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
+  'it needs running pods: test/k3s/app-wait.test.ts': [
+    'muster app apply ./paperless/',
+    'muster app apply ./notes/',
+  ],
   'it needs machines that boot images: test/boot/from-blank.test.ts': ['muster image make'],
   'it needs a machine in its recovery system: test/boot/recovery.test.ts': ['muster boot restore'],
   'it needs an encrypted disk: test/lab/encrypted-disks.test.ts, test/lab/disk-bindings.test.ts': [
@@ -84,6 +88,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   ],
 
   // No test runs these.
+  'no test has kompose': ['kompose '],
   'no test has SOPS or age': ['mkdir -p ~/.config/sops', 'sops '],
   'it needs a registry and the internet; test/boot/from-zero.test.ts runs the steps of that Dockerfile': [
     'docker ',

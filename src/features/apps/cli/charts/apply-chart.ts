@@ -28,7 +28,7 @@ import {
   unknownDeletions,
   without,
 } from '../deletions.ts'
-import { readyLines, untilReady } from '../wait.ts'
+import { explainFailure, readyLines, untilReady } from '../wait.ts'
 import type { GivenChart } from './chart-source.ts'
 import { previewChart } from './preview.ts'
 import { releaseOf, wrapperObjects } from './release.ts'
@@ -94,7 +94,13 @@ export async function applyChart(chart: GivenChart, options: ApplyOptions, conte
     await sendManifest(name, text, old?.sha256 ?? null, options, context)
     context.printNote(`Waiting for Helm to ${before.rendered === null ? 'install' : 'upgrade'} ${name}.`)
   }
-  const app = await settled({ name, sha256 }, `applied ${name}`, options, context)
+  const app = await settled({ name, sha256 }, `applied ${name}`, options, context).catch(
+    async (error: unknown) => {
+      if (options.wait) await explainFailure(name, options, context)
+      throw error
+    },
+  )
+  if (options.wait && app.state === 'refused') await explainFailure(name, options, context)
   const after = await releaseOf({ name, namespace }, options, context)
   requireDeployed(app, after)
   await dropUnusedImages(name, after.rendered ?? '', options, context)
