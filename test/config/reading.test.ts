@@ -72,9 +72,7 @@ describe('a token and a kind of distribution', () => {
     })
     const discovery = '/ip4/192.0.2.7/tcp/4001/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8'
     expect(of('remote: {}', `discovery: {rendezvous: [${discovery}]}`).rendezvous).toEqual([])
-    expect(of('remote: {rendezvous: [a.example, a.example:4002]}').rendezvous).toEqual([
-      { host: 'a.example', port: 4002 },
-    ])
+    expect(of('remote: {rendezvous: [a.example]}').rendezvous).toEqual([{ host: 'a.example', port: 4002 }])
     expect(() => of(`remote: {rendezvous: [${discovery}]}`)).toThrow('must be HOST or HOST:PORT')
     expect(of('remote: {port: 0}')).toMatchObject({ port: 0 })
   })

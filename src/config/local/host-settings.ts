@@ -6,7 +6,7 @@ import { Secret } from '../../core/base/secret.ts'
 import type { ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import type { HostPort } from '../../host/base/host-port.ts'
-import { hostPortText, parseRelayAddress } from '../../host/base/host-port.ts'
+import { parseRelayAddress } from '../../host/base/host-port.ts'
 import { readArtefacts } from '../cluster/k3s.ts'
 import { type ConfigIssue, locationText, NOWHERE, shown } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
@@ -126,13 +126,6 @@ function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
   })
 }
 
-/** Removes duplicates, because two registrations at one rendezvous would keep replacing each other. */
-const uniqueRelays = (texts: readonly string[]): HostPort[] => [
-  ...new Map(
-    texts.flatMap((text) => parseRelayAddress(text) ?? []).map((at) => [hostPortText(at), at]),
-  ).values(),
-]
-
 export function readHostSettings(inputs: HostInputs): HostSettings {
   const { flags, env, muster, kairos, errors } = inputs
   const { vpn, discovery, state, socket, listen, distribution, content, page, remote } = muster.values
@@ -185,7 +178,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     remote: {
       port: remote === undefined ? 0 : (remote.port ?? DEFAULTS.remote.port),
       listen: remote?.listen ?? DEFAULTS.remote.listen,
-      rendezvous: uniqueRelays(remote?.rendezvous ?? []),
+      rendezvous: (remote?.rendezvous ?? []).flatMap((text) => parseRelayAddress(text) ?? []),
     },
     // The etcd release archives. An entry may have a checksum but no URL, because muster can look archives up by
     // checksum.

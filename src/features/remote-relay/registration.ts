@@ -18,7 +18,7 @@ import {
 import { siteIdOf, siteProofOf } from '../../host/api/remote/site-key.ts'
 import { stackOf } from '../../host/base/as-error.ts'
 import { type HostPort, hostPortText } from '../../host/base/host-port.ts'
-import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
+import { KeyedRateLimits, limitsOfPeer } from '../../host/base/rate-limit.ts'
 import { coalescedSleep, pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 
@@ -135,13 +135,16 @@ export class Registration {
       this.#context.view.subscribe(({ event }) => event === 'plan.certified' && setImmediate(update)),
     )
     cleanup.defer(pollEvery(HEARTBEAT_MS, () => sendMessage(socket, {})))
-    for (let isFirst = true; ; isFirst = false) {
+    const { clock } = this.#context
+    const { messages } = limitsOfPeer(clock.monotonic())
+    for (let isFirst = true; messages.take(1, clock.monotonic()); isFirst = false) {
       const message = await readMessage(socket, answerSchema, HEARTBEAT_TIMEOUT_MS)
       if (message.kind === 'limit') throw new Error(`has reached its limit (${message.limit})`)
       if (isFirst) this.#context.log('info', 'remote.registered', { rendezvous: hostPortText(this.#at) })
       this.#failure = null
       if (message.kind === 'incoming') void this.#accept(message.ticket, message.key)
     }
+    throw new Error('sends too many messages')
   }
 
   /** Returns the inputs of the announcement, which are cheaper to compare than the announcement is to sign. */

@@ -26,6 +26,8 @@ import type { RelayPolicy, RelayQuota } from './quotas.ts'
 const GUARANTEED_CONNECTIONS = 4
 /** How long a server may take to accept a connection. The client waits slightly longer for the answer. */
 const ACCEPT_MS = ANSWER_MS - 1_000
+/** A server registers several times if its configuration lists this host under several addresses. */
+const REGISTRATIONS_PER_SERVER = 3
 const HEARTBEATS_PER_SECOND = 1
 const HEARTBEATS_BURST = 64
 
@@ -47,7 +49,7 @@ interface Registration extends Caller, LastSeen {
 
 export class RemoteRelay {
   readonly #policy: RelayPolicy
-  readonly #online = new Map<NodeId, Registration>()
+  readonly #online = new Set<Registration>()
   readonly #offline = new Map<NodeId, LastSeen>()
   /** The connections that wait for their server, keyed by server ID and ticket. */
   readonly #waiting = new Map<string, (socket: Socket) => void>()
@@ -75,13 +77,15 @@ export class RemoteRelay {
   async #register(caller: Caller, announcement: Announcement): Promise<void> {
     const { id, socket, address } = caller
     const { limits } = this.#policy
-    const others = [...this.#online.values()].filter((other) => other.id !== id)
+    const { own = [], others = [] } = Object.groupBy(this.#online, (each) =>
+      each.id === id ? 'own' : 'others',
+    )
     if (others.length >= limits.maxMachines) return this.#refuse(caller, 'maxMachines')
     if (others.filter((other) => other.address === address).length >= limits.maxMachinesPerAddress)
       return this.#refuse(caller, 'maxMachinesPerAddress')
-    this.#online.get(id)?.socket.destroy(new Error('has registered again'))
+    own.at(-REGISTRATIONS_PER_SERVER)?.socket.destroy(new Error('has registered again'))
     const server: Registration = { ...caller, announcement, seenAt: performance.now(), clients: new Set() }
-    this.#online.set(id, server)
+    this.#online.add(server)
     this.#offline.delete(id)
     const heartbeats = new RateLimit(HEARTBEATS_PER_SECOND, HEARTBEATS_BURST, server.seenAt)
     try {
@@ -106,15 +110,20 @@ export class RemoteRelay {
       },
       socket.errored ? 0 : ANSWER_MS,
     ).unref()
-    if (this.#online.get(id) !== server) return
-    this.#online.delete(id)
+    this.#online.delete(server)
+    if (this.#newest(id) !== undefined) return
     this.#offline.set(id, { announcement, seenAt })
     const [oldest = id] = this.#offline.keys()
     if (this.#offline.size > this.#policy.limits.maxMachines) this.#offline.delete(oldest)
   }
 
+  #newest(id: NodeId): Registration | undefined {
+    return [...this.#online].findLast((each) => each.id === id)
+  }
+
   #lookUp(wanted: NodeId): RelayAnswer {
-    const servers = [...this.#online, ...this.#offline].flatMap(([id, { announcement }]) => {
+    const online = new Map([...this.#online].map((server) => [server.id, server]))
+    const servers = [...online, ...this.#offline].flatMap(([id, { announcement }]) => {
       const proof = announcement.sites.find(({ site }) => site === wanted)?.proof
       return proof === undefined ? [] : [{ id, proof }]
     })
@@ -123,7 +132,7 @@ export class RemoteRelay {
 
   async #connect(client: Caller, id: NodeId): Promise<void> {
     const { limits, quotas } = this.#policy
-    const server = this.#online.get(id)
+    const server = this.#newest(id)
     if (server === undefined) {
       const last = this.#offline.get(id)
       const forMs = last?.announcement.keys?.includes(client.id)

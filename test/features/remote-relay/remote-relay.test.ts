@@ -218,6 +218,25 @@ it('a rendezvous cannot pass off its own machine as a server of the site', async
   expect(await status()).toMatchObject(failure(1, /the request was not sent.*not a known member/))
 })
 
+it('a server that registers under a second address of the rendezvous keeps its first registration', async () => {
+  const { at } = await setUp()
+  const { credentials } = await newIdentity()
+  const register = async () => {
+    const socket = await dialRendezvous(
+      at,
+      credentials,
+      { kind: 'register', announcement: { keys: [], sites: [] } },
+      NEVER,
+    )
+    await readMessage(socket, answerSchema, 60_000)
+    return socket
+  }
+  const first = await register()
+  await register()
+  sendMessage(first, {})
+  expect(await readMessage(first, answerSchema, 60_000)).toEqual({ kind: 'ok' })
+})
+
 it('a refusal names the limit, and one key does not lock out another', async () => {
   const { startServer, status, connect, at, warnings } = await setUp({ maxConnectionsPerKey: 4 })
   const reader = await newIdentity()
