@@ -30,7 +30,7 @@ export const ACCESS_ROUTES = {
   }),
   credential: get('/v1/kubernetes/credential', 'kubernetes', {
     ...ON_SERVER,
-    answer: z.object({ cert: z.string(), key: z.string() }),
+    answer: z.object({ cert: z.string(), key: z.string(), warning: z.string().nullable() }),
     isSecret: true,
   }),
   /** Connects to an API server, which authenticates the client itself. */

@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
 import { bindRoutes, errorResponse, type RemoteClient } from '../../host/api/routing.ts'
+import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { parseKubeconfig, withOwnApi } from '../../host/distribution/control-plane.ts'
 import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
@@ -20,26 +21,43 @@ interface AccessContext
 /** The CA that the API server trusts for client certificates, relative to the data directory. */
 const CLIENT_CA = { k3s: 'server/tls/client-ca', k0s: 'pki/ca' }
 
-export const accessFeature = (context: AccessContext): Feature => ({
-  routes: bindRoutes(ACCESS_ROUTES, {
+/** The rate limit per key on certificates and API tunnels, which keeps a reader from flooding the server and its log. */
+const REQUESTS_PER_SECOND = 4
+const REQUESTS_BURST = 200
+const tooOften = (): Response =>
+  errorResponse(429, {
+    code: 'MUSTER_E_API_TOO_OFTEN',
+    message: `this key requests more than ${REQUESTS_PER_SECOND} Kubernetes certificates or connections per second`,
+    hint: 'run fewer Kubernetes commands at once',
+  })
+
+export function accessFeature(context: AccessContext): Feature {
+  const limits = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
+  const routes = bindRoutes(ACCESS_ROUTES, {
     endpoint: forRemoteClient(async (_, { address }) => {
       const { server, credentials } = parseKubeconfig(await context.datastore.kubeconfig(address))
       return { server, ca: credentials.ca }
     }),
     credential: forRemoteClient(async ({ id, role }) => {
-      await withOwnApi(context, (api) =>
-        // If the local API server is down, the tunnel uses another one, and the binding normally exists already.
-        ensureBinding(api, role).catch((error: unknown) =>
-          context.log('warn', 'access.binding-failed', { role, error: errorText(error) }),
+      if (!limits.take(id, context.clock.monotonic())) return tooOften()
+      // If the local API server is down, the tunnel uses another one, and the binding normally exists already.
+      const warning = await withOwnApi(context, (api) =>
+        ensureBinding(api, role).then(
+          () => null,
+          (error: unknown) =>
+            `the server could not check your role with its Kubernetes API: ${errorText(error)}`,
         ),
       )
       const kind = context.distribution()?.kind === 'k0s' ? 'k0s' : 'k3s'
       const ca = join(context.config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind], CLIENT_CA[kind])
       const { issueCertificate } = await import('./certificate.ts')
       context.log('info', 'access.credential', { key: id, role })
-      return issueCertificate(ca, { user: `muster:${id}`, group: groupOf(role) }, context.clock.now())
+      const subject = { user: `muster:${id}`, group: groupOf(role) }
+      return { ...(await issueCertificate(ca, subject, context.clock.now())), warning }
     }),
-    kubernetesTunnel: forRemoteClient(async () => {
+    kubernetesTunnel: forRemoteClient(async ({ id: key }) => {
+      if (!limits.take(key, context.clock.monotonic())) return tooOften()
+      context.log('info', 'access.kubernetes', { key })
       const port = Number(new URL(parseKubeconfig(await context.kubeconfig()).server).port)
       // Never connect through 127.0.0.1, because k3s answers some requests from that address without authentication.
       const servers = context
@@ -57,8 +75,9 @@ export const accessFeature = (context: AccessContext): Feature => ({
           : await withOwnApi(context, (api) => serviceAddresses(api, target))
       return connectToFirst(targetText(target), addresses)
     }),
-  }),
-})
+  })
+  return { routes }
+}
 
 /** Wraps a handler that needs the client's key, and turns expected failures into error responses. */
 function forRemoteClient<Request, Result>(

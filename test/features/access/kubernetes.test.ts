@@ -55,13 +55,31 @@ it('keeps an edited binding, issues certificates while the local API server is d
   await credentialOf(site, 'reader')
   expect([...site.objects.values()]).toEqual([{ subjects: [] }])
   site.api.close()
-  await credentialOf(site, 'reader')
+  expect(await site.muster('reader exec-credential')).toEqual({
+    code: 0,
+    stdout: expect.stringContaining('BEGIN CERTIFICATE'),
+    stderr: expect.stringContaining('could not check your role'),
+  })
   site.member.lets({})
   expect(await site.muster('reader exec-credential')).toEqual({
     code: 1,
     stdout: '',
     stderr: expect.stringContaining('or was removed'),
   })
+})
+
+it('limits the requests of each key separately', async () => {
+  const site = await startSite()
+  const route = site.member.daemon.featureRoutes().find(({ path }) => path.endsWith('/credential'))
+  const reader = { id: site.keys.reader.id, role: 'reader' } as const
+  for (let count = 0; count < 200; count++) {
+    site.adminKubeconfig.mockRejectedValueOnce(meshOnlyCluster())
+    await route?.handle({} as never, new AbortController().signal, false, reader)
+  }
+  expect((await site.muster('reader exec-credential')).stderr).toContain(
+    'more than 4 Kubernetes certificates',
+  )
+  await credentialOf(site, 'operator')
 })
 
 it('signs with the RSA key of a k0s cluster', async () => {

@@ -62,7 +62,7 @@ export async function startSite(kind: 'k3s' | 'k0s' = 'k3s') {
     kubeconfig: adminKubeconfig,
     datastore: { kubeconfig: adminKubeconfig },
     config: { k3s: { dataDirectory: directory } },
-    clock: SYSTEM_CLOCK,
+    clock: { ...SYSTEM_CLOCK, monotonic: () => 0 },
     log,
   })
   const member = await startMember()

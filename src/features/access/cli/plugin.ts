@@ -69,10 +69,11 @@ export function addCredential(program: Command, context: Context): void {
     .argument('[host]', 'the address of the local proxy', loopbackHost)
     .action(async (host: string | undefined) => {
       const name = remoteClusterName(context)
-      const [{ cert, key }] = await Promise.all([
+      const [{ cert, key, warning }] = await Promise.all([
         context.connect({}).routes(ACCESS_ROUTES).credential().catch(explainOldServer),
         host && ensureProxy(host, name),
       ])
+      if (warning !== null) context.printNote(`muster: warning: ${warning}`)
       // The tool compares the expiry with this computer's clock, so the certificate's own dates must not be used.
       const expiry = new Date(context.io.now().getTime() + CERTIFICATE_LIFETIME_MS - CLOCK_SKEW_MS)
       const status = {

@@ -126,10 +126,6 @@ function ask(
         'try again; before you repeat a change, check in `muster history` whether it was already applied'
       reject(new NoDaemonError(`${whom} closed the connection`, hint, { cause: error }))
     })
-    request.once('upgrade', (response, _, head) => {
-      socket.unshift(head)
-      resolve(response)
-    })
     request.end(body)
   })
 }
