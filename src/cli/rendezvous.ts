@@ -23,11 +23,11 @@ const LIMITS: Readonly<Record<LimitName, string>> = {
   maxMachinesPerAddress: 'registered machines per IP address',
   maxMachinesPerCluster: 'machines per cluster, for discovery',
   maxConnections: 'relayed connections in total',
-  maxConnectionsPerSite: 'relayed connections per site',
+  maxConnectionsPerSite: 'relayed connections per site (IP address)',
   maxConnectionsPerKey: 'connections of one operator key to one server',
   maxConnectionRate: 'new remote access connections per second and IP address',
   maxMbits: 'relayed Mbit/s in total',
-  maxMbitsPerSite: 'relayed Mbit/s per site',
+  maxMbitsPerSite: 'relayed Mbit/s per site (IP address)',
 }
 
 const wholeNumber =

@@ -101,8 +101,7 @@ async function add(
   const site: ClusterContext = withStatus(
     {
       addresses: addresses.map(memberAddressText),
-      rendezvous: rendezvous.length === 0 ? undefined : rendezvous.map(memberAddressText),
-      site: undefined,
+      ...(rendezvous.length > 0 && { rendezvous: rendezvous.map(memberAddressText) }),
       key: keyFile,
       network: status.cluster.network,
       shared: null,

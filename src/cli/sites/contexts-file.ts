@@ -118,7 +118,7 @@ export interface ClusterContexts {
   readonly faulty: ReadonlyMap<string, UsageError>
 }
 
-/** A partial update of contexts.yaml. A null entry removes that cluster, and an undefined value removes that key. */
+/** A partial update of contexts.yaml. A null entry removes that cluster, and omitted keys are kept. */
 export interface ContextsChange {
   readonly current?: string | null
   readonly sites?: ReadonlyMap<string, Partial<ClusterContext> | null>
@@ -338,9 +338,7 @@ export async function changeContexts(
         }
         const { shared, ...keys } = site
         const entry = known.get(name) ?? new YAMLMap()
-        for (const [key, item] of Object.entries(keys))
-          if (item === undefined) entry.delete(key)
-          else entry.set(key, document.createNode(item))
+        for (const [key, item] of Object.entries(keys)) entry.set(key, document.createNode(item))
         if (shared !== undefined) setShared(addressListOf(entry, document), shared, document)
         if (!known.has(name)) document.setIn(['contexts', name], entry)
       }

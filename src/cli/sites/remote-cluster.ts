@@ -5,7 +5,7 @@
 import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { clientOver, type DaemonClient } from '../../host/api/client.ts'
+import { type ApiRequest, clientOver, type DaemonClient } from '../../host/api/client.ts'
 import { type MemberAddress, memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
 import { lookUpSite } from '../../host/api/remote/relay-client.ts'
 import { type OperatorKey, readOperatorKey } from '../operator/operator-key.ts'
@@ -20,6 +20,8 @@ export interface RemoteCluster {
 }
 
 const SEEN_MS = 60_000
+/** A rendezvous finds servers by ID, so any command refreshes a member list that is older than this. */
+const REFRESH_MS = 3_600_000
 
 export const readKeyOf = (site: ClusterContext): OperatorKey => readOperatorKey(expandHome(site.key))
 
@@ -51,20 +53,20 @@ export function remoteClusterOf(
       known = { ...known, reached: memberAddressText(address) }
     },
   })
-  /** Finds the servers of a context that has no members yet. From then on, only the members are trusted. */
-  const learnMembers = async (signal: AbortSignal): Promise<void> => {
-    if (site.site === undefined || rendezvous.length === 0 || Object.keys(site.members).length > 0) return
-    known = {
-      ...known,
-      members: unnamedServers(await lookUpSite(name, site.site, rendezvous, await key.credentials())),
-    }
+  /** Refreshes the members before the first request. The site ID is trusted only while no member is known. */
+  const learnMembers = async ({ route }: ApiRequest, signal: AbortSignal): Promise<void> => {
+    if (rendezvous.length === 0) return
+    if (site.site !== undefined && Object.keys(site.members).length === 0) {
+      const servers = await lookUpSite(name, site.site, rendezvous, await key.credentials())
+      known = { ...known, members: unnamedServers(servers) }
+    } else if (route.path === '/v1/status' || Date.now() - Date.parse(site.seen ?? '') < REFRESH_MS) return
     const status = await clientOver(transport).status(signal)
     await learn(withStatus(known, status, new Date()))
   }
   let hasMembers: Promise<void> | null = null
   const client = clientOver({
     async open(request, signal) {
-      hasMembers ??= learnMembers(signal).catch((error: unknown) => {
+      hasMembers ??= learnMembers(request, signal).catch((error: unknown) => {
         hasMembers = null
         throw error
       })

@@ -1,4 +1,5 @@
 /** Defines the limits of a rendezvous server. Each limit is an option of `muster rendezvous`. */
+import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
 
 /** The defaults fit 200 sites of three machines, with room to spare. */
 export const DEFAULT_LIMITS = {
@@ -16,6 +17,12 @@ export const DEFAULT_LIMITS = {
 
 export type Limits = Readonly<typeof DEFAULT_LIMITS>
 export type LimitName = keyof Limits
+
+/** The burst allows `muster sites` to query all sites at once. */
+const BURST_SECONDS = 10
+
+export const connectionRates = ({ maxConnectionRate }: Limits): KeyedRateLimits =>
+  new KeyedRateLimits(maxConnectionRate, maxConnectionRate * BURST_SECONDS)
 
 export const flagOf = (name: string): string => `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`
 

@@ -7,14 +7,13 @@ import { errorCode } from '../../core/base/error-text.ts'
 import { credentialsOf } from '../../host/api/remote/certificate.ts'
 import { ANSWER_MS, RELAY_ALPN, readMessage, requestSchema } from '../../host/api/remote/relay-protocol.ts'
 import { endpointsOf, KEEP_ALIVE_MS } from '../../host/api/remote/sockets.ts'
-import { KeyedRateLimits, rateLimitKey } from '../../host/base/rate-limit.ts'
+import { rateLimitKey } from '../../host/base/rate-limit.ts'
 import { peerIdOf } from '../../host/state/identity/peer-id.ts'
+import { connectionRates } from './limits.ts'
 import type { RelayPolicy } from './quotas.ts'
 import { RemoteRelay } from './remote-relay.ts'
 
 const HANDSHAKES_MAX = 1_024
-/** The burst allows `muster sites` to query all sites at once. */
-const BURST_SECONDS = 10
 
 /** Starts the relay, and returns a function that stops it. */
 export async function serveRemoteRelay(
@@ -23,8 +22,7 @@ export async function serveRemoteRelay(
   policy: RelayPolicy,
 ): Promise<() => void> {
   const relay = new RemoteRelay(policy)
-  const { maxConnectionRate } = policy.limits
-  const rates = new KeyedRateLimits(maxConnectionRate, maxConnectionRate * BURST_SECONDS)
+  const rates = connectionRates(policy.limits)
   const sockets = new Set<Socket>()
   const handshakes = new Map<string, { readonly socket: Socket; readonly address: string }>()
 

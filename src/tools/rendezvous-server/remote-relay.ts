@@ -18,8 +18,8 @@ import {
   sendMessage,
 } from '../../host/api/remote/relay-protocol.ts'
 import { isSiteProof } from '../../host/api/remote/site-key.ts'
-import { RateLimit } from '../../host/base/rate-limit.ts'
-import type { LimitName } from './limits.ts'
+import { KeyedRateLimits, RateLimit } from '../../host/base/rate-limit.ts'
+import { connectionRates, type LimitName } from './limits.ts'
 import type { RelayPolicy, RelayQuota } from './quotas.ts'
 
 /** Each server can have this many connections even if other sites have used up the shared limits. */
@@ -28,6 +28,8 @@ const GUARANTEED_CONNECTIONS = 4
 const ACCEPT_MS = ANSWER_MS - 1_000
 /** A server registers several times if its configuration lists this host under several addresses. */
 const REGISTRATIONS_PER_SERVER = 3
+/** A network with at most this many registrations, as one cluster needs, never loses one to another network. */
+const FAIR_REGISTRATIONS = 7
 const HEARTBEATS_PER_SECOND = 1
 const HEARTBEATS_BURST = 64
 
@@ -41,6 +43,8 @@ interface Caller {
 interface LastSeen {
   announcement: Announcement
   seenAt: number
+  /** The limit because of which the server's last registration was refused. */
+  readonly limit?: string
 }
 
 interface Registration extends Caller, LastSeen {
@@ -53,15 +57,18 @@ export class RemoteRelay {
   readonly #offline = new Map<NodeId, LastSeen>()
   /** The connections that wait for their server, keyed by server ID and ticket. */
   readonly #waiting = new Map<string, (socket: Socket) => void>()
+  /** Limits signature checks per address, because they block the event loop. */
+  readonly #checks: KeyedRateLimits
 
   constructor(policy: RelayPolicy) {
     this.#policy = policy
+    this.#checks = connectionRates(policy.limits)
   }
 
   async serve(caller: Caller, request: RelayRequest): Promise<void> {
     switch (request.kind) {
       case 'register':
-        return await this.#register(caller, verified(caller.id, request.announcement))
+        return await this.#register(caller, this.#verified(caller, request.announcement))
       case 'lookup':
         return finish(caller, this.#lookUp(request.site))
       case 'connect':
@@ -75,14 +82,17 @@ export class RemoteRelay {
   }
 
   async #register(caller: Caller, announcement: Announcement): Promise<void> {
-    const { id, socket, address } = caller
-    const { limits } = this.#policy
-    const { own = [], others = [] } = Object.groupBy(this.#online, (each) =>
-      each.id === id ? 'own' : 'others',
+    const { id, socket } = caller
+    const { own = [], others = [] } = Object.groupBy(
+      this.#online.values().filter((each) => !each.socket.destroyed),
+      (each) => (each.id === id ? 'own' : 'others'),
     )
-    if (others.length >= limits.maxMachines) return this.#refuse(caller, 'maxMachines')
-    if (others.filter((other) => other.address === address).length >= limits.maxMachinesPerAddress)
-      return this.#refuse(caller, 'maxMachinesPerAddress')
+    const exceeded = this.#admit(caller, others)
+    if (exceeded !== null) {
+      const limit = this.#policy.refuse(exceeded)
+      this.#remember(id, { announcement, seenAt: performance.now(), limit })
+      return finish(caller, { kind: 'limit', limit })
+    }
     own.at(-REGISTRATIONS_PER_SERVER)?.socket.destroy(new Error('has registered again'))
     const server: Registration = { ...caller, announcement, seenAt: performance.now(), clients: new Set() }
     this.#online.add(server)
@@ -92,13 +102,30 @@ export class RemoteRelay {
       while (heartbeats.take(1, server.seenAt)) {
         sendMessage(socket, { kind: 'ok' })
         const heartbeat = await readMessage(socket, heartbeatSchema, HEARTBEAT_TIMEOUT_MS)
-        if (heartbeat.announcement) server.announcement = verified(id, heartbeat.announcement)
+        if (heartbeat.announcement) server.announcement = this.#verified(caller, heartbeat.announcement)
         server.seenAt = performance.now()
       }
     } finally {
       socket.destroy()
       this.#unregister(server)
     }
+  }
+
+  /** Returns the limit that prevents a registration, or null. */
+  #admit(caller: Caller, others: readonly Registration[]): LimitName | null {
+    const { maxMachines, maxMachinesPerAddress } = this.#policy.limits
+    if (others.filter(({ address }) => address === caller.address).length >= maxMachinesPerAddress)
+      return 'maxMachinesPerAddress'
+    return others.length < maxMachines || makeRoom(others, caller) ? null : 'maxMachines'
+  }
+
+  #verified({ id, address }: Caller, announcement: Announcement): Announcement {
+    for (const { site, proof } of announcement.sites) {
+      if (!this.#checks.take(address, performance.now()))
+        throw new Error(this.#policy.refuse('maxConnectionRate'))
+      if (!isSiteProof(site, id, proof)) throw new Error('the server does not have the key of this site')
+    }
+    return announcement
   }
 
   #unregister(server: Registration): void {
@@ -111,8 +138,12 @@ export class RemoteRelay {
       socket.errored ? 0 : ANSWER_MS,
     ).unref()
     this.#online.delete(server)
+    this.#remember(id, { announcement, seenAt })
+  }
+
+  #remember(id: NodeId, last: LastSeen): void {
     if (this.#newest(id) !== undefined) return
-    this.#offline.set(id, { announcement, seenAt })
+    this.#offline.set(id, last)
     const [oldest = id] = this.#offline.keys()
     if (this.#offline.size > this.#policy.limits.maxMachines) this.#offline.delete(oldest)
   }
@@ -138,6 +169,8 @@ export class RemoteRelay {
       const forMs = last?.announcement.keys?.includes(client.id)
         ? Math.round(performance.now() - last.seenAt)
         : null
+      if (last?.limit && forMs !== null && forMs < HEARTBEAT_TIMEOUT_MS)
+        return finish(client, { kind: 'limit', limit: last.limit })
       return finish(client, { kind: 'offline', forMs })
     }
     const { announcement, clients, address } = server
@@ -182,9 +215,16 @@ export class RemoteRelay {
   }
 }
 
-function verified(server: NodeId, announcement: Announcement): Announcement {
-  if (announcement.sites.every(({ site, proof }) => isSiteProof(site, server, proof))) return announcement
-  throw new Error('the server does not have the key of a site that it announces')
+/** Frees a registration of the busiest network, so that a few networks cannot fill the rendezvous. */
+function makeRoom(registered: readonly Registration[], newcomer: Caller): boolean {
+  // One customer often has a whole IPv6 /48, which is the first six bytes of the address.
+  const networkOf = ({ address }: Caller): string => address.split(',', 6).join()
+  const networks = Map.groupBy(registered, networkOf)
+  const [busiest = []] = [...networks.values()].sort((a, b) => b.length - a.length)
+  const own = networks.get(networkOf(newcomer)) ?? []
+  if (busiest.length <= Math.max(FAIR_REGISTRATIONS, own.length + 1)) return false
+  busiest.at(-1)?.socket.destroy(new Error('was displaced'))
+  return true
 }
 
 function finish({ socket }: Caller, answer: RelayAnswer): void {

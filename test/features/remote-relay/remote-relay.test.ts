@@ -2,14 +2,15 @@
 import { generateKeyPairSync, randomBytes, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { connect as connectTcp } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createServer } from 'node:tls'
+import { connect as connectTls, createServer } from 'node:tls'
 import { expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
 import { saveRelayedContext } from '../../../src/cli/image/access.ts'
 import { readOperatorKey } from '../../../src/cli/operator/operator-key.ts'
-import { readContexts } from '../../../src/cli/sites/contexts-file.ts'
+import { changeContexts, readContexts } from '../../../src/cli/sites/contexts-file.ts'
 import { readDiskConfig } from '../../../src/config/image/disk-config.ts'
 import { digest, type NodeId } from '../../../src/core/base/ids.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
@@ -70,7 +71,7 @@ async function setUp(limits: Partial<Limits> = {}) {
   const token = new TokenHistory(TOKEN, deriveKeys(TOKEN).networkId, directory)
   const credentials = await readOperatorKey(me.file).credentials()
   return {
-    ...{ at, address, warnings, type, me, token, startRendezvous },
+    ...{ at, address, warnings, type, me, token, contexts, startRendezvous },
     stopRendezvous: await startRendezvous(limits),
     context: () => readContexts(contexts).all.get('shop'),
     status: () => type(['--cluster', 'shop', 'status']),
@@ -104,7 +105,7 @@ const SUCCESS = { code: 0, stderr: '' }
 
 it('the context of an image reaches its site after a token rotation, and then trusts only the members', async () => {
   const { startServer, status, context, token } = await setUp()
-  expect(await status()).toMatchObject(failure(3, /shop is offline: none of its servers/))
+  expect(await status()).toMatchObject(failure(3, /shop is offline: it is not connected/))
   token.rotate({ generation: 1, genesis: digest('0'.repeat(64)), secret: new Secret(randomBytes(32)) })
   const server = await startServer()
   expect(await status()).toMatchObject(SUCCESS)
@@ -237,6 +238,39 @@ it('a server that registers under a second address of the rendezvous keeps its f
   expect(await readMessage(first, answerSchema, 60_000)).toEqual({ kind: 'ok' })
 })
 
+it('a site can register although another network has filled the rendezvous', async () => {
+  const { startServer, status, at } = await setUp({ maxMachines: 8 })
+  const register = async () => {
+    const { credentials } = await newIdentity()
+    const socket = connectTls({
+      ...credentials,
+      socket: connectTcp({ ...at, localAddress: '127.0.0.2' }),
+      rejectUnauthorized: false,
+    })
+    socket.on('error', () => undefined)
+    sendMessage(socket, { kind: 'register', announcement: { keys: [], sites: [] } })
+    return await readMessage(socket, answerSchema, 60_000)
+  }
+  for (let i = 0; i < 8; i++) expect(await register()).toEqual({ kind: 'ok' })
+  await startServer()
+  expect(await register()).toEqual({ kind: 'limit', limit: '--max-machines 8' })
+  expect(await status()).toMatchObject(SUCCESS)
+})
+
+it('any command refreshes an old member list', async () => {
+  const { startServer, status, type, context, contexts } = await setUp()
+  const { daemon } = await startServer()
+  await status()
+  const { id } = await newIdentity()
+  daemon.current = {
+    ...daemon.current,
+    nodes: daemon.current.nodes.flatMap((node) => [node, { ...node, id, name: 'new' }]),
+  }
+  await changeContexts(contexts, () => ({ sites: new Map([['shop', { seen: '2020-01-01T00:00:00Z' }]]) }))
+  expect(await type(['--cluster', 'shop', 'history'])).toMatchObject(SUCCESS)
+  expect(context()?.members).toHaveProperty(id)
+})
+
 it('a refusal names the limit, and one key does not lock out another', async () => {
   const { startServer, status, connect, at, warnings } = await setUp({ maxConnectionsPerKey: 4 })
   const reader = await newIdentity()
@@ -258,9 +292,10 @@ it('a site stays reachable while another site uses all connections of the rendez
 })
 
 it('a server reports the limit that keeps it out, until the limit is raised', async () => {
-  const { startServer, stopRendezvous, startRendezvous } = await setUp({ maxMachinesPerAddress: 1 })
+  const { startServer, stopRendezvous, startRendezvous, connect } = await setUp({ maxMachinesPerAddress: 1 })
   await startServer()
-  const { registration } = await startServer()
+  const { registration, id } = await startServer()
+  await expect(connect(id)).rejects.toMatchObject({ answer: { limit: '--max-machines-per-address 1' } })
   const problem = {
     code: 'remote.rendezvous',
     message: expect.stringContaining('--max-machines-per-address 1'),

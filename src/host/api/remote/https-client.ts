@@ -44,6 +44,8 @@ const HANDSHAKE_MS = 15_000
 const STAGGER_MS = 400
 /** A relayed connection takes more round trips, so the other servers are tried later. */
 const RELAYED_STAGGER_MS = 700
+/** How long direct attempts may take if all relayed ones fail. A request timeout would hide the rendezvous' reason. */
+const DIRECT_BESIDE_RELAY_MS = 5_000
 /** The HTTP status with which a member rejects a client key that it does not know. */
 const UNKNOWN_KEY = 401
 /** The limit on concurrent handshakes, which stays below the server's limit per client IP. */
@@ -116,10 +118,6 @@ function ask(
   return new Promise((resolve, reject) => {
     const headers = { host: 'muster', ...asked.headers }
     const request = httpRequest({ createConnection: () => socket, method, path, headers, signal }, resolve)
-    request.once('upgrade', (response, _, head) => {
-      socket.unshift(head)
-      resolve(response)
-    })
     request.once('error', (error) => {
       if (error.name === 'AbortError') return reject(error)
       const hint =
@@ -172,16 +170,19 @@ async function reach(
   // works again wins the race, because it needs fewer round trips.
   const stepMs = addresses[0]?.relayTo ? 0 : STAGGER_MS
   const directTries = staggered(direct, Promise.resolve(), (index) => index * stepMs)
-  const tries = [
-    ...directTries,
-    ...staggered(
-      relayed,
-      Promise.allSettled(directTries),
-      (index) => stepMs + (index === 0 ? 0 : RELAYED_STAGGER_MS),
-    ),
-  ]
+  const relayedTries = staggered(
+    relayed,
+    Promise.allSettled(directTries),
+    (index) => stepMs + (index === 0 ? 0 : RELAYED_STAGGER_MS),
+  )
+  if (relayed.length > 0) {
+    const overdue = sleep(DIRECT_BESIDE_RELAY_MS, undefined, { signal: cancel })
+    void Promise.allSettled([...relayedTries, overdue]).then((all) => {
+      if (all.slice(0, -1).every(({ status }) => status === 'rejected')) found.abort()
+    })
+  }
   try {
-    const reached = await Promise.any(tries)
+    const reached = await Promise.any([...directTries, ...relayedTries])
     site.reached(reached.address, reached.id)
     return reached
   } catch (error) {
@@ -223,7 +224,7 @@ async function connectTls(
   const relayed = relayTo && (await connectRelayed(address, credentials, relayTo.id, cancel))
   if (cancel.aborted) relayed?.destroy()
   return await new Promise((resolve, reject) => {
-    if (cancel.aborted) return reject(new AddressError(address, 'was not needed'))
+    if (cancel.aborted) return reject(new AddressError(address, 'does not answer in time'))
     // The certificates are self-signed, so the `secureConnect` handler checks the public key instead.
     const options = { secureContext: contextOf(credentials), rejectUnauthorized: false } as const
     const socket = connect({
@@ -236,7 +237,7 @@ async function connectTls(
       socket.destroy()
       reject(new AddressError(address, why, who))
     }
-    const leave = (): void => fail('was not needed')
+    const leave = (): void => fail('does not answer in time')
     cancel.addEventListener('abort', leave)
     let timer: NodeJS.Timeout | undefined
     const wait = (ms: number): void => {
@@ -295,7 +296,8 @@ function unreachableError(
   // The rendezvous knows best what failed, unless it did relay a connection. An unknown machine at a direct address is
   // then no sign of an attack, because the office may use the same private addresses as the site.
   const wasRelayed = errors.some((error) => error instanceof AddressError && error.isRelayed)
-  if (!wasRelayed && errors.some((error) => error instanceof RelayError)) return relayFailure(name, errors)
+  if (!wasRelayed && errors.some((error) => error instanceof RelayError))
+    return relayFailure(bound === null ? name : `the server of ${name} that began this command`, errors)
   const texts = errors.filter((error) => !(error instanceof RelayError && error.answer)).map(errorText)
   const isStranger = errors.some((error) => error instanceof AddressError && error.who === 'stranger')
   if (isStranger) {

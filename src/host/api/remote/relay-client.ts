@@ -116,7 +116,7 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
       const age = ages.length === 0 ? null : durationText(Math.min(...ages))
       return age === null
         ? failure(
-            `${name} is offline: none of its servers is connected to ${rendezvous}`,
+            `${name} is offline: it is not connected to ${rendezvous}`,
             `${SITE_HINT}, and \`remote.rendezvous\` in the servers’ configuration. If all servers were replaced, run \`muster context add\` again`,
           )
         : failure(`${name} is offline: last seen ${age} ago by ${rendezvous}`, SITE_HINT)
@@ -124,7 +124,7 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
     default:
       return failure(
         `the rendezvous is unavailable, so the state of ${name} is unknown`,
-        `check this computer’s network, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open; its log names any limit that it has reached`,
+        `check this computer’s network, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open. If it ends connections, look for --max-connection-rate in its log`,
       )
   }
 }
