@@ -118,6 +118,10 @@ function ask(
   return new Promise((resolve, reject) => {
     const headers = { host: 'muster', ...asked.headers }
     const request = httpRequest({ createConnection: () => socket, method, path, headers, signal }, resolve)
+    request.once('upgrade', (response, _, head) => {
+      socket.unshift(head)
+      resolve(response)
+    })
     request.once('error', (error) => {
       if (error.name === 'AbortError') return reject(error)
       const hint =
