@@ -174,6 +174,12 @@ else
       expect(seen.join()).not.toContain(LICENCE)
     })
 
+    it('repeats an attempt that failed without creating a revision', async () => {
+      const job = () => kubectl('-n kube-system get job helm-install-till -o jsonpath={.metadata.uid}')
+      const first = await job()
+      await expect.poll(job, SOON).not.toBe(first)
+    })
+
     it('accepts a corrected chart from an OCI registry, and keeps a claim that it no longer has', async () => {
       const registry = `oci://${laptop.address}:5000/charts`
       await helm(`push ${TILL}-1.2.0.tgz ${registry} --plain-http`, laptop)

@@ -13,6 +13,7 @@ import {
 } from '../../../host/distribution/kubernetes/objects.ts'
 import {
   conditionOf,
+  conditions,
   metadataSchema,
   podSchema,
   section,
@@ -29,10 +30,12 @@ export type ChartProgress =
 
 const PAUSED = 'muster.dev/paused'
 const PAUSE_AFTER_FAILURES = 3
+const REPEAT_MS = 60_000
 const PAUSE_MS = 10 * 60_000
 
 const jobSchema = z.object({
   metadata: metadataSchema,
+  status: section({ conditions }),
   spec: section({
     suspend: z.boolean().default(false),
     template: section({ metadata: section({ annotations: stringMap }), spec: z.unknown() }),
@@ -56,16 +59,26 @@ export async function chartProgress(chart: HelmChart, check: Check): Promise<Cha
   if (own[0]?.status === 'deployed') return { kind: 'deployed' }
   const failed = own.filter(({ status }) => status === 'failed')
   if (check.isLeader)
-    await backOff(job, own[0]?.status === 'failed' && failed.length >= PAUSE_AFTER_FAILURES, check)
+    await paceRetries(job, own[0]?.status === 'failed' && failed.length >= PAUSE_AFTER_FAILURES, check)
   const message = failed[0]?.content().info.description
   // The Job forces the status of an interrupted revision to `failed`, and then repeats the upgrade.
   if (message !== undefined && !message.startsWith('status forced')) return { kind: 'failed', message }
   return await podProgress(check.api, job)
 }
 
-/** Suspends each Job of a failing chart once. k3s itself repeats a failed upgrade and its hooks without any delay. */
-async function backOff(job: Job, isFailing: boolean, { api, stalledMs }: Check): Promise<void> {
-  const { metadata, spec } = job
+/**
+ * Spaces out the attempts of a failing chart. If an attempt created a revision, k3s repeats it with its hooks without
+ * any delay, so each Job is suspended once. If a completed Job created no revision, k3s never repeats it, so the Job is
+ * deleted, and k3s creates a new one.
+ */
+async function paceRetries(job: Job, isFailing: boolean, { api, stalledMs }: Check): Promise<void> {
+  const { metadata, spec, status } = job
+  if (conditionOf(status.conditions, 'Complete', 'True')) {
+    const path = `${jobPath(metadata.name)}?propagationPolicy=Background`
+    if (stalledMs(`${metadata.uid} complete`) >= REPEAT_MS)
+      await nullOnStatus(404, api.request('DELETE', path))
+    return
+  }
   const isDue =
     PAUSED in metadata.annotations
       ? spec.suspend && stalledMs(metadata.uid) >= PAUSE_MS
