@@ -2,6 +2,7 @@
 import { randomBytes } from 'node:crypto'
 import { rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { gunzipSync } from 'node:zlib'
 import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
@@ -16,7 +17,7 @@ import { eventually, outputOf, TIMEOUT_MS } from '../../lab/recovery/site.ts'
 import { theProgram } from '../lab/cluster.ts'
 import { leaveOut } from '../left-out.ts'
 import { describeNeeds, testedK3s } from './tested-program.ts'
-import { TILL_FILES, writeChart } from './till-chart.ts'
+import { hook, TILL_FILES, writeChart } from './till-chart.ts'
 
 const NAME = 'a Helm chart with a volume, a generated password and a hook'
 const HELM = fileIn(process.env, 'HELM_BIN') ?? ''
@@ -192,7 +193,7 @@ else
 
     it('finishes an upgrade from a folder after a power cut during the Helm job', async () => {
       writeChart(shared('till'), 'till', '1.3.0', TILL_FILES)
-      const line = `apply ${TILL} ${values('image: {name: till, tag: 2}\nmigration: busybox sleep 15')}`
+      const line = `apply ${TILL} --values ${lab.share('till/private.yaml', 'image: {name: till, tag: 2}\nmigration: busybox sleep 15')}`
       await app(`${line} --timeout 1s`)
       await expect
         .poll(() => kubectl('get secrets -l status=pending-upgrade -o name'), SOON)
@@ -204,6 +205,8 @@ else
       expect(await helm('history till -n shop')).toMatch(/failed\s+till-1\.3\.0.*deployed\s+till-1\.3\.0/s)
       writeChart(shared('till'), 'till', '1.3.0', TILL_FILES)
       expect(await outputOf(app(line))).toContain('is unchanged')
+      const archive = await kubectl('-n kube-system get helmchart till -o jsonpath={.spec.chartContent}')
+      expect(gunzipSync(Buffer.from(archive, 'base64')).includes('private.yaml')).toBe(false)
     })
 
     it('installs a chart that the cluster downloads, and recreates a deleted object', async () => {
@@ -232,6 +235,21 @@ else
       await publish('till', '1.4.0', TILL_FILES)
       await outputOf(muster(`app apply ${TILL}-1.4.0.tgz --yes`))
       await expectVersion('1.4.0')
+    })
+
+    it('deletes the log of a successful Helm job', async () => {
+      await expect
+        .poll(() => kubectl('-n kube-system get pods -o name'), SOON)
+        .not.toContain('helm-install-till')
+    })
+
+    it('does not count a retry that skipped a failed installation hook as a success', async () => {
+      await publish('seed', '1.0.0', { 'templates/seed.yaml': hook('seed', 'post-install') })
+      expect(
+        (await muster(`app apply ${SHARED_PATH}/seed-1.0.0.tgz ${values('migration: exit 1')}`)).exitCode,
+      ).toBe(1)
+      await expect.poll(() => helm('status seed'), SOON).toContain('STATUS: deployed')
+      expect(await outputOf(muster('app list'))).toMatch(/seed +refused.*does not repeat its hooks/)
     })
 
     it('stays applied under the previous release, through which no chart can be changed', async () => {

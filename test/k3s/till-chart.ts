@@ -47,7 +47,7 @@ kind: Service
 metadata: {name: till}
 spec: {type: NodePort, selector: {app: till}, ports: [{port: 8080, nodePort: 30080}]}
 `
-const hook = (name: string, events: string): string => `apiVersion: v1
+export const hook = (name: string, events: string): string => `apiVersion: v1
 kind: Pod
 metadata: {name: ${name}, annotations: {helm.sh/hook: "${events}"} }
 spec:

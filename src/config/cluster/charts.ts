@@ -18,6 +18,11 @@ export function readChartEntry(
   kind: 'k3s' | 'k0s',
 ): string | ManifestIssue {
   if (kind === 'k0s') return NEEDS_K3S
+  if (/^traefik(-crd)?$/.test(name))
+    return {
+      message: 'has the name of one of k3s’ own charts',
+      hint: 'add a different name, such as `name: ingress`',
+    }
   const isValid =
     archive === null
       ? repo === undefined

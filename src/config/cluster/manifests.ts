@@ -16,8 +16,8 @@ export interface LocalManifest {
   readonly name: string
   readonly sha256: string
   readonly text: string
-  /** True for a Helm chart that the cluster downloads from a repository or registry. */
-  readonly isRemoteChart?: boolean
+  /** Set for a Helm chart. A remote chart is downloaded by the cluster. */
+  readonly chart?: { readonly namespace: string; readonly isRemote: boolean }
 }
 
 type Manifests = NonNullable<KubernetesSettings['manifests']>
@@ -51,7 +51,12 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
         return []
       }
       const sha256 = sha256Hex(text)
-      inputs.localManifests.push({ name: kept, sha256, text, isRemoteChart: archive === undefined })
+      inputs.localManifests.push({
+        name: kept,
+        sha256,
+        text,
+        chart: { namespace: item.namespace ?? 'default', isRemote: archive === undefined },
+      })
       return [{ name: kept, url: null, sha256 }]
     }
     if (file === undefined && content === undefined) {

@@ -29,6 +29,8 @@ export interface Chart {
   readonly source: Uint8Array | ChartReference
   /** The contents of the values files. Later files take precedence. */
   readonly values: readonly string[]
+  /** How long Helm waits for a hook, as a Go duration. */
+  readonly timeout?: string | undefined
 }
 
 export const isGzip = (bytes: Uint8Array): boolean => bytes[0] === 0x1f && bytes[1] === 0x8b
@@ -56,19 +58,17 @@ export function chartError({ source, values }: Chart): ManifestIssue | null {
 export function chartManifest(
   name: string,
   namespace: string,
-  { source, values }: Chart,
+  { source, values, timeout }: Chart,
   attempt = '',
 ): string {
   const chart =
     source instanceof Uint8Array ? { chartContent: Buffer.from(source).toString('base64') } : source
-  const digest = sha256Hex(JSON.stringify([chart, values, namespace, attempt])).slice(0, 16)
+  const files = values.length === 0 ? ['{}'] : values
+  const digest = sha256Hex(JSON.stringify([chart, files, namespace, timeout, attempt])).slice(0, 16)
   // k3s updates the Secret and the HelmChart one after the other. With the digest in the keys, a Helm job cannot start
   // with the chart of one version and the values of another.
   const data = Object.fromEntries(
-    (values.length === 0 ? ['{}'] : values).map((text, index) => [
-      `${digest}-${index}.yaml`,
-      Buffer.from(text).toString('base64'),
-    ]),
+    files.map((text, index) => [`${digest}-${index}.yaml`, Buffer.from(text).toString('base64')]),
   )
   const secret = `${name}-chart-values`
   return [
@@ -89,6 +89,7 @@ export function chartManifest(
         // As with a manifest, the chart overrides changes that were made with kubectl.
         forceConflicts: true,
         valuesSecrets: [{ name: secret, keys: Object.keys(data) }],
+        timeout,
         ...chart,
       },
     },

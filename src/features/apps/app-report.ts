@@ -65,6 +65,8 @@ export const releaseReportSchema = z.object({
   isSupported: z.boolean(),
   /** Whether a HelmChart of this name belongs to k3s, to another app, or to no app. */
   isNameTaken: z.boolean(),
+  /** Whether a HelmChartConfig replaces the failure policy. */
+  isPolicyOverridden: z.boolean(),
   namespace: label,
   attempt: z.string(),
   isDeployed: z.boolean(),
@@ -74,7 +76,8 @@ export const releaseReportSchema = z.object({
   withData: z.array(appObjectSchema),
   /** The YAML of the deployed objects and hooks, or null if there is no release. */
   rendered: z.string().nullable(),
-  values: z.record(z.string(), z.unknown()),
+  /** The values files that were applied last. */
+  values: z.array(z.string()),
 })
 export type ReleaseReport = z.infer<typeof releaseReportSchema>
 

@@ -14,6 +14,7 @@ import { CONFIG_HASH } from '../../../src/features/apps/charts/release.ts'
 import { PERMISSIONS } from '../../../src/host/api/remote-access.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
+import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
 import { errorsOf, read, TOKEN } from '../../config/config-files.ts'
@@ -51,7 +52,8 @@ describe('muster app apply without Helm', () => {
       keptOnUninstall: [],
       withData: [],
       rendered: null,
-      values: {},
+      values: ['{}'],
+      isPolicyOverridden: false,
     }
     const others = daemon.featureRoutes()
     daemon.featureRoutes = () => [...others, ...bindRoutes(CHART_ROUTES, { release: () => release })]
@@ -72,6 +74,28 @@ describe('muster app apply without Helm', () => {
     expect(stdout).toBe('till is applied: chart till 1.5.0 in the namespace shop\n')
     const { manifests } = read(config('{file: download.tgz, name: till, namespace: shop, values: "a: 1\\n"}'))
     expect(manifests).toMatchObject(lab().daemon.manifestsTaken)
+  })
+
+  it('keeps the last values if none are passed, and gives Helm a longer timeout', async () => {
+    release = { ...release, values: ['password: old'] }
+    await apply(file('till.tgz', ARCHIVE), '--timeout', '30m')
+    const { text = '' } = lab().daemon.manifestsTaken[0] ?? {}
+    expect(text).toContain(btoa('password: old'))
+    expect(valuesOf(text)[1]).toHaveProperty('spec.timeout', '1800000ms')
+  })
+
+  it('shares its checks with `muster config`', async () => {
+    const entry = file('till-1.5.0.tgz', ARCHIVE)
+    const { stderr } = await run([
+      'config',
+      'add',
+      'distribution.manifests',
+      entry,
+      '--yes',
+      '--socket',
+      lab().socket,
+    ])
+    expect(stderr).toContain('Helm cannot move a release')
   })
 
   it('takes --version as the version of the chart', async () => {
@@ -105,6 +129,7 @@ describe('muster app apply without Helm', () => {
     ['only with k3s', 'k0s', {}],
     ['too old to retry', 'k3s', { isSupported: false }],
     ['does not belong to this app', 'k3s', { isNameTaken: true }],
+    ['overrides the safe failure policy', 'k3s', { isPolicyOverridden: true }],
     ['takes over the existing Helm release', 'k3s', { rendered: '' }],
     ['cannot preview', 'k3s', { objects: [{ group: '', kind: 'Service', namespace: 'shop', name: 'till' }] }],
   ])('stops with "%s"', async ([message, kind, changes]) => {
@@ -145,12 +170,13 @@ describe('a chart in a cloud-config', () => {
       spec: { chart: 'till', version: '1.5.0', failurePolicy: 'retry' },
     })
     expect(manifest?.sha256).toMatchInlineSnapshot(
-      `"e49dcfd6148ac48455344f306f3699d38b26e63a5b3e7180f833c29c098b6bdd"`,
+      `"df8a459ff7219fb5b003c67eddaf7b32869049d5cc43b3f5f18b9eb7756bd1b8"`,
     )
   })
 
   it.for([
     ['{chart: "oci://registry.example/till"}', 'k3s', 'no exact chart version'],
+    ['{chart: "oci://registry.example/traefik", version: 1.5.0}', 'k3s', 'own charts'],
     ['{chart: till, version: 1.5.0}', 'k3s', 'not a valid entry'],
     ['"https://charts.example/till-1.5.0.tgz"', 'k3s', 'not a valid entry'],
     ['{chart: "oci://registry.example/till", version: 1.5.0}', 'k0s', 'only with k3s'],
@@ -178,6 +204,7 @@ describe('the progress of a chart', () => {
     }))
     const request = async (method: string, path: string, patch?: object | null): Promise<string> => {
       if (method === 'PATCH') patches.push(patch)
+      if (path.endsWith('.v1')) throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'not found', 404)
       if (path.includes('/log')) return log
       if (path.includes('/jobs/'))
         return JSON.stringify({ metadata: { name: 'job', annotations }, spec: { suspend, template } })

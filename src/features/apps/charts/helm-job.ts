@@ -20,7 +20,13 @@ import {
   stringMap,
 } from '../../../host/distribution/kubernetes/schemas.ts'
 import type { ManifestCheck } from '../applier.ts'
-import { CONFIG_HASH, type HelmChart, revisionsOf } from './release.ts'
+import {
+  CONFIG_HASH,
+  firstRevisionName,
+  type HelmChart,
+  revisionsOf,
+  skippedInstallHooks,
+} from './release.ts'
 
 export type ChartProgress =
   | { readonly kind: 'deployed' }
@@ -44,6 +50,12 @@ const jobSchema = z.object({
 type Job = z.infer<typeof jobSchema>
 type Check = Pick<ManifestCheck, 'api' | 'isLeader' | 'stalledMs'>
 
+const PODS = '/api/v1/namespaces/kube-system/pods'
+const podsOf = ({ metadata }: Job) => ({
+  labelSelector: `batch.kubernetes.io/controller-uid=${metadata.uid}`,
+})
+const isComplete = ({ status }: Job): boolean =>
+  conditionOf(status.conditions, 'Complete', 'True') !== undefined
 const jobPath = (name: string): string => pathOf('/apis/batch/v1', 'jobs', { namespace: 'kube-system', name })
 
 export async function chartProgress(chart: HelmChart, check: Check): Promise<ChartProgress> {
@@ -56,7 +68,17 @@ export async function chartProgress(chart: HelmChart, check: Check): Promise<Cha
   const revisions = await revisionsOf(check.api, chart)
   const older = revisions.findIndex((revision) => revision.hash !== hash)
   const own = older < 0 ? revisions : revisions.slice(0, older)
-  if (own[0]?.status === 'deployed') return { kind: 'deployed' }
+  if (own[0]?.status === 'deployed') {
+    // The pod's log ends with the chart's notes, which often contain passwords, and readers can see pod logs.
+    if (check.isLeader && isComplete(job))
+      await check.api.request('DELETE', `${PODS}?${new URLSearchParams(podsOf(job))}`)
+    const skipped = await skippedInstallHooks(check.api, chart, own[0])
+    if (skipped.length === 0) return { kind: 'deployed' }
+    return {
+      kind: 'failed',
+      message: `the installation failed, and Helm does not repeat its hooks (${skipped.join(', ')}). Remove the app and apply it again, or accept the release by deleting the Secret ${chart.namespace}/${firstRevisionName(chart.name)}`,
+    }
+  }
   const failed = own.filter(({ status }) => status === 'failed')
   if (check.isLeader)
     await paceRetries(job, own[0]?.status === 'failed' && failed.length >= PAUSE_AFTER_FAILURES, check)
@@ -72,8 +94,8 @@ export async function chartProgress(chart: HelmChart, check: Check): Promise<Cha
  * deleted, and k3s creates a new one.
  */
 async function paceRetries(job: Job, isFailing: boolean, { api, stalledMs }: Check): Promise<void> {
-  const { metadata, spec, status } = job
-  if (conditionOf(status.conditions, 'Complete', 'True')) {
+  const { metadata, spec } = job
+  if (isComplete(job)) {
     const path = `${jobPath(metadata.name)}?propagationPolicy=Background`
     if (stalledMs(`${metadata.uid} complete`) >= REPEAT_MS)
       await nullOnStatus(404, api.request('DELETE', path))
@@ -88,9 +110,8 @@ async function paceRetries(job: Job, isFailing: boolean, { api, stalledMs }: Che
 }
 
 /** Finds what keeps the Job's pod from starting, or an error that creates no revision, such as a template error. */
-async function podProgress(api: Requests, { metadata }: Job): Promise<ChartProgress> {
-  const labelSelector = `batch.kubernetes.io/controller-uid=${metadata.uid}`
-  const pods = await listObjects(api, '/api/v1/namespaces/kube-system/pods', podSchema, { labelSelector })
+async function podProgress(api: Requests, job: Job): Promise<ChartProgress> {
+  const pods = await listObjects(api, PODS, podSchema, podsOf(job))
   for (const { metadata, status } of pods) {
     if (status.phase === 'Pending') {
       const why =

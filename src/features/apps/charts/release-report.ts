@@ -1,12 +1,16 @@
 /** Builds the report on a Helm release for the `app` commands. It contains secrets, so readers cannot request it. */
 
+import * as z from 'zod'
+import { secretPath } from '../../../host/distribution/kubernetes/api.ts'
 import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
-import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
+import { type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { section, stringMap, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { ownerOf } from '../../../host/distribution/manifests/files.ts'
 import { appObjectSchema, type ReleaseReport, type ReleaseRequest } from '../app-report.ts'
 import { chartProgress } from './helm-job.ts'
 import { dataObjects, isKeptOnUninstall, readHelmChart, releaseObjects, revisionsOf } from './release.ts'
 
+const CONFIGS = '/apis/helm.cattle.io/v1/namespaces/kube-system/helmchartconfigs'
 const CRD = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions/helmcharts.helm.cattle.io'
 
 export async function releaseReport(
@@ -20,9 +24,23 @@ export async function releaseReport(
   const current = (revisions.find(({ status }) => status === 'deployed') ?? revisions[0])?.content()
   const progress = chart && (await chartProgress(chart, { api, isLeader: false, stalledMs: () => 0 }))
   const objects = await releaseObjects(api, release)
+  const secret = await readObject(
+    api,
+    secretPath('kube-system', `${name}-chart-values`),
+    z.object({ data: stringMap }),
+  )
+  const files = Object.entries(secret?.data ?? {})
+    .sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
+    .map(([, file]) => Buffer.from(file, 'base64').toString())
+  const config = await readObject(
+    api,
+    `${CONFIGS}/${name}`,
+    z.object({ spec: section({ failurePolicy: text }) }),
+  )
   return {
     isSupported: (await nullOnStatus(404, api.request('GET', CRD)))?.includes('"retry"') ?? false,
     isNameTaken: chart !== null && chart.owner !== ownerOf(name),
+    isPolicyOverridden: (config?.spec.failurePolicy || 'retry') !== 'retry',
     namespace: release.namespace,
     attempt: chart?.attempt ?? '',
     isDeployed: progress?.kind === 'deployed',
@@ -34,6 +52,6 @@ export async function releaseReport(
       current === undefined
         ? null
         : [current, ...current.hooks].map(({ manifest }) => manifest).join('\n---\n'),
-    values: current?.config ?? {},
+    values: files.length > 0 ? files : [JSON.stringify(current?.config ?? {})],
   }
 }

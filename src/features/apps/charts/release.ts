@@ -45,7 +45,9 @@ export const readHelmChart = (api: Requests, name: string): Promise<HelmChart | 
 const contentSchema = z.object({
   info: section({ description: text }),
   manifest: text,
-  hooks: listOf(z.object({ manifest: text })),
+  hooks: listOf(
+    z.object({ name: text, manifest: text, events: listOf(text), last_run: section({ phase: text }) }),
+  ),
   config: z.record(z.string(), z.unknown()).nullish(),
 })
 const revisionSchema = z
@@ -70,6 +72,26 @@ export async function revisionsOf(api: Requests, { namespace, name }: ObjectName
   const revisions = await listObjects(api, secretPath(namespace), revisionSchema, { labelSelector })
   return revisions.sort((a, b) => b.number - a.number)
 }
+
+/** Returns the hooks that never succeeded, because k3s retried a failed installation as an upgrade. */
+export async function skippedInstallHooks(
+  api: Requests,
+  { namespace, name }: ObjectName,
+  deployed: Revision,
+): Promise<string[]> {
+  if (deployed.number === 1) return []
+  const first = (
+    await readObject(api, secretPath(namespace, firstRevisionName(name)), revisionSchema)
+  )?.content()
+  if (first === undefined || first.info.description === 'Install complete') return []
+  const succeeded = first.hooks.filter((hook) => hook.last_run.phase === 'Succeeded').map((hook) => hook.name)
+  return deployed
+    .content()
+    .hooks.filter(({ events }) => events.join().includes('install') && !events.join().includes('upgrade'))
+    .flatMap((hook) => (succeeded.includes(hook.name) ? [] : hook.name))
+}
+
+export const firstRevisionName = (release: string): string => `sh.helm.release.v1.${release}.v1`
 
 /** Returns the objects of the deployed and the newest revision. These revisions differ after a failed upgrade. */
 export async function releaseObjects(api: Requests, release: ObjectName): Promise<WantedObject[]> {

@@ -45,7 +45,7 @@ export function addAppList(app: CliCommand, context: Context): void {
       })
       for (const app of apps.filter(({ reason }) => reason === HELM_FAILED)) {
         // Readers and agents cannot get the release, and keep the general reason.
-        const release = await releaseOf({ name: app.name }, options, context).catch(() => null)
+        const release = await releaseOf({ name: app.name }, client).catch(() => null)
         app.reason = release?.error ?? app.reason
       }
       if (options.json) return context.printJson({ apps })

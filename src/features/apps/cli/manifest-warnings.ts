@@ -7,6 +7,7 @@ import type { DaemonClient } from '../../../host/api/client.ts'
 import { DaemonApiError } from '../../../host/api/errors.ts'
 import { APP_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppObject } from '../app-report.ts'
+import { installableRelease } from './charts/release.ts'
 import {
   deletionLines,
   fateOf,
@@ -33,11 +34,18 @@ export async function manifestWarnings(
     ({ name, sha256 }) => !next.some((each) => each.name === name && each.sha256 === sha256),
   )
   const added = next.filter(({ name }) => !current.k3s?.manifests?.some((each) => each.name === name))
-  const leftovers: string[] = []
+  const warnings: string[] = []
   for (const { name } of added)
     if (await client.routes(APP_ROUTES).hasLeftovers({ app: name }).catch(nullFromOlderDaemon))
-      leftovers.push(leftoverDeletions(name))
-  if (changed.length === 0) return leftovers
+      warnings.push(leftoverDeletions(name))
+  for (const { name, sha256, chart } of brought) {
+    if (chart === undefined || current.k3s?.manifests?.some((each) => each.sha256 === sha256)) continue
+    if ((await installableRelease({ name, namespace: chart.namespace }, client)).rendered !== null)
+      warnings.push(
+        `Helm upgrades the release ${name}, and deletes the objects that its chart no longer has.`,
+      )
+  }
+  if (changed.length === 0) return warnings
   const apps =
     (await client.routes(APP_ROUTES).apps({ objects: '1', check: ALL_APPS }).catch(nullFromOlderDaemon)) ?? []
   const objectsOf = (sha256: string): readonly AppObject[] | null => {
@@ -78,7 +86,7 @@ export async function manifestWarnings(
       ...keep,
     ]
   })
-  return [...leftovers, ...deletions]
+  return [...warnings, ...deletions]
 }
 
 /** Converts an API error to null, because older daemons lack the app routes. @until 15 */

@@ -61,11 +61,12 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   }
   const others = apps.filter((each) => each !== app)
   const heading = `Kubernetes deletes the objects of ${name}:`
-  const release = isChartApp(app) ? await releaseOf({ name }, options, context) : null
+  const release = isChartApp(app) ? await releaseOf({ name }, context.connect(options)) : null
   const ofRelease = release === null ? [] : without(release.objects, release.keptOnUninstall)
   const fate = fateOf(
     [...ofRelease, ...(app.objects ?? [])],
-    await checked(app, options, context),
+    // Helm also deletes the objects that another app has taken over.
+    release === null ? await checked(app, options, context) : app,
     others,
     heading,
   )
@@ -98,7 +99,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   // k3s' Helm job also completes if `helm uninstall` fails.
   if (
     release !== null &&
-    (await releaseOf({ name, namespace: release.namespace }, options, context)).rendered !== null
+    (await releaseOf({ name, namespace: release.namespace }, context.connect(options))).rendered !== null
   )
     throw new CliError(
       'MUSTER_E_REFUSED',

@@ -100,7 +100,7 @@ async function make(files: readonly string[], options: Options, context: Context
   })
   const remarks = missingParts.concat(
     config.manifests
-      .filter(({ isRemoteChart }) => isRemoteChart)
+      .filter(({ chart }) => chart?.isRemote)
       .map(
         ({ name }) =>
           `the chart ${name} is missing: download it with \`helm pull\`, and list it as {file: CHART.tgz}`,

@@ -1,7 +1,8 @@
 /** Implements `muster app apply` for a Helm chart. */
 
 import type { Context } from '../../../../cli/framework/context.ts'
-import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
+import { CliError } from '../../../../cli/framework/errors.ts'
+import { parseDuration } from '../../../../cli/terminal/duration.ts'
 import { manifestName } from '../../../../config/cluster/manifests.ts'
 import { chartManifest, NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
 import { sha256Hex } from '../../../../host/base/files/checksum.ts'
@@ -31,12 +32,21 @@ import {
 import { explainFailure, readyLines, untilReady } from '../wait.ts'
 import type { GivenChart } from './chart-source.ts'
 import { previewChart } from './preview.ts'
-import { releaseOf, wrapperObjects } from './release.ts'
+import { installableRelease, releaseOf, wrapperObjects } from './release.ts'
 
-export async function applyChart(chart: GivenChart, options: ApplyOptions, context: Context): Promise<void> {
+/** Helm's default timeout for a hook. */
+const HELM_TIMEOUT_MS = 5 * 60_000
+
+export async function applyChart(given: GivenChart, options: ApplyOptions, context: Context): Promise<void> {
   const apps = await presentApps(options, context)
-  const name = appNameOf(null, options.name ?? manifestName(chart.name), [])
-  const before = await installableRelease(name, options, context)
+  const name = appNameOf(null, options.name ?? manifestName(given.name), [])
+  const client = context.connect(options)
+  if ((await client.settings()).settings.distribution === 'k0s')
+    throw new CliError('MUSTER_E_REFUSED', NEEDS_K3S.message, NEEDS_K3S.hint)
+  const before = await installableRelease({ name, namespace: options.namespace }, client)
+  const timeoutMs = parseDuration(options.timeout)
+  const timeout = timeoutMs > HELM_TIMEOUT_MS ? `${timeoutMs}ms` : undefined
+  const chart = { ...given, values: given.values.length > 0 ? given.values : before.values, timeout }
   const { namespace } = before
   const listed = apps.find((app) => app.name === name)
   const old = listed && (await checked(listed, options, context))
@@ -54,7 +64,7 @@ export async function applyChart(chart: GivenChart, options: ApplyOptions, conte
     context,
   )
   const archives = await archivesFor(options.image ?? [], rendered, old !== undefined, options, context)
-  const hasLeftovers = !old && (await context.connect(options).routes(APP_ROUTES).hasLeftovers({ app: name }))
+  const hasLeftovers = !old && (await client.routes(APP_ROUTES).hasLeftovers({ app: name }))
   const replaced = fateOf(without(old?.objects ?? [], wrapperObjects(name)), old, others, lacksHeading(name))
   const warnings = [
     ...(hasLeftovers
@@ -90,7 +100,7 @@ export async function applyChart(chart: GivenChart, options: ApplyOptions, conte
   await warnAndAsk(warnings, options, context)
   await bringImages(name, archives, options, context)
   if (!isSame) {
-    await releaseOf({ name, namespace, protect: true }, options, context)
+    await releaseOf({ name, namespace, protect: true }, client)
     await sendManifest(name, text, old?.sha256 ?? null, options, context)
     context.printNote(`Waiting for Helm to ${before.rendered === null ? 'install' : 'upgrade'} ${name}.`)
   }
@@ -101,8 +111,10 @@ export async function applyChart(chart: GivenChart, options: ApplyOptions, conte
     },
   )
   if (options.wait && app.state === 'refused') await explainFailure(name, options, context)
-  const after = await releaseOf({ name, namespace }, options, context)
+  const after = await releaseOf({ name, namespace }, client)
   requireDeployed(app, after)
+  // Without a preview, the images can be checked only now.
+  if (rendered === null) await archivesFor(options.image ?? [], after.rendered, false, options, context)
   await dropUnusedImages(name, after.rendered ?? '', options, context)
   const unused = without(after.withData, after.objects)
   if (unused.length > 0)
@@ -114,33 +126,6 @@ export async function applyChart(chart: GivenChart, options: ApplyOptions, conte
     isSame ? 'is applied, and is unchanged' : 'is applied',
     urls ? readyLines(name, urls, after.objects) : [],
     urls,
-  )
-}
-
-/** Returns the current release, and throws if the cluster cannot safely install a chart with this name. */
-async function installableRelease(
-  name: string,
-  options: ApplyOptions,
-  context: Context,
-): Promise<ReleaseReport> {
-  if ((await context.connect(options).settings()).settings.distribution === 'k0s')
-    throw new CliError('MUSTER_E_REFUSED', NEEDS_K3S.message, NEEDS_K3S.hint)
-  const release = await releaseOf({ name, namespace: options.namespace }, options, context)
-  if (!release.isSupported)
-    throw new CliError(
-      'MUSTER_E_REFUSED',
-      'the Helm controller of this k3s is disabled, or is too old to retry a failed upgrade without deleting data',
-      `upgrade to k3s v1.36.3+k3s1 or later, or ${NEEDS_K3S.hint}`,
-    )
-  if (release.isNameTaken)
-    throw new UsageError(
-      `the HelmChart kube-system/${name} exists, and does not belong to this app`,
-      'choose a different --name',
-    )
-  if ((options.namespace ?? release.namespace) === release.namespace) return release
-  throw new UsageError(
-    `${name} is installed in the namespace ${release.namespace}, and Helm cannot move a release`,
-    'omit --namespace, or choose a different --name to install a second release',
   )
 }
 

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { mkdtempDisposable, readdir, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { basename, join } from 'node:path'
+import { basename, join, relative } from 'node:path'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { packTar, unpackTar } from 'modern-tar'
 import { parse } from 'yaml'
@@ -86,11 +86,14 @@ function formOf(source: string, { repo, version }: ChartOptions): keyof typeof R
 
 const READERS = {
   archive: (source, { checksum }, context) => bytesFrom(source, checksum, context),
-  async folder(source, _, context) {
+  async folder(source, { values = [] }, context) {
     const hint = 'correct the chart; if it lacks dependencies, run `helm dependency build` in its folder'
     const entries = await unpack(await helmArchive(['package', '--', source], hint, context))
+    // Leave out the user's values files, because readers can see the ConfigMap in which k3s stores the archive.
+    const omitted = values.map((path) => relative(source, path)).filter((path) => path !== 'values.yaml')
+    const packed = entries.filter(({ header }) => !omitted.includes(header.name.replace(/^[^/]+\//, '')))
     // Reset the timestamps, so that an unchanged folder gives an unchanged app.
-    const files = entries.map(({ header, data }) => ({
+    const files = packed.map(({ header, data }) => ({
       header: { ...header, mtime: new Date(0) },
       body: data ?? '',
     }))
@@ -108,6 +111,11 @@ const READERS = {
         ['pull', ...referenceArguments(reference)],
         'check the name and the version; a private chart needs `helm registry login` or `helm repo add`',
         context,
+      )
+    if (URL.parse(repo ?? chart)?.username)
+      throw new UsageError(
+        '--pull-in-cluster would show the URL’s credentials to readers',
+        'omit --pull-in-cluster',
       )
     if (EXACT_VERSION.test(version) && (repo !== undefined || chart.startsWith('oci://'))) return reference
     throw new UsageError(

@@ -21,9 +21,21 @@ interface Preview {
 }
 
 const objectsIn = (rendered: string) =>
-  valuesOf(rendered).flatMap((value) =>
-    at(value, 'metadata', 'annotations', 'helm.sh/hook') ? [] : (objectOf(value) ?? []),
-  )
+  valuesOf(rendered).flatMap((value) => {
+    const object = objectOf(value)
+    return object === null ? [] : { object, hook: at(value, 'metadata', 'annotations', 'helm.sh/hook') }
+  })
+
+/** Renders the chart for a cluster that serves the APIs which the release uses. */
+async function render(name: string, chart: Chart, release: ReleaseReport, context: Context) {
+  const apis = objectsIn(release.rendered ?? '').flatMap(({ object: { apiVersion, kind } }) => [
+    apiVersion,
+    `${apiVersion}/${kind}`,
+  ])
+  const flags = ['--skip-tests', ...new Set(apis.map((api) => `--api-versions=${api}`))]
+  const rendered = await renderChart(name, release.namespace, chart, flags, context)
+  return rendered === null ? null : { rendered, objects: objectsIn(rendered) }
+}
 
 export async function previewChart(
   name: string,
@@ -35,31 +47,20 @@ export async function previewChart(
 ): Promise<Preview> {
   if (isSame)
     return { rendered: release.isDeployed ? release.rendered : null, added: [], deleted: [], lines: [] }
-  // An upgrade without values keeps those of the release.
-  const values = chart.values.length > 0 ? chart.values : [JSON.stringify(release.values)]
-  const apis = new Set(
-    objectsIn(release.rendered ?? '').flatMap(({ apiVersion, kind }) => [
-      apiVersion,
-      `${apiVersion}/${kind}`,
-    ]),
-  )
-  const flags = ['--skip-tests', ...[...apis].map((api) => `--api-versions=${api}`)]
   let why = 'helm is not on the PATH'
-  const rendered = await renderChart(name, release.namespace, { ...chart, values }, flags, context).catch(
-    (error: unknown) => {
-      if (dryRun) throw error
-      why = errorText(error)
-      return null
-    },
-  )
-  if (rendered === null) {
+  const result = await render(name, chart, release, context).catch((error: unknown) => {
+    if (dryRun) throw error
+    why = errorText(error)
+    return null
+  })
+  if (result === null) {
     const line = `muster cannot preview the chart: ${why}`
     const isUpgrade = release.objects.length > 0
     if (!isUpgrade && (dryRun || image)) context.printNote(`warning: ${line}`)
     const lines = isUpgrade
       ? [line, 'Helm deletes the objects that the chart no longer has, except its claims.']
       : []
-    return { rendered, added: null, deleted: null, lines }
+    return { rendered: null, added: null, deleted: null, lines }
   }
   const placed = (object: AppObject): AppObject => ({
     ...object,
@@ -67,7 +68,11 @@ export async function previewChart(
   })
   const onlyIn = (these: readonly AppObject[], those: readonly AppObject[]): AppObject[] =>
     these.filter((object) => without([placed(object)], those.map(placed)).length > 0)
-  const wanted = objectsIn(rendered).map(appObjectOf)
+  const { rendered, objects } = result
+  const wanted = objects.flatMap(({ object, hook }) => (hook ? [] : appObjectOf(object)))
+  const recreated = objects.filter(
+    ({ object, hook }) => object.kind === 'PersistentVolumeClaim' && String(hook).includes('upgrade'),
+  )
   const dropped = onlyIn(release.objects, wanted)
   const deleted = without(dropped, [...release.withData, ...release.keptOnUninstall])
   const kept = without(dropped, deleted)
@@ -75,6 +80,7 @@ export async function previewChart(
     ...(deleted.length === 0
       ? []
       : ['The chart no longer has these objects. Helm deletes them:', ...deletionLines(deleted, [])]),
+    ...recreated.map(({ object }) => `The claim ${object.name} is a hook, so each upgrade deletes its data.`),
     ...(kept.length === 0 ? [] : [`The chart no longer has ${objectsText(kept)}, which muster keeps.`]),
   ]
   return { rendered, added: onlyIn(wanted, release.objects), deleted, lines }

@@ -1,7 +1,8 @@
 /** Requests a chart app's Helm release from the daemon. */
 
-import type { Context, SocketOption } from '../../../../cli/framework/context.ts'
-import { CliError } from '../../../../cli/framework/errors.ts'
+import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
+import { NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
+import type { DaemonClient } from '../../../../host/api/client.ts'
 import { DaemonApiError } from '../../../../host/api/errors.ts'
 import { CHART_ROUTES } from '../../api.ts'
 import type { AppObject, AppReport, ReleaseReport, ReleaseRequest } from '../../app-report.ts'
@@ -16,13 +17,9 @@ export const wrapperObjects = (name: string): AppObject[] => [
 export const isChartApp = ({ name, objects }: AppReport): boolean =>
   without(wrapperObjects(name), objects ?? []).length === 0
 
-export async function releaseOf(
-  request: ReleaseRequest,
-  options: SocketOption,
-  context: Context,
-): Promise<ReleaseReport> {
+export async function releaseOf(request: ReleaseRequest, client: DaemonClient): Promise<ReleaseReport> {
   try {
-    return await context.connect(options).routes(CHART_ROUTES).release(request)
+    return await client.routes(CHART_ROUTES).release(request)
   } catch (error) {
     if (!(error instanceof DaemonApiError)) throw error
     throw new CliError(
@@ -31,4 +28,35 @@ export async function releaseOf(
       'charts need a ready server with muster 0.4.0 or later: run the command there, or with --cluster and an operator’s key',
     )
   }
+}
+
+/** Returns the current release, and throws if the cluster cannot safely install a chart with this name. */
+export async function installableRelease(
+  request: ReleaseRequest,
+  client: DaemonClient,
+): Promise<ReleaseReport> {
+  const { name } = request
+  const release = await releaseOf(request, client)
+  if (!release.isSupported)
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      'the Helm controller of this k3s is disabled, or is too old to retry a failed upgrade without deleting data',
+      `upgrade to k3s v1.36.3+k3s1 or later, or ${NEEDS_K3S.hint}`,
+    )
+  if (release.isNameTaken)
+    throw new UsageError(
+      `the HelmChart kube-system/${name} exists, and does not belong to this app`,
+      'choose a different app name with --name, or with `name` in a configuration file',
+    )
+  if (release.isPolicyOverridden)
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      `the HelmChartConfig kube-system/${name} overrides the safe failure policy`,
+      'delete it, or set its spec.failurePolicy to retry',
+    )
+  if ((request.namespace ?? release.namespace) === release.namespace) return release
+  throw new UsageError(
+    `${name} is installed in the namespace ${release.namespace}, and Helm cannot move a release`,
+    'keep that namespace, or choose a different app name to install a second release',
+  )
 }
