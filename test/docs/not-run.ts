@@ -37,6 +37,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'helm list',
   ],
   'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
+  'it needs the Helm controller of the real k3s: test/k3s/charts.test.ts': ['muster app apply ./pihole-'],
   'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
   'it needs running pods: test/k3s/app-wait.test.ts': [
     'muster app apply ./paperless/',
