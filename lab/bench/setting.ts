@@ -31,7 +31,7 @@ export interface Setting {
 
 /** Calls `use` before any daemon starts. */
 export async function withLab<T>(
-  bench: Bench,
+  bench: Pick<Bench, 'program'>,
   hosts: number,
   distribution: ConfigurationOptions['distribution'],
   use: (setting: Setting) => Promise<T>,

@@ -222,7 +222,11 @@ function succeeded({ exitCode, stdout, stderr }: Awaited<ReturnType<LabHost['exe
   return stdout
 }
 
-export function withShop<T>(bench: Bench, parts: RealParts, use: (shop: Shop) => Promise<T>): Promise<T> {
+export function withShop<T>(
+  bench: Pick<Bench, 'program'>,
+  parts: RealParts,
+  use: (shop: Shop) => Promise<T>,
+): Promise<T> {
   return withLab(
     bench,
     3,

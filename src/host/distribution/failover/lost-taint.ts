@@ -14,7 +14,8 @@ import { leaseSchema, type NodeObject, nodeSchema } from '../kubernetes/schemas.
 
 const NO_LEASE = 'none'
 
-async function leaseOf(api: Requests, { metadata }: NodeObject): Promise<string> {
+/** Returns the version of the Node's Lease, which only the kubelet renews. */
+export async function leaseOf(api: Requests, { metadata }: NodeObject): Promise<string> {
   const path = `/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/${encodeURIComponent(metadata.name)}`
   return (await readObject(api, path, leaseSchema))?.metadata.resourceVersion ?? NO_LEASE
 }

@@ -10,6 +10,7 @@ import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type DatastoreError, nothingToSave } from '../datastore-problems.ts'
 import { keptClusterIdWarning } from '../etcd/kept-cluster-id.ts'
+import { RestartHeartbeat } from '../failover/restart-heartbeat.ts'
 import { clearManifests } from '../manifests/files.ts'
 import type { DataState } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
@@ -20,6 +21,7 @@ import { createService } from '../service/create-service.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import { type Launch, type Service, type ServiceManager, serviceManager } from '../service/service.ts'
 import { CONTAINER_GRACE_MS, FAILURES_SHOWN } from '../timing.ts'
+import { connectKubernetes } from './api.ts'
 import { checkClock } from './certificates/expiry.ts'
 import { InvalidCertificateWatch } from './certificates/void-watch.ts'
 import type { Distro, StartContext } from './distro.ts'
@@ -29,7 +31,7 @@ import { checkCgroups } from './machine/cgroups.ts'
 import { findExistingCluster } from './machine/existing-cluster.ts'
 import { readMachineNetwork } from './machine/machine-network.ts'
 import { localDrainer } from './nodes/drain.ts'
-import { type KubernetesPaths, PATH } from './paths.ts'
+import { type KubernetesPaths, PATH, serverUrl } from './paths.ts'
 import { removeBlankCniState } from './power-cut/torn-files.ts'
 import { beginBootstrap, finishBootstrap, isBootstrapUnfinished } from './power-cut/unfinished-bootstrap.ts'
 import { addressMissing, isBootstrapBroken, notServingYet, wrongCa } from './problems/kubernetes-problems.ts'
@@ -127,6 +129,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   readonly #fallback: FallbackGuard
   readonly #stalePods: StalePods
   readonly #restoredNodes: RestoredNodes
+  readonly #heartbeat: RestartHeartbeat
 
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
     const { root, binary, content, serviceManager: chosenManager, ask, releases, count } = options
@@ -141,6 +144,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#fallback = new FallbackGuard(this.kind, paths.state, options.isStandIn === true)
     this.#stalePods = new StalePods(paths.state)
     this.#restoredNodes = new RestoredNodes(distro.hasNode)
+    this.#heartbeat = new RestartHeartbeat({
+      connect: async (address) => connectKubernetes(serverUrl(address), await distro.adminCredentials()),
+      log: options.log,
+    })
     this.#shared = new SharedFiles(content, count)
     this.#target = new ServerToJoin(distro.isReachable)
     this.drainer = localDrainer(
@@ -171,6 +178,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   #exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null {
     const own = this.#ownOrder()
+    if (own?.kind === 'k3s' && own.role === 'server')
+      this.#heartbeat.onExit(reason, own.self.name, own.servers)
     if (isTokenError(reason) && !this.#distro.hasFormerToken(own)) this.#tokens.switchToken()
     // Keep the first exit's error across bootstrap retries, even though each retry resets `failures`.
     const isFirst = failures === 1 && own?.action !== 'initialise'
@@ -508,6 +517,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   stop(): void {
+    this.#heartbeat.stop()
     this.#preparations.stop()
     this.#supply?.stop()
   }

@@ -1,0 +1,86 @@
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { RestartHeartbeat } from '../../../src/host/distribution/failover/restart-heartbeat.ts'
+import { k3sExitReason } from '../../../src/host/distribution/k3s/exit-reason.ts'
+
+const LOST = 'E1226 10:00:00.000000 7 controllermanager.go:413] "leaderelection lost/stopped"'
+const SERVERS = ['a', 'b', 'c'].map((name) => ({ name, address: name }))
+const PRESSURE = { type: 'DiskPressure', status: 'False' }
+
+beforeEach(() => void vi.useFakeTimers({ now: 0, fakeNodeBuiltins: true }))
+afterEach(() => void vi.useRealTimers())
+
+/** Sets up the heartbeat of the server `a`, and records its writes. */
+function setUp() {
+  const cluster = { lease: '1', ready: 'True', reachable: ['a', 'b', 'c'] }
+  const writes: { second: number; server: string; path: string; body: unknown }[] = []
+  const heartbeat = new RestartHeartbeat({
+    log: () => undefined,
+    connect: async (server) => ({
+      close: () => undefined,
+      async request(method, path, body) {
+        if (!cluster.reachable.includes(server)) throw new Error('no route to host')
+        if (method !== 'GET') writes.push({ second: Date.now() / 1_000, server, path, body })
+        return JSON.stringify({
+          metadata: { name: 'a', resourceVersion: path.includes('/leases/') ? cluster.lease : '7' },
+          status: { conditions: [PRESSURE, { type: 'Ready', status: cluster.ready }] },
+        })
+      },
+    }),
+  })
+  onTestFinished(() => heartbeat.stop())
+  const exitAndWait = async (output: string, seconds: number): Promise<void> => {
+    heartbeat.onExit(k3sExitReason(output), 'a', SERVERS)
+    await vi.advanceTimersByTimeAsync(seconds * 1_000)
+  }
+  return { cluster, writes, exitAndWait, seconds: () => writes.map(({ second }) => second) }
+}
+
+it.each([
+  LOST,
+  'E1226 10:00:00.000000 7 server.go:326] "Leaderelection lost"',
+  'time="x" level=fatal msg="leaderelection lost for k3s-etcd"',
+])('updates only the heartbeat time of the Node, through another server, after %s', async (output) => {
+  const { writes, exitAndWait } = setUp()
+  await exitAndWait(output, 1)
+  const conditions = [PRESSURE, { type: 'Ready', status: 'True', lastHeartbeatTime: '1970-01-01T00:00:00Z' }]
+  const body = { metadata: { resourceVersion: '7' }, status: { conditions } }
+  expect(writes).toEqual([{ second: 0, server: 'b', path: '/api/v1/nodes/a/status', body }])
+})
+
+it('tries each other server until the network is back', async () => {
+  const { cluster, writes, exitAndWait } = setUp()
+  cluster.reachable = []
+  await exitAndWait(LOST, 5)
+  cluster.reachable = ['c']
+  await vi.advanceTimersByTimeAsync(2_000)
+  expect(writes).toMatchObject([{ server: 'c' }])
+})
+
+it('stops when the kubelet is back, and starts again after the next lost election', async () => {
+  const { cluster, exitAndWait, seconds } = setUp()
+  await exitAndWait(LOST, 15)
+  cluster.lease = '2'
+  await vi.advanceTimersByTimeAsync(185_000)
+  await exitAndWait(LOST, 1)
+  expect(seconds()).toEqual([0, 10, 200])
+})
+
+it('stops after two minutes without a kubelet, even if k3s keeps losing elections', async () => {
+  const { exitAndWait, seconds } = setUp()
+  for (let exits = 0; exits < 4; exits++) await exitAndWait(LOST, 50)
+  expect(seconds().at(-1)).toBe(110)
+})
+
+it('stops when k3s exits for another reason', async () => {
+  const { exitAndWait, seconds } = setUp()
+  await exitAndWait(LOST, 5)
+  await exitAndWait('panic: invalid database', 60)
+  expect(seconds()).toEqual([0])
+})
+
+it.each(['False', 'Unknown'])('does not change a Node whose readiness is %s', async (ready) => {
+  const { cluster, writes, exitAndWait } = setUp()
+  cluster.ready = ready
+  await exitAndWait(LOST, 60)
+  expect(writes).toEqual([])
+})
