@@ -36,6 +36,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'export KUBECONFIG=$PWD/shop-12.kubeconfig',
     'helm list',
   ],
+  'it needs a rendezvous: test/lab/remote-site.slow.test.ts': ['muster context add shop-12 --rendezvous'],
   'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
   'it needs the Helm controller of the real k3s: test/k3s/charts.test.ts': ['muster app apply ./pihole-'],
   'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
