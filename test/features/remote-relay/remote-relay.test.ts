@@ -1,4 +1,5 @@
 /** The real CLI, relay and remote API on loopback. test/lab/remote-site.slow.test.ts adds real daemons and NAT. */
+
 import { generateKeyPairSync, randomBytes, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,12 +12,15 @@ import { freePort } from '../../../lab/machines/free-port.ts'
 import { saveRelayedContext } from '../../../src/cli/image/access.ts'
 import { readOperatorKey } from '../../../src/cli/operator/operator-key.ts'
 import { changeContexts, readContexts } from '../../../src/cli/sites/contexts-file.ts'
+import { parseMemberAddress } from '../../../src/cli/sites/member-address.ts'
 import { readDiskConfig } from '../../../src/config/image/disk-config.ts'
 import { digest, type NodeId } from '../../../src/core/base/ids.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
 import { deriveKeys, encodeToken, makeToken } from '../../../src/core/base/token.ts'
 import { Registration } from '../../../src/features/remote-relay/registration.ts'
+import { clientOver } from '../../../src/host/api/client.ts'
 import { credentialsOf } from '../../../src/host/api/remote/certificate.ts'
+import { overHttps } from '../../../src/host/api/remote/https-client.ts'
 import { connectRelayed } from '../../../src/host/api/remote/relay-client.ts'
 import {
   answerSchema,
@@ -255,6 +259,29 @@ it('a site can register although another network has filled the rendezvous', asy
   await startServer()
   expect(await register()).toEqual({ kind: 'limit', limit: '--max-machines 8' })
   expect(await status()).toMatchObject(SUCCESS)
+})
+
+it('a read moves on to the next server if the first is not ready', async () => {
+  const { at, me, stopRendezvous } = await setUp()
+  stopRendezvous()
+  const ready = await startMember()
+  ready.lets({ operators: [me.id] })
+  const starting = createServer((await newIdentity()).credentials, (socket) =>
+    socket
+      .on('error', () => undefined)
+      .once('data', () => socket.end('HTTP/1.1 503 Service Unavailable\r\n\r\n')),
+  ).listen(at)
+  onTestFinished(() => void starting.close())
+  await once(starting, 'listening')
+  const transport = overHttps({
+    name: 'shop',
+    addresses: () => [at, parseMemberAddress(ready.address)],
+    credentials: readOperatorKey(me.file).credentials(),
+    isMember: () => true,
+    isServer: () => true,
+    reached: () => undefined,
+  })
+  expect((await clientOver(transport).status()).self.id).toBe(ready.id)
 })
 
 it('any command refreshes an old member list', async () => {

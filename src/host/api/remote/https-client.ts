@@ -48,6 +48,8 @@ const RELAYED_STAGGER_MS = 700
 const DIRECT_BESIDE_RELAY_MS = 5_000
 /** The HTTP status with which a member rejects a client key that it does not know. */
 const UNKNOWN_KEY = 401
+/** The HTTP status of a server whose Kubernetes is not ready. Another server may be able to answer. */
+const NOT_READY = 503
 /** The limit on concurrent handshakes, which stays below the server's limit per client IP. */
 const CONNECTING_MAX = 16
 /**
@@ -102,7 +104,8 @@ export function overHttps(site: ClusterAccess): DaemonTransport {
           bound = { id, address: memberAddressText(address) }
         refused?.destroy()
         left = left.filter((other) => other !== address)
-        if (response.statusCode !== UNKNOWN_KEY || left.length === 0) return response
+        const isNotReady = request.route.method === 'GET' && response.statusCode === NOT_READY
+        if ((response.statusCode !== UNKNOWN_KEY && !isNotReady) || left.length === 0) return response
         refused = response
       }
     },
