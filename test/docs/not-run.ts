@@ -29,7 +29,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'it needs a second cluster: test/lab/recovery.slow.test.ts, test/k3s/disaster.test.ts': [
     'muster snapshot recover',
   ],
-  'it needs the real k3s, kubectl and helm': [
+  'it needs the real k3s, kubectl and helm: test/k3s/remote-access.test.ts': [
     'muster --cluster shop-12 kubectl ',
     'muster --cluster shop-12 kubeconfig --exec',
     'muster --cluster shop-12 forward ',
