@@ -65,7 +65,9 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
       if (object === null)
         return refuse(wrongFileType(text) ?? pasteError(text) ?? noObject(number, document.line))
       objects.push(object)
-      if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object))
+      // The warning about a HelmChart's failure policy concerns data loss, so the limit must not hide it.
+      if (object.apiVersion === 'helm.cattle.io/v1') warnings.unshift(...objectWarnings(item, object))
+      else if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object))
     }
   }
   if (number === 0)

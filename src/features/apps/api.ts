@@ -63,13 +63,21 @@ const containerSchema = z.object({
 })
 
 export const readinessSchema = appStateSchema.pick({ name: true, sha256: true }).extend({
-  /** Why the app is not ready. The list is empty for a ready app. */
+  /** Why the app is not ready. The list is empty for a ready app. `isFinal` marks a Job that has failed. */
   blockers: z
-    .array(z.object({ reason: z.string().max(REASON_MAX), crashed: containerSchema.optional() }))
+    .array(
+      z.object({
+        reason: z.string().max(REASON_MAX),
+        crashed: containerSchema.optional(),
+        isFinal: z.boolean().optional(),
+      }),
+    )
     .max(LISTED_MAX),
   urls: z.array(z.string().max(ENDPOINT_LENGTH_MAX)).max(LISTED_MAX),
   /** The total restart count of the app's containers. */
   restarts: z.number(),
+  /** The app has custom resources, and no pods that could be checked. */
+  isUnknown: z.boolean(),
 })
 export type Readiness = z.infer<typeof readinessSchema>
 

@@ -86,3 +86,7 @@ export const groupOf = (apiVersion: string): string =>
 
 export const objectText = ({ kind, namespace, name }: Omit<AppObject, 'group'>): string =>
   `${kind} ${namespace === null ? '' : `${namespace}/`}${name}`
+
+/** Whether muster cannot check the object's readiness. It can check a HelmChart. */
+export const isCustomResource = ({ group }: AppObject): boolean =>
+  group.includes('.') && !/\.k8s\.io$|^helm\.cattle\.io$/.test(group)

@@ -1,5 +1,7 @@
 /** Determines whether an app is ready. It adds updates, Jobs, claims and crashes to the app health of `muster status`. */
+
 import * as z from 'zod'
+import { CHART_DIGEST } from '../../config/manifest/chart-manifest.ts'
 import { endpointsOf } from '../../core/status/apps/endpoints.ts'
 import { ingressGroupsOf } from '../../core/status/apps/ingress.ts'
 import { judgeApps } from '../../core/status/apps/judge.ts'
@@ -14,12 +16,14 @@ import {
   metadataSchema,
   type Pod,
   section,
+  stringMap,
   text,
 } from '../../host/distribution/kubernetes/schemas.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { toAppPod } from '../../host/observe/health/workload-schemas.ts'
 import type { Readiness } from './api.ts'
-import { type AppObject, objectText } from './app-report.ts'
+import { type AppObject, isCustomResource, objectText } from './app-report.ts'
+import { CONFIG_HASH, revisionsOf } from './charts/release.ts'
 
 type Blocker = Readiness['blockers'][number]
 
@@ -40,6 +44,7 @@ const liveSchema = z.object({
   metadata: metadataSchema.extend({ generation: count }),
   spec: section({
     targetNamespace: text,
+    template: section({ metadata: section({ annotations: stringMap }) }),
     suspend: z.boolean().nullish(),
     updateStrategy: section({ type: text, rollingUpdate: section({ partition: count }) }),
   }),
@@ -80,6 +85,7 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
   return {
     index,
     objects,
+    undeployed: await undeployedCharts(api, objects),
     events: events.sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0)),
     pods: Map.groupBy(
       (await listPods(api, {})).filter((pod) => !pod.isTerminating),
@@ -90,6 +96,26 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
   }
 }
 type ClusterState = Awaited<ReturnType<typeof readCluster>>
+
+const helmJobOf = ({ namespace, name }: LiveObject['metadata']): string =>
+  keyOf('Job', { namespace, name: `helm-install-${name}` })
+
+/** Finds the hand-written HelmCharts whose release is not deployed. For muster's own charts, the app's state shows that. */
+async function undeployedCharts(api: Requests, all: readonly LiveObject[]): Promise<Set<string>> {
+  const found = new Set<string>()
+  for (const { kind, key, metadata, spec } of all) {
+    if (kind !== 'HelmChart' || CHART_DIGEST in metadata.annotations) continue
+    const [newest] = await revisionsOf(api, {
+      ...metadata,
+      namespace: spec.targetNamespace || metadata.namespace,
+    })
+    const job = all.find((each) => each.key === helmJobOf(metadata))
+    // Older k3s versions do not label a revision with the hash of its job.
+    const isCurrent = job?.spec.template.metadata.annotations[CONFIG_HASH]?.includes(newest?.hash ?? '')
+    if (newest?.status !== 'deployed' || !isCurrent) found.add(key)
+  }
+  return found
+}
 
 const ownerKeyOf = (pod: Pod): string =>
   toAppPod(pod).owner ?? keyOf(pod.controller?.kind ?? 'Pod', { ...pod.metadata, ...pod.controller })
@@ -110,7 +136,12 @@ export function readinessOf(
         (pod) => !pod.isFinished || !cluster.health.has(object.key),
       )
       const [cause = { reason }] = candidates.flatMap(podBlockers)
-      return { ...cause, reason: `${objectText({ ...object.metadata, kind: object.kind })}: ${cause.reason}` }
+      const isFinal = conditionOf(object.status.conditions, 'Failed', 'True') !== undefined
+      return {
+        ...cause,
+        isFinal,
+        reason: `${objectText({ ...object.metadata, kind: object.kind })}: ${cause.reason}`,
+      }
     },
   )
   const missing = manifest
@@ -120,6 +151,7 @@ export function readinessOf(
     )
     .map((each) => ({ reason: `${objectText(each)}: it does not exist` }))
   return {
+    isUnknown: pods.length === 0 && manifest.some(isCustomResource),
     blockers: [...missing, ...blockers],
     urls: [...new Set(own.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
     restarts: pods
@@ -134,7 +166,7 @@ function objectsOf(manifest: readonly AppObject[], all: readonly LiveObject[]): 
   const releases = new Set<string>()
   for (const { metadata, spec } of all.filter(({ kind, key }) => kind === 'HelmChart' && keys.has(key))) {
     const namespace = spec.targetNamespace || metadata.namespace
-    const job = keyOf('Job', { ...metadata, name: `helm-install-${metadata.name}` })
+    const job = helmJobOf(metadata)
     releases.add(`${namespace}/${metadata.name}`)
     keys.add(job)
     if (all.some(({ key, status }) => key === job && conditionOf(status.conditions, 'Complete', 'True')))
@@ -153,12 +185,14 @@ function objectsOf(manifest: readonly AppObject[], all: readonly LiveObject[]): 
   )
 }
 
-function whyNotReady(object: LiveObject, { index, health, events }: ClusterState): string | null {
+function whyNotReady(object: LiveObject, { index, health, events, undeployed }: ClusterState): string | null {
   const { kind, key, metadata, spec, status } = object
   const isThis = (other: { namespace: string; name: string }): boolean =>
     fullName(other) === fullName(metadata)
   const condition = (type: string) => conditionOf(status.conditions, type, 'True')
   switch (kind) {
+    case 'HelmChart':
+      return undeployed.has(key) ? 'Helm has not deployed its release' : null
     case 'Job':
       return condition('Complete') || spec.suspend
         ? null

@@ -37,7 +37,7 @@ export function workloadRoutes(
     const cluster = await withApi((api) => readCluster(api, context.status(), context.clock.now()))
     for (const { name, sha256, objects } of reports) {
       if (objects === null || (app !== name && app !== ALL_APPS)) continue
-      const { blockers, urls, restarts } = readinessOf(objects, cluster)
+      const { blockers, urls, ...rest } = readinessOf(objects, cluster)
       const redacted = blockers.map((each) => ({
         ...each,
         reason: context.withoutSecrets(each.reason).slice(0, REASON_MAX),
@@ -45,7 +45,7 @@ export function workloadRoutes(
       yield {
         name,
         sha256,
-        restarts,
+        ...rest,
         urls: urls.slice(0, LISTED_MAX),
         blockers: redacted.slice(0, LISTED_MAX),
       }

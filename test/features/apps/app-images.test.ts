@@ -172,7 +172,12 @@ it('the pull policy is checked for each container that uses an uploaded image', 
     return checkImages([given], JSON.stringify({ kind: 'Pod', spec }), { architectures, isUpdate: true })
   }
   expect(() => check({ image: 'shop' }, 'IfNotPresent')).toThrow(/container init .* would still pull/)
-  expect(() => check({ image: 'shop:2', imagePullPolicy: 'Always' }, 'Never')).toThrow('would still pull')
+  expect(check({ image: 'shop:2', imagePullPolicy: 'Always' }, 'Never')).toEqual([
+    expect.stringContaining('without its registry'),
+  ])
+  expect(check({ image: 'shop:1', args: ['shop:2'] }, 'Never')).toEqual([
+    expect.stringContaining('uses docker.io/library/shop:1'),
+  ])
   expect(check({ image: 'shop:2' }, 'Never')).toEqual([
     expect.stringContaining('created with the tag latest'),
   ])

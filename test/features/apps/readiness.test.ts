@@ -66,7 +66,7 @@ describe('an app', () => {
     const annotations = { 'meta.helm.sh/release-name': 'till', 'meta.helm.sh/release-namespace': 'shop' }
     const deployments = [{ ...TILL, metadata: { ...named('db'), annotations } }, workload('other')]
     expect(await reasons({ deployments, helmcharts: [{ metadata: named('till') }] }, 'HelmChart')).toBe(
-      'Deployment shop/db: it has no pods yet',
+      'Deployment shop/db: it has no pods yet\nHelmChart shop/till: Helm has not deployed its release',
     )
   })
 })
@@ -78,6 +78,7 @@ describe('--wait', () => {
     blockers: [],
     urls: ['http://till.example/'],
     restarts: 0,
+    isUnknown: false,
   }
 
   /** Answers each poll with the next state, and then times out. Returns the URLs or the error, and stderr. */
@@ -114,6 +115,11 @@ describe('--wait', () => {
   it('fails if the readiness is unknown, or the app was changed', async () => {
     expect((await wait()).result).toContain('no server reports')
     expect((await wait(READY, { ...READY, sha256: 'b' })).result).toContain('somebody else changed till')
+  })
+
+  it('fails at once after a Job has failed, because Kubernetes may delete the Job', async () => {
+    const failed = { ...READY, blockers: [{ reason: 'exit 3', isFinal: true }] }
+    expect((await wait(failed, READY, READY, READY, READY)).result).toContain('a Job has failed: exit 3')
   })
 
   it('prints a crash and its log once, without escape sequences', async () => {

@@ -61,6 +61,18 @@ describe('a folder', () => {
   })
 })
 
+it('a Flux Kustomization in kustomization.yaml is a manifest', async () => {
+  const text = 'apiVersion: kustomize.toolkit.fluxcd.io/v1\nkind: Kustomization\nmetadata: {name: a}'
+  expect(await read({ 'kustomization.yaml': text }, ['kustomization.yaml'])).toMatchObject({
+    text,
+    fileName: 'kustomization.yaml',
+  })
+})
+
+it('an empty file on the command line is an error', async () => {
+  await expect(read({ 'a.yaml': map('a'), 'b.yaml': '' }, ['a.yaml', 'b.yaml'])).rejects.toThrow('is empty')
+})
+
 it('a rendered Helm hook for deletion causes a warning', async () => {
   const { notes } = await read({ 'a.yaml': `${map('a')}  annotations: {helm.sh/hook: pre-delete}` })
   expect(notes).toEqual([expect.stringContaining('a Helm hook')])

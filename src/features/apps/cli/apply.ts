@@ -4,6 +4,7 @@ import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { errorText } from '../../../core/base/error-text.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { type AppObject, type AppReport, objectText } from '../app-report.ts'
 import { archiveLine, archivesFor, bringImages, dropUnusedImages } from './app-images.ts'
@@ -166,7 +167,10 @@ async function createNamespace(given: GivenManifest, options: ApplyOptions, cont
     .connect(options)
     .routes(WORKLOAD_ROUTES)
     .createNamespace({ name })
-    .catch(nullFromOlderDaemon)
+    .catch((error: unknown) => {
+      context.printNote(`warning: cannot ensure that the namespace ${name} exists: ${errorText(error)}`)
+      return null
+    })
   if (answer?.isNew) context.printNote(`Created the namespace ${name}.`)
 }
 

@@ -1,9 +1,10 @@
 /** Finds the manifests in a folder like `kubectl apply -f`, and renders a kustomization like `kubectl apply -k`. */
 
-import { readdir } from 'node:fs/promises'
+import { readdir, readFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
+import { readManifest } from '../../../config/manifest/read-manifest.ts'
 import { readConfig } from '../../../config.ts'
 import { runProgram } from '../../../host/base/run-program.ts'
 
@@ -13,13 +14,16 @@ export interface ManifestSource {
   readonly isKustomization?: true
 }
 
-export const KUSTOMIZATION_FILE = /^(kustomization\.ya?ml|Kustomization)$/
+const KUSTOMIZATION_FILE = /^(kustomization\.ya?ml|Kustomization)$/
 const RENDER_MS = 5 * 60_000
 
 /** Expands a command-line argument. Anything but a readable folder is returned as is, and fails when it is read. */
 export async function expand(path: string, recursive: boolean, context: Context): Promise<ManifestSource[]> {
   if (path === '-' || path.includes('://')) return [{ path }]
-  if (KUSTOMIZATION_FILE.test(basename(path))) return [{ path: dirname(path), isKustomization: true }]
+  // A file with the name of a kustomization can also be a manifest, such as a Flux Kustomization.
+  const bytes = KUSTOMIZATION_FILE.test(basename(path)) ? await readFile(path).catch(() => null) : null
+  if (bytes !== null && readManifest(bytes, path).kind === 'error')
+    return [{ path: dirname(path), isKustomization: true }]
   const entries = await readdir(path, { withFileTypes: true }).catch(() => null)
   if (entries === null) return [{ path }]
   if (entries.some(({ name }) => KUSTOMIZATION_FILE.test(name))) return [{ path, isKustomization: true }]

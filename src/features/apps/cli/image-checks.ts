@@ -30,13 +30,16 @@ export function checkImages(
   const used = new Set([...supplied.map(({ image }) => image), ...mentioned.map(fullImageName)])
   const warnings: string[] = []
   for (const { file, archive, platforms } of given) {
+    const mismatches = containers
+      .filter((each) => !supplied.includes(each))
+      .flatMap(({ label, image }) => {
+        const similar = archive.images.find((each) => repositoryOf(each) === repositoryOf(image))
+        return similar === undefined ? [] : `${file.name} has ${similar}, but ${label} uses ${image}`
+      })
+    if (mismatches[0] !== undefined && !archive.images.some((image) => used.has(image)))
+      throw new UsageError(mismatches[0], 'use the same tag in the manifest and in `docker save`')
+    warnings.push(...mismatches)
     for (const [image, built] of platforms) {
-      const users = containers.filter((each) => repositoryOf(each.image) === repositoryOf(image))
-      if (users[0] !== undefined && !users.some((each) => supplied.includes(each)))
-        throw new UsageError(
-          `${file.name} has ${image}, but ${users[0].label} uses ${users[0].image}`,
-          'use the same tag in the manifest and in `docker save`',
-        )
       if (!used.has(image) || architectures.length === 0) continue
       if (!architectures.some((each) => built.includes(each)))
         throw new UsageError(
@@ -56,7 +59,8 @@ export function checkImages(
       )
   }
   for (const { label, image, policy } of supplied) {
-    if (policy === 'Always' || (policy === null && image.endsWith(':latest')))
+    if (policy === 'Always') warnings.push(`${label} cannot start without its registry: ${SET_POLICY}`)
+    if (policy === null && image.endsWith(':latest'))
       throw new UsageError(
         `${label} would still pull ${image} from a registry instead of using the uploaded image`,
         SET_POLICY,

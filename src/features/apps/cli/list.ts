@@ -40,7 +40,8 @@ export function addAppList(app: CliCommand, context: Context): void {
       const apps = reports.map(rowOf).map((row) => {
         const found = known?.apps.find(({ name, sha256 }) => name === row.name && sha256 === row.sha256)
         const waitingFor = found?.blockers.map(({ reason }) => reason) ?? []
-        const ready = found === undefined ? null : row.state === 'applied' && waitingFor.length === 0
+        const isClear = row.state === 'applied' && waitingFor.length === 0
+        const ready = found === undefined || (isClear && found.isUnknown) ? null : isClear
         return { ...row, ready, urls: found?.urls ?? [], waitingFor }
       })
       for (const app of apps.filter(({ reason }) => reason === HELM_FAILED)) {

@@ -1,7 +1,7 @@
 /** Reads, decodes and validates a manifest from files, folders, URLs or stdin. */
 
 import { createReadStream } from 'node:fs'
-import { basename, dirname, resolve } from 'node:path'
+import { basename, resolve } from 'node:path'
 import { proxyAndCa } from '../../../cli/config/release-downloads.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
@@ -11,10 +11,11 @@ import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../../../config/man
 import { fileNameOf, readChecksum } from '../../../config/reading/checksums.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
+import { decodeText } from '../../../host/base/files/text-encoding.ts'
 import { fetchBytes } from '../../../host/downloads/fetch-text.ts'
 import { type AppObject, groupOf } from '../app-report.ts'
 import type { ManifestSource } from './folders.ts'
-import { expand, KUSTOMIZATION_FILE, renderKustomization } from './folders.ts'
+import { expand, renderKustomization } from './folders.ts'
 import { inNamespace } from './namespace.ts'
 
 export interface GivenManifest {
@@ -48,8 +49,9 @@ export async function manifestFrom(
   const found: (readonly ManifestObject[])[] = []
   for (const source of sources) {
     const { bytes, label } = await load(source, checksum, context)
-    // Like kubectl, skip files that contain only comments.
-    if (sources.length > 1 && !/^[ \t\uFEFF]*(?!---)[^#\s]/m.test(bytes.toString())) continue
+    // Like kubectl, skip a folder's files that contain only comments.
+    if (!paths.includes(source.path) && !/^[ \t]*(?!---)[^#\s]/m.test(decodeText(bytes).text ?? 'binary'))
+      continue
     const reading = readManifest(bytes, label)
     if (reading.kind === 'error') throw new UsageError(reading.message, reading.hint)
     for (const { message, hint } of reading.warnings) context.printNote(`warning: ${message} (${hint})`)
@@ -65,15 +67,14 @@ export async function manifestFrom(
       'the manifest contains no Kubernetes objects',
       'to delete an app, use `muster app remove NAME`',
     )
-  const fileName = paths.length === 1 ? nameOf(paths[0] ?? '-') : null
+  const fileName =
+    paths.length === 1 ? nameOf(sources.find((each) => each.isKustomization)?.path ?? paths[0] ?? '-') : null
   return { fileName, text, sha256: sha256Hex(text), objects: objects.map(appObjectOf) }
 }
 
 function nameOf(path: string): string | null {
   if (URL_SCHEME.test(path)) return fileNameOf(path)
-  return path === '-'
-    ? null
-    : basename(resolve(KUSTOMIZATION_FILE.test(basename(path)) ? dirname(path) : path))
+  return path === '-' ? null : basename(resolve(path))
 }
 
 /** Returns the bytes of one source, after verifying the checksum. */

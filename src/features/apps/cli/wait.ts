@@ -9,6 +9,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import { type Readiness, WORKLOAD_ROUTES } from '../api.ts'
 import type { AppObject, AppReport } from '../app-report.ts'
+import { isCustomResource } from '../app-report.ts'
 import { type AppOptions, changedMeanwhile, shown } from './change-app.ts'
 import { objectsText } from './deletions.ts'
 
@@ -51,6 +52,14 @@ export async function untilReady(
       context,
     )
     for (const { reason } of app.blockers) printed.add(reason)
+    const failed = app.blockers.find(({ isFinal }) => isFinal)?.reason
+    if (failed !== undefined)
+      throw new CliError(
+        'MUSTER_E_REFUSED',
+        `${name} is applied, but a Job has failed: ${failed}`,
+        'correct the Job or delete it, and apply the app again',
+        { name, reasons: [failed] },
+      )
   }
   const reasons = last?.blockers.map(({ reason }) => reason) ?? ['no server reports its readiness']
   throw new CliError(
@@ -88,9 +97,7 @@ async function printBlockers(
 }
 
 export function readyLines(name: string, urls: readonly string[], objects: readonly AppObject[]): string[] {
-  const custom = objects.filter(
-    ({ group }) => group.includes('.') && !/\.k8s\.io$|^helm\.cattle\.io$/.test(group),
-  )
+  const custom = objects.filter(isCustomResource)
   const unchecked = custom.length === 0 ? [] : [`Custom resources were not checked: ${objectsText(custom)}`]
   return [
     `${name} is ready${urls.length === 0 ? '' : ' at:'}`,
