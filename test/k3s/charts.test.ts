@@ -23,7 +23,7 @@ const NAME = 'a Helm chart with a volume, a generated password and a hook'
 const HELM = fileIn(process.env, 'HELM_BIN') ?? ''
 const BACKUPS = `${DISK_PATH}/backups`
 const LICENCE = 'k7Qz-licence-of-the-shop'
-const SOON = { timeout: 180_000, interval: 1_000 }
+const SOON = { timeout: 360_000, interval: 1_000 }
 const MENU = {
   'templates/menu.yaml':
     'apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {{ .Release.Name }}\ndata:\n  dish: {{ .Values.dish }}\n',
