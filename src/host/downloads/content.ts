@@ -153,6 +153,15 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     return gone
   }
 
+  /** Copies a file into the store unless it is there. The caller has already protected it from garbage collection. */
+  const ensureCopy = async (sha256: string, path: string): Promise<void> => {
+    // A garbage collection that began before the file was protected may still delete it.
+    await Promise.allSettled(collections)
+    if ((await store.names()).whole.includes(sha256)) return
+    const { found } = await store.adopt(path, sha256, stopping.signal)
+    if (found !== sha256) throw checksumMismatch({ name: basename(path), sha256 }, path, found)
+  }
+
   const begin = (artefact: Artefact, known: BlockIndex | null): ActiveDownload => {
     const { sha256 } = artefact
     const controller = new AbortController()
@@ -230,6 +239,8 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       if (own !== null) return { sha256: basename(path), size: own.bytes, url: null, name: basename(path) }
       const { found, size } = await store.adopt(path, null, stopping.signal)
       adopted.add(found)
+      // The checksum was unknown during the copy, so a garbage collection may have deleted the new file.
+      await ensureCopy(found, path)
       return { sha256: found, size, url: null, name: basename(path) }
     },
     adoptPart: (part) => store.complete(part.sum(), part),
@@ -237,23 +248,21 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       const bytes = Buffer.from(text)
       const sha256 = sha256Hex(bytes)
       withheld.add(sha256)
-      await store.take({ name, sha256, size: bytes.length }, Readable.from([bytes]), stopping.signal)
       adopted.add(sha256)
+      await Promise.allSettled(collections)
+      await store.take({ name, sha256, size: bytes.length }, Readable.from([bytes]), stopping.signal)
       return { sha256, size: bytes.length, url: null, name }
     },
     adoptFromPeer: async ({ name, sha256 }, signal) => {
       withheld.add(sha256)
       adopted.add(sha256)
+      await Promise.allSettled(collections)
       await content.ensure({ name, sha256, size: null, url: null }, { signal })
     },
     withhold: (sha256) => void withheld.add(sha256),
     offer: async (sha256, path) => {
       offered.add(sha256)
-      // A garbage collection that began before this offer may still delete the file.
-      await Promise.allSettled(collections)
-      if ((await store.names()).whole.includes(sha256)) return
-      const { found } = await store.adopt(path, sha256, stopping.signal)
-      if (found !== sha256) throw checksumMismatch({ name: basename(path), sha256 }, path, found)
+      await ensureCopy(sha256, path)
     },
     take: async (artefact, pieces, signal) => {
       return await store.take(artefact, pieces, AbortSignal.any([signal, stopping.signal]))
