@@ -126,7 +126,7 @@ export class Shop {
 
   /** For what is asked again and again: kubectl takes a core for half a second. */
   async read<T>(path: string, schema: z.ZodType<T>): Promise<T> {
-    return schema.parse(JSON.parse((await callAs(this.#anyServer(), ADMINS.k3s, 'GET', path)).text))
+    return schema.parse(JSON.parse((await callAs(await this.#anyServer(), ADMINS.k3s, 'GET', path)).text))
   }
 
   serverCalled(name: string | undefined): LabHost {
@@ -137,12 +137,12 @@ export class Shop {
 
   async kubectl(words: readonly string[], input = '', timeoutMs = 120_000): Promise<string> {
     return succeeded(
-      await this.#anyServer().exec([this.#parts.k3s, 'kubectl', ...words], { input, timeoutMs }),
+      await (await this.#anyServer()).exec([this.#parts.k3s, 'kubectl', ...words], { input, timeoutMs }),
     )
   }
 
   async muster(...words: string[]): Promise<string> {
-    return succeeded(await this.#anyServer().muster(words, { timeoutMs: PATIENCE_MS }))
+    return succeeded(await (await this.#anyServer()).muster(words, { timeoutMs: PATIENCE_MS }))
   }
 
   status() {
@@ -209,11 +209,11 @@ export class Shop {
     return this.#setting.watch.until('all ready', (view) => isReady(view, this.servers.length), PATIENCE_MS)
   }
 
-  #anyServer(): LabHost {
-    const { view } = this.#setting.watch
-    const found = this.servers.find(({ index }) => view.get(index)?.self.stage === 'ready')
-    if (found === undefined) throw new Error('no server is ready')
-    return found
+  /** Waits for a ready server, because heavy disk writes can briefly fail the health checks of all servers. */
+  #anyServer(): Promise<LabHost> {
+    return eventually('a server is ready', () =>
+      this.servers.find(({ index }) => this.#setting.watch.view.get(index)?.self.stage === 'ready'),
+    )
   }
 }
 
