@@ -185,9 +185,12 @@ const baselineAfter = (size: Pick<Snapshot, 'bytes' | 'baseline'>) =>
  */
 async function nextInSeries(server: BackupServer, volume: LocalVolume, signal: AbortSignal) {
   const { record, claim } = volume
-  // The volume's record may be incomplete or stale, for example after a datastore restore. So look up the last backup
-  // in the repositories if the record has no baseline size, and otherwise once a day.
-  const isKnown = record?.baseline !== undefined && !isCheckDue(server, copyIn(server.own, record.copies))
+  // The volume's record may be stale after a datastore restore, and muster 0.3.0 drops the sequence number and baseline
+  // size from it. So look up the last backup in the repositories if either field is missing, and otherwise once a day.
+  const isKnown =
+    record?.serial !== undefined &&
+    record.baseline !== undefined &&
+    !isCheckDue(server, copyIn(server.own, record.copies))
   const [last] = isKnown ? [] : newestFirst((await findBackups(server, claim, signal)).backups)
   // Round down, because restic accepts snapshot times only in whole seconds.
   const at = 1_000 * Math.floor(server.clock.now() / 1_000)
