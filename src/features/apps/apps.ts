@@ -13,6 +13,7 @@ import { fileNameSchema } from '../../core/kubernetes/settings.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { leadsControlPlane, runsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
+import { KubernetesApiError } from '../../host/distribution/kubernetes/api-error.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import { firstResponse, itemFrom, itemsFrom, liveServers } from '../../host/net/rpc/collect.ts'
@@ -99,6 +100,13 @@ export const noApiHere = (message = 'the machine does not run the Kubernetes API
     message,
     'run the command on a server that `muster status` shows as ready',
   )
+
+/** Rethrows an error of the Kubernetes API in the form that reaches the client. */
+export function rethrowForClient(error: unknown): never {
+  throw error instanceof KubernetesApiError
+    ? noApiHere(`Kubernetes: ${error.message.slice(0, REASON_MAX)}`)
+    : error
+}
 
 export function startApps(options: FeatureContext & ReadBackOptions): Apps {
   const { self, driver, members, status, ask, clock } = options
@@ -261,7 +269,7 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
       if (!isServer()) throw noApiHere()
       return await withOwnApi(options, (api) =>
         releaseReport(api, request, readBack.helmErrorOf(request.name)),
-      )
+      ).catch(rethrowForClient)
     },
     hasLeftovers: (name) => answerLeftovers(name).catch(() => askLeftovers(name)),
     problems: () => states().flatMap((app) => (app.state === 'refused' ? [refusedApp(app)] : [])),

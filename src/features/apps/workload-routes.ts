@@ -3,14 +3,14 @@
 import { bindRoutes } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { runsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
-import { KubernetesApiError, nullOnStatus } from '../../host/distribution/kubernetes/api-error.ts'
+import { nullOnStatus } from '../../host/distribution/kubernetes/api-error.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import { LISTED_MAX, type Readiness, readinessSchema, WORKLOAD_ROUTES } from './api.ts'
 import { ALL_APPS, REASON_MAX } from './app-report.ts'
-import { type Apps, noApiHere } from './apps.ts'
+import { type Apps, noApiHere, rethrowForClient } from './apps.ts'
 import { readCluster, readinessOf } from './readiness.ts'
 
 const READINESS_CALL = peerCall({
@@ -27,9 +27,7 @@ export function workloadRoutes(
   apps: Apps,
 ): Required<Pick<Feature, 'routes' | 'peerCalls'>> {
   const withApi = <T>(use: (api: Requests) => Promise<T>): Promise<T> =>
-    withOwnApi(context, use).catch((error: unknown) => {
-      throw error instanceof KubernetesApiError ? noApiHere(error.message.slice(0, REASON_MAX)) : error
-    })
+    withOwnApi(context, use).catch(rethrowForClient)
 
   async function* readHere({ app }: { readonly app: string }): AsyncGenerator<Readiness> {
     if (!runsControlPlane(context)) throw noApiHere()

@@ -75,6 +75,7 @@ export function newRoutes(
   for (const guard of guards) routes.use(guard)
   routes.notFound(() => errorResponse(404, notFound))
   routes.onError((error) => {
+    if (error instanceof PeerCallError) return errorResponse(503, error)
     onFailure?.(error)
     return errorResponse(500, internal)
   })

@@ -3,12 +3,15 @@ import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import type { AppObject, AppReport } from '../../../src/features/apps/app-report.ts'
+import { noApiHere } from '../../../src/features/apps/apps.ts'
 import { appNameOf } from '../../../src/features/apps/cli/app-name.ts'
 import { manifestWarnings } from '../../../src/features/apps/cli/manifest-warnings.ts'
+import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { type CliRunOptions, type CommandResult, run, Screen } from '../../cli/run.ts'
 
@@ -128,6 +131,31 @@ describe('muster app apply', () => {
     lab().daemon.applyAgain = async () => isServer
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
     expect([code, stderr]).toEqual([1, expect.stringContaining(words)])
+  })
+
+  it('suggests --namespace for a missing namespace, and then waits for the next attempt', async () => {
+    const { daemon } = lab()
+    const words = ['apply', fileWith('shop.yaml', HOURS)]
+    becomes('refused', 'namespaces "shop" not found')
+    expect((await app(words)).stderr).toContain('pass `--namespace shop`')
+    const createNamespace = vi
+      .fn(() => ({ isNew: true }))
+      .mockImplementationOnce(() => {
+        throw noApiHere()
+      })
+    const routes = [
+      ...daemon.featureRoutes(),
+      ...bindRoutes({ createNamespace: WORKLOAD_ROUTES.createNamespace }, { createNamespace }),
+    ]
+    daemon.featureRoutes = () => routes
+    await lab().stop()
+    await lab().start()
+    expect((await app([...words, '-n', 'shop'])).stderr).toContain('does not run the Kubernetes API')
+    const stderr = new Screen()
+    const ran = app([...words, '-n', 'shop'], { stderr })
+    await expect.poll(() => stderr.text).toContain('not yet')
+    daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS) }]
+    expect((await ran).code).toBe(0)
   })
 
   it('asks if no server can tell what the app has', async () => {

@@ -143,13 +143,13 @@ async function apply(sources: readonly string[], options: ApplyOptions, context:
     )
   if (!isSame) await warnAndAsk(warnings, options, context)
   await bringImages(name, archives, options, context)
-  await createNamespace(given, options, context)
+  const namespace = await createNamespace(given, options, context)
   if (isSame) await applyAgain(old, options, context)
   else {
     await sendManifest(name, given.text, old?.sha256 ?? null, options, context)
     context.printNote(`Waiting for Kubernetes to apply ${name}.`)
   }
-  const app = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context)
+  const app = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context, namespace)
   await requireWhole(app, missing.length > 0, options, context)
   await dropUnusedImages(name, given.text, options, context)
   const again = lacking(missing, 'got back ') || 'is unchanged'
@@ -159,10 +159,14 @@ async function apply(sources: readonly string[], options: ApplyOptions, context:
   print(message, readyLines(name, urls, given.objects), urls)
 }
 
-/** Creates the namespace of --namespace. If that fails, as on an agent, Kubernetes reports a missing namespace later. */
-async function createNamespace(given: GivenManifest, options: ApplyOptions, context: Context): Promise<void> {
+/** Creates the namespace of --namespace, and returns its name. A failure, as on an agent, is only a warning. */
+async function createNamespace(
+  given: GivenManifest,
+  options: ApplyOptions,
+  context: Context,
+): Promise<string | undefined> {
   const { namespace: name } = options
-  if (name === undefined || !given.objects.some(({ namespace }) => namespace === name)) return
+  if (name === undefined || !given.objects.some(({ namespace }) => namespace === name)) return undefined
   const answer = await context
     .connect(options)
     .routes(WORKLOAD_ROUTES)
@@ -172,6 +176,7 @@ async function createNamespace(given: GivenManifest, options: ApplyOptions, cont
       return null
     })
   if (answer?.isNew) context.printNote(`Created the namespace ${name}.`)
+  return answer === null ? undefined : name
 }
 
 const lacking = (missing: readonly AppObject[], words: string): string =>
@@ -212,10 +217,14 @@ async function requireWhole(
       'run the command again after the deletion has finished; Kubernetes deletes a PersistentVolumeClaim only when no pod uses it',
     )
   if (state === 'applied') return
+  const absent = /namespaces "([a-z0-9-]+)" not found/.exec(reason ?? '')?.[1]
+  const fix = absent
+    ? `add that Namespace to the manifest or pass \`--namespace ${absent}\``
+    : 'correct and reapply the manifest'
   throw new CliError(
     'MUSTER_E_REFUSED',
     `Kubernetes refuses ${name}: ${reason}`,
-    `the manifest’s other objects may have been applied; correct and reapply the manifest, or remove it with \`muster app remove ${name}\``,
+    `the manifest’s other objects may have been applied; ${fix}, or remove it with \`muster app remove ${name}\``,
     { name, reason },
   )
 }

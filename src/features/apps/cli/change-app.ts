@@ -110,6 +110,7 @@ export async function settled(
   doing: string,
   options: AppOptions,
   context: Context,
+  existingNamespace?: string,
 ): Promise<AppReport> {
   const client = context.connect(options)
   const timeoutMs = parseDuration(options.timeout)
@@ -126,7 +127,10 @@ export async function settled(
     const app = apps?.find((each) => each.name === name && each.sha256 === sha256) ?? null
     // If an earlier poll listed this manifest version and the latest poll does not, someone else has changed the app.
     if (app === null && apps !== null && last !== null) throw changedMeanwhile(name)
-    if (app !== null && app.state !== 'pending') return app
+    // An error about a namespace that exists now is from an earlier attempt, which Kubernetes will repeat.
+    const isOutdated =
+      existingNamespace && app?.reason?.includes(`namespaces "${existingNamespace}" not found`)
+    if (app !== null && app.state !== 'pending' && !isOutdated) return app
     if (app?.reason != null && app.reason !== last?.reason) context.printNote(`not yet: ${app.reason}`)
     last = app ?? last
     await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)
