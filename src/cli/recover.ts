@@ -78,7 +78,7 @@ async function recover(options: Options, context: Context): Promise<void> {
   if (proposal === null) {
     const { message, hint } = refused ?? {
       message: 'this machine cannot recover the cluster',
-      hint: '`muster status` shows the state of the cluster',
+      hint: 'run `muster status` to see which servers still work, and repeat the command on one of them',
     }
     throw new CliError('MUSTER_E_REFUSED', message, hint)
   }

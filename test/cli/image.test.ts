@@ -172,5 +172,5 @@ it('serving goes on, and says what it cannot do, with a key of a later release',
   const remarks: string[] = []
   const file = configured(`#cloud-config\nmuster: {token: ${tokenFor(3)}, teleport: true}\n`)
   expect(clusterIn(file, (text) => remarks.push(text))).toBeNull()
-  expect(remarks).toEqual([expect.stringMatching(/muster\.teleport .*cannot show them join/)])
+  expect(remarks).toEqual([expect.stringMatching(/muster\.teleport: .*cannot show them join/)])
 })

@@ -82,7 +82,9 @@ describe('an unknown key', () => {
   })
 
   it('beside `muster:` is an error in a file of muster’s own', () => {
-    expect(faultsIn(`token: ${TOKEN}\n${muster()}`)).toEqual(['1 token: is outside the `muster:` block'])
+    expect(faultsIn(`token: ${TOKEN}\n${muster()}`)).toEqual([
+      '1 token: this key is outside the `muster:` block, so muster cannot use it',
+    ])
     expect(hintIn(`p2p: {}\n${muster()}`)).toBe(
       'a file with Kairos’ blocks must begin with the line #cloud-config',
     )

@@ -23,7 +23,7 @@ it.each([
 
 it.each([
   ['webhook: "https://alerts.example.org/muster"', 'needs key_file too'],
-  ['webhook: "https://ntfy.sh"', 'has no ntfy topic'],
+  ['webhook: "https://ntfy.sh"', 'the webhook URL has no ntfy topic after the host name'],
   ['format: ntfy', 'needs webhook too'],
   [`key_file: ${KEY}`, 'needs webhook too'],
   ['webhook: "https://ntfy.sh/shop", format: mail', 'must be json, ntfy or slack, not "mail"'],

@@ -62,14 +62,17 @@ describe('k0s', () => {
   })
 
   it.each([
-    ['flannel: vxlan', 'flannel: cannot be used when distribution.kind is k0s: k0s comes with kube-router'],
-    ['registry: true', 'registry: cannot be used when'],
-    ['external_db: mysql://root@db/k0s', 'external_db: cannot be used when'],
-    ['kubevip: {eip: 192.0.2.9}', 'kubevip: cannot be used when'],
-    ['replace_args: true', 'replace_args: cannot be used when'],
-    ['agent: {replace_env: true}', 'agent.replace_env: cannot be used when'],
-    ['version: v1.33.10+k3s1', 'version: must be a release of k0s'],
-    ['version: v1.25.16+k0s.0', 'version: is too old: muster needs v1.26.0 and later'],
+    [
+      'flannel: vxlan',
+      'flannel: this key cannot be used when distribution.kind is k0s: k0s comes with kube-router',
+    ],
+    ['registry: true', 'registry: this key cannot be used when'],
+    ['external_db: mysql://root@db/k0s', 'external_db: this key cannot be used when'],
+    ['kubevip: {eip: 192.0.2.9}', 'kubevip: this key cannot be used when'],
+    ['replace_args: true', 'replace_args: this key cannot be used when'],
+    ['agent: {replace_env: true}', 'agent.replace_env: this key cannot be used when'],
+    ['version: v1.33.10+k3s1', 'version: the version must be a release of k0s'],
+    ['version: v1.25.16+k0s.0', 'version: this version is too old: muster needs v1.26.0 and later'],
     ['args: ["--single"]', 'args.0: --single cannot be set here'],
     ['args: ["--token-file=x"]', 'args.0: --token-file cannot be set here'],
     ['args: ["--kubelet-extra-args=--node-ip=1.2.3.4"]', 'args.0: --node-ip cannot be set here'],
@@ -86,7 +89,7 @@ describe('k0s', () => {
       '\n',
     )
     expect(errorsOf([files.write('k3s.yaml', text)]).map(short)).toEqual([
-      '4 muster.distribution.version: must be a release of k3s such as v1.33.10+k3s1, not "v1.36.1+k0s.0"',
+      '4 muster.distribution.version: the version must be a release of k3s such as v1.33.10+k3s1, not "v1.36.1+k0s.0"',
     ])
   })
 

@@ -124,13 +124,16 @@ describe('k3s', () => {
     ],
     [
       'rules: [{names: [a], labels: {a: "b c"}}]',
-      '4 muster.distribution.rules.0.labels.a: is not a valid label value: "b c"',
+      '4 muster.distribution.rules.0.labels.a: this is not a valid label value: "b c"',
     ],
     [
       'rules: [{names: [a], taints: ["gpu"]}]',
       '4 muster.distribution.rules.0.taints.0: must be key:Effect or key=value:Effect with NoSchedule, PreferNoSchedule or NoExecute, not "gpu"',
     ],
-    ['rules: [{names: [a]}]', '4 muster.distribution.rules.0: has neither labels nor taints'],
+    [
+      'rules: [{names: [a]}]',
+      '4 muster.distribution.rules.0: this node rule has neither labels nor taints, so it has no effect',
+    ],
     [
       'rules: [{name: a}]',
       '4 muster.distribution.rules.0.name: unknown key: the entries of this list can have names, role, labels, taints',
@@ -138,11 +141,11 @@ describe('k3s', () => {
     ['kubevip: {eip: vip}', '4 muster.distribution.kubevip.eip: is not an IP address: "vip"'],
     [
       'kubevip: {eip: 10.86.0.9}',
-      '4 muster.distribution.kubevip.eip: is in 10.86.0.0/16, the range of the mesh',
+      '4 muster.distribution.kubevip.eip: this address is in 10.86.0.0/16, the range of the mesh',
     ],
     [
       'kubevip: {interface: eth0}',
-      '4 muster.distribution.kubevip.interface: has no effect without distribution.kubevip.eip',
+      '4 muster.distribution.kubevip.interface: this kube-vip setting has no effect without distribution.kubevip.eip',
     ],
   ])('refuses %s', (line, fault) => {
     expect(faultsIn(line)).toEqual([fault])
@@ -365,7 +368,7 @@ describe('a checksum', () => {
   it.each([
     [
       `{url: "${URL_K3S}"}`,
-      '5 muster.distribution.download.amd64.url: has no checksum: muster verifies every download',
+      '5 muster.distribution.download.amd64.url: this download has no checksum, which muster needs to verify the file',
     ],
     [
       `{url: "https://get.example/other", checksum: "${HASH}  k3s"}`,
@@ -410,7 +413,7 @@ describe('a checksum', () => {
 
   it('is there for every archive, and each has a name of its own', () => {
     expect(faultsIn('images: [{url: "https://get.example/i.tar"}]')).toEqual([
-      '4 muster.distribution.images.0: has no checksum: muster verifies every download',
+      '4 muster.distribution.images.0: this download has no checksum, which muster needs to verify the file',
     ])
     expect(faultsIn(`images: [{checksum: ${HASH}}]`)).toEqual([
       '4 muster.distribution.images.0: has neither url nor name',

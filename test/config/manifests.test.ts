@@ -64,7 +64,10 @@ describe('a manifest', () => {
   })
 
   it.for([
-    ['[{url: "https://get.example/shop.yaml"}]', 'has no checksum: muster verifies every download'],
+    [
+      '[{url: "https://get.example/shop.yaml"}]',
+      'this download has no checksum, which muster needs to verify the file',
+    ],
     ['[{file: shop.yaml, url: "https://get.example/shop.yaml"}]', 'has more than one source'],
     ['[{content: "a: 1"}]', 'has no name'],
     ['[{name: "…", content: "a: 1"}]', 'cannot be named "…"'],

@@ -362,7 +362,7 @@ describe('what this machine needs to know', () => {
     expect(origin.proxies.reveal()).toEqual({ https_proxy: 'http://user:word@proxy' })
     expect(JSON.stringify(origin)).not.toContain('word')
     for (const [path, why] of [
-      [files.write('key.pem', 'no certificate'), 'names a file without a certificate'],
+      [files.write('key.pem', 'no certificate'), 'contains no PEM certificate'],
       ['/nowhere/ca.pem', 'does not exist'],
     ] as const)
       expect(() => read([files.write('muster.yaml', muster(`origin: {ca_file: ${path}}`))])).toThrow(why)
@@ -499,7 +499,7 @@ describe('what is said of the operating system', () => {
     ['{registries: [{host: a.b, username: x}]}', /has a user name without a password/],
     ['{registries: [{host: a.b, password_file: password}]}', /has a password without a user name/],
     ['{registries: [{host: a.b, username: x, password_file: none}]}', /none does not exist/],
-    ['{registries: [{host: a.b, ca_file: DIR/password}]}', /names a file without a certificate/],
+    ['{registries: [{host: a.b, ca_file: DIR/password}]}', /contains no PEM certificate/],
     ['{registries: [{host: "https://a.b"}]}', /is not the host of a registry/],
     ['{registries: [{host: words}]}', /is not the host of a registry/],
     ['{health: [7]}', /must be a command/],

@@ -112,14 +112,14 @@ describe('a cloud-config', () => {
     [
       'oem/a.yaml',
       `#cloud-config\nkairos: {network_token: ${EDGEVPN}}\n`,
-      'is ignored: the block is now called `p2p:`',
+      'this token is ignored: Kairos renamed the `kairos:` block to `p2p:`',
     ],
     [
       'oem/a.yaml',
       '#cloud-config\nconfig_url: http://192.0.2.1/x\n',
-      'points to a remote configuration, but kairos-agent has not passed that configuration to muster',
+      'this key points to a remote configuration, but kairos-agent has not passed that configuration to muster',
     ],
-    ['etc/muster/muster.yaml.txt', muster(), 'is ignored: its name does not end in .yaml'],
+    ['etc/muster/muster.yaml.txt', muster(), 'this file is ignored: its name does not end in .yaml'],
   ])('or a file %s that does not count is named where there is no other', (name, text, message) => {
     const { machine, root } = inPlaces(name, text)
     const [none, why] = errorsOf([], root)

@@ -143,7 +143,7 @@ export function clusterIn(cloudConfig: string, printNote: (text: string) => void
     }
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
-    const why = error.faults.map(({ key, message }) => `${key ?? 'it'} ${message}`).join('; ')
+    const why = error.faults.map(({ key, message }) => `${key ?? 'cloud-config'}: ${message}`).join('; ')
     printNote(
       `this muster version cannot read the image’s configuration (${why}). The machines are still installed, but this command cannot show them joining the cluster. With --dhcp, a machine may be assigned the cluster’s shared address by mistake`,
     )

@@ -104,7 +104,10 @@ async function remove(word: string, options: CommandOptions, context: Context): 
   const { operators, readers } = before
   const key = [...operators, ...readers].find((known) => known === word.trim())
   if (key === undefined)
-    throw new UsageError(`the cluster has no key ${word}`, '`muster operator list` shows the authorized keys')
+    throw new UsageError(
+      `the cluster has no key ${word} among its operator and read-only keys`,
+      '`muster operator list` shows the authorized keys',
+    )
   const others = (keys: readonly NodeId[]): NodeId[] => keys.filter((other) => other !== key)
   const after = { operators: others(operators), readers: others(readers) }
   refuseLockout(operators, after.operators, context)

@@ -128,7 +128,7 @@ export function distributionKeys() {
           context.addIssue({
             code: 'custom',
             path: [name],
-            message: `is not a valid label value: ${shown(value)}`,
+            message: `this is not a valid label value: ${shown(value)}`,
           })
         }
       }

@@ -39,7 +39,7 @@ export function readK0s(
     errors.push({
       ...muster.place(`distribution.${key}`),
       key: `muster.distribution.${key}`,
-      message: `cannot be used when distribution.kind is k0s: ${why}`,
+      message: `this key cannot be used when distribution.kind is k0s: ${why}`,
       hint: 'remove this key, or set distribution.kind to k3s',
     })
   }

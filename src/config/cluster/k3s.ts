@@ -179,8 +179,8 @@ const releaseError = (version: string, kind: KubernetesKind): IssueText | null =
   k3sVersion(version)?.kind === kind
     ? null
     : {
-        message: `must be a release of ${kind} such as ${EXAMPLES[kind]}, not ${shown(version)}`,
-        hint: 'k3s versions contain +k3s, and k0s versions contain +k0s',
+        message: `the version must be a release of ${kind} such as ${EXAMPLES[kind]}, not ${shown(version)}`,
+        hint: 'write the full release name, including its +k3s or +k0s suffix',
       }
 
 /**
@@ -191,7 +191,10 @@ function ageError(version: string): IssueText | null {
   const releases = releasesWith('settings', version)
   const example = EXAMPLES[k3sVersion(version)?.kind ?? 'k0s']
   if (releases === null) return null
-  return { message: `is too old: muster needs ${releases}`, hint: `use a newer release, such as ${example}` }
+  return {
+    message: `this version is too old: muster needs ${releases}`,
+    hint: `use a newer release, such as ${example}`,
+  }
 }
 
 type GivenArguments = {
@@ -264,7 +267,11 @@ export function readImages({ muster, errors }: KubernetesInputs): KubernetesSett
 /** Reports a download that has no checksum. A checksum is required, because the file runs as root on every machine. */
 function missingChecksum(place: ConfigLocation, errors: ConfigIssue[]): [] {
   const hint = 'set `checksum` to the SHA-256 hash, or to the path of the release’s checksum file'
-  errors.push({ ...place, message: 'has no checksum: muster verifies every download', hint })
+  errors.push({
+    ...place,
+    message: 'this download has no checksum, which muster needs to verify the file',
+    hint,
+  })
   return []
 }
 
@@ -283,7 +290,7 @@ function readKubevip(
     if (named !== undefined && !muster.mayBeSet('distribution.kubevip.eip')) {
       errors.push({
         ...muster.place(`distribution.kubevip.${named}`),
-        message: 'has no effect without distribution.kubevip.eip',
+        message: 'this kube-vip setting has no effect without distribution.kubevip.eip',
         hint: 'set eip to the virtual IP address that the servers share',
       })
     }
@@ -292,7 +299,7 @@ function readKubevip(
   if (ipaddr.IPv4.isValid(eip) && overlaps(`${eip}/32`, vpnCidr)) {
     errors.push({
       ...(given.eip === undefined ? kairos.place('kubevip.eip') : muster.place('distribution.kubevip.eip')),
-      message: `is in ${vpnCidr}, the range of the mesh`,
+      message: `this address is in ${vpnCidr}, the range of the mesh`,
       hint: 'use a free address on the network through which clients reach the servers',
     })
   }
@@ -312,7 +319,7 @@ export function readRules({ muster, errors }: KubernetesInputs): KubernetesSetti
       const place = muster.place(`distribution.rules.${index}`)
       errors.push({
         ...place,
-        message: 'has neither labels nor taints',
+        message: 'this node rule has neither labels nor taints, so it has no effect',
         hint: 'add labels or taints, or remove the rule',
       })
     }

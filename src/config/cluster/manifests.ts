@@ -62,7 +62,7 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
     if (file === undefined && content === undefined) {
       if (checksum === undefined)
         return refuse(
-          'has no checksum: muster verifies every download',
+          'this download has no checksum, which muster needs to verify the file',
           'add a checksum key with the SHA-256 of the file',
         )
       const sha256 = readChecksum(checksum, called, at, errors)
@@ -107,7 +107,7 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
   if (duplicate !== undefined)
     errors.push({
       ...muster.place('distribution.manifests'),
-      message: `lists the manifest name ${shown(duplicate.name)} twice`,
+      message: `this key lists the manifest name ${shown(duplicate.name)} twice`,
       hint: 'give each manifest a unique name; to update an existing manifest, use `muster app apply FILE`',
     })
   return all.length === 0 ? {} : { manifests: all }

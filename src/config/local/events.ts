@@ -51,7 +51,11 @@ export function readEvents(inputs: SectionInputs): EventSettings | null {
   const format = given ?? formatAt(webhook, named !== undefined)
   if (format === 'ntfy' && new URL(webhook).pathname === '/') {
     const hint = 'write the URL as in the ntfy app on your phone: https://ntfy.sh/TOPIC'
-    errors.push({ ...muster.place('events.webhook'), message: 'has no ntfy topic', hint })
+    errors.push({
+      ...muster.place('events.webhook'),
+      message: 'the webhook URL has no ntfy topic after the host name',
+      hint,
+    })
     return null
   }
   if (format === 'json' && named === undefined) {

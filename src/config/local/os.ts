@@ -184,7 +184,7 @@ export function readCaCertificates(
   if (found === undefined) return null
   if (found.includes('-----BEGIN CERTIFICATE-----')) return path
   const hint = 'name a PEM file with the certificate of your certificate authority'
-  errors.push({ ...place, message: `names a file without a certificate: ${path}`, hint })
+  errors.push({ ...place, message: `the CA file ${path} contains no PEM certificate`, hint })
   return null
 }
 

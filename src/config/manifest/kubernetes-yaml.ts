@@ -123,7 +123,7 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
     Alias(_, { source, range }) {
       if (anchors.has(source)) return
       errors.push({
-        message: `is not valid YAML at line ${lineOf(range?.[0])}: a value that begins with * must name an anchor`,
+        message: `is not valid YAML at line ${lineOf(range?.[0])}: a value that begins with * is an alias, but no anchor has that name`,
         hint: 'put the value in quotes, such as "*.example.org"',
       })
     },
@@ -131,7 +131,7 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
       if (node.anchor !== undefined) anchors.add(node.anchor)
       if (place === 'key' && isCollection(node))
         errors.push({
-          message: `has a template’s {{ … }} at line ${lineOf(node.range?.[0])}, or another key that is not a string`,
+          message: `has a template’s {{ … }} at line ${lineOf(node.range?.[0])}, or a map or list where YAML expects a key name`,
           hint: 'render the template first; if the braces are intended, put the value in quotes',
         })
       if (place === 'key' || !isScalar(node) || node.type !== 'PLAIN' || node.tag !== undefined) return

@@ -148,7 +148,10 @@ function pasteError(text: string): ManifestIssue | null {
   const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
   const [fence, space] = [text.search(CODE_FENCE), text.search(ODD_SYNTAX)]
   if (fence >= 0)
-    return { message: `has a code fence at line ${lineAt(fence)}`, hint: 'delete the lines with ```' }
+    return {
+      message: `has a code fence at line ${lineAt(fence)}`,
+      hint: 'delete the Markdown ``` lines from the manifest, because they are not YAML',
+    }
   if (space < 0) return null
   return {
     message: `has a no-break space or another unusual space at line ${lineAt(space)}`,

@@ -125,7 +125,7 @@ export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): v
     errors.push({
       ...document.place([key]),
       key: keyText([key]),
-      message: 'is outside the `muster:` block',
+      message: 'this key is outside the `muster:` block, so muster cannot use it',
       hint: hintForStray(key, `must begin with the line #cloud-config${almost}`),
     })
   }

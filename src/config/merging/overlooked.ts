@@ -12,7 +12,7 @@ export function overlookedFiles(root: string): ConfigIssue[] {
     ...misnamed.map((file) => ({
       ...NOWHERE,
       file,
-      message: 'is ignored: its name does not end in .yaml',
+      message: 'this file is ignored: its name does not end in .yaml',
       hint: 'rename the file with the extension .yaml',
     })),
     ...cloud.flatMap((file) => overlookedIn(found(file)) ?? []),
@@ -44,7 +44,7 @@ export function oldToken(document: ConfigDocument): ConfigIssue | null {
   if (typeof block !== 'object' || block === null || !('network_token' in block)) return null
   return {
     ...document.place(['kairos', 'network_token']),
-    message: 'is ignored: the block is now called `p2p:`',
+    message: 'this token is ignored: Kairos renamed the `kairos:` block to `p2p:`',
     hint: 'move the settings to `p2p:`',
   }
 }
@@ -55,7 +55,8 @@ export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
   if (typeof url !== 'string' || url === '') return null
   return {
     ...document.place(['config_url']),
-    message: 'points to a remote configuration, but kairos-agent has not passed that configuration to muster',
+    message:
+      'this key points to a remote configuration, but kairos-agent has not passed that configuration to muster',
     hint: 'start muster with `kairos-agent start`, or write muster’s settings into a file in /oem',
   }
 }

@@ -155,7 +155,7 @@ type Refusal = ErrorDocument['error']
 const tooLarge = (bytesMax: number): Refusal => ({
   code: 'MUSTER_E_API_TOO_LARGE',
   message: `the request is larger than ${bytesMax} bytes`,
-  hint: 'send only the command’s arguments',
+  hint: `reduce the request body to at most ${bytesMax} bytes`,
 })
 
 function badBody({ issues: [issue] }: z.ZodError): Refusal {
@@ -171,7 +171,7 @@ function badBody({ issues: [issue] }: z.ZodError): Refusal {
 const badQuery = ({ issues: [issue] }: z.ZodError): Refusal => ({
   code: 'MUSTER_E_API_QUERY',
   message: `the query is not valid: ${issue?.path.join('.')} ${issue?.message}`,
-  hint: 'pass node=NAME, and for logs age=MS, lines=NUMBER and of=muster, program or all',
+  hint: 'correct the URL’s query parameters: node=NAME selects a machine, and log requests also accept age=MS, lines=NUMBER and of=SOURCE (muster, program or all)',
 })
 
 const notFound: Refusal = {

@@ -52,7 +52,7 @@ export const limitProblem = (limits: readonly string[]): HostProblem => ({
 const someUnreached = (reached: string, unreached: readonly RendezvousStatus[]): HostProblem => ({
   code: 'rendezvous.shut',
   severity: 'info',
-  message: `${reached}, but not ${listed(unreached)}`,
+  message: `${reached}, but these rendezvous servers are unreachable: ${listed(unreached)}`,
   hint: ADDRESSES_HINT,
 })
 
