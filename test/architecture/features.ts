@@ -11,15 +11,15 @@ const RULES = [
   },
   {
     pattern: /\bstatus(?:\(\))?\??\.nodes\b|\bnodes\b[\w\s,]*\}(?: = [\w.#]*status\b|: StatusDocument)/g,
-    // The dashboard displays the status document itself.
-    except: 'src/features/dashboard/',
+    // The dashboard displays the status document itself. App readiness needs each machine's serving checks, which only
+    // the status document has.
+    except: /^src\/features\/(?:dashboard\/|apps\/readiness\.ts$)/,
     message: 'a feature reads the members from context.members()',
   },
 ]
 
 export const featureErrors = (source: SourceFile): RuleViolation[] =>
-  RULES.filter(
-    ({ except }) => DAEMON_CODE.test(source.path) && !(except && source.path.startsWith(except)),
-  ).flatMap(({ pattern, message }) =>
-    [...source.text.matchAll(pattern)].map(({ index }) => violationAt(source, index, message)),
+  RULES.filter(({ except }) => DAEMON_CODE.test(source.path) && !except?.test(source.path)).flatMap(
+    ({ pattern, message }) =>
+      [...source.text.matchAll(pattern)].map(({ index }) => violationAt(source, index, message)),
   )
