@@ -101,7 +101,8 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
       servers.delete(address)
       server.close()
       listenErrors.set(address, error.code ?? error.message)
-      retry ??= clock.sleep(RETRY_MS, closing.signal).then(
+      if (retry !== null) return
+      retry = clock.sleep(RETRY_MS, closing.signal).then(
         () => {
           retry = null
           updateServers()

@@ -18,7 +18,7 @@ import {
   sendMessage,
 } from '../../host/api/remote/relay-protocol.ts'
 import { isSiteProof } from '../../host/api/remote/site-key.ts'
-import { KeyedRateLimits, RateLimit } from '../../host/base/rate-limit.ts'
+import { type KeyedRateLimits, RateLimit } from '../../host/base/rate-limit.ts'
 import { connectionRates, type LimitName } from './limits.ts'
 import type { RelayPolicy, RelayQuota } from './quotas.ts'
 

@@ -79,16 +79,17 @@ export async function applyChart(given: GivenChart, options: ApplyOptions, conte
   ]
   const print = (state: string, more: readonly string[], urls?: readonly string[]): void => {
     const message = `${name} ${state}: chart ${chart.name} ${chart.version} in the namespace ${namespace}`
-    if (!options.json) return context.print([message, ...more].map(shown).join('\n'))
-    context.printJson({
-      ok: true,
-      message,
-      name,
-      sha256,
-      added,
-      deleted: deleted && [...replaced.deleted, ...deleted],
-      urls,
-    })
+    if (!options.json) context.print([message, ...more].map(shown).join('\n'))
+    else
+      context.printJson({
+        ok: true,
+        message,
+        name,
+        sha256,
+        added,
+        deleted: deleted && [...replaced.deleted, ...deleted],
+        urls,
+      })
   }
   if (options.dryRun) {
     if (!isSame) await requireManifestAccepted(name, sha256, options, context)
