@@ -43,7 +43,10 @@ export function chartError({ source, values }: Chart): ManifestIssue | null {
       hint: 'list unneeded files in .helmignore, or let the cluster download the chart: `muster app apply CHART --repo URL --version VERSION --pull-in-cluster`',
     }
   if (Buffer.byteLength(values.join('')) > VALUES_BYTES_MAX)
-    return { message: 'the values are larger than the limit of 512 KiB', hint: 'omit the default values' }
+    return {
+      message: 'the values are larger than the limit of 512 KiB',
+      hint: 'keep only the values that differ from the Helm chart’s defaults',
+    }
   for (const [index, text] of values.entries())
     for (const document of yamlDocuments(text)) {
       const label = values.length === 1 ? 'the values file' : `values file ${index + 1}`

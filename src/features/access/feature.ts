@@ -94,7 +94,7 @@ function forRemoteClient<Request, Result>(
       return errorResponse(403, {
         code,
         message: 'this request needs an authorized key',
-        hint: 'use the remote API',
+        hint: 'run the command with --cluster NAME, which sends it with your key',
       })
     try {
       return await handle(client, request)

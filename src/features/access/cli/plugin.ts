@@ -59,7 +59,7 @@ export async function execKubeconfig(
 function loopbackHost(host: string): string {
   if (isIPv4(host) && host.startsWith('127.')) return host
   throw new UsageError(
-    `${host} is not a loopback address`,
+    `the kubeconfig sets the local proxy’s address to ${host}, which is not a loopback address`,
     'create a new kubeconfig with `muster kubeconfig --exec`',
   )
 }

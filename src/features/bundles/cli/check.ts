@@ -38,6 +38,6 @@ async function check(path: string, { json }: JsonOption, context: Context): Prom
   const { network, at } = bundle
   context.print(bundleTable(bundle).join('\n'))
   context.print(
-    `${context.terminal.good('ok')}: ${sizeText(bundleBytes(bundle))} for ${plain(network)}, made ${at.slice(0, 10)}`,
+    `${context.terminal.good('ok')}: the bundle has ${sizeText(bundleBytes(bundle))} for ${plain(network)}, made ${at.slice(0, 10)}`,
   )
 }

@@ -90,12 +90,12 @@ export class Neighbours {
           message: `packets from this machine ${what[path]} do not reach ${there}: most likely a firewall drops them`,
           hint: hint(`on ${there}`),
         })
-      const here = names((_, { word }) => word.lost.includes(path))
-      if (here !== '')
+      const senders = names((_, { word }) => word.lost.includes(path))
+      if (senders !== '')
         problems.push({
           code: path === 'udp' ? 'firewall.udp-here' : 'firewall.mesh-here',
           severity: 'warning',
-          message: `packets from ${here} ${what[path]} do not arrive here: most likely this machine's firewall drops them`,
+          message: `packets from ${senders} ${what[path]} do not arrive here: most likely this machine's firewall drops them`,
           hint: hint('on this machine'),
         })
     }

@@ -114,7 +114,7 @@ const READERS = {
       )
     if (URL.parse(repo ?? chart)?.username)
       throw new UsageError(
-        '--pull-in-cluster would show the URL’s credentials to readers',
+        '--pull-in-cluster would store the URL’s credentials in a Job that read-only users can see',
         'omit --pull-in-cluster',
       )
     if (EXACT_VERSION.test(version) && (repo !== undefined || chart.startsWith('oci://'))) return reference
