@@ -88,7 +88,7 @@ items:
     ['a wrong indentation', `${HEAD}---\n${HEAD} a: b\n`, /is not valid YAML at line 10/],
     ['a kustomization', 'apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\n', /kustomize/],
     ['a bare kustomization', 'resources: [app.yaml]\n', /kustomize/],
-    ['a compose file', 'services: {web: {image: nginx}}\n', /lacks apiVersion or kind in document 1/],
+    ['a compose file', 'services: {web: {image: nginx}}\n', /is a Docker Compose file/],
     ['a code fence', `\`\`\`yaml\n${HEAD}\`\`\`\n`, /code fence at line 1/],
     ['a no-break space', HEAD.replace('kind: ', 'kind:\u00a0'), /no-break space .* at line 2/],
     ['a web page', '<!DOCTYPE html>\n<html></html>\n', /web page/],

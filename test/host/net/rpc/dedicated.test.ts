@@ -109,7 +109,7 @@ it('answers no machine that the plan lacks, which is told what else works', asyn
   members.shift()
   expect(await server.shutdown(agent.id, ORDER, signal)).toBeNull()
   expect(await server.prepareReset(agent, MARK, signal)).toMatchObject({
-    message: 'agent does not answer',
+    message: 'agent does not answer, so it cannot be reset remotely',
     hint: expect.stringContaining('select the reset entry in its boot menu'),
   })
   expect(heard).toEqual([])
