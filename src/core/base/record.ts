@@ -13,7 +13,7 @@ export const countSchema = z.number().int().min(0).max(MAX_TERM)
 export const termSchema = countSchema.transform(term)
 export const EXPECT_MAX = 512
 export const expectSchema = z.number().int().min(1).max(EXPECT_MAX)
-/** The most machines that can form a cluster together. Bootstrap tolerates one machine more than expected. */
+/** The most machines that can form a cluster together. Bootstrap allows one more than the token specifies. */
 export const FOUNDERS_MAX = EXPECT_MAX + 1
 export const bytesSchema = (max: number) =>
   z.custom<Uint8Array>((value) => value instanceof Uint8Array && value.length <= max, 'bytes')

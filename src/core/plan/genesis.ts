@@ -93,10 +93,10 @@ export const certifiedGenesisSchema = z.strictObject({
 })
 export type CertifiedGenesis = z.infer<typeof certifiedGenesisSchema>
 
-/** Returns how many machines more than expected may take part in bootstrap without the risk of forming two clusters. */
+/** Returns how many machines beyond the token's machine count can bootstrap without risking two clusters. */
 const slackOf = (expect: number): number => (expect === 1 ? 0 : 1)
 
-/** The number of nodes needed to form a cluster: a majority of the expected nodes plus the tolerated extra node. */
+/** The number of nodes needed to form a cluster: a majority of (the token's machine count + tolerated extras). */
 export const bootstrapQuorum = (expect: number): number => majorityOf(expect + slackOf(expect))
 
 const genesisIds = new WeakMap<Genesis, Digest>()

@@ -1,4 +1,4 @@
-/** Serves the readiness of apps on every machine. Container logs and namespaces need a server's kubeconfig. */
+/** Implements the API routes for app readiness (any machine), container logs and namespace creation (servers only). */
 
 import { bindRoutes } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'

@@ -426,7 +426,7 @@ type ConfigCommand = Extract<Command, { verb: 'config' }>
 
 const FIXED = PLAIN_SETTINGS.filter((name) => SETTINGS[name].isFixed)
 
-/** Applies new cluster settings. Manifest changes take effect immediately, and other changes may start a rollout. */
+/** Updates the plan's manifests without a rollout, then passes the other changed settings to `configure`. */
 function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): CommandEffect | CommandRefusal {
   const { k3s } = command.settings
   const settings = k3s == null ? plan.settings : changeManifests(plan, manifestsOf(k3s), seen)

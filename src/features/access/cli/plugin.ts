@@ -91,7 +91,7 @@ export function addProxy(program: Command, context: Context): void {
     .action((host: string, _: unknown, command: Command) => {
       const name = remoteClusterName(context)
       return runProxy(host, async () => {
-        // Reload the context, because its key and members can change while the proxy runs.
+        // Reload the cluster's contexts.yaml entry, because its key and members can change while the proxy runs.
         await chooseCluster(command, name, context)
         return context.connect({}).routes(ACCESS_ROUTES).kubernetesTunnel()
       })

@@ -69,7 +69,7 @@ export async function chartProgress(chart: HelmChart, check: Check): Promise<Cha
   const older = revisions.findIndex((revision) => revision.hash !== hash)
   const own = older < 0 ? revisions : revisions.slice(0, older)
   if (own[0]?.status === 'deployed') {
-    // The pod's log ends with the chart's notes, which often contain passwords, and readers can see pod logs.
+    // The pod's log ends with the chart's notes, which often contain passwords, and read-only keys can read pod logs.
     if (check.isLeader && isComplete(job))
       await check.api.request('DELETE', `${PODS}?${new URLSearchParams(podsOf(job))}`)
     const skipped = await skippedInstallHooks(check.api, chart, own[0])

@@ -89,7 +89,7 @@ const READERS = {
   async folder(source, { values = [] }, context) {
     const hint = 'correct the chart; if it lacks dependencies, run `helm dependency build` in its folder'
     const entries = await unpack(await helmArchive(['package', '--', source], hint, context))
-    // Leave out the user's values files, because readers can see the ConfigMap in which k3s stores the archive.
+    // Leave out the user's values files, because read-only keys can read the ConfigMap in which k3s stores the archive.
     const omitted = values.map((path) => relative(source, path)).filter((path) => path !== 'values.yaml')
     const packed = entries.filter(({ header }) => !omitted.includes(header.name.replace(/^[^/]+\//, '')))
     // Reset the timestamps, so that an unchanged folder gives an unchanged app.

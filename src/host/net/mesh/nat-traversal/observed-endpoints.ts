@@ -69,8 +69,8 @@ class LatestByObserver {
     const former = before === null || before.place === place ? (before?.former ?? null) : before.place
     this.#seen.delete(peer)
     // If this peer sees us at a new public endpoint, other peers' reports of the old endpoint (`former`) may be stale.
-    // Drop them once a second peer confirms the change, because one peer could lie. A single stale report is dropped
-    // without confirmation, because the only peer that could confirm may be offline for hours.
+    // Drop them once a second peer confirms the change, because one peer could lie. If only one other peer still
+    // reports the old endpoint, drop its report right away, because that peer may be offline for hours.
     const isConfirmed = former !== null && [...this.#seen.values()].some((seen) => seen.former === former)
     const past = [...this.#seen].filter(([, seen]) => seen.place === former && seen.at < now)
     if (isConfirmed || past.length === 1) for (const [other] of past) this.#seen.delete(other)
