@@ -5,7 +5,7 @@ import { FAULTS, Scenario } from '../../../sim/volumes/scenario.ts'
 
 it.each([
   [2, ['skew', 'full', 'bucket']],
-  [3, FAULTS],
+  [4, FAULTS],
   // After a clock jump, muster 0.3.0 drops the sequence number from the volume's record, and a restore follows.
   [104, undefined],
 ] as const)('the volume jobs keep rules 18 to 21 in seed %d with the faults %j', async (seed, faults) => {
