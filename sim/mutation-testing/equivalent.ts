@@ -23,7 +23,7 @@ export const equivalents: readonly Equivalent[] = [
   },
   {
     file: 'guarded-commands/queue.ts',
-    at: 'for (const [id, { at }] of errands) if (now - at >= GUARDED_COMMAND_FRESH_MS) errands.delete(id)',
+    at: 'for (const [id, { at }] of lockQueue) if (now - at >= GUARDED_COMMAND_FRESH_MS) lockQueue.delete(id)',
     change: 'boundary: >= → >',
     why: 'a millisecond of four seconds',
   },

@@ -94,7 +94,7 @@ it('says what a registry wants that offers no such login', async () => {
   )
   registry.logins = ['Bearer realm="http://a.example/token"']
   await expect(get({ [registry.host]: as(ROBOT) })).rejects.toThrow(
-    /http:\/\/a\.example\/token, which is not an https/,
+    /http:\/\/a\.example\/token is not an https/,
   )
 })
 
