@@ -68,8 +68,8 @@ export function chartManifest(
     source instanceof Uint8Array ? { chartContent: Buffer.from(source).toString('base64') } : source
   const files = values.length === 0 ? ['{}'] : values
   const digest = sha256Hex(JSON.stringify([chart, files, namespace, timeout, attempt])).slice(0, 16)
-  // k3s updates the Secret and the HelmChart one after the other. With the digest in the keys, a Helm job cannot start
-  // with the chart of one version and the values of another.
+  // Name the values files after the digest. k3s updates the Secret and the HelmChart separately, and with fixed names a
+  // Helm job could start in between, with the chart of one version and the values of another.
   const data = Object.fromEntries(
     files.map((text, index) => [`${digest}-${index}.yaml`, Buffer.from(text).toString('base64')]),
   )
@@ -87,9 +87,10 @@ export function chartManifest(
       spec: {
         targetNamespace: namespace,
         createNamespace: true,
-        // `reinstall` deletes the release with its volumes after a failure, and `abort` also blocks a corrected chart.
+        // The other two policies are unsuitable after a failed upgrade: `reinstall` deletes the release with its
+        // volumes, and `abort` rejects all later upgrades, even to a corrected chart.
         failurePolicy: 'retry',
-        // As with a manifest, the chart overrides changes that were made with kubectl.
+        // Let Helm overwrite fields that were changed with kubectl, instead of failing with a field ownership conflict.
         forceConflicts: true,
         valuesSecrets: [{ name: secret, keys: Object.keys(data) }],
         timeout,

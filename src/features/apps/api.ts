@@ -76,7 +76,7 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
   urls: z.array(z.string().max(ENDPOINT_LENGTH_MAX)).max(LISTED_MAX),
   /** The total restart count of the app's containers. */
   restarts: z.number(),
-  /** The app has custom resources, and no pods that could be checked. */
+  /** True if readiness cannot be determined, because the app has custom resources but no pods of its own. */
   isUnknown: z.boolean(),
 })
 export type Readiness = z.infer<typeof readinessSchema>

@@ -52,18 +52,18 @@ export const leftoversSchema = z.object({ hasLeftovers: z.boolean() })
 const label = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/)
 export const releaseRequestSchema = z.strictObject({
   name: label,
-  /** Where to look for the release if the app has no HelmChart. */
+  /** The namespace in which to look for the Helm release if the app has no HelmChart object. */
   namespace: label.optional(),
-  /** Makes Helm keep the objects of `withData` in all later upgrades. */
+  /** If true, annotates the release's volumes, claims, Namespaces and CRDs so that no Helm upgrade deletes them. */
   protect: z.boolean().optional(),
 })
 export type ReleaseRequest = z.infer<typeof releaseRequestSchema>
 
 /** The Helm release of a chart app. Unlike the app's report, it contains secrets. */
 export const releaseReportSchema = z.object({
-  /** Whether k3s' Helm controller has the failure policy `retry`. */
+  /** Whether k3s' Helm controller supports the failure policy `retry`, which muster needs to install charts. */
   isSupported: z.boolean(),
-  /** Whether a HelmChart of this name belongs to k3s, to another app, or to no app. */
+  /** True if a HelmChart object with the app's name exists, but was not created by this app. */
   isNameTaken: z.boolean(),
   /** Whether a HelmChartConfig replaces the failure policy. */
   isPolicyOverridden: z.boolean(),
@@ -87,6 +87,6 @@ export const groupOf = (apiVersion: string): string =>
 export const objectText = ({ kind, namespace, name }: Omit<AppObject, 'group'>): string =>
   `${kind} ${namespace === null ? '' : `${namespace}/`}${name}`
 
-/** Whether muster cannot check the object's readiness. It can check a HelmChart. */
+/** Whether the object is a custom resource other than a HelmChart. muster cannot check the readiness of those. */
 export const isCustomResource = ({ group }: AppObject): boolean =>
   group.includes('.') && !/\.k8s\.io$|^helm\.cattle\.io$/.test(group)

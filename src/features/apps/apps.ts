@@ -66,7 +66,7 @@ type AppsItem = z.infer<typeof itemSchema>
 
 const POLL_MS = 5_000
 const ASK_MS = { open: 10_000, applied: 5 * 60_000 } as const
-/** The minimum delay between calls, because servers accept one call per second from each member. */
+/** The minimum delay between two peer RPCs to a server, which accepts one call per second from each member. */
 const ASK_AGAIN_MS = 1_500
 const OBJECTS_TIMEOUT_MS = 100_000
 /** How long a list request waits for a running refresh before it returns the cached states. */
@@ -101,7 +101,7 @@ export const noApiHere = (message = 'the machine does not run the Kubernetes API
     'run the command on a server that `muster status` shows as ready',
   )
 
-/** Rethrows an error of the Kubernetes API in the form that reaches the client. */
+/** Rethrows a Kubernetes API error as a PeerCallError, so that the CLI receives its message and a hint. */
 export function rethrowForClient(error: unknown): never {
   throw error instanceof KubernetesApiError
     ? noApiHere(`Kubernetes: ${error.message.slice(0, REASON_MAX)}`)

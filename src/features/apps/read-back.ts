@@ -67,7 +67,7 @@ interface Tracked extends PlannedManifest {
   objects: readonly KnownObject[] | null
   /** True if a user asked to reapply the manifest, and k3s or k0s has not been triggered yet. */
   isWantedAgain: boolean
-  /** Helm's last error for this version of a chart app. It may quote the values, so the verdict omits it. */
+  /** Helm's last error for this version of a chart app. It may quote secret values, so the public status omits it. */
   helmError: string | null
 }
 
@@ -237,7 +237,7 @@ export class ReadBack {
     else if (app.verdict.state === 'applied') app.verdict = { state: 'pending', reason: null }
   }
 
-  /** Returns the verdict on a chart app that Helm has not deployed, and null for every other app. */
+  /** Returns the state and reason of a chart app whose release is not deployed. Returns null for any other app. */
   async #checkChart(app: Tracked, check: ManifestCheck): Promise<Tracked['verdict'] | null> {
     const chart = await readHelmChart(check.api, app.name)
     if (chart?.digest === undefined) return null

@@ -1,4 +1,7 @@
-/** Determines whether an app is ready. It adds updates, Jobs, claims and crashes to the app health of `muster status`. */
+/**
+ * Determines whether an app is ready. In addition to the workload health that `muster status` shows, it checks for
+ * unfinished rolling updates and Jobs, unbound PersistentVolumeClaims and crashing containers.
+ */
 
 import * as z from 'zod'
 import { CHART_DIGEST } from '../../config/manifest/chart-manifest.ts'
@@ -100,7 +103,10 @@ type ClusterState = Awaited<ReturnType<typeof readCluster>>
 const helmJobOf = ({ namespace, name }: LiveObject['metadata']): string =>
   keyOf('Job', { namespace, name: `helm-install-${name}` })
 
-/** Finds the hand-written HelmCharts whose release is not deployed. For muster's own charts, the app's state shows that. */
+/**
+ * Finds the user-written HelmChart objects whose release is not deployed. HelmCharts that muster generated are skipped,
+ * because charts/helm-job.ts checks their releases.
+ */
 async function undeployedCharts(api: Requests, all: readonly LiveObject[]): Promise<Set<string>> {
   const found = new Set<string>()
   for (const { kind, key, metadata, spec } of all) {
@@ -110,7 +116,8 @@ async function undeployedCharts(api: Requests, all: readonly LiveObject[]): Prom
       namespace: spec.targetNamespace || metadata.namespace,
     })
     const job = all.find((each) => each.key === helmJobOf(metadata))
-    // Older k3s versions do not label a revision with the hash of its job.
+    // Check that the current Helm job created the newest revision, by comparing their configuration hashes. Older k3s
+    // versions store no hash in a revision, and then any revision passes.
     const isCurrent = job?.spec.template.metadata.annotations[CONFIG_HASH]?.includes(newest?.hash ?? '')
     if (newest?.status !== 'deployed' || !isCurrent) found.add(key)
   }
@@ -126,7 +133,7 @@ export function readinessOf(
 ): Omit<Readiness, 'name' | 'sha256'> {
   const own = objectsOf(manifest, cluster.objects)
   const pods = own.flatMap(({ key }) => cluster.pods.get(key) ?? [])
-  // The claims of a StatefulSet are not in the manifest.
+  // Also check the PersistentVolumeClaims that the pods mount, because a StatefulSet's claims are not in the manifest.
   const mounted = new Set(pods.flatMap(claimsOf).map((claim) => `${claim} PersistentVolumeClaim`))
   const blockers = [...new Set([...own, ...cluster.objects.filter(({ key }) => mounted.has(key))])].flatMap(
     (object) => {
@@ -171,7 +178,8 @@ function objectsOf(manifest: readonly AppObject[], all: readonly LiveObject[]): 
     keys.add(job)
     if (all.some(({ key, status }) => key === job && conditionOf(status.conditions, 'Complete', 'True')))
       continue
-    // Hooks do not name their release, so all hooks in the namespace count while Helm is running.
+    // Helm's hook objects have no annotation that names their release. While the Helm job runs, treat every install or
+    // upgrade hook in the release's namespace as part of this app.
     for (const { key, metadata: other } of all)
       if (other.namespace === namespace && /install|upgrade/.test(other.annotations['helm.sh/hook'] ?? ''))
         keys.add(key)
@@ -221,7 +229,7 @@ function whyNotReady(object: LiveObject, { index, health, events, undeployed }: 
           each.type === 'LoadBalancer' && index.behind(each).some((one) => group.controllers.includes(one)),
       )
       return balancers.length > 0 && balancers.every(({ addresses }) => addresses.length === 0)
-        ? 'its controller has no address'
+        ? 'the load balancer of its Ingress controller has no address yet'
         : null
     }
     default: {
@@ -259,7 +267,7 @@ function podBlockers(pod: Pod): Blocker[] {
         },
       ]
     const exit = state.terminated ?? lastState.terminated
-    // The kubelet reports the reason `Unknown` for a container that a reboot stopped.
+    // Do not report a container as crashed if a reboot stopped it. The kubelet gives such an exit the reason `Unknown`.
     if (exit == null || exit.reason === 'Unknown') return []
     if (exit.exitCode === 0 && pod.spec.restartPolicy !== 'Always') return []
     const crashed = {

@@ -121,7 +121,7 @@ it('the manifest is not applied while a machine lacks the image', async () => {
 
 it('a dry run changes nothing', async () => {
   const { commands, stdout } = await apply('shop:2', await saved(['shop:2']), { flags: ['--dry-run'] })
-  expect([commands, stdout]).toEqual([[], expect.stringContaining(`${SHOP} would go to all machines`)])
+  expect([commands, stdout]).toEqual([[], expect.stringContaining(`${SHOP} would be copied to all machines`)])
 })
 
 it.each([

@@ -129,7 +129,7 @@ describe('muster app apply without Helm', () => {
     ['only with k3s', 'k0s', {}],
     ['too old to retry', 'k3s', { isSupported: false }],
     ['does not belong to this app', 'k3s', { isNameTaken: true }],
-    ['overrides the safe failure policy', 'k3s', { isPolicyOverridden: true }],
+    ['overrides the failure policy', 'k3s', { isPolicyOverridden: true }],
     ['takes over the existing Helm release', 'k3s', { rendered: '' }],
     ['cannot preview', 'k3s', { objects: [{ group: '', kind: 'Service', namespace: 'shop', name: 'till' }] }],
   ])('stops with "%s"', async ([message, kind, changes]) => {

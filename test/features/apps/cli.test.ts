@@ -242,7 +242,7 @@ describe('a change of the settings', () => {
       'The manifest shop-1-4 is removed, and k0s deletes its objects:',
       '  PersistentVolumeClaim shop/stock, with the data on its volume',
       '  ConfigMap shop/hours',
-      'If shop-1-5 is its next version, give that manifest `name: shop-1-4`.',
+      'If shop-1-5 is the next version of shop-1-4, set `name: shop-1-4` in its entry.',
     ])
   })
 })

@@ -61,7 +61,8 @@ const jobPath = (name: string): string => pathOf('/apis/batch/v1', 'jobs', { nam
 export async function chartProgress(chart: HelmChart, check: Check): Promise<ChartProgress> {
   if (chart.isDeleted) return { kind: 'pending', reason: 'Helm is uninstalling the release' }
   const job = await readObject(check.api, jobPath(`helm-install-${chart.name}`), jobSchema)
-  // The Job belongs to this version of the app if it mounts the values whose keys contain the digest.
+  // Ignore a Job from an earlier version of the app. The current Job mounts values files that are named after the
+  // current chart digest.
   if (job === null || !JSON.stringify(job.spec.template).includes(`"${chart.digest}-`))
     return { kind: 'pending', reason: 'k3s has not started the Helm job' }
   const hash = job.spec.template.metadata.annotations[CONFIG_HASH]?.replace('SHA256=', '').slice(0, 63) ?? ''
@@ -76,22 +77,23 @@ export async function chartProgress(chart: HelmChart, check: Check): Promise<Cha
     if (skipped.length === 0) return { kind: 'deployed' }
     return {
       kind: 'failed',
-      message: `the installation failed, and Helm does not repeat its hooks (${skipped.join(', ')}). Remove the app and apply it again, or accept the release by deleting the Secret ${chart.namespace}/${firstRevisionName(chart.name)}`,
+      message: `the first installation failed, and Helm does not repeat its hooks (${skipped.join(', ')}). To run them, remove the app and apply it again. To keep the release without them, delete the Secret ${chart.namespace}/${firstRevisionName(chart.name)}`,
     }
   }
   const failed = own.filter(({ status }) => status === 'failed')
   if (check.isLeader)
     await paceRetries(job, own[0]?.status === 'failed' && failed.length >= PAUSE_AFTER_FAILURES, check)
   const message = failed[0]?.content().info.description
-  // The Job forces the status of an interrupted revision to `failed`, and then repeats the upgrade.
+  // "status forced" is not a real failure: the Helm job marks an interrupted revision as failed with this description,
+  // and then repeats the upgrade.
   if (message !== undefined && !message.startsWith('status forced')) return { kind: 'failed', message }
   return await podProgress(check.api, job)
 }
 
 /**
- * Spaces out the attempts of a failing chart. If an attempt created a revision, k3s repeats it with its hooks without
- * any delay, so each Job is suspended once. If a completed Job created no revision, k3s never repeats it, so the Job is
- * deleted, and k3s creates a new one.
+ * Controls how often k3s retries a failing chart. After a failure that created a release revision, k3s starts a new Job
+ * at once, which runs the hooks again, so muster suspends each new Job for PAUSE_MS. After a failure that created no
+ * revision, k3s never retries a completed Job, so muster deletes the Job after REPEAT_MS, and k3s recreates it.
  */
 async function paceRetries(job: Job, isFailing: boolean, { api, stalledMs }: Check): Promise<void> {
   const { metadata, spec } = job

@@ -1,4 +1,4 @@
-/** Builds the report on a Helm release for the `app` commands. It contains secrets, so readers cannot request it. */
+/** Builds the report on a Helm release for the `app` commands. It contains secrets, so read-only keys cannot get it. */
 
 import * as z from 'zod'
 import { secretPath } from '../../../host/distribution/kubernetes/api.ts'

@@ -17,7 +17,10 @@ import type { AppObject } from '../app-report.ts'
 import { ClusterObjects } from '../cluster-objects.ts'
 import { contentOf, type WantedObject } from '../manifest-content.ts'
 
-/** The label of a revision, and the annotation of a Helm job's pod, that identifies the job's configuration. */
+/**
+ * The key under which k3s stores the hash of a Helm job's configuration. It is an annotation on the job's pod, and a
+ * label on each release revision that the job creates.
+ */
 export const CONFIG_HASH = 'helmcharts.helm.cattle.io/configHash'
 const RESOURCE_POLICY = 'helm.sh/resource-policy'
 const RELEASE_BYTES_MAX = 32 * 1024 ** 2
@@ -122,9 +125,9 @@ const DATA_KINDS = {
 }
 
 /**
- * Returns the objects with data that the release has ever created. With `protect`, also annotates them so that no
- * upgrade deletes them. A preview could not guarantee this, because a template can depend on the cluster's state.
- * `helm uninstall` ignores the annotation of a live object.
+ * Returns the release's PersistentVolumeClaims, PersistentVolumes, Namespaces and CRDs, including those from earlier
+ * revisions. With `protect`, also annotates them with `helm.sh/resource-policy: keep`, so that no upgrade deletes them.
+ * `helm uninstall` still deletes them, because it reads that annotation only from the chart.
  */
 export async function dataObjects(
   api: Requests,

@@ -38,7 +38,10 @@ const change = (
   drop,
 })
 
-/** Opens the image archives, and rejects any that no pod of the manifest could use. A null manifest is unknown. */
+/**
+ * Opens the image archives, and rejects any that no pod of the manifest could use. That check is skipped if `manifest`
+ * is null, which stands for a Helm chart that could not be rendered.
+ */
 export async function archivesFor(
   paths: readonly string[],
   manifest: string | null,
@@ -70,7 +73,7 @@ export async function archivesFor(
 }
 
 export const archiveLine = ({ archive: { images, size } }: GivenArchive): string =>
-  `${joinNames(images)} would go to all machines: ${inMebibytes(size)}`
+  `${joinNames(images)} would be copied to all machines: ${inMebibytes(size)}`
 
 export async function bringImages(
   app: string,

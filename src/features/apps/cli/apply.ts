@@ -137,7 +137,7 @@ async function apply(sources: readonly string[], options: ApplyOptions, context:
   if (options.dryRun)
     return print(
       isSame
-        ? `${name} is unchanged${lacking(missing, ', and would get back ')}`
+        ? `${name} is unchanged${lacking(missing, ', and applying it would recreate ')}`
         : `${name} would be ${old ? 'updated' : 'added'}: ${count}`,
       [...warnings, ...archives.map(archiveLine)],
     )
@@ -159,7 +159,10 @@ async function apply(sources: readonly string[], options: ApplyOptions, context:
   print(message, readyLines(name, urls, given.objects), urls)
 }
 
-/** Creates the namespace of --namespace, and returns its name. A failure, as on an agent, is only a warning. */
+/**
+ * Creates the namespace given with --namespace, and returns its name. If that fails, for example because an agent has
+ * no Kubernetes API, it prints a warning and returns undefined.
+ */
 async function createNamespace(
   given: GivenManifest,
   options: ApplyOptions,
@@ -200,7 +203,8 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
 }
 
 /**
- * Verifies that the app was fully applied. An object that was still terminating can disappear after a successful apply.
+ * Throws unless the app is applied and all its objects exist. An object that was terminating during the apply can be
+ * missing even though the apply succeeded.
  */
 async function requireWhole(
   app: AppReport,

@@ -127,7 +127,8 @@ export async function settled(
     const app = apps?.find((each) => each.name === name && each.sha256 === sha256) ?? null
     // If an earlier poll listed this manifest version and the latest poll does not, someone else has changed the app.
     if (app === null && apps !== null && last !== null) throw changedMeanwhile(name)
-    // An error about a namespace that exists now is from an earlier attempt, which Kubernetes will repeat.
+    // Keep waiting if the error is "namespace not found" for a namespace that this command has created since.
+    // Kubernetes retries the manifest by itself.
     const isOutdated =
       existingNamespace && app?.reason?.includes(`namespaces "${existingNamespace}" not found`)
     if (app !== null && app.state !== 'pending' && !isOutdated) return app

@@ -20,7 +20,8 @@ const RENDER_MS = 5 * 60_000
 /** Expands a command-line argument. Anything but a readable folder is returned as is, and fails when it is read. */
 export async function expand(path: string, recursive: boolean, context: Context): Promise<ManifestSource[]> {
   if (path === '-' || path.includes('://')) return [{ path }]
-  // A file with the name of a kustomization can also be a manifest, such as a Flux Kustomization.
+  // Treat a kustomization.yaml as input for kustomize only if it is not a valid manifest. A Flux Kustomization object,
+  // for example, often has that file name.
   const bytes = KUSTOMIZATION_FILE.test(basename(path)) ? await readFile(path).catch(() => null) : null
   if (bytes !== null && readManifest(bytes, path).kind === 'error')
     return [{ path: dirname(path), isKustomization: true }]
@@ -68,6 +69,6 @@ function* renderers(env: Context['io']['env']): Generator<[string, ...string[]]>
     )
     for (const binary of [...installed, k3s.bin ?? 'k3s']) yield [binary, 'kubectl', 'kustomize']
   } catch {
-    // A computer without a readable muster configuration has no k3s or k0s from muster either.
+    // The muster configuration is unreadable, so the k3s or k0s binary cannot be located. Skip that renderer.
   }
 }

@@ -45,11 +45,11 @@ export async function openArchive(name: string): Promise<GivenArchive> {
     )
   })
   const platforms = new Map<string, string[]>()
-  // Kubernetes cannot find an image whose name in the OCI index is not fully qualified.
+  // Keep only fully qualified image names, because Kubernetes cannot find an image imported under a short name.
   const named = images.filter(({ image }) => image === fullImageName(image))
   for (const { image, configs } of named) {
     const complete = configs.flatMap((config) => configSchema.safeParse(config).data ?? [])
-    // Skip the attestations that buildx adds with the OS `unknown`.
+    // An image needs at least one real platform. Entries with the OS `unknown` are only buildx attestations.
     if (complete.every(({ os }) => os === 'unknown'))
       throw unfit(
         `is incomplete: it lacks the configuration or the layers of ${image}`,
@@ -100,7 +100,8 @@ function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; configs
       })),
     )
   const blobOf = ({ digest }: Descriptor): unknown => files.get(`blobs/${digest.replace(':', '/')}`)
-  // A multi-platform index also lists the platforms that were not saved.
+  // Collects the image configurations under a descriptor. Platforms with missing layers are skipped, because a
+  // multi-platform index also lists platforms that are not in the archive.
   const configsOf = (descriptor: Descriptor, depth: number): unknown[] => {
     const manifest = manifestSchema.safeParse(blobOf(descriptor)).data
     if (manifest?.layers.every((layer) => blobOf(layer) !== undefined)) return [blobOf(manifest.config)]

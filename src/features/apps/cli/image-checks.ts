@@ -24,8 +24,8 @@ export function checkImages(
   )
   const uploaded = given.flatMap(({ archive }) => archive.images)
   const supplied = containers.filter(({ image }) => uploaded.includes(image))
-  // Operators and charts name images outside of containers. Such a name needs a tag or a slash, so that `name: shop`
-  // does not count as shop:latest.
+  // Image names can also appear outside container specs, for example in custom resources. Such a word counts as an
+  // image only if it has a tag or a slash. Otherwise `name: shop` would match the image shop:latest.
   const mentioned = (manifest.match(/\w[\w./:@-]{0,383}/g) ?? []).filter((word) => /[:/]\w/.test(word))
   const used = new Set([...supplied.map(({ image }) => image), ...mentioned.map(fullImageName)])
   const warnings: string[] = []
@@ -65,7 +65,8 @@ export function checkImages(
         `${label} would still pull ${image} from a registry instead of using the uploaded image`,
         SET_POLICY,
       )
-    // Kubernetes sets the default pull policy only when it creates the object.
+    // An object that was created with the tag `latest` got the default pull policy Always, and keeps that policy when
+    // an update changes the tag.
     if (policy === null && isUpdate)
       warnings.push(
         `if ${label} was created with the tag latest, it still pulls from a registry: ${SET_POLICY}`,

@@ -45,7 +45,8 @@ export function addAppList(app: CliCommand, context: Context): void {
         return { ...row, ready, urls: found?.urls ?? [], waitingFor }
       })
       for (const app of apps.filter(({ reason }) => reason === HELM_FAILED)) {
-        // Readers and agents cannot get the release, and keep the general reason.
+        // Replace the generic failure reason with Helm's error. The request fails for a read-only key and on an agent,
+        // and the list then shows the generic reason.
         const release = await releaseOf({ name: app.name }, client).catch(() => null)
         app.reason = release?.error ?? app.reason
       }
@@ -71,5 +72,10 @@ function rowOf(app: AppReport) {
   const missing = straysOf(app, 'deleted')
   if (missing.length === 0)
     return { name, sha256, state: sha256 === NO_OBJECTS_SHA256 ? 'removing' : state, reason }
-  return { name, sha256, state: 'incomplete', reason: `it lacks ${objectsText(missing)}: apply it again` }
+  return {
+    name,
+    sha256,
+    state: 'incomplete',
+    reason: `the app lacks ${objectsText(missing)}: apply the app again`,
+  }
 }

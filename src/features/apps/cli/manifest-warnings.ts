@@ -73,7 +73,7 @@ export async function manifestWarnings(
     const keep =
       renamed === undefined
         ? []
-        : [`If ${renamed.name} is its next version, give that manifest \`name: ${name}\`.`]
+        : [`If ${renamed.name} is the next version of ${name}, set \`name: ${name}\` in its entry.`]
     if (current.distribution !== 'k0s')
       return [
         `The manifest ${name} is removed, and k3s leaves its objects. \`muster app remove ${name}\` would delete them.`,

@@ -5,7 +5,10 @@ import { at } from '../../../config/manifest/object-checks.ts'
 import { type ManifestObject, objectOf, valuesOf } from '../../../config/manifest/read-manifest.ts'
 import { groupOf, objectText } from '../app-report.ts'
 
-/** Common cluster-scoped kinds as GROUP/KIND. The list may be incomplete, because k3s and k0s ignore a needless namespace. */
+/**
+ * Common cluster-scoped kinds as GROUP/KIND, which get no namespace. A kind that is missing here does no harm, because
+ * k3s and k0s ignore the namespace of a cluster-scoped object.
+ */
 const CLUSTER_SCOPED =
   /^(.*\.k8s\.io)?\/(Namespace|Node|PersistentVolume|ClusterRole(Binding)?|CustomResourceDefinition|APIService|CSIDriver|\w+Class|\w+WebhookConfiguration|\w+AdmissionPolicy(Binding)?)$/
 

@@ -56,7 +56,9 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     }
     const names = apps.map((each) => each.name)
     const hint =
-      names.length === 0 ? 'this cluster has none: nothing needs to be done' : nearest(name, names, 'apps')
+      names.length === 0
+        ? 'this cluster has no apps, so there is nothing to remove'
+        : nearest(name, names, 'apps')
     throw new CliError('MUSTER_E_REFUSED', `there is no app named ${name}`, hint)
   }
   const others = apps.filter((each) => each !== app)
@@ -65,7 +67,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   const ofRelease = release === null ? [] : without(release.objects, release.keptOnUninstall)
   const fate = fateOf(
     [...ofRelease, ...(app.objects ?? [])],
-    // Helm also deletes the objects that another app has taken over.
+    // For a chart, skip the check for objects that another app now owns, because `helm uninstall` deletes those too.
     release === null ? await checked(app, options, context) : app,
     others,
     heading,

@@ -14,7 +14,10 @@ import { type AppOptions, changedMeanwhile, shown } from './change-app.ts'
 import { objectsText } from './deletions.ts'
 
 const POLL_MS = 2_000
-/** The app must be ready in this many polls in a row, because a crashing container without a probe is briefly ready. */
+/**
+ * The number of consecutive polls in which the app must be ready. One poll is not enough, because a crashing container
+ * without a readiness probe is briefly ready after each start.
+ */
 const STABLE_POLLS = 4
 
 /** Waits until the app is ready, and returns its URLs. Each reason for waiting is printed once, when it appears. */

@@ -114,7 +114,7 @@ export async function applyChart(given: GivenChart, options: ApplyOptions, conte
   if (options.wait && app.state === 'refused') await explainFailure(name, options, context)
   const after = await releaseOf({ name, namespace }, client)
   requireDeployed(app, after)
-  // Without a preview, the images can be checked only now.
+  // If the chart could not be rendered locally, check the --image archives against the objects that Helm deployed.
   if (rendered === null) await archivesFor(options.image ?? [], after.rendered, false, options, context)
   await dropUnusedImages(name, after.rendered ?? '', options, context)
   const unused = without(after.withData, after.objects)
@@ -130,7 +130,10 @@ export async function applyChart(given: GivenChart, options: ApplyOptions, conte
   )
 }
 
-/** Checks the release too, because a server with an older muster reports a chart as applied before Helm has run. */
+/**
+ * Throws unless the app is applied and its Helm release is deployed. The app's state alone is not enough, because
+ * muster 0.3.0 reports a chart as applied before Helm has run.
+ */
 function requireDeployed({ name, state, reason }: AppReport, { isDeployed, error }: ReleaseReport): void {
   if (state === 'applied' && isDeployed) return
   const why = error ?? reason

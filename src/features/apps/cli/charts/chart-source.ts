@@ -92,7 +92,7 @@ const READERS = {
     // Leave out the user's values files, because read-only keys can read the ConfigMap in which k3s stores the archive.
     const omitted = values.map((path) => relative(source, path)).filter((path) => path !== 'values.yaml')
     const packed = entries.filter(({ header }) => !omitted.includes(header.name.replace(/^[^/]+\//, '')))
-    // Reset the timestamps, so that an unchanged folder gives an unchanged app.
+    // Reset the file timestamps, so that packaging an unchanged folder gives the same checksum and causes no upgrade.
     const files = packed.map(({ header, data }) => ({
       header: { ...header, mtime: new Date(0) },
       body: data ?? '',

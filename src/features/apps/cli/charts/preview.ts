@@ -11,7 +11,7 @@ import { deletionLines, objectsText, without } from '../deletions.ts'
 import { appObjectOf } from '../manifest-source.ts'
 import { renderChart } from './chart-source.ts'
 
-/** The first three fields are null if the chart could not be rendered. */
+/** The predicted effect of applying a chart. `rendered`, `added` and `deleted` are null if rendering failed. */
 interface Preview {
   readonly rendered: string | null
   readonly added: readonly AppObject[] | null
@@ -26,7 +26,10 @@ const objectsIn = (rendered: string) =>
     return object === null ? [] : { object, hook: at(value, 'metadata', 'annotations', 'helm.sh/hook') }
   })
 
-/** Renders the chart for a cluster that serves the APIs which the release uses. */
+/**
+ * Renders the chart locally. The API versions of the installed release's objects are passed to Helm as available,
+ * because templates may omit objects whose API seems to be missing.
+ */
 async function render(name: string, chart: Chart, release: ReleaseReport, context: Context) {
   const apis = objectsIn(release.rendered ?? '').flatMap(({ object: { apiVersion, kind } }) => [
     apiVersion,
@@ -58,7 +61,7 @@ export async function previewChart(
     const isUpgrade = release.objects.length > 0
     if (!isUpgrade && (dryRun || image)) context.printNote(`warning: ${line}`)
     const lines = isUpgrade
-      ? [line, 'Helm deletes the objects that the chart no longer has, except its claims.']
+      ? [line, 'Helm deletes any objects that are no longer in the chart, except PersistentVolumeClaims.']
       : []
     return { rendered: null, added: null, deleted: null, lines }
   }
@@ -80,8 +83,13 @@ export async function previewChart(
     ...(deleted.length === 0
       ? []
       : ['The chart no longer has these objects. Helm deletes them:', ...deletionLines(deleted, [])]),
-    ...recreated.map(({ object }) => `The claim ${object.name} is a hook, so each upgrade deletes its data.`),
-    ...(kept.length === 0 ? [] : [`The chart no longer has ${objectsText(kept)}, which muster keeps.`]),
+    ...recreated.map(
+      ({ object }) =>
+        `The PersistentVolumeClaim ${object.name} is a Helm hook, so each upgrade deletes its data.`,
+    ),
+    ...(kept.length === 0
+      ? []
+      : [`The chart no longer has ${objectsText(kept)}. The upgrade does not delete these objects.`]),
   ]
   return { rendered, added: onlyIn(wanted, release.objects), deleted, lines }
 }

@@ -8,7 +8,7 @@ import { CHART_ROUTES } from '../../api.ts'
 import type { AppObject, AppReport, ReleaseReport, ReleaseRequest } from '../../app-report.ts'
 import { without } from '../deletions.ts'
 
-/** Returns the objects in the manifest of a chart app. */
+/** Returns the two objects that muster generates for a chart app: the Secret with the values, and the HelmChart. */
 export const wrapperObjects = (name: string): AppObject[] => [
   { group: '', kind: 'Secret', namespace: 'kube-system', name: `${name}-chart-values` },
   { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'kube-system', name },
@@ -51,7 +51,7 @@ export async function installableRelease(
   if (release.isPolicyOverridden)
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `the HelmChartConfig kube-system/${name} overrides the safe failure policy`,
+      `the HelmChartConfig kube-system/${name} overrides the failure policy "retry", which muster needs to upgrade the chart safely`,
       'delete it, or set its spec.failurePolicy to retry',
     )
   if ((request.namespace ?? release.namespace) === release.namespace) return release
