@@ -87,5 +87,5 @@ it('a site behind NAT stays reachable, and errors name the failed part', {
   await untilStatus('the uplink is back', /2 of 3 machines/)
 
   await outputOf(other.muster(['operator', 'remove', key, '--yes']))
-  await untilStatus('the key was removed', /shop is online, but this key belongs to no operator/)
+  await untilStatus('the key was removed', /shop is online, but this key is not authorized/)
 })

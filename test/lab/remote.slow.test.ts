@@ -57,7 +57,7 @@ it('from the first key to its end', { timeout: 4 * PATIENCE_MS }, async () => {
   const stranger = await meet('shop', 'boss.pem', ['--yes'])
   expect([stranger.exitCode, stranger.stderr]).toEqual([
     1,
-    expect.stringContaining('no operator or reader of the cluster'),
+    expect.stringContaining('is not authorized for the cluster'),
   ])
 
   await done(first.muster(['operator', 'add', boss, '--yes']))

@@ -84,7 +84,8 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
 }
 
 /**
- * Saves a context that reaches the image's machines through their rendezvous, and returns a note for the user.
+ * Adds the image's cluster to the user's contexts.yaml, so that `muster --cluster NAME` reaches the machines through
+ * their rendezvous server. Returns a note for the user.
  * @param keyFile the key that {@link admit} added to the image, if any
  */
 export async function saveRelayedContext(
@@ -102,7 +103,7 @@ export async function saveRelayedContext(
   const save = (site: Partial<ClusterContext>) =>
     changeContextsOf(person, () => ({ sites: new Map([[network, site]]) }))
   if (Object.keys(known?.members ?? {}).length > 0) {
-    // The running machines keep their old rendezvous until they get this image.
+    // Keep the saved rendezvous addresses too, because the cluster uses them until it is upgraded to the new image.
     await save({
       rendezvous: [...new Set([...(known?.rendezvous ?? []), ...rendezvous])].slice(-RENDEZVOUS_MAX),
     })

@@ -20,7 +20,7 @@ import { changeContextsOf, type Person } from '../sites/person.ts'
 
 /** The remote access settings in a disk image. */
 export interface ClusterAccess extends ClusterOnDisk {
-  /** The public keys of operators and readers. */
+  /** The public operator keys and read-only keys. */
   readonly keys: readonly NodeId[]
   /** The port of the remote API, or 0 if the machines do not listen for it. */
   readonly port: number
@@ -105,7 +105,7 @@ export class FirstContext {
     const { token, address, port, rendezvous } = this.#cluster
     const before = this.#trusted.get(member.id)
     const isChanged = before?.ip !== member.ip || before.role !== member.role
-    // Only servers register at a rendezvous, so all of them are saved.
+    // Save every server if the cluster uses a rendezvous, because the CLI can connect only to server IDs that it knows.
     const isRelayed = rendezvous.length > 0 && member.role === 'server'
     const isFull = !isRelayed && this.#trusted.size >= FIRST_MEMBERS_MAX && !this.#trusted.has(member.id)
     const key =
@@ -132,7 +132,7 @@ export class FirstContext {
   #at = (host: string): string[] =>
     this.#cluster.port === 0 ? [] : [memberAddressText({ host, port: this.#cluster.port })]
 
-  /** Reads this cluster's context. Throws if contexts.yaml or the entry is invalid. */
+  /** Reads this cluster's entry in contexts.yaml. Throws if the file or the entry is invalid. */
   #site(): ClusterContext | undefined {
     const { all, faulty } = readContexts(this.#person.contexts)
     const entryError = faulty.get(this.#cluster.token.network)

@@ -20,7 +20,7 @@ export interface RemoteCluster {
 }
 
 const SEEN_MS = 60_000
-/** A rendezvous finds servers by ID, so any command refreshes a member list that is older than this. */
+/** Commands refresh the saved member list at this age, because a rendezvous connects only to known server IDs. */
 const REFRESH_MS = 3_600_000
 
 export const readKeyOf = (site: ClusterContext): OperatorKey => readOperatorKey(expandHome(site.key))
@@ -53,7 +53,7 @@ export function remoteClusterOf(
       known = { ...known, reached: memberAddressText(address) }
     },
   })
-  /** Refreshes the members before the first request. The site ID is trusted only while no member is known. */
+  /** Updates the member list before the first request. If the list is empty, asks the rendezvous for the servers. */
   const learnMembers = async ({ route }: ApiRequest, signal: AbortSignal): Promise<void> => {
     if (rendezvous.length === 0) return
     if (site.site !== undefined && Object.keys(site.members).length === 0) {
@@ -115,7 +115,7 @@ export function remoteClusterOf(
   return { name, key, client: { ...client, status: asking, order }, learnt: () => known }
 }
 
-/** Returns the context fields that muster learns from the cluster, as opposed to those that the user sets. */
+/** Returns the fields of a contexts.yaml entry that muster learns from the cluster, and that users do not set. */
 export const learntPart = ({ shared, members, reached, seen }: ClusterContext): Partial<ClusterContext> => ({
   shared,
   members,
@@ -135,7 +135,7 @@ export function withStatus(
   const members = nodes.filter(({ role }) => role !== 'pending')
   const list = members.map(({ id, name, role }) => [id, { name, server: role === 'server' }] as const)
   const seen = now.toISOString()
-  // A server that was reached through a rendezvous for the first time was known only by its ID.
+  // If the last used address has the form "SERVER-ID via RENDEZVOUS", replace the ID with the server's name.
   const reached =
     site.reached?.replace(/^\w+(?= via )/, (id) => members.find((each) => each.id === id)?.name ?? id) ?? null
   return cluster.id === null || list.length === 0

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { boundedText, get, type RouteTable } from '../../host/api/route.ts'
 
 export const CERTIFICATE_LIFETIME_MS = 60 * 60_000
-/** The tolerated difference between the clock of the issuing server and the clock of an API server. */
+/** Client certificates are backdated by this much, so that API servers whose clocks are behind accept them. */
 export const CLOCK_SKEW_MS = 10 * 60_000
 
 const label = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/)
@@ -33,7 +33,7 @@ export const ACCESS_ROUTES = {
     answer: z.object({ cert: z.string(), key: z.string(), warning: z.string().nullable() }),
     isSecret: true,
   }),
-  /** Connects to an API server, which authenticates the client itself. */
+  /** Opens a TCP tunnel to a Kubernetes API server. The client must still authenticate to Kubernetes through it. */
   kubernetesTunnel: get('/v1/kubernetes/tunnel', 'kubernetes', { ...ON_SERVER, isTunnel: true }),
   forward: get('/v1/forward', 'forward', { ...ON_SERVER, request: targetSchema, isTunnel: true }),
 } satisfies RouteTable

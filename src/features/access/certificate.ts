@@ -16,10 +16,10 @@ export async function issueCertificate(
   { user, group }: { readonly user: string; readonly group: string },
   now: number,
 ): Promise<KeyCredentials> {
-  // The file of a custom CA holds a chain, which starts with the signing certificate.
+  // If the cluster has a custom CA, the .crt file holds a chain. Use only its first certificate, which is the issuer.
   const ca = new x509.X509Certificate(new X509Certificate(await readFile(`${caPath}.crt`)).toString())
   const caKey = createPrivateKey(await readFile(`${caPath}.key`)).export({ type: 'pkcs8', format: 'der' })
-  // k3s uses ECDSA, and k0s uses RSA.
+  // Take the signature algorithm from the CA's key, which is ECDSA on k3s and RSA on k0s.
   const signingAlgorithm = { ...ca.publicKey.algorithm, hash: 'SHA-256' }
   const pair = await crypto.subtle.generateKey({ name: 'ECDSA', namedCurve: 'P-256' }, true, [
     'sign',

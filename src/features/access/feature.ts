@@ -21,7 +21,10 @@ interface AccessContext
 /** The CA that the API server trusts for client certificates, relative to the data directory. */
 const CLIENT_CA = { k3s: 'server/tls/client-ca', k0s: 'pki/ca' }
 
-/** The rate limit per key on certificates and API tunnels, which keeps a reader from flooding the server and its log. */
+/**
+ * Each client key may request this many Kubernetes certificates and API connections per second. Otherwise the holder of
+ * a read-only key could overload the server and flood its audit log.
+ */
 const REQUESTS_PER_SECOND = 4
 const REQUESTS_BURST = 200
 const tooOften = (): Response =>
@@ -40,7 +43,8 @@ export function accessFeature(context: AccessContext): Feature {
     }),
     credential: forRemoteClient(async ({ id, role }) => {
       if (!limits.take(id, context.clock.monotonic())) return tooOften()
-      // If the local API server is down, the tunnel uses another one, and the binding normally exists already.
+      // Issue the certificate even if the ClusterRoleBinding cannot be checked because the local API server is down.
+      // The binding usually exists already, and the client can use another server's API.
       const warning = await withOwnApi(context, (api) =>
         ensureBinding(api, role).then(
           () => null,

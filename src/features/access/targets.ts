@@ -30,7 +30,7 @@ export function machineAddress(members: readonly ClusterMember[], name: string, 
       `the cluster has no machine named ${name}`,
       'use a name from `muster node list`, or svc/NAME for a Service',
     )
-  // Without a mesh, another device on the LAN may have taken over the address of a machine that is switched off.
+  // Refuse to connect to an unreachable machine, because DHCP may have given its LAN address to another device.
   if (!member.alive) throw new TargetError(`${name} is unreachable`, 'see `muster status`')
   return { host: member.address, port }
 }

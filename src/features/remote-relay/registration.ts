@@ -38,7 +38,7 @@ export class Registration {
   readonly #at: HostPort
   readonly #credentials: KeyCredentials
   readonly #context: Context
-  /** Each rendezvous gets its own API server, so that it cannot use up the connection limits of another path. */
+  /** A separate HTTPS server for this rendezvous, so that a flood through it cannot block other connections. */
   readonly #api: RemoteApi
   readonly #stopping = new AbortController()
   readonly #dialRates = new KeyedRateLimits(DIALS_PER_SECOND, DIALS_BURST)
@@ -74,7 +74,7 @@ export class Registration {
     await this.#api.close()
   }
 
-  /** Machines without a cluster register too, so that the operator can tell them from a site that is offline. */
+  /** Servers register at the rendezvous. So do machines that have no cluster yet, so that they do not seem offline. */
   #shouldRegister(): boolean {
     const members = this.#context.members()
     return (
@@ -130,7 +130,7 @@ export class Registration {
       announced = state
     }
     cleanup.defer(pollEvery(POLL_MS, update))
-    // Each change of the plan is logged. Following the log makes a new key work without waiting for the next poll.
+    // Also update the rendezvous whenever the plan changes, so that a newly authorized key works immediately.
     cleanup.defer(
       this.#context.view.subscribe(({ event }) => event === 'plan.certified' && setImmediate(update)),
     )
@@ -147,12 +147,15 @@ export class Registration {
     throw new Error('sends too many messages')
   }
 
-  /** Returns the inputs of the announcement, which are cheaper to compare than the announcement is to sign. */
+  /** Returns the keys and token that this server announces, so that changes can be detected without signing. */
   #state() {
     return { keys: this.#keys(), token: this.#context.token.known() }
   }
 
-  /** The rendezvous could lie about `key`, so the key only selects a rate limit. The remote API checks the real key. */
+  /**
+   * Opens the connection for a client that waits at the rendezvous. The untrusted rendezvous reports the client's
+   * `key`, so that value is used only for rate limiting. The client is authenticated later, in its TLS handshake.
+   */
   async #accept(ticket: string, key: NodeId): Promise<void> {
     const from = this.#keys()?.includes(key) ? key : 'unknown'
     if (this.#dials >= DIALS_MAX || !this.#dialRates.take(from, this.#context.clock.monotonic())) return

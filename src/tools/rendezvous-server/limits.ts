@@ -7,7 +7,7 @@ export const DEFAULT_LIMITS = {
   maxMachinesPerAddress: 64,
   maxMachinesPerCluster: 128,
   maxConnections: 1_024,
-  /** Connecting every pair of 16 machines takes 120 connections. */
+  /** The default is enough to relay between every pair of 16 machines, which takes 120 connections. */
   maxConnectionsPerSite: 128,
   maxConnectionsPerKey: 64,
   maxConnectionRate: 100,
@@ -18,7 +18,7 @@ export const DEFAULT_LIMITS = {
 export type Limits = Readonly<typeof DEFAULT_LIMITS>
 export type LimitName = keyof Limits
 
-/** The burst allows `muster sites` to query all sites at once. */
+/** A client may use this many seconds of its connection rate at once, as `muster sites` does to query all sites. */
 const BURST_SECONDS = 10
 
 export const connectionRates = ({ maxConnectionRate }: Limits): KeyedRateLimits =>

@@ -7,7 +7,7 @@ import { RateLimit } from '../../host/base/rate-limit.ts'
 import type { RelayShare } from '../../host/net/p2p/relay/relay-budget.ts'
 import type { LimitName, Limits, Refuse } from './limits.ts'
 
-/** The limits that the relay between machines and the remote API relay share. */
+/** The rendezvous server's limits, which apply both to traffic between machines and to operators' connections. */
 export interface RelayPolicy {
   readonly limits: Limits
   readonly quotas: RelayQuotas
@@ -34,7 +34,7 @@ export class RelayQuotas {
     this.#all = newBudget(limits.maxMbits, performance.now())
   }
 
-  /** Returns the limit that one more connection for these rooms or addresses would exceed, or null. */
+  /** Returns the limit that one more connection would exceed, or null. `names` are the clusters and IPs to charge. */
   exceeded(names: readonly string[]): LimitName | null {
     const countOf = (name: string): number =>
       [...this.#relayed].filter((quota) => quota.names.includes(name)).length

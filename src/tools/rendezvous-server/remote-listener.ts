@@ -86,7 +86,7 @@ export async function serveRemoteRelay(
       .on('error', () => undefined)
       .listen({ host, port, ipv6Only: host.includes(':'), signal: stopping.signal })
     await once(server, 'listening').catch((error: unknown) => {
-      // The machine may have no IPv6.
+      // Ignore a failure to listen on `::` if this host has no IPv6.
       if (host === '::' && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(errorCode(error) ?? '')) return
       stop()
       throw error

@@ -26,7 +26,7 @@ import type { RelayPolicy, RelayQuota } from './quotas.ts'
 const GUARANTEED_CONNECTIONS = 4
 /** How long a server may take to accept a connection. The client waits slightly longer for the answer. */
 const ACCEPT_MS = ANSWER_MS - 1_000
-/** A server registers several times if its configuration lists this host under several addresses. */
+/** The limit on registrations per server. A server registers once for each configured address of this rendezvous. */
 const REGISTRATIONS_PER_SERVER = 3
 /** A network with at most this many registrations, as one cluster needs, never loses one to another network. */
 const FAIR_REGISTRATIONS = 7
@@ -36,14 +36,14 @@ const HEARTBEATS_BURST = 64
 interface Caller {
   readonly socket: Socket
   readonly id: NodeId
-  /** The IPv4 address or IPv6 prefix. */
+  /** The caller's IPv4 address or IPv6 /64 prefix. */
   readonly address: string
 }
 
 interface LastSeen {
   announcement: Announcement
   seenAt: number
-  /** The limit because of which the server's last registration was refused. */
+  /** The limit that the server's last registration attempt exceeded, if the attempt was refused. */
   readonly limit?: string
 }
 
@@ -130,7 +130,7 @@ export class RemoteRelay {
 
   #unregister(server: Registration): void {
     const { id, socket, clients, announcement, seenAt } = server
-    // After an orderly close, the server's last responses may still be on their way.
+    // Close the connections to a server that has left. If it left cleanly, first allow time for its last responses.
     setTimeout(
       () => {
         for (const client of clients) client.socket.destroy()
@@ -178,7 +178,7 @@ export class RemoteRelay {
     if (!announcement.keys.includes(client.id)) return finish(client, { kind: 'unknown-key' })
     if ([...clients].filter((other) => other.id === client.id).length >= limits.maxConnectionsPerKey)
       return this.#refuse(client, 'maxConnectionsPerKey')
-    // Only the site's address is charged, because one office serves many sites.
+    // Count the connection against the server's IP only, because one operator may connect to many sites at once.
     const limit = clients.size < GUARANTEED_CONNECTIONS ? null : quotas.exceeded([address])
     if (limit !== null) return this.#refuse(client, limit)
     const quota = quotas.take([address], performance.now())

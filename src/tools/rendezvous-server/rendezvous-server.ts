@@ -21,14 +21,14 @@ import { loadOrCreateServerKey } from './server-key.ts'
 const RENDEZVOUS_PORT = 4001
 /** How long DHT entries are kept. Each entry is valid for one day, and the second day allows for clock skew. */
 const KEPT_MS = 48 * 60 * 60_000
-/** The connections for DHT lookups, in addition to one per machine. Above the sum, the least active are closed. */
+/** How many connections the server allows for DHT lookups, in addition to one connection per registered machine. */
 const LOOKUPS_MAX = 200
 /** The limit on new connections per second from one IP address, enough for a rack that boots behind one NAT. */
 const NEW_MAX = 50
 
 export interface RendezvousServer {
   addresses(): Multiaddr[]
-  /** Starts relaying the remote API, on the same IP addresses. Rejects if the port is not available. */
+  /** Starts relaying operators' connections, on `port` of each listen address. Rejects if the port is unavailable. */
   relayRemoteApi(port: number): Promise<void>
   stop(): Promise<void>
 }

@@ -164,7 +164,7 @@ it('errors distinguish a removed key from a cluster that has not formed', async 
   const { startServer, status } = await setUp()
   const server = await startServer()
   server.lets({})
-  expect(await status()).toMatchObject(failure(1, /this key belongs to no operator or reader/))
+  expect(await status()).toMatchObject(failure(1, /this key is not authorized/))
   await eventually(async () =>
     expect(await status()).toMatchObject(failure(1, /shop is online, but this key/)),
   )

@@ -14,7 +14,8 @@ import { explainOldServer, remoteClusterName, withRemoteCluster } from './remote
 const apiVersion = 'client.authentication.k8s.io/v1'
 
 /**
- * Returns a kubeconfig without secrets. It is built on this computer, because a kubeconfig can run any program.
+ * Returns a kubeconfig without secrets. The CLI generates the file itself, because a kubeconfig from a compromised
+ * server could make kubectl run any program.
  * @param address the address for a direct connection to the API server, or null to use the local proxy
  */
 export async function execKubeconfig(
@@ -74,7 +75,8 @@ export function addCredential(program: Command, context: Context): void {
         host && ensureProxy(host, name),
       ])
       if (warning !== null) context.printNote(`muster: warning: ${warning}`)
-      // The tool compares the expiry with this computer's clock, so the certificate's own dates must not be used.
+      // Compute the expiry from this computer's clock, which kubectl compares it with. The dates in the certificate
+      // come from the server's clock, which may differ.
       const expiry = new Date(context.io.now().getTime() + CERTIFICATE_LIFETIME_MS - CLOCK_SKEW_MS)
       const status = {
         clientCertificateData: cert,

@@ -19,15 +19,18 @@ const LINGER_SECONDS = 20
 const REGISTER_MS = 5_000
 const POLL_MS = 50
 
-/** Returns a stable loopback address for a user's cluster. Hashing to a port would collide among 200 clusters. */
+/**
+ * Returns the loopback IP of a cluster's local proxy, derived from a hash of the cluster's name. Proxies differ by IP
+ * instead of by port, because there are too few ports to avoid hash collisions among 200 clusters.
+ */
 export function proxyHost(contextsFile: string, cluster: string): string {
   const bytes = hash('sha256', `${contextsFile}\0${cluster}`, 'buffer').subarray(0, 3)
   return `127.${bytes.map((byte) => 1 + (byte % 254)).join('.')}`
 }
 
 /**
- * Serves until no connection is open and all registered tools have exited. An idle tool still needs the proxy, because
- * it does not call the plugin again before its certificate expires.
+ * Runs the proxy until no connection is open and the Kubernetes tools that use it (such as k9s) have exited. An idle
+ * tool could not restart the proxy, because it calls muster again only when its certificate expires.
  */
 export async function runProxy(host: string, open: () => Promise<Socket>): Promise<void> {
   const tools = new Set<string>()
@@ -78,7 +81,8 @@ export async function ensureProxy(host: string, cluster: string): Promise<void> 
   const [program = '', ...args] = [...ownCommandLine(), '--cluster', cluster, 'api-proxy', host]
   const child = spawn(program, args, { detached: true, stdio: 'ignore' }).on('error', () => undefined)
   child.unref()
-  // Try once more after the child has exited, because another tool may have started a proxy at the same time.
+  // Poll until a proxy answers. If our proxy process exits, poll once more: it may have lost the port to a proxy that
+  // another command started at the same time.
   for (let isRunning = true; isRunning; await sleep(POLL_MS)) {
     isRunning = child.exitCode === null && child.signalCode === null
     if ((await registerWithProxy(host, tool)) !== null) return

@@ -4,7 +4,7 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 
-/** Lets a command accept --cluster, which the CLI allows only for commands that have --socket. */
+/** Adds a hidden --socket option to a command, because the CLI accepts --cluster only for commands with that option. */
 export const withRemoteCluster = (command: Command): Command =>
   command.addOption(new Option('--socket <path>').hideHelp())
 
@@ -12,7 +12,7 @@ export function remoteClusterName(context: Context): string {
   const name = context.cluster()
   if (name !== null) return name
   throw new UsageError(
-    'this command needs a remote cluster, because it authenticates with your key',
+    'this command needs a remote cluster, and none is selected',
     'put --cluster NAME before the command; `muster context add` adds a cluster. On a server, use `muster kubeconfig`',
   )
 }

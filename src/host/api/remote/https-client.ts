@@ -20,7 +20,7 @@ import { connectRelayed, RelayError, relayFailure } from './relay-client.ts'
 import { BY_NAME, contextOf, describeSocketError, KEEP_ALIVE_MS } from './sockets.ts'
 
 export interface MemberAddress extends HostPort {
-  /** Set if the host is a rendezvous, which relays the connection to this member. */
+  /** The cluster member to connect to, if this address is that of a rendezvous server that relays the connection. */
   readonly relayTo?: { readonly id: NodeId; readonly name: string }
   /** Set if the cluster's status reports this address as its shared address (virtual IP). */
   readonly isShared?: true
@@ -42,9 +42,12 @@ const CONNECT_MS = 5_000
 /** The TLS handshake timeout. It equals the server's timeout, and allows for a member that is busy starting up. */
 const HANDSHAKE_MS = 15_000
 const STAGGER_MS = 400
-/** A relayed connection takes more round trips, so the other servers are tried later. */
+/** How long the client waits for one server to connect through the rendezvous before it tries the other servers. */
 const RELAYED_STAGGER_MS = 700
-/** How long direct attempts may take if all relayed ones fail. A request timeout would hide the rendezvous' reason. */
+/**
+ * The timeout for direct connections when all connections through the rendezvous have failed. It is shorter than the
+ * request timeout, so that the user sees the rendezvous' error instead of a generic timeout.
+ */
 const DIRECT_BESIDE_RELAY_MS = 5_000
 /** The HTTP status with which a member rejects a client key that it does not know. */
 const UNKNOWN_KEY = 401
@@ -155,7 +158,7 @@ async function reach(
   const found = new AbortController()
   const cancel = AbortSignal.any([signal, found.signal])
   setMaxListeners(0, cancel)
-  /** Starts each attempt after its delay, or as soon as the previous attempt has failed. */
+  /** Connects to each address in `group`, after its delay or as soon as the previous address has failed. */
   const staggered = (
     group: readonly MemberAddress[],
     first: Promise<unknown>,
@@ -173,8 +176,8 @@ async function reach(
   const { direct = [], relayed = [] } = Object.groupBy(addresses, ({ relayTo }) =>
     relayTo ? 'relayed' : 'direct',
   )
-  // Direct addresses get a head start unless they failed last time. They are still tried then, and a direct path that
-  // works again wins the race, because it needs fewer round trips.
+  // Try direct addresses before the rendezvous. If the previous connection went through the rendezvous, try both at
+  // once instead. A working direct address still connects first then, because it needs fewer round trips.
   const stepMs = addresses[0]?.relayTo ? 0 : STAGGER_MS
   const directTries = staggered(direct, Promise.resolve(), (index) => index * stepMs)
   const relayedTries = staggered(
@@ -300,8 +303,8 @@ function unreachableError(
   { bound }: WantedMember,
   errors: readonly unknown[],
 ): Error {
-  // The rendezvous knows best what failed, unless it did relay a connection. An unknown machine at a direct address is
-  // then no sign of an attack, because the office may use the same private addresses as the site.
+  // If the rendezvous relayed no connection, report its error, which is more specific than those of direct connections.
+  // Do not warn of an unknown machine at a direct address: the user's LAN may use the same private IPs as the cluster.
   const wasRelayed = errors.some((error) => error instanceof AddressError && error.isRelayed)
   if (!wasRelayed && errors.some((error) => error instanceof RelayError))
     return relayFailure(bound === null ? name : `the server of ${name} that began this command`, errors)

@@ -1,6 +1,6 @@
 /**
- * Serves the HTTPS API for remote clients (`muster --cluster NAME`), using mutual TLS. A client whose key is not listed
- * in the plan as an operator or reader is rejected before any request is read.
+ * Serves the HTTPS API for remote clients (`muster --cluster NAME`), using mutual TLS. A client whose key is not one of
+ * the cluster's operator keys or read-only keys is rejected before any request is read.
  */
 import type { Server as HttpServer } from 'node:http'
 import { createServer, isIPv6, type Server, type Socket } from 'node:net'
@@ -34,7 +34,7 @@ export interface RemoteOptions extends RouteOptions, RemoteSettings {
 }
 
 export interface RemoteApi {
-  /** Serves a connection that did not come from a listener. Connections with the same `from` share rate limits. */
+  /** Serves a connection that a rendezvous relays. Connections with the same `from` share rate limits. */
   accept(socket: Socket, from: string): void
   problems(): readonly HostProblem[]
   close(): Promise<void>
@@ -222,7 +222,7 @@ function reject(socket: TLSSocket, error: AccessDenied): void {
 
 const UNKNOWN_KEY: AccessDenied = {
   code: 'MUSTER_E_API_KEY',
-  message: 'this key belongs to no operator or reader of the cluster, or was removed',
+  message: 'this key is not authorized for the cluster: it was never added, or was removed',
   hint: '`muster operator list` on a server shows the allowed keys, and `muster operator add` adds one',
 }
 const TOO_MANY: AccessDenied = {

@@ -53,7 +53,7 @@ export async function connectRelayed(
   throw new RelayError(at, answer)
 }
 
-/** Returns the servers that prove that they have the token behind a site ID. */
+/** Asks each rendezvous for a cluster's servers, and verifies that they have the token that `site` is derived from. */
 export async function lookUpSite(
   name: string,
   site: NodeId,
@@ -80,7 +80,7 @@ export async function lookUpSite(
   }
 }
 
-/** Explains the failed attempts to reach a cluster by the attempt that got furthest. */
+/** Combines the errors of all attempts to reach a cluster into one error that leads with the most specific cause. */
 export function relayFailure(name: string, errors: readonly unknown[]): Error {
   const relayed = errors.filter((error) => error instanceof RelayError)
   const first = (kind: RelayAnswer['kind']) => relayed.find(({ answer }) => answer?.kind === kind)
@@ -99,7 +99,7 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
     case 'unknown-key':
       return new DaemonApiError(
         'MUSTER_E_API_KEY',
-        `${name} is online, but this key belongs to no operator or reader of the cluster, or was removed`,
+        `${name} is online, but this key is not authorized for the cluster: it was never added, or was removed`,
         '`muster operator list` on a server shows the allowed keys, and `muster operator add` adds one',
       )
     case 'no-answer':

@@ -15,7 +15,7 @@ export const HEARTBEAT_MS = 10_000
 export const HEARTBEAT_TIMEOUT_MS = 25_000
 /** How many servers of one site a client tries. */
 export const SERVERS_MAX = 8
-/** These timeouts are shorter than that of an API request, so that the error can name the rendezvous. */
+/** Timeouts for the rendezvous. They expire before the API request does, so that the error names the rendezvous. */
 const CONNECT_MS = 4_000
 export const ANSWER_MS = 8_000
 const LINE_BYTES_MAX = 8 * 1024
@@ -24,7 +24,7 @@ const proof = z.base64().length(88)
 const ticket = z.uuid()
 
 export const announcementSchema = z.object({
-  /** The keys of the operators and readers. Null if the machine is not in a cluster yet. */
+  /** The cluster's operator keys and read-only keys. Null if the machine is not in a cluster yet. */
   keys: z.array(nodeIdSchema).max(32).nullable(),
   sites: z.array(z.object({ site: nodeIdSchema, proof })).max(10),
 })
@@ -91,7 +91,7 @@ export function readMessage<T>(socket: Socket, schema: z.ZodType<T>, timeoutMs: 
   })
 }
 
-/** Connects to a rendezvous and sends the first message. `signal` cancels only this step. */
+/** Connects to a rendezvous and sends the first message. After that, `signal` no longer closes the socket. */
 export function dialRendezvous(
   { host, port }: HostPort,
   credentials: KeyCredentials,

@@ -7,7 +7,7 @@ import type { NodeId } from '../../../core/base/ids.ts'
 import { ed25519PrivateKey } from '../../state/identity/crypto.ts'
 import { peerIdOf, publicKeyOf } from '../../state/identity/peer-id.ts'
 
-/** The input is the token's pre-shared key, because machines keep that key after a token rotation. */
+/** Derives the site key from the token's pre-shared key, which machines still store after the token is rotated. */
 const siteKeyOf = (psk: Uint8Array): KeyObject =>
   ed25519PrivateKey(new Uint8Array(hkdfSync('sha256', psk, '', 'muster site key', 32)))
 

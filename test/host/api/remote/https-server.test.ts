@@ -109,7 +109,7 @@ describe('people outside the cluster', () => {
     // Answered, although it sends nothing.
     const text = await heard(await secured(member, stranger.credentials))
     expect(text).toMatch(/^HTTP\/1\.1 401 /)
-    expect(text).toContain('no operator or reader of the cluster')
+    expect(text).toContain('is not authorized for the cluster')
   })
 
   it('are rejected without a key, and with another kind of key', async () => {
