@@ -194,7 +194,9 @@ async function exchange<T>(
   }
 }
 
-/** The route's timeout applies only until the tunnel is open. */
+/**
+ * Opens a TCP tunnel through the daemon's API. The request timeout limits only the setup, not the tunnel's lifetime.
+ */
 async function openTunnel(
   transport: DaemonTransport,
   request: ApiRequest,

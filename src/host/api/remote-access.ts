@@ -28,8 +28,9 @@ const may = (
 ): Permission => ({ what, server, agent, operator, reader, page, token })
 
 /**
- * The permission table. The six values in each row apply to local users on a server, local users on an agent, operator
- * keys, reader keys, the read-only dashboard, and anyone with the network token.
+ * The API permission table. The six values in each row apply to local users on a server, local users on an agent,
+ * remote clients with an operator key, remote clients with a read-only key, the read-only dashboard, and anyone with
+ * the network token.
  */
 export const PERMISSIONS = {
   see: may('view the status, history and metrics', ['yes', 'yes', 'yes', 'yes', 'yes', 'no']),

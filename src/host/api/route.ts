@@ -17,7 +17,7 @@ interface RouteDetails {
   readonly lines?: z.ZodType
   /** The stream runs until the daemon exits, so the client does not treat a closed connection as an error. */
   readonly isEndless?: true
-  /** The connection becomes a TCP tunnel (tunnel.ts). The handler and the client method both return a socket. */
+  /** The route upgrades its HTTP connection to a raw TCP tunnel. Its handler and its client method return a socket. */
   readonly isTunnel?: true
   /** How long the client waits for a response that is not streamed. */
   readonly timeoutMs?: number

@@ -24,14 +24,14 @@ export type Routes = Hono<Env>
 type RequestContext = Context<Env>
 export type RouteMiddleware = MiddlewareHandler<Env>
 
-/** A handler's result: the route's response value, a byte stream for NDJSON routes, a tunnel's target, or a raw Response. */
+/** What a route handler returns: a response value, an NDJSON stream, a socket to tunnel to, or a raw Response. */
 type Reply<R> =
   | PartOf<R, 'answer', 'input'>
   | ([PartOf<R, 'lines', 'input'>] extends [never] ? never : Readable)
   | (R extends { isTunnel: true } ? Socket : never)
   | Response
 
-/** The authenticated key of a remote client. */
+/** An authenticated client of the remote API: the ID of its public key, and its access role. */
 export interface RemoteClient {
   readonly id: NodeId
   readonly role: RemoteCaller

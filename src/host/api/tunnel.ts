@@ -7,14 +7,20 @@ import type { Socket } from 'node:net'
 
 export const TUNNEL_HEADERS = { connection: 'upgrade', upgrade: 'muster-tunnel' } as const
 
-/** Only the remote API uses TLS, so the local socket and the dashboard never upgrade a connection. */
+/**
+ * Whether an HTTP request asks to upgrade its connection to a TCP tunnel. Only TLS connections qualify, which restricts
+ * tunnels to the remote API and excludes the local socket and the dashboard.
+ */
 export const isTunnelRequest = ({ method, headers, socket }: IncomingMessage): boolean =>
   method === 'GET' &&
   headers.upgrade === TUNNEL_HEADERS.upgrade &&
   headers.connection === TUNNEL_HEADERS.connection &&
   'encrypted' in socket
 
-/** Passes upgrade requests to the server's request handlers. An ordinary response closes the connection. */
+/**
+ * Passes HTTP upgrade requests to the server's normal request handlers. If a handler sends a response, such as an
+ * error, instead of upgrading the connection, the connection is closed afterwards.
+ */
 export function routeUpgrades(server: Server): void {
   server.on('upgrade', (request, _, head) => {
     const { socket } = request

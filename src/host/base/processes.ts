@@ -1,4 +1,4 @@
-/** Finds and signals processes that need not be children of this process. */
+/** Finds running processes through /proc and sends them signals, even if this process did not start them. */
 
 import { readdir, readlink } from 'node:fs/promises'
 import { errorCode } from '../../core/base/error-text.ts'
@@ -7,7 +7,10 @@ export async function findProcess(isIt: (pid: number) => Promise<boolean>): Prom
   return (await findProcesses(isIt).next()).value ?? null
 }
 
-/** Finds matching processes in this network namespace only, because containers may share a PID namespace. */
+/**
+ * Yields the PIDs of the processes that match `isIt`. Processes in other network namespaces are skipped, because they
+ * may belong to another container that shares our PID namespace.
+ */
 export async function* findProcesses(
   isIt: (pid: number) => Promise<boolean>,
 ): AsyncGenerator<number, undefined> {

@@ -80,7 +80,8 @@ export class KeyedRateLimits {
 
   take(key: string, now: number): boolean {
     const budget = this.#all.get(key) ?? new RateLimit(this.#perSecond, this.#burst, now)
-    // Set the key on every use, so that a full map evicts an idle sender. Evicting a busy sender would reset its limit.
+    // Mark this sender's rate limiter as recently used. A full map evicts the least recently used entry, and evicting
+    // an active sender would reset its limit.
     setBounded(this.#all, key, budget, KEYS_MAX)
     return budget.take(1, now)
   }

@@ -7,14 +7,14 @@ import { readTextOrNull } from './files/read.ts'
 
 export interface PolicyDenial {
   readonly module: 'AppArmor' | 'SELinux'
-  /** The shell command that lists the denials. */
+  /** The shell command that shows which operations AppArmor or SELinux has denied. */
   readonly logCommand: string
 }
 
 const APPARMOR: PolicyDenial = { module: 'AppArmor', logCommand: 'journalctl -b --grep apparmor=.DENIED' }
 const SELINUX: PolicyDenial = { module: 'SELinux', logCommand: 'ausearch -m avc -ts boot' }
 
-/** The programs that muster runs and that have a profile in AppArmor 5.0. */
+/** The programs that muster runs and for which AppArmor 5.0 ships a confinement profile. */
 const UPSTREAM_PROFILES = ['wg', 'tar', 'curl', 'dnsmasq']
 
 /** Returns the security module that probably caused `error` (the program's stderr or spawn error), or null. */
@@ -35,7 +35,7 @@ export function likelyDenial(program: string, error: string, read = readOrNull):
   return isAccessDenied && (isMusterConfined || mayBeConfined) ? APPARMOR : null
 }
 
-/** Returns the error, preceded by the security module that probably caused it, if there is one. */
+/** Prefixes a program's error message with a note if AppArmor or SELinux probably caused the error. */
 export function explainDenial(program: string, error: string): string {
   const denial = likelyDenial(program, error)
   if (denial === null) return error

@@ -5,7 +5,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const ROUND_MS = 1_000
-/** Polls may run ahead of the shared timer when the daemon is awake anyway, but only this long after they last ran. */
+/**
+ * The minimum time between two runs of the periodic polls. After this time, the polls may run ahead of their timer if
+ * something else has woken the daemon, which saves a CPU wakeup.
+ */
 const EARLY_MS = 700
 
 interface Poll {

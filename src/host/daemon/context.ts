@@ -40,7 +40,7 @@ export interface DaemonOptions {
 export interface DaemonContext extends DaemonOptions {
   readonly report: { readonly log: WriteLog; readonly count: Metrics['count'] }
   readonly store: StateStore<Durable>
-  /** The core's persisted state. Null on a new machine, or if the state is unreadable. */
+  /** The node's consensus state as loaded from disk. Null on a new machine, or if the state file is unreadable. */
   readonly durable: Durable | null
   readonly damaged: NodeStart['damaged']
   /** The record of the last `muster shutdown`, as read when the daemon started. */

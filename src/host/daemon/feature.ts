@@ -55,7 +55,7 @@ export interface FeatureContext
   settings(): ClusterSettings
   /** Returns the cluster's members, including this machine. The list is empty until this machine has a plan. */
   members(): readonly ClusterMember[]
-  /** Returns this machine's key and a certificate for it, as the remote API uses them. */
+  /** Returns this machine's TLS private key and self-signed certificate for the remote API. */
   credentials(): Promise<KeyCredentials>
   withoutSecrets(text: string): string
 }

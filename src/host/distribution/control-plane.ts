@@ -30,7 +30,7 @@ function serving({ distribution: planned, status }: LocalControlPlane): StatusDo
   if (!isKubernetes(planned()?.kind ?? 'none')) return null
   const seen = status()
   const { self, distribution, problems } = seen
-  // A datastore that has exceeded its quota is unhealthy, but counts as serving because reads still work.
+  // Also accept an etcd that is unhealthy because it has exceeded its storage quota, since it still serves reads.
   const isServing = distribution.healthy || problems.some(isSpaceAlarm)
   return self.role === 'server' && self.stage === 'ready' && isServing ? seen : null
 }

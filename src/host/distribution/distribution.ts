@@ -126,7 +126,8 @@ class SwitchingDistribution implements Distribution {
       this.#change = this.#changeTo(kind)
       return
     }
-    // Keep the etcd archives, because other machines download them from this machine.
+    // If the cluster does not run Kubernetes, delete the downloaded k3s and k0s files. Keep the etcd release archives,
+    // because other machines may download them from this machine.
     if (this.#needsNoFiles(order)) this.#left.keep((this.#options.etcd ?? []).map(({ sha256 }) => sha256))
     this.#reconciler.apply(order)
   }

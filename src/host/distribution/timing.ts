@@ -85,8 +85,9 @@ export const RESET_MS = 10 * 60_000
 /** The timeout of saving or restoring a snapshot, long enough for a large datastore on a slow disk. */
 export const SNAPSHOT_MS = 300_000
 /**
- * The delay before an etcd learner that never started is removed. It must exceed the minute that a joining k0s may
- * spend generating keys. It must stay below the four minutes for which k0s retries, as the learner blocks all joins.
+ * The delay before muster removes an etcd learner that never started and blocks other servers from joining. It is
+ * longer than the minute that a joining k0s may spend generating keys, and shorter than the four minutes after which a
+ * blocked k0s gives up.
  */
 export const UNSTARTED_MS = 90_000
 /**
@@ -95,5 +96,8 @@ export const UNSTARTED_MS = 90_000
  */
 export const UNPACK_AFTER_MS = 5_000
 
-/** How long containers may take to exit after a restore. The machine's other pods are down during this wait. */
+/**
+ * How long containers get to exit when muster restarts all pods after a datastore restore. The time is short, because
+ * no pod on the machine starts again until all containers have stopped.
+ */
 export const CONTAINER_GRACE_MS = 15_000

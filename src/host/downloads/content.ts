@@ -55,8 +55,8 @@ export interface Content {
   /** Hides a stored file from agents, because it is a Kubernetes manifest and may contain Secrets. */
   withhold(sha256: string): void
   /**
-   * Verifies a local file and shares it with peers. The file is kept until the owner `distribution` next calls
-   * {@link keep} without it.
+   * Verifies a local k3s or k0s file, copies it into the store, and shares it with peers. The copy may be deleted once
+   * a {@link keep} call for the `distribution` component omits its checksum.
    * @throws ContentError on an I/O error or a checksum mismatch
    */
   offer(sha256: string, path: string): Promise<void>
@@ -74,8 +74,9 @@ export interface Content {
   /** Returns whether this machine has the complete file and serves it to every member. */
   isShared(sha256: string): Promise<boolean>
   /**
-   * Declares which files the component `owner` needs. Once all {@link ARTEFACT_OWNERS} have done so, unneeded files are
-   * deleted. Running downloads and files that this daemon added with an `adopt…` method are always kept.
+   * Declares which stored files one daemon component (`owner`) still needs. Once every component has called this, the
+   * files that none of them needs are deleted. Running downloads and files that this daemon added with an `adopt…`
+   * method are always kept.
    */
   keep(sha256s: Iterable<string>, owner?: ArtefactOwner): Promise<string[]>
   facts(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]
@@ -153,9 +154,13 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     return gone
   }
 
-  /** Copies a file into the store unless it is there. The caller has already protected it from garbage collection. */
+  /**
+   * Copies a file into the content store if it is missing there. The caller must first mark the checksum as in use, so
+   * that garbage collection does not delete the copy.
+   */
   const ensureCopy = async (sha256: string, path: string): Promise<void> => {
-    // A garbage collection that began before the file was protected may still delete it.
+    // Wait for running garbage collections of the store. They may have started before this file was marked as in use,
+    // and could delete it after the check below.
     await Promise.allSettled(collections)
     if ((await store.names()).whole.includes(sha256)) return
     const { found } = await store.adopt(path, sha256, stopping.signal)
@@ -239,7 +244,8 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       if (own !== null) return { sha256: basename(path), size: own.bytes, url: null, name: basename(path) }
       const { found, size } = await store.adopt(path, null, stopping.signal)
       adopted.add(found)
-      // The checksum was unknown during the copy, so a garbage collection may have deleted the new file.
+      // Copy the file again if garbage collection has already deleted it from the store. The first copy could not be
+      // marked as in use until its checksum was known.
       await ensureCopy(found, path)
       return { sha256: found, size, url: null, name: basename(path) }
     },

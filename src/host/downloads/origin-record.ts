@@ -33,8 +33,8 @@ export class OriginRecord {
   #until: Millis = millis(0)
   #wrong: string | null = null
   /**
-   * The peers that reported a corrupt download from the origin URL since this machine's own last failure. A report
-   * delays this machine's next attempt, and this set ensures that each peer causes only one such delay.
+   * The peers that have told us that the origin URL served them a corrupt file. Each peer may postpone our own download
+   * from that URL only once. The set is cleared when our own download fails.
    */
   readonly #counted = new Set<NodeId>()
 

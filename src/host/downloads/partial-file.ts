@@ -95,7 +95,8 @@ export class PartialFile implements ServedFile {
     await this.#file.sync()
     await rename(this.source, name)
     await syncDirectory(dirname(name))
-    // Linux cannot execute a file that is open for writing (ETXTBSY).
+    // Close the downloaded file, which may be a program. Linux cannot execute a file that is open for writing
+    // (ETXTBSY).
     await this.#file.close()
     this.#isWhole = true
     this.#notify()

@@ -179,7 +179,7 @@ export class ContentStore {
   /** Returns the checksum of `source` if an identical file is already stored, so that the copy can be skipped. */
   async #findCopy(size: number, source: string, wanted: string | null): Promise<string | null> {
     const { whole } = await this.names()
-    // A concurrent garbage collection may delete a file that was just listed.
+    // Ignore `stat` errors, because garbage collection may have deleted a file since the directory was listed.
     const stats = await Promise.all(whole.map((name) => stat(this.path(name)).catch(() => null)))
     const alike = whole.filter((name, i) => stats[i]?.size === size && (wanted === null || name === wanted))
     if (alike.length === 0) return null

@@ -98,7 +98,8 @@ export class SlotController {
       await this.#collectFacts(record, order)
     } catch (error) {
       this.#options.log('warn', 'slots.status-failed', { message: String(error) })
-      // Report the last known status with the error, so that other machines can show why the rollout is waiting.
+      // Publish the last known OS status together with the error, so that other machines can show why the rollout
+      // waits.
       const unknown = unreadable(this.#options.name, errorIn(error))
       this.#publish({ ...(this.#reported ?? unknown), problem: unknown.problem })
     }

@@ -97,7 +97,7 @@ export const NO_TRAITS: EngineTraits = {
 }
 
 export interface TrialBoot {
-  /** The attempt number, which increases across all rollouts of this machine. */
+  /** Identifies one OS upgrade attempt on this machine. The number keeps increasing across rollouts. */
   readonly attempt: number
   readonly digest: string
 }
@@ -121,9 +121,9 @@ export interface SlotEngine {
   begin(): Promise<void>
   status(): Promise<SlotStatus>
   /**
-   * Writes the target image to the inactive slot. On engines with the `stageArms` trait, this also selects the image
-   * for the next boot. Only other engines may receive a target without `path` and `ref`, which means that one of the
-   * slots already holds the image.
+   * Writes the target OS image to the inactive slot. If the engine declares `stageArms`, this also selects the image
+   * for the next boot. A target with neither `path` nor `ref` refers to an image that is already in a slot. Such a
+   * target is never passed to a `stageArms` engine.
    */
   stage(target: StageTarget): Promise<void>
   /** Downloads the image in advance, without changing any slot. */

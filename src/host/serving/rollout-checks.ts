@@ -54,15 +54,15 @@ export interface CheckedMachine {
   readonly log: WriteLog
 }
 
-/** The progress of one run of the checks, either before or after a rollout step. */
+/** The progress of the pod and network checks that run on this machine before or after a rollout changes it. */
 interface Run {
   readonly order: ServingOrder
-  /** A random ID for this run's test pod, so that a pod started before the rollout step cannot pass the check. */
+  /** A random ID for the test pod, so that a pod from before the machine's upgrade is not mistaken for a new one. */
   readonly podId: string
   readonly startedAt: number
   /** The monotonic time when the test pod first left the `starting` state, or null if it is still starting. */
   settledAt: number | null
-  /** The checks that have passed at least once in this run, so that flaky checks need not all pass at once. */
+  /** The health checks that have passed at least once. They stay passed, so flaky checks need not all pass at once. */
   readonly passed: Set<Check>
   pods: readonly WorkloadPod[]
   podFailure: string | null
@@ -75,7 +75,10 @@ interface Run {
 const ROUND_MS = 1_000
 const SLOW_ROUND_MS = 10_000
 const IDLE_MS = 3_600_000
-/** How long to retry failing checks before a rollout step, because a new pod's network takes time to come up. */
+/**
+ * How long failing health checks are retried before a rollout changes this machine. Retries are needed, because a new
+ * test pod's network takes time to come up.
+ */
 const BASELINE_RETRY_MS = 15_000
 const NO_CONTAINERD = mapChecks(() => skipped('no built-in containerd'))
 
@@ -112,11 +115,12 @@ export class RolloutChecks {
   }
 
   /**
-   * Runs one round of all checks outside a rollout. Rounds with the same `id` share one test pod.
-   * @returns why the machine has not passed, or null if it has
+   * Checks on request, outside a rollout, that this machine can run pods and serve traffic. Calls with the same `id`
+   * share one test pod.
+   * @returns the reason for a failure, or null if the checks pass
    */
   async checkNow(id: string): Promise<string | null> {
-    // Two runs would delete each other's test pod.
+    // Refuse while a rollout is running the same checks, because each would delete the other's test pod.
     if (this.#run?.isDone === false) return 'a rollout is checking this machine'
     const image = this.#machine.sandboxImage()
     if (image === null) return null
@@ -184,7 +188,9 @@ export class RolloutChecks {
     report({ kind: 'serving.baseline', change })
   }
 
-  /** Saves the check results from before the rollout step, and returns whether the step may begin. */
+  /**
+   * Saves the health check results from before a rollout changes this machine. Returns whether the change may begin.
+   */
   async #save(run: Run, baseline: Baseline): Promise<boolean> {
     const { saveBaseline, report, log } = this.#machine
     try {
@@ -193,7 +199,8 @@ export class RolloutChecks {
     } catch (error) {
       if (!run.hasSaveFailed) log('warn', 'serving.baseline-not-saved', { message: errorText(error) })
       run.hasSaveFailed = true
-      // Only an OS upgrade needs the saved results. A full disk must not block a rollback or a cleanup command.
+      // Failing to save the pre-rollout check results blocks only an OS upgrade, which needs them after the reboot. A
+      // full disk must not block a rollback, or a command that would free space.
       if (!run.order.isTrial || baseline.image === null) return true
       const failure = `the serving checks cannot save their baseline: ${errorText(error)}`
       report({
@@ -219,10 +226,12 @@ export class RolloutChecks {
     run.isDone = summary.failure === null
     if (run.isDone) log('info', 'serving.passed', { skipped: summary.skipped, tookMs: elapsedMs(run) })
     report({ kind: 'serving.result', order: run.order, result: { ...summary, isOverdue: isOverdue(run) } })
-    // Uncordon the node if only the workload check fails, because a pod with a local volume cannot run elsewhere.
+    // Uncordon the node if the only remaining failure is that its earlier workloads are not ready. A pod with a local
+    // volume cannot run elsewhere, and stays pending while the node is cordoned.
     const onlyWorkloadsFail = CHECKS.find((check) => outcomes[check].state === 'failed') === 'workloads'
     const isPodWaiting = awaitedPods(workloads, run.pods).some((pod) => !pod.isScheduled)
-    // Also uncordon if the API server rejects the test pod, because the pending pod may be an admission webhook.
+    // Also uncordon the node if the API server rejects muster's test pod while an evicted pod is still unscheduled. The
+    // evicted pod may serve an admission webhook, without which no pod can be created.
     if ((onlyWorkloadsFail || run.isPodRefused) && isPodWaiting && run === this.#run) await uncordon()
   }
 
@@ -232,7 +241,8 @@ export class RolloutChecks {
       outcomes = await this.#measure(run, image, workloads)
       run.lastMeasured = outcomes
     } catch (error) {
-      // Keep the previous failure reason in the message, so that a transient API error does not hide the real cause.
+      // Keep each check's previous failure reason in its message, so that a transient API error does not hide the
+      // cause.
       outcomes = mapChecks((check) => {
         const last = run.lastMeasured?.[check]
         const known = last?.state === 'failed' ? `${last.reason}; now ` : ''
@@ -240,7 +250,8 @@ export class RolloutChecks {
       })
     }
     for (const check of CHECKS) if (outcomes[check].state === 'passed') run.passed.add(check)
-    // Check workloads again in every round, because containers that survived a k3s restart may still stop.
+    // After a rollout has changed this machine, recheck its workloads even if they passed before. Containers that
+    // survived a k3s restart may still stop later.
     if (run.order.phase === 'after') run.passed.delete('workloads')
     return mapChecks((check) =>
       run.passed.has(check)
@@ -311,11 +322,12 @@ export class RolloutChecks {
 
 /** Returns the checks that are allowed to fail if there is no result from before the rollout step to compare with. */
 function optionalIfUnknown(run: Run, baseline: Baseline | null): readonly Check[] {
-  // The Kubernetes API was already down before this step. Require the checks only for an OS trial boot, because a
-  // rollout that repairs the cluster may have to reach all machines before any check can pass.
+  // There are no earlier results, because the Kubernetes API was down before the rollout reached this machine. Allow
+  // all checks to fail, since a rollout that repairs the cluster may have to reach every machine before any check can
+  // pass. A newly booted OS image is the exception, and must pass them all.
   if (baseline !== null) return run.order.isTrial ? [] : CHECKS
-  // muster 0.3.0 and older save no results before an upgrade, so an unready app may have been broken already. Wait for
-  // such an app only until half of the timeout has passed.
+  // muster 0.3.0 and older do not record app health before an upgrade, so an unready app may have been broken already.
+  // Stop requiring ready apps once half of the timeout has passed.
   return elapsedMs(run) >= run.order.deadlineMs / 2 ? ['workloads'] : []
 }
 

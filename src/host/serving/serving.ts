@@ -77,7 +77,10 @@ export const CHECK_NOW_CALL = peerCall({
   isRoutine: true,
   isForServers: true,
 })
-/** The test pod of requested checks is deleted when no further round has been requested for this long. */
+/**
+ * Health checks that a server requests outside a rollout create a test pod. The pod is deleted this long after the last
+ * request.
+ */
 const CLEAN_UP_MS = 60_000
 const WRONG_IMAGE = {
   state: 'refused',
@@ -109,7 +112,8 @@ export function startServing(options: ServingOptions): Serving {
     isCoalesced: true,
     onError,
     reconcile: watchEntryPoint({
-      // Pause Ingress monitoring while a rollout step is verified, so that startup failures are not reported later.
+      // Pause Ingress monitoring while a rollout checks this machine. The Ingress controller may still be starting
+      // then, and the failed probes would later be reported as an outage.
       find: async () => (checks.isVerifying ? null : await watchedEntryPoint(options)),
       probe,
       onChange: (failure) => options.report({ kind: 'serving.entry-point', failure }),
@@ -131,7 +135,7 @@ export function startServing(options: ServingOptions): Serving {
     },
     wasBroken: () => checks.wasBroken,
     peerCalls: [...peerCalls(options), checkNow],
-    // Do not wait for the loops to stop, because a slow Kubernetes request would delay the daemon's exit.
+    // Do not wait for the health check loops to stop, because a slow Kubernetes request would delay the daemon's exit.
     stop: () => void Promise.all([checking.stop(), watching.stop()]),
   }
 }

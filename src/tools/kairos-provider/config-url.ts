@@ -20,7 +20,7 @@ const RETRY_TIMEOUT_MS = 10 * 60_000
 
 interface Fetched {
   readonly config: CloudConfig
-  /** The part of the configuration that came from the URL, or null if that is unknown. */
+  /** The part of the cloud-config that was downloaded from `config_url`, or null if that is unknown. */
   readonly fromUrl: CloudConfig | null
 }
 

@@ -16,7 +16,7 @@ const PORT = 7949
 const REPORT_BYTES_MAX = 4 * 1024
 const MAC_ADDRESS = /^[\da-f]{2}(:[\da-f]{2}){5}$/
 const BOOT_ID = /^[\da-f-]{36}$/
-/** The largest chunk that a client may request, in MiB. */
+/** The largest chunk of the disk image that an installer may request, in MiB. */
 const SIZE_MAX = 64
 
 export interface Report {

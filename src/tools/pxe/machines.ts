@@ -165,7 +165,8 @@ export class Machines {
     machine.address = address
     if (named === 'installed' && machine.state === 'writing') machine.isInstalledHere = true
     if (named === 'writing' && /^\d+$/.test(text)) {
-      // This report contains a percentage. Set the state too, in case the installer's first `writing` report was lost.
+      // The installer has sent the percentage of the disk that it has written. Also set the machine's state to
+      // `writing`, in case the installer's earlier message about that state was lost.
       Object.assign(machine, { state: named, leaves: SKIPS_INSTALLER[named] })
       machine.percent = Math.min(100, Number(text))
       this.#onChange(machine)

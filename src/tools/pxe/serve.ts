@@ -57,7 +57,7 @@ export interface ServeOptions {
   readonly ask: ConfirmInstall | null
   /** Called for each connected cluster member, possibly several times for the same member. */
   onMember(member: ConnectedMember): void
-  /** Called once, when the cluster has as many machines as its token expects. */
+  /** Called once, when the number of cluster members reaches the machine count specified in the network token. */
   onWhole(): void
 }
 

@@ -14,7 +14,10 @@ const DPKG_OPTIONS = [
   'force-unsafe-io',
 ]
 
-/** mmdebstrap runs each hook with the root directory as `$1`. Values are passed in variables to avoid quoting. */
+/**
+ * The shell commands that mmdebstrap runs to customise the new system, whose root directory is `$1`. Other values are
+ * passed in environment variables to avoid quoting.
+ */
 const HOOKS = [
   'tar -C "$ADDED" --owner=0 --group=0 --mode=go=u-w -c . | tar -C "$1" --no-overwrite-dir -x',
   'if [ -n "$OWN" ]; then cp -RH --preserve=mode "$OWN" "$1/tmp/files"; fi',
@@ -50,7 +53,7 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     `--keyring=${KEYRING}`,
     // Skip mmdebstrap's check for QEMU, which needs an extra program. build.ts has already checked for QEMU.
     '--skip=check/qemu',
-    // apt inside the chroot also needs to verify signatures and certificates.
+    // Install Debian's keyring in the new system, plus CA certificates for an HTTPS mirror, so that apt works there.
     `--include=debian-archive-keyring${mirror.startsWith('https:') ? ',ca-certificates' : ''}`,
     '--aptopt=Acquire::Retries "3"',
     // Without this option, the build would continue if the security repository were unreachable.

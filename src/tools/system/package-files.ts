@@ -29,7 +29,7 @@ exec "$MUSTER_LAUNCHER" kairos-provider "$@"
 
 const CLOUD_INIT_DROP_IN = '[Unit]\nWants=muster-user-data.service\n'
 
-/** The manual, and the examples that it links to. */
+/** The documentation files to include in muster's packages, and the example files that they link to. */
 const PAGES = [
   'README.md',
   'LICENSE',

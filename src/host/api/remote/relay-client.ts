@@ -1,4 +1,6 @@
-/** Reaches a cluster's servers through a rendezvous, and explains which part failed if that is not possible. */
+/**
+ * Connects to a cluster's remote API through a rendezvous server, and turns connection failures into error messages.
+ */
 
 import { addAbortListener } from 'node:events'
 import type { TLSSocket } from 'node:tls'
@@ -20,7 +22,7 @@ import {
 export class RelayError extends Error {
   override readonly name = 'RelayError'
   readonly rendezvous: string
-  /** The rendezvous' refusal, or null if the rendezvous did not answer. */
+  /** The response with which the rendezvous server refused the request, or null if it sent no valid response. */
   readonly answer: RelayAnswer | null
 
   constructor(at: HostPort, answer: RelayAnswer | null, why = 'sent an unexpected answer') {
@@ -40,7 +42,10 @@ async function ask(at: HostPort, credentials: KeyCredentials, request: RelayRequ
   }
 }
 
-/** Returns a stream to a server's remote API. The caller must run TLS over it, and check the server's key. */
+/**
+ * Connects to a cluster server's remote API through a rendezvous server. The rendezvous server is not trusted, so the
+ * caller must start its own TLS session over the returned socket and verify the cluster server's key.
+ */
 export async function connectRelayed(
   at: HostPort,
   credentials: KeyCredentials,

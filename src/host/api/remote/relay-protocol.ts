@@ -1,6 +1,7 @@
 /**
- * Defines how a rendezvous server relays the remote API (docs/protocol.md). Messages are lines of JSON over TLS, and
- * the TLS client certificate identifies the caller. The rendezvous is not trusted, so nobody checks its certificate.
+ * Defines the protocol by which a rendezvous server relays the remote API (docs/protocol.md). Messages are lines of
+ * JSON over TLS, and the TLS client certificate identifies the caller. The rendezvous server's certificate is not
+ * verified, because the relayed API traffic has its own end-to-end TLS session.
  */
 import { isIP, type Socket } from 'node:net'
 import { connect, type TLSSocket } from 'node:tls'
@@ -13,7 +14,7 @@ import { BY_NAME, contextOf, describeSocketError, KEEP_ALIVE_MS } from './socket
 export const RELAY_ALPN = 'muster-remote/1'
 export const HEARTBEAT_MS = 10_000
 export const HEARTBEAT_TIMEOUT_MS = 25_000
-/** How many servers of one site a client tries. */
+/** The maximum number of a cluster's servers that a client tries to reach through a rendezvous server. */
 export const SERVERS_MAX = 8
 /** Timeouts for the rendezvous. They expire before the API request does, so that the error names the rendezvous. */
 const CONNECT_MS = 4_000
@@ -30,7 +31,7 @@ export const announcementSchema = z.object({
 })
 export type Announcement = z.infer<typeof announcementSchema>
 
-/** The first message of each connection. */
+/** The request that a client or a cluster server sends first on each connection to a rendezvous server. */
 export const requestSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('register'), announcement: announcementSchema }),
   z.object({ kind: z.literal('lookup'), site: nodeIdSchema }),
@@ -57,12 +58,12 @@ export function sendMessage(
   socket: Socket,
   message: RelayRequest | RelayAnswer | z.infer<typeof heartbeatSchema>,
 ): void {
-  // Do not buffer without limit for a peer that never reads.
+  // Close the connection if the peer has stopped reading. Otherwise the send buffer would grow without limit.
   if (socket.writableNeedDrain) socket.destroy(new Error('does not read its messages'))
   else if (socket.writable) socket.write(`${JSON.stringify(message)}\n`)
 }
 
-/** Reads one message, and leaves the bytes after it in the socket. Any failure destroys the socket. */
+/** Reads one line of JSON from the socket, and leaves any further bytes unread. A failure destroys the socket. */
 export function readMessage<T>(socket: Socket, schema: z.ZodType<T>, timeoutMs: number): Promise<T> {
   return new Promise((resolve, reject) => {
     let bytes = Buffer.alloc(0)
@@ -133,7 +134,10 @@ export function dialRendezvous(
 const destroyAfter = (socket: Socket, ms: number): NodeJS.Timeout =>
   setTimeout(() => socket.destroy(new Error(`does not answer within ${ms / 1_000} s`)), ms)
 
-/** Returns an error whose message continues the sentence "the rendezvous …". */
+/**
+ * Returns why a socket closed. The message has no subject ("ended the connection"), because callers put the rendezvous
+ * server's address in front of it.
+ */
 const failureOf = ({ errored }: Socket): Error =>
   errored !== null && 'code' in errored
     ? new Error(describeSocketError(errored as NodeJS.ErrnoException))

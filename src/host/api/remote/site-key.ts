@@ -1,6 +1,6 @@
 /**
- * Derives the site key from a network token. With this key, a server proves that it has the token to a client that
- * knows no member yet. The client needs only the public key, which is called the site ID.
+ * Derives a signing key pair, called the site key, from a network token. Each server signs its own node ID with the
+ * private key. A client that has only the public key (the site ID) can then verify that a server has the token.
  */
 import { hkdfSync, type KeyObject, sign, verify } from 'node:crypto'
 import type { NodeId } from '../../../core/base/ids.ts'

@@ -1,4 +1,4 @@
-/** Socket helpers that direct and relayed connections to the remote API share. */
+/** Provides socket helpers for connections to the remote API, both direct and relayed. */
 import type { Socket } from 'node:net'
 import { createSecureContext, type SecureContext } from 'node:tls'
 import type { KeyCredentials } from './certificate.ts'
@@ -10,7 +10,7 @@ export const KEEP_ALIVE_MS = 15_000
 export const BY_NAME = { lookup: sharedLookup(), autoSelectFamily: true }
 const contexts = new WeakMap<KeyCredentials, SecureContext>()
 
-/** Caches the TLS context, so that OpenSSL parses a key only once even when it is used for many clusters. */
+/** Returns the TLS context for a key and certificate. It is cached, so that OpenSSL parses each key only once. */
 export function contextOf(credentials: KeyCredentials): SecureContext {
   const known = contexts.get(credentials) ?? createSecureContext({ ...credentials, minVersion: 'TLSv1.3' })
   contexts.set(credentials, known)
@@ -34,6 +34,6 @@ export function describeSocketError({ code, message }: NodeJS.ErrnoException): s
   }
 }
 
-/** Identifies a TCP connection. A TLS socket has the same value as the socket that it wraps. */
+/** Identifies a TCP connection by its addresses and ports, so that a TLS socket can be matched to its raw socket. */
 export const endpointsOf = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
   `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`

@@ -117,7 +117,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     if (order.backup !== undefined) return this.#restore(order, order.backup)
     const { directory, etcdBinary } = this.#options
     await etcdVersion(etcdBinary)
-    // Connecting also writes the certificates that etcd needs to start.
+    // Create the etcd client before starting etcd, because `#connect` also writes the certificates that etcd needs.
     await this.#connect(order)
     const etcd = {
       data: { ...this.data, changed: this.data.path },

@@ -43,15 +43,21 @@ export interface RestoredMember {
   readonly dataDirectory: string
 }
 
-/** The smallest increase of etcd's revision in a restore. It covers more than a week of 1,000 writes per second. */
+/**
+ * The minimum amount by which a restore raises etcd's revision. The result must exceed any revision that clients saw
+ * after the snapshot was taken. This amount equals more than a week of 1,000 writes per second.
+ */
 const BUMP_MIN = 1e9
-/** More revisions per millisecond than any etcd cluster can write. */
+/**
+ * A restore sets etcd's revision to at least the Unix time in milliseconds times this factor. No etcd cluster writes
+ * that fast, so the new revision exceeds all earlier ones.
+ */
 const REVISIONS_PER_MS = 100
 
 /**
- * Returns the flags that raise the restored revision and compact all earlier ones, if etcdutl supports them. A client
- * that resumes a watch then gets an error and reads the data again, instead of keeping its stale cache. The new revision
- * is derived from the time, so that it also rises when the same snapshot is restored twice.
+ * Returns the `etcdutl snapshot restore` flags that raise etcd's revision and mark all earlier revisions as compacted,
+ * if etcdutl supports them. A client that resumes a watch then gets an error and reloads its data, instead of keeping a
+ * stale cache. The new revision is based on the current time, so that restoring a snapshot again raises it further.
  */
 async function revisionFlags(binary: string, snapshot: string): Promise<string[]> {
   if (!(await runEtcdutl(binary, ['snapshot', 'restore', '--help'])).includes('--bump-revision')) return []

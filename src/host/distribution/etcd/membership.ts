@@ -112,8 +112,8 @@ function reasonFor(
   if (!member.isLearner || member.isHealthy) return null
   if (evict.includes(member.node)) return { event: 'datastore.evicted', delayMs: evictMs }
   if (unstartedMs === null) return null
-  // Wait longer for a learner that has started (and so has a name), because it does not respond until it has received
-  // the leader's snapshot, which takes minutes on a slow link.
+  // Wait longer before removing an unresponsive etcd learner that has a name, which shows that it has started. It may
+  // still be receiving the leader's snapshot, which takes minutes on a slow link.
   return { event: 'datastore.evicted', delayMs: member.name === '' ? unstartedMs : K3S_DEADLINE_MS }
 }
 

@@ -30,8 +30,8 @@ export function startFailoverCleanup(
   return new ControllerLoop({
     async reconcile() {
       if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_MS
-      // Every server runs the cleanup, even if its status says that etcd is unhealthy. That status remains for seconds
-      // after etcd has elected a new leader, so waiting for it would delay the cleanup.
+      // Only servers clean up after a failover. Do not also require etcd to be reported as healthy, because that status
+      // lags seconds behind an etcd leader election and would delay the cleanup.
       if (options.status().self.role !== 'server') return IDLE_MS
       return await withOwnApi(options, async (api) => {
         const tainted = await untaintReturned(api, isAlive)

@@ -14,7 +14,7 @@ import { leaseSchema, type NodeObject, nodeSchema } from '../kubernetes/schemas.
 
 const NO_LEASE = 'none'
 
-/** Returns the version of the Node's Lease, which only the kubelet renews. */
+/** Returns the resourceVersion of the Node's Lease. A changed version shows that the kubelet has sent a heartbeat. */
 export async function leaseOf(api: Requests, { metadata }: NodeObject): Promise<string> {
   const path = `/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/${encodeURIComponent(metadata.name)}`
   return (await readObject(api, path, leaseSchema))?.metadata.resourceVersion ?? NO_LEASE

@@ -40,7 +40,8 @@ export async function markAsFailed(
   readVolumes: ReadReplicatedVolumes,
 ): Promise<void> {
   const node = await readObject(api, nodePath(machine.name), nodeSchema)
-  // A k0s controller may run without a kubelet, and then has no Node.
+  // The failed machine has no Node if it is a k0s controller without a kubelet. It then has no pods to fail over, so
+  // only release its leader election leases.
   if (node === null) return await releaseLeases(api, machine)
   if (isRepeat && (await hasReportedSince(api, node))) return
   const tainting = taintAsLost(api, node)

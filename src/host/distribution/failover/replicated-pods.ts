@@ -20,7 +20,8 @@ export async function moveReplicatedPods(
   if (candidates.length === 0) return
   const elsewhere = (await readVolumes(api)).filter(({ good }) => good.some((name) => name !== machine))
   const claims = new Set(elsewhere.map(({ claim }) => claim))
-  // Use a grace period of 1 s, because with 0 the pod would disappear before Longhorn sees it terminating.
+  // Delete the pods with a grace period of 1 s instead of 0. Longhorn releases a volume when it sees the pod
+  // terminating, and with 0 the pod would disappear too soon for that.
   for (const pod of candidates.filter((one) => claimsOf(one).every((claim) => claims.has(claim))))
     await deletePod(api, pod.metadata, { gracePeriodSeconds: 1 })
 }

@@ -20,7 +20,10 @@ import { leaseOf } from './lost-taint.ts'
 
 const HEARTBEAT_MS = 10_000
 const RETRY_MS = 1_000
-/** How long muster sends heartbeats at most. No kubelet probes or restarts the pods during that time. */
+/**
+ * The maximum time for which muster sends Node heartbeats in place of a restarting kubelet. The time is limited,
+ * because nothing probes or restarts the Node's pods while the kubelet is down.
+ */
 const RESTART_LIMIT_MS = 120_000
 
 interface Server {
@@ -36,14 +39,20 @@ export interface RestartHeartbeatOptions {
 export class RestartHeartbeat {
   readonly #options: RestartHeartbeatOptions
   #loop: ControllerLoop | null = null
-  /** The version of the kubelet's Lease at the last restart, and when the heartbeats for that restart end. */
+  /**
+   * The resourceVersion of the kubelet's Lease when k3s last exited, and the time at which muster stops sending Node
+   * heartbeats in the kubelet's place.
+   */
   #last: { readonly lease: string; readonly until: number } | null = null
 
   constructor(options: RestartHeartbeatOptions) {
     this.#options = options
   }
 
-  /** Starts the heartbeats if k3s lost a leader election. Any other exit stops them, because k3s may be broken. */
+  /**
+   * Handles an exit of k3s. If k3s exited because it lost a leader election, muster sends Node heartbeats until the
+   * kubelet is back. After any other exit, muster stops sending heartbeats, because k3s may be broken.
+   */
   onExit({ text }: ExitReason, node: string, servers: readonly Server[]): void {
     this.stop()
     if (!/leaderelection lost/i.test(text)) return
@@ -77,7 +86,10 @@ export class RestartHeartbeat {
     this.#loop = null
   }
 
-  /** Sends one heartbeat. Returns false instead if the kubelet is back, the Node is not ready, or the time is up. */
+  /**
+   * Sends one Node heartbeat in place of the restarting kubelet. Sends nothing and returns false if the kubelet is
+   * running again, the Node is not ready, or the restart has taken too long.
+   */
   async #send(api: Requests, restart: Restart): Promise<boolean> {
     const path = nodePath(restart.node)
     const node = await readObject(api, path, nodeSchema)
@@ -86,7 +98,8 @@ export class RestartHeartbeat {
     const lease = await leaseOf(api, node)
     restart.lease ??= lease
     if (lease !== restart.lease) return false
-    // Repeated exits do not extend the time limit, unless the kubelet has run in between.
+    // Set a new deadline for muster's substitute Node heartbeats only if the kubelet has renewed its Lease since k3s
+    // last exited. Otherwise muster could keep the Node of a crash-looping k3s ready forever.
     if (this.#last?.lease !== lease) this.#last = { lease, until: restart.until }
     if (performance.now() >= this.#last.until) return false
     const lastHeartbeatTime = `${new Date().toISOString().slice(0, 19)}Z`
@@ -100,7 +113,7 @@ export class RestartHeartbeat {
 
 interface Restart {
   readonly node: string
-  /** The version of the kubelet's Lease when muster first read it after the exit. */
+  /** The resourceVersion of the kubelet's Lease just after k3s exited. A change means that the kubelet is back. */
   lease: string | null
   readonly until: number
 }

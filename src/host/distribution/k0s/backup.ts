@@ -69,8 +69,8 @@ export async function makeBackup(
 const restoreRecordPath = ({ state }: K0sPaths, epoch: number): string => join(state, `restoring-${epoch}`)
 
 /**
- * Rolls back an interrupted `k0s restore`, and returns whether it rolled one back. Such a restore is recognised by its
- * `restoring-EPOCH` file, because the partly restored data contains a marker file from the backup.
+ * Rolls back an interrupted `k0s restore`, and returns whether there was one. Partly restored data can look complete,
+ * so muster detects the interruption by a `restoring-EPOCH` file that exists for the duration of a restore.
  */
 export async function undoRestore(paths: K0sPaths, { genesis }: Pick<Marker, 'genesis'>): Promise<boolean> {
   const { marker } = readData(paths)

@@ -56,7 +56,7 @@ export class ClusterCa {
     this.#library
       .ensure(artefact, { signal: abort.signal })
       .then((path) => writeIfChanged(this.#paths.authority, readFileSync(path, 'utf8'), 0o644))
-      // The error is ignored, because the next reconcile pass retries and reports the missing certificate.
+      // Ignore a failed download of the CA certificate. The next reconcile pass reports it as missing and retries.
       .catch(() => undefined)
       .finally(() => {
         if (this.#fetching?.abort === abort) this.#fetching = null

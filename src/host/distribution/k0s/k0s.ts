@@ -143,7 +143,8 @@ export function k0sDistro(options: K0sOptions): Distro {
     hasFormerToken: () => false,
     // Rotating the token needs no restart, because nodes authenticate with certificates once they have joined.
     async renewToken(order) {
-      // Check the API server too, because it becomes ready seconds after etcd, or never if its settings are invalid.
+      // Update the join token Secrets only if the API server is ready. A healthy etcd does not imply that: the API
+      // server becomes ready seconds later, or never if its settings are invalid.
       const isOpen = order.role === 'server' && (await clients.api?.isHealthy('/readyz')) === true
       if (isOpen && clients.api !== null) await ensureBootstrapSecrets(order, clients.api)
       return true

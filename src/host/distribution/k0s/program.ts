@@ -14,12 +14,13 @@ const CAUSES: CausePatterns = [
   [/wrong token type|go away|\bUnauthorized\b|asked for the client to provide credentials/, 'token-refused'],
   [/certificate has expired or is not yet valid|certificate is not yet valid/, 'clock'],
   [/permanently removed from the cluster/, 'removed'],
-  // An earlier join attempt left a learner that never started. The other servers will remove that learner.
+  // This log message means that an earlier join attempt left an etcd learner that never started. The other servers will
+  // remove that learner.
   [/too many learner members|Peer URLs already exists/, 'learner-waits'],
   [/address already in use/, 'port-taken'],
   ...DISK_CAUSES,
   [/cannot assign requested address|no such network interface/, 'interface-missing'],
-  // This pattern is narrow, because a healthy kubelet also mentions cgroups for every new pod.
+  // Match only specific cgroup errors, because a healthy kubelet also logs about cgroups for every new pod.
   [/failed to find (?:\w+ )?cgroup|cgroup v1 is not supported|host using cgroup v1/, 'no-cgroups'],
   [/invalid node config|failed to load node config|invalid argument|failed to parse/, 'bad-argument'],
   [/failed to join (?:existing cluster|controller)|no route to host/, 'unreachable'],

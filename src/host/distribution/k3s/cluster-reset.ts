@@ -70,8 +70,8 @@ export async function resetDatastore(
     if (backup !== null) await restoreCopy(server, kept)
     throw resetFailed('k3s', k3sExitReason(output).text)
   }
-  // Only a snapshot restore needs a new etcd cluster ID to keep the former members out. A reset without a snapshot
-  // keeps etcd's log, which marks those members as removed.
+  // After restoring a snapshot, change etcd's cluster ID so that the former members cannot reconnect. A cluster reset
+  // without a snapshot does not need this, because etcd's log then records those members as removed.
   const why = snapshot === null ? null : await renewClusterId(paths.etcd, order)
   if (why !== null) await noteKeptClusterId(paths.state, order, why)
   // Flush the restored data before writing the marker file, which records the restore as complete.

@@ -68,7 +68,8 @@ const RELATED_FILES: Readonly<Record<string, readonly string[]>> = {
   'client-scheduler.crt': ['cred/scheduler.kubeconfig'],
   'client-kube-apiserver.crt': ['cred/api-server.kubeconfig'],
   'client-k3s-cloud-controller.crt': ['cred/cloud-controller.kubeconfig'],
-  // Discard the cached serving certificate with its CA, or k3s would keep using it after regenerating the CA.
+  // If the server CA is corrupt, also discard the cached serving certificate. Otherwise k3s would generate a new CA but
+  // keep serving the certificate that the old CA signed.
   [SERVING_CERTIFICATE]: ['tls/server-ca.crt', 'tls/server-ca.key'],
 }
 

@@ -80,7 +80,7 @@ export function k3sDistro(options: K3sOptions): Distro {
     const api = clients.current?.api ?? null
     const isSetByUser = isFlagSet(settings[role].args, 'node-external-ip')
     if (api === null || self === null || config === null || isSetByUser) return
-    // Errors are ignored, because the next poll retries.
+    // Ignore a failure to update the Node's external IP, because the next poll retries.
     await setExternalIp(self, externalIpIn(config), api).catch(() => false)
   }
   const correctInternalIp = async (
@@ -94,8 +94,8 @@ export function k3sDistro(options: K3sOptions): Distro {
     paths,
     readData: () => readData(paths),
     setAside: (epoch) => moveAside(paths.server, epoch),
-    // k3s needs no rollback here. The data of an interrupted restore is still marked with the previous datastore
-    // generation (epoch), so the reconciler moves that data aside as obsolete.
+    // An interrupted k3s restore does not have to be undone. Its data is not yet marked as restored, so muster treats
+    // the data as obsolete and moves it aside.
     undoRestore: async () => false,
     aside: () => asideOf(paths.server),
     repair: () => repair(paths),
@@ -135,11 +135,11 @@ export function k3sDistro(options: K3sOptions): Distro {
       await correctInternalIp(order, observed.self)
       await updateExternalIp(order, observed.self)
       const api = observed.self?.ready === true ? (clients.current?.api ?? null) : null
-      // Errors are ignored, because the next poll retries.
+      // Ignore a failure to update the pods' DNS servers, because the next poll retries.
       await nameServers.follow(order.self.name, api).catch(() => undefined)
       if (!isRestoreUnfinished(paths, order)) return observed
-      // Withhold the cluster ID until `renewToken` has finished the restore, so that other nodes do not try to join
-      // while k3s may still accept only the backup's token.
+      // Do not report the cluster ID during a restore, because other nodes start to join once it is reported. Until
+      // `renewToken` has run, k3s may accept only the join token from the backup.
       return { ...observed, clusterId: null, hasQuorum: observed.hasQuorum && observed.apiReady }
     },
     hasNode: ({ role, settings }) => role === 'agent' || !isFlagSet(settings.server.args, 'disable-agent'),

@@ -22,8 +22,8 @@ const DEVICE = 'flannel.1'
  */
 const TIMEOUT_MS = 45_000
 /**
- * How long the pod network may be missing if k3s was already running when the daemon started. The timeout is longer
- * than usual, because the machine may have just booted.
+ * How long to wait for flannel's device or routes before reporting the pod network as lost, if k3s was started before
+ * this daemon. The wait is long, because k3s may still be starting after a boot.
  */
 const ADOPTED_TIMEOUT_MS = 120_000
 
@@ -85,21 +85,22 @@ export class PodNetwork {
     index = interfaceAttribute(through ?? '', 'ifindex'),
     isSeen = isOn(backend, through),
   ): void {
-    // k3s is starting, and has not chosen a backend yet.
+    // Without a flannel backend, as while k3s is still starting, there is no pod network to check.
     if (backend === null) {
       this.#index = index
       this.#goneAt = null
       this.isLost = false
       return
     }
-    // With `host-gw`, a single node has no routes, so missing routes matter only if the mesh interface was recreated.
+    // flannel's `host-gw` backend creates no routes in a single-node cluster. Missing routes therefore count as lost
+    // only if the mesh interface was recreated (its ifindex changed), which deletes its routes.
     const isThere = isSeen || (backend === 'host-gw' && index === this.#index)
     if (isSeen) this.#index = index
     if (isThere && through !== null) this.#isMade = true
     this.#goneAt = isThere || through === null ? null : (this.#goneAt ?? now)
     const timeoutMs = this.#isMade === null ? ADOPTED_TIMEOUT_MS : TIMEOUT_MS
-    // If k3s started before this daemon, assume that flannel had created its VXLAN device. Do not assume the same for
-    // `host-gw` routes, because a single node has none.
+    // The pod network counts as lost only if it existed before. That is unknown if k3s started before this daemon.
+    // Assume that it existed with VXLAN, but not with `host-gw`, which creates no routes in a single-node cluster.
     const isMade = this.#isMade ?? backend === 'vxlan'
     this.isLost = isMade && this.#goneAt !== null && now - this.#goneAt >= timeoutMs
   }

@@ -26,9 +26,12 @@ const formerSchema = z.strictObject({
   version: z.literal(1),
   /** The epoch (generation number) of the restored datastore. This record is ignored in any other epoch. */
   epoch: z.number().int().min(1),
-  /** The backup's server password. It is null for a local k3s snapshot, which already uses the plan's token. */
+  /**
+   * The k3s server password from the restored backup. Null if a local k3s snapshot was restored, because such a
+   * snapshot uses the cluster's current password.
+   */
   password: z.string().nullable(),
-  /** Whether k3s is started with the backup's password instead of the plan's. */
+  /** Whether to start k3s with the server password from the restored backup instead of the cluster's current one. */
   isTold: z.boolean(),
 })
 type RestoreNote = z.infer<typeof formerSchema>

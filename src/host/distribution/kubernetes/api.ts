@@ -161,7 +161,7 @@ async function* watch(agent: Agent, url: string, signal: AbortSignal): AsyncGene
     if (incoming.statusCode !== 200) return
     for await (const line of pipe(incoming, bounded, textLines)) yield parseResponse(watchEventSchema, line)
   } catch {
-    // Errors are ignored, because the caller lists again whenever the watch ends.
+    // Ignore a failed watch. The caller then lists the objects again, and that request reports any lasting error.
   } finally {
     outgoing.destroy()
   }

@@ -30,7 +30,7 @@ export interface StartContext {
   readonly version: string | null
 }
 
-/** The context of one start. `isNew` is true only for the single start that bootstraps the datastore. */
+/** The inputs for starting k3s or k0s. `isNew` is true only for the start that bootstraps a new datastore. */
 export interface LaunchContext extends StartContext {
   readonly isNew: boolean
 }

@@ -15,7 +15,7 @@ export class HangWatch {
   #hasWorked = false
   #unresponsiveSince: number | null = null
 
-  /** Resets the detector after the process has exited. */
+  /** Resets hang detection after k3s or k0s has exited, so that its next startup is not mistaken for a hang. */
   forget(): void {
     this.#hasWorked = false
   }

@@ -112,7 +112,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   #isEnabled = false
   /** Whether muster has verified, since k3s or k0s last started, that no token rotation is pending on this node. */
   #isRenewed = false
-  /** Whether the keys and certificates from the last start have been flushed to disk. */
+  /** Whether the keys and certificates that k3s or k0s wrote at its last start have been flushed to disk. */
   #isSynced = false
   #isRemoved = false
   /** The error message with which k3s or k0s first exited in the current crash loop. */
@@ -181,7 +181,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     if (own?.kind === 'k3s' && own.role === 'server')
       this.#heartbeat.onExit(reason, own.self.name, own.servers)
     if (isTokenError(reason) && !this.#distro.hasFormerToken(own)) this.#tokens.switchToken()
-    // Keep the first exit's error across bootstrap retries, even though each retry resets `failures`.
+    // Remember the first error of a crash loop, which may show the root cause. While the cluster is bootstrapped, each
+    // retry resets `failures`, so a count of 1 does not mean that a new crash loop has begun.
     const isFirst = failures === 1 && own?.action !== 'initialise'
     const first = isFirst ? reason.text : (this.#firstExit ?? reason.text)
     this.#firstExit = first
@@ -340,7 +341,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     if (!isRestoring(order)) return observed
     const api = observed.apiReady ? this.#distro.currentApi() : null
     const isAnnotated = api !== null && (await this.#restoredNodes.annotate(order, api, performance.now()))
-    // Reporting the cluster ID ends the restore.
+    // A restore counts as finished once this server reports its cluster ID. Withhold the ID until the Nodes from the
+    // backup have been annotated for later cleanup.
     return isAnnotated ? observed : { ...observed, clusterId: null }
   }
 
@@ -387,7 +389,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     }
     if (reason?.cause === 'no-etcd' && !this.readData().hasLog)
       return 'its etcd could not start, and it kept running without one'
-    // This restart needs no disruption lock (rule 6), because the local etcd member is not running.
+    // Restart k3s if it is stuck on an expired certificate. Its etcd member is not running, so the restart cannot break
+    // the quorum and needs no coordination with the other servers (rule 6 of docs/protocol.md).
     if (reason?.cause === 'expired-port' && observed.memberState === 'unknown')
       return 'it has renewed its certificate, but still serves the expired certificate'
     const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, order)
@@ -555,7 +558,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   async #stopPods(order: KubernetesOrder, { machine }: StartContext): Promise<void> {
-    // Under another root directory, the machine's containers and interfaces do not belong to this daemon.
+    // Do not stop containers if muster runs with a root directory other than `/`, as in tests. The host's containers
+    // and network interfaces then belong to someone else.
     if (this.#options.root !== '/' || !this.#distro.hasNode(order)) return
     this.#reconciler.loop.throwIfSuperseded(order)
     const pods = await stopContainers('k8s.io', CONTAINER_GRACE_MS)

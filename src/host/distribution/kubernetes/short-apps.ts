@@ -41,8 +41,8 @@ export const shortApps = (
 export async function lackingIn(api: Requests, readVolumes: ReadReplicatedVolumes): Promise<Lacking> {
   const [apps, volumes] = await Promise.all([degradedAppsIn(api), readVolumes(api)])
   const degraded = volumes.filter(({ isInUse, isHealthy }) => isInUse && !isHealthy)
-  // List each degraded volume, and also each of its failed replicas. Otherwise a newly failed replica would not change
-  // the list if its volume is always degraded, such as a volume that wants three replicas on two machines.
+  // A rollout waits for apps and volumes that became degraded after it began. List each failed replica as well as its
+  // volume, so that a new failure shows even on a volume that is always degraded (three replicas on two machines).
   const short = degraded.flatMap(({ claim, failed }) =>
     ['', ...failed.map((machine) => ` on ${machine}`)].map((where) => `the volume ${claim}${where}`),
   )

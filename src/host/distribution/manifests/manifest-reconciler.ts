@@ -27,8 +27,8 @@ import { type ManifestGuard, startManifestGuard } from './guard.ts'
 
 export interface ManifestReconcilerOptions {
   /**
-   * The distribution to assume until the plan is known. It tells muster where to find the app manifests that a previous
-   * daemon left behind, which muster disables at startup because they may be outdated.
+   * The distribution (such as k3s or k0s) to assume until the plan is known. At startup, muster disables the app
+   * manifests that it left in that distribution's manifest directory, because they may be outdated.
    */
   readonly expected: DistributionKind
   readonly dataDirectory: string | null

@@ -102,6 +102,6 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   checkBackup(backup: OpenedBackup): Promise<void>
   offerProgram?(order: Order | null, request: ProgramRequest): Promise<ProgramOffer | null>
   versionReport?(request: VersionQuery): Promise<VersionReport>
-  /** Cancels downloads. */
+  /** Cancels any running downloads of etcd, k3s or k0s when the backend is shut down. */
   stop(): void
 }

@@ -1,6 +1,6 @@
 /**
- * Runs the reconcile loop, and holds the current order (the desired state) and the problems of the last pass. A new
- * order aborts a running pass before its next irreversible step.
+ * Runs the reconcile loop for etcd, k3s or k0s, and stores the desired state and the problems of the last pass. A
+ * change of the desired state aborts a running pass before its next irreversible action.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -87,7 +87,8 @@ export class ReconcileLoop {
   }
 
   async #begin(): Promise<Controller> {
-    // Yield first, so that the caller's constructor finishes before its callbacks run.
+    // This method is called while the reconciler is being constructed. Wait one microtask, so that the reconciler is
+    // fully initialised before it is called back.
     await Promise.resolve()
     await this.#driver.begin().catch((error: unknown) => this.#fail(error))
     return { reconcile: () => this.#pass() }

@@ -219,8 +219,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     const backend = this.#backend
     if (backend.isBootstrapBroken?.(order) === true)
       return performance.now() >= this.#bootstrapRetries.notBefore
-    // Do not restart an unfinished bootstrap if this daemon has already started the service, or the service is running.
-    // Each new bootstrap keeps a copy of the old data, so starting over throughout a crash loop would fill the disk.
+    // Start an unfinished cluster bootstrap from scratch only if the datastore is not running and this daemon has not
+    // started it yet. Each fresh start keeps a copy of the old data, so a crash loop would otherwise fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
     if (backend.isUnfinished?.(order) === true) return true
     return order.action === 'initialise' && isLogBlank(backend.data.etcd)
@@ -277,7 +277,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     if (ready && !before.ready) this.#backend.service.forgetFailures()
     if (healthy !== before.healthy)
       this.#note(healthy ? 'datastore.healthy' : 'datastore.unhealthy', { members: members.length })
-    // Standalone etcd needs no readiness event, because it is ready as soon as it is healthy.
+    // Log readiness changes only for k3s and k0s. Standalone etcd is ready whenever it is healthy, which is logged
+    // above.
     const { kind } = this.#backend
     if (isKubernetes(kind) && ready !== before.ready)
       this.#note(`${kind}.${ready ? 'ready' : 'not-ready'}`, {})

@@ -38,7 +38,7 @@ export function detachedService(program: DetachedProgram, owner: ServiceOwner): 
       try {
         return await startDetached(launch.binary, args, launch.environment, log, onExit)
       } catch (error) {
-        // Other errors, such as failing to open the log file, are not caused by the binary.
+        // Rethrow errors that do not come from spawning the binary, such as a failure to open the log file.
         if (!errorText(error).includes('spawn ')) throw error
         throw await program.unusable(launch.binary, errorText(error))
       }

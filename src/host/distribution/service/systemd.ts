@@ -31,7 +31,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   const placed = (launch: Launch): UnitSettings => unitSettings(paths, launch, environmentPath(launch.role))
   const journal = async (role: NodeRole, lines: number): Promise<string> => {
     const which = ['--unit', unit(role), '--since', `@${sinceS}`, '--lines', `${lines}`]
-    // With --since but without --reverse, journalctl 252 prints the oldest lines instead of the newest.
+    // Read the journal in reverse. With --since, journalctl 252 otherwise returns the oldest lines, not the newest.
     const form = ['--reverse', '--output', 'cat', '--no-pager', '--quiet']
     const { stdout } = await runProgram('journalctl', [...which, ...form], { timeoutMs: TOOL_MS })
     return stdout.split('\n').reverse().join('\n')

@@ -30,7 +30,7 @@ export const ID_OF_ZEROS = computeId(ZEROS)
 
 export const idOf = (block: Uint8Array): Buffer => (ZEROS.equals(block) ? ID_OF_ZEROS : computeId(block))
 
-/** Splits a piece into blocks. The last block may be shorter than the others. */
+/** Splits a chunk of an OS image into fixed-size blocks for delta transfer. The last block may be shorter. */
 export const blocksOf = (piece: Uint8Array): Uint8Array[] =>
   Array.from({ length: Math.ceil(piece.length / BLOCK_BYTES) }, (_, i) =>
     piece.subarray(i * BLOCK_BYTES, (i + 1) * BLOCK_BYTES),
@@ -67,7 +67,7 @@ export class PieceWithGaps {
     return this.#gaps.length === 0
   }
 
-  /** Fills the next gaps in the piece with received blocks. Returns false if their number or size is unexpected. */
+  /** Inserts received blocks at the next missing positions of this image chunk. Returns false if they do not fit. */
   fill(lacking: Uint8Array): boolean {
     for (const block of blocksOf(lacking)) {
       const at = (this.#gaps.shift() ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES

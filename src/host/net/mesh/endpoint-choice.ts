@@ -105,8 +105,8 @@ export function chooseEndpoint(
       heardAt,
       isRepeated: path === 'none' && (shouldRestart || before?.isRepeated === true),
       at: now,
-      // Record which of the peer's endpoints is being tried, and since when. For a working endpoint the time is
-      // -Infinity, so that its trial period counts as over and a failure switches to the next endpoint at once.
+      // Record which of the peer's endpoints is being tried, and since when. A working endpoint gets the start time
+      // -Infinity, so that if it fails later, the next endpoint is tried without waiting for a timeout.
       ...(endpoint !== null
         ? { tried: endpoint, triedAt: now }
         : path !== 'none'
@@ -155,8 +155,8 @@ function withdrawnOf(
 ): WithdrawnEndpoint | null {
   if (used === null || candidates.includes(used)) return null
   if (isWithdrawn(before, candidates, used)) return { endpoint: used, bytes }
-  // The peer stopped advertising this endpoint earlier. If bytes have arrived since, the endpoint still works, so stop
-  // treating it as withdrawn. This happens behind a symmetric NAT, where a peer cannot know its public endpoint.
+  // WireGuard still uses an endpoint that the peer no longer advertises. Treat the endpoint as withdrawn only until
+  // more bytes arrive, which proves that it works. A peer behind a symmetric NAT cannot advertise its real endpoint.
   const known = before?.withdrawn ?? null
   return known?.endpoint === used && known.bytes === bytes ? known : null
 }

@@ -136,8 +136,9 @@ export async function routedDevice(lookup: Promise<Pick<ProgramOutcome, 'stdout'
     const [route] = routeGetSchema.parse(JSON.parse((await lookup).stdout.trim().split('\n').at(-1) ?? ''))
     return route?.type === 'local' ? null : (route?.dev ?? null)
   } catch (error) {
-    // `ip route get` fails with "Permission denied" if a `prohibit` route covers the mesh range. Some VPNs install such
-    // a route while disconnected. Other failures, such as a timeout, say nothing about the routes.
+    // `ip route get` fails with "Permission denied" if a `prohibit` route covers the mesh range, as with some VPNs
+    // while they are disconnected. Return `prohibit` in that case, and null (unknown) for other errors such as a
+    // timeout.
     return problemOf(error).code === 'mesh.not-permitted' ? 'prohibit' : null
   }
 }

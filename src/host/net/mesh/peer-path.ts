@@ -224,7 +224,7 @@ export class PeerPath {
     void this.#ensureTunnel(network).accept(stream)
   }
 
-  /** Resets the path's state after the interface was lost, along with its WireGuard peers and routes. */
+  /** Resets the endpoint, health and MTU state for this peer after the WireGuard interface has disappeared. */
   forget(): void {
     this.#search = null
     this.#health = null

@@ -22,8 +22,9 @@ export type RoomPlace = z.infer<typeof roomPlaceSchema>
 export const OTHERS_MAX = 32
 export const OTHERS_BYTES_MAX = 2 * 1024
 /**
- * A rendezvous server's list of the other machines with the same token. `others` is null if the server has reached its
- * limit of machines, in total or for this token. Servers of 0.4.0 and later then name the limit.
+ * A rendezvous server's list of the other machines with the same token. `others` is null if the server refuses this
+ * machine because it has too many clients, in total or for this token. Since muster 0.4.0, `limit` says which limit was
+ * reached.
  */
 export const othersSchema = z.object({
   others: z.array(name).max(OTHERS_MAX).nullable(),

@@ -159,8 +159,8 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
 
   return {
     problems: () => {
-      // Warnings that the last rendezvous lookup reached no other machine are outdated if this machine has since found
-      // its cluster or gained a peer.
+      // Suppress the warning that the last rendezvous lookup reached no other machine if this machine has since found
+      // its cluster or connected to another peer.
       const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
       const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_REPORTED_MS
       if (failingSince === null && rooms.limits.length > 0) return [limitProblem(rooms.limits)]

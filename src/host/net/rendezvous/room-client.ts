@@ -103,7 +103,7 @@ export class RoomClient implements RendezvousRelay {
     return this.#newestFirst().some(({ sessions }) => sessions.some((session) => session.isOpen))
   }
 
-  /** The limits because of which rendezvous servers currently refuse this machine. */
+  /** The names of the capacity limits that rendezvous servers gave as their reason for refusing this machine. */
   get limits(): readonly string[] {
     return this.#newestFirst()[0]?.sessions.flatMap(({ limit }) => limit ?? []) ?? []
   }

@@ -26,7 +26,7 @@ export type PeerReply = z.infer<typeof replySchema>
 
 export const PEER_CALLS: RequestType<PeerRequest, PeerReply> = {
   protocol: '/muster/inquiry/1',
-  // A frame must hold the longest log line, fully escaped.
+  // The frame size limit is large enough for the longest log line after JSON escaping.
   codec: jsonCodec({ frameBytesMax: 64 * 1024 }),
   request: peerRequestSchema,
   response: replySchema,

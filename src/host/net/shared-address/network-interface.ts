@@ -276,7 +276,7 @@ async function sendFrom(source: string | null, to: string): Promise<void> {
     await once(socket, 'listening')
     await new Promise<void>((resolve) => socket.send(new Uint8Array(1), DISCARD, to, () => resolve()))
   } catch {
-    // Ignore the error, which means that the source address was removed in the meantime.
+    // Ignore a send error, which means that the source address has just been removed from the interface.
   } finally {
     socket.close()
   }

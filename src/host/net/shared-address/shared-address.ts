@@ -150,8 +150,8 @@ class AddressController implements SharedAddress {
       address,
       canHold: fits && !this.#conflicts.isKeptFree && !this.#fails,
       isSet: this.#held.isOn,
-      // `done` acknowledges the sequence number of the last request to release the virtual IP. Lease renewals are not
-      // acknowledged, because each renewal would then change this status and cause a needless report.
+      // `done` confirms the last request to release the virtual IP, by its sequence number. Requests that only renew
+      // the IP's lease are not confirmed, because each would then trigger a needless status update.
       done: wanted === 'no' ? number : (this.#reported?.done ?? 0),
       problems: [...this.#problems, ...this.#conflicts.rivalProblems],
       ...(this.#isDhcp ? { isLeased: true } : {}),

@@ -46,7 +46,7 @@ export function journalReader(source: LogSource, units: readonly string[]): LogR
   return {
     async recent({ since, lines }) {
       const from = since === null ? [] : [`--since=@${Math.floor(since / 1_000)}`]
-      // With --since but without --reverse, journalctl 252 prints the oldest lines instead of the newest.
+      // Read the journal in reverse. With --since, journalctl 252 otherwise returns the oldest lines, not the newest.
       const { stdout } = await execa('journalctl', argumentsFor(['--reverse', `--lines=${lines}`, ...from]), {
         reject: false,
         timeout: READ_MS,

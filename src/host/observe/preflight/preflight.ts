@@ -224,7 +224,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
           const report = await readReport(stream)
           recordReport(from, report)
           await sendReport(stream, reportFor(from))
-          // Test our connectivity to the peer that sent this preflight report. A machine stops its periodic probes once
+          // Probe the network path to the peer that has just contacted us. This machine stops its periodic probes once
           // it is ready, so it would otherwise never test the path to a peer that joins later.
           await probePaths(from, report)
         }

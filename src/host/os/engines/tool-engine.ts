@@ -336,7 +336,7 @@ function resolveRollback(record: Record, running: ToolSlot | null, bootId: strin
   return withEnd(record, last, 'rolled-back', leaving.reason)
 }
 
-/** Returns the staged image, or else the image that was set to boot next during the current boot. */
+/** Returns the OS image that is installed but not booted yet, whether or not it is selected for the next boot. */
 const readyIn = ({ record: { staged, armed }, bootId }: Facts): Record['staged'] =>
   staged ?? (armed?.bootId === bootId && armed.isSet ? armed : null)
 

@@ -73,9 +73,12 @@ export interface ClusterRebooters {
   stop(): Promise<void>
 }
 
-/** How often this server checks whether it is the leader. Only the leader scans for reboot operators such as kured. */
+/**
+ * How often this server checks whether it is the leader. Only the leader scans for Kubernetes operators that reboot
+ * machines, such as kured.
+ */
 const POLL_MS = 10_000
-/** The interval between scans of the cluster, because a reboot operator can be installed at any time. */
+/** How often to scan the cluster for Kubernetes operators that reboot machines, such as kured. */
 const RESCAN_MS = 10 * 60_000
 
 export function watchClusterRebooters(

@@ -191,7 +191,10 @@ export interface RebooterWatchOptions {
   readonly log: WriteLog
 }
 
-/** The interval between scans, because an updater can be installed later or re-enabled by a package update. */
+/**
+ * How often to scan for programs that reboot this machine. An automatic updater can be installed at any time, or be
+ * re-enabled by a package update.
+ */
 const RESCAN_MS = 10 * 60_000
 
 export function watchRebooters({ shell, isAllowed, log }: RebooterWatchOptions): RebooterWatch {

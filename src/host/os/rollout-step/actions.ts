@@ -166,7 +166,7 @@ export class RolloutStepActions {
     // reboot (`rollbackReboots`), drain first, because the drain may fail.
     const isEarly = stageArms && !rollbackReboots
     if (isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
-    // Drain before the steps below select the new image for the next boot, so that a failed drain skips them.
+    // Drain the node before selecting the new image for the next boot, so that a failed drain prevents the selection.
     if (!(await this.#drain(attempt, ordered))) return
     if (stageArms && !isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
     if (!stageArms && !armReboots) await engine.arm({ attempt, digest: image.digest })
@@ -244,8 +244,8 @@ export class RolloutStepActions {
   }
 
   /**
-   * Uncordons the node and cancels the scheduled trial boot. The trial boot is cancelled even if uncordoning fails,
-   * because the scheduled upgrade may be the reason why the API server is down.
+   * Uncordons the node and cancels the scheduled boot of the new OS image. The boot is cancelled even if uncordoning
+   * fails, because the pending upgrade itself may have made the API server unavailable.
    */
   async #withdraw(): Promise<void> {
     try {
@@ -275,8 +275,8 @@ export class RolloutStepActions {
       log('info', 'slots.disarmed', { attempt })
     } else if (state.kind === 'staging' || state.kind === 'ready')
       await this.#record.move(state, withdrawn(state))
-    // In the state `down`, muster has already requested the reboot, which may still happen. Record the rollout step as
-    // finished (`up`) instead of cancelled.
+    // It is too late to cancel if muster has already requested the reboot (state `down`). In that case, record this
+    // machine's part of the rollout as finished (state `up`).
     else if (state.kind === 'down') await this.#record.move(state, { ...state, kind: 'up' })
   }
 

@@ -63,9 +63,9 @@ async function readAs<T>(schema: z.ZodType<T>, path: string): Promise<T | null> 
 }
 
 /**
- * Saves the state of the rollout step to rollout.json, and then to `second-try`, the file that records the retry of a
- * failed trial boot. A power cut between the writes only repeats the step. In the opposite order, rollout.json could
- * still record the first try's reboot, and muster would conclude that the retry had already rebooted.
+ * Saves this machine's OS upgrade progress to two files: rollout.json, and `second-try`, which records that a failed
+ * boot is being retried. rollout.json must be written first. Otherwise a power cut between the writes could leave the
+ * first try's reboot in rollout.json, and muster would mistake it for the retry's reboot.
  */
 export async function writeRolloutStep(directory: string, known: RolloutStepMemory): Promise<void> {
   await writeDurably(join(directory, ROLLOUT), JSON.stringify(rolloutOf(known)))

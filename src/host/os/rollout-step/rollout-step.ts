@@ -22,7 +22,7 @@ import type { Fallback, SlotStatus } from '../slot-engine.ts'
 import { readRolloutStep, writeRolloutStep } from './record-file.ts'
 
 interface Attempted {
-  /** The attempt number, which increases across all rollout steps of this machine. */
+  /** Identifies one OS upgrade or rollback attempt on this machine. The number keeps increasing across rollouts. */
   readonly attempt: number
 }
 /** A rollout step state that is valid only until the next reboot, which is detected by a changed boot ID. */
@@ -57,12 +57,15 @@ export type RolloutStepState =
   | (InBoot & Directed & { readonly kind: 'up' })
   /** The trial boot will be retried, because a power cut may have caused its failure. */
   | (Attempted & { readonly kind: 'again'; readonly digest: string })
-  /** The rollout step was cancelled, so running the old image does not mean that the new image failed. */
+  /** This machine's upgrade was cancelled. Booting the old OS image is then normal, and does not count as a failure. */
   | (Attempted & { readonly kind: 'withdrawn' })
   | (Attempted & { readonly kind: 'refused'; readonly reason: string })
   | (Attempted & { readonly kind: 'fallen'; readonly reason: string })
 
-/** The states outside a trial boot. Only these states allow staging another image or changing the next boot. */
+/**
+ * The upgrade states in which the machine is not running an unconfirmed OS image. Only these states allow installing
+ * another image or changing what boots next.
+ */
 export type OffTrial = Exclude<RolloutStepState, { readonly kind: 'trial' | 'leaving' }>
 
 export const isOnTrial = (state: RolloutStepState): state is Exclude<RolloutStepState, OffTrial> =>
@@ -184,7 +187,8 @@ function onTrial(state: RolloutStepState, { attempt, digest, triesLeft }: Trial)
 
 /** Returns whether a fallback to the old OS image is a new failure, and not left over from an earlier rollout step. */
 function isNewFallback(state: RolloutStepState, { attempt }: Fallback, bootId: string | null): boolean {
-  // A rollout step that began in this boot has not rebooted yet, so it cannot have caused the fallback.
+  // If the machine has not rebooted since the current upgrade began, an earlier upgrade must have caused the fallback
+  // to the old OS image.
   if ('bootId' in state && state.bootId === bootId) return false
   if (state.kind === 'idle' || attempt > state.attempt) return true
   const isOver = state.kind === 'again' || state.kind === 'withdrawn' || state.kind === 'refused'
@@ -208,8 +212,8 @@ const reasonOf = ({ reason, evidence }: Fallback): string =>
   `${reason.replace('-', ' ')}${evidence === '' ? '' : `: ${evidence}`}`
 
 /**
- * Returns the state of a cancelled rollout step. If the step was a rollback, the state names the upgrade attempt that
- * was being undone. Otherwise, a later boot of the old image would be reported as a failure of that upgrade.
+ * Returns the state to save when this machine's OS upgrade or rollback is cancelled. For a rollback, the state gets the
+ * attempt number of the original upgrade, so that a later boot of the old image does not count as its failure.
  */
 export const withdrawn = (
   state: Exclude<RolloutStepState, { readonly kind: 'idle' }>,

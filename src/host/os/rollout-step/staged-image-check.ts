@@ -108,7 +108,7 @@ const MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = {
   ends: (detail) => `its muster does not start: install it again when you build the image (${detail})`,
 }
 
-/** The timeout of the check. The first start of muster from a new image can be slow on an SD card. */
+/** The timeout for test-running muster inside a new OS image, which can be slow on an SD card. */
 const CHECK_MS = 5 * 60_000
 /** The maximum number of characters of program output that an error message quotes. */
 const DETAIL_MAX = 200

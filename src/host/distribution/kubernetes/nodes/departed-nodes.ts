@@ -41,8 +41,8 @@ export class DepartedNodes {
     clients: ClusterClients,
     now: number,
   ): Promise<RemovedNode[]> {
-    // Do not clean up a removed machine's name if a current etcd member uses that name. `order.servers` is unsuitable
-    // for this check, because it still lists a removed server until the cleanup is complete.
+    // Do not delete a removed machine's Node if a current etcd member has the same name. Check `order.members` and not
+    // `order.servers`, because the latter lists a removed server until its cleanup is complete.
     const present = new Set([order.self, ...order.members].map(({ name }) => name))
     const gone = order.gone.filter((name) => !present.has(name))
     for (const names of [this.#forgotten, this.#leaving])

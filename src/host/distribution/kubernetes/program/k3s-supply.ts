@@ -178,7 +178,8 @@ export class K3sSupply {
     const { state } = this.#sources.paths
     const noted = readDefaultVersion(state)
     if (noted !== null) return noted
-    // No default version is recorded, so reuse the k3s version that last ran. This needs no other machine to be up.
+    // If no default k3s version is saved on disk, reuse the version that last ran on this machine. That avoids asking
+    // the other machines, which may be down.
     const ran = order.action === 'run' && order.version === null ? readStarted(state)?.k3s : undefined
     if (ran !== undefined && (await fetchedEarlier(ran, this.#sources)) !== null) return ran
     const isBootstrapping = order.clusterId === null && order.role === 'server'
@@ -213,7 +214,8 @@ export class K3sSupply {
   #unpinnedVersion(order: KubernetesOrder | null, own: string | null): string | null {
     const { state } = this.#sources.paths
     const ran = readStarted(state)?.k3s ?? null
-    // Prefer the running version, because a replaced binary takes effect only at the next start.
+    // Prefer the k3s version that last started (`ran`) to that of the installed binary (`own`). The binary may have
+    // been replaced since, which takes effect only when k3s restarts.
     if (own !== null) return order?.version === null ? (ran ?? own) : own
     return readDefaultVersion(state) ?? ran ?? this.#options.bundled()[0]?.version ?? null
   }

@@ -19,8 +19,8 @@ export function unlessOlderMinor(
   last: LastStart | null,
 ): PreparedProgram {
   const { program } = prepared
-  // Only check for a downgrade that is caused by new settings that specify no version. If the settings are unchanged,
-  // an older binary must come from booting an older OS image, which FallbackGuard handles.
+  // This function prevents a Kubernetes downgrade when changed settings no longer pin a version. Skip the check if the
+  // settings are unchanged: an older binary then comes from an older OS image, which FallbackGuard handles.
   if (program === null || settings.version !== null || last === null || last.revision === revision)
     return prepared
   if (!isStepBack(last.k3s, program.version)) return prepared
@@ -55,8 +55,8 @@ export class FallbackGuard {
   }
 
   /**
-   * Returns the replacement for the OS image's k3s or k0s binary (`own`), or null if that binary may run. The
-   * replacement is the binary that ran before (`ran`). If it is unavailable, the result contains a problem.
+   * Returns null unless the OS image's k3s or k0s binary (`own`) is rejected as a downgrade. In that case, returns the
+   * newer binary that ran before (`ran`), or a problem if that binary is unavailable.
    */
   inPlaceOf(own: PreparedProgram, ran: PreparedProgram | undefined, last: LastStart): PreparedProgram | null {
     const { program } = own

@@ -100,7 +100,8 @@ export class Preparations {
         void this.#unpack(result.program, signal)
         await this.#offer(settings, result.program, signal)
       })
-      // A failure to share the files is not fatal: other nodes use another source, or report the problem.
+      // Failing to share the downloaded binary and images with other nodes is not fatal. Those nodes download them from
+      // another source, or report the problem themselves.
       .catch(this.#onNotOffered)
   }
 

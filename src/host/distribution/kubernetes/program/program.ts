@@ -33,8 +33,8 @@ import { removeOldVersions } from './unpacked-versions.ts'
 
 const USUAL_DIRECTORIES = ['/usr/local/bin', '/usr/bin', '/opt/bin', '/usr/local/sbin', '/usr/sbin']
 /**
- * How long the download of the k3s or k0s binary may stall before the servers are asked again to share the binary. A
- * server whose daemon restarts forgets the request.
+ * If the download of the k3s or k0s binary stalls for this long, this machine asks the servers again to share the
+ * binary. A server shares its binary only on request, and forgets the request when its daemon restarts.
  */
 const REPEAT_REQUEST_MS = 15_000
 
@@ -166,8 +166,8 @@ async function sourceOf(
   if (local !== null) {
     const found = await checksums.sha256(local)
     if (found === sha256) return local
-    // The local binary has the wrong checksum, and there is no download URL. Keep that error for later, because another
-    // machine may still supply the right file.
+    // If the local binary has the wrong checksum and there is no download URL, prepare an error but do not throw it
+    // yet. Another machine may still supply the right binary.
     if (found !== null && url === null) other = wrongChecksum(kind, local, found, sha256)
   }
   const name = `${kind} ${version ?? sha256.slice(0, 12)}`

@@ -23,11 +23,12 @@ export async function resetPodNetwork(state: PodNetworkState): Promise<void> {
     await rm(rangeFile)
     await syncDirectory(dirname(rangeFile))
   }
-  // Failures are expected, because each machine has only some of these interfaces, programs and chains.
+  // Ignore failed cleanup commands, because each machine has only some of the interfaces, programs and iptables chains.
   const run = (program: string, ...args: string[]) => runProgram(program, args, { timeoutMs: TIMEOUT_MS })
   for (const name of interfaces) await run('ip', 'link', 'delete', name)
   for (const selector of routes) await run('ip', 'route', 'flush', ...selector)
-  // The oldest rule for a host port wins, and the kubelet removes the rules of unknown pods only once a minute.
+  // Flush the hostPort rules of the stopped pods. They would take precedence over the rules of the new pods, and the
+  // kubelet can take a minute to remove them.
   for (const name of ['iptables', 'ip6tables'])
     for (const program of [name, join(bundledTools, name)])
       await run(program, '-w', '-t', 'nat', '-F', 'CNI-HOSTPORT-DNAT')

@@ -1,7 +1,8 @@
 /**
- * Finds the Nodes of a restored datastore that match no machine, and releases their pods. The restoring server
- * annotates all Nodes, and the leader later checks each annotated Node. The annotation lets this work survive a power
- * cut or a change of leader, and excludes Nodes that register after the restore. Volumes and claims are not changed.
+ * Finds the Nodes of a restored datastore whose machines no longer exist, and deletes their pods so that they are
+ * rescheduled. The restoring server annotates all Nodes, and the leader later checks each annotated Node. The
+ * annotation lets this work survive a power cut or a change of leader, and excludes Nodes that register after the
+ * restore. Volumes and claims are not changed.
  */
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { type KubernetesApi, type KubernetesNode, nodePath } from '../api.ts'
@@ -10,12 +11,21 @@ import { CORDONED } from '../nodes/drain.ts'
 import { nullOnApiError } from '../observe-etcd.ts'
 import { deletePod } from '../pods.ts'
 
-/** The annotation of a Node from a backup. Its value changes from `unchecked` to `lost` when its pods are deleted. */
+/**
+ * The annotation that marks a Node as restored from a backup. Its value starts as `unchecked`, and becomes `lost` when
+ * muster deletes the Node's pods because the Node's machine no longer exists.
+ */
 export const RESTORED = 'muster.dev/restored'
 
-/** How long the pods of lost Nodes wait for all machines. Without the wait, the first machine would get every pod. */
+/**
+ * After a restore, how long muster waits for all machines to be ready before it reschedules the pods of machines that
+ * no longer exist. Without the wait, the first ready machine would get all of those pods.
+ */
 const SPREAD_WAIT_MS = 180_000
-/** How long failed requests may delay a restore. An admission webhook that has no pod yet can reject them forever. */
+/**
+ * How long a restore keeps trying to annotate the restored Nodes before it continues anyway. An admission webhook whose
+ * pod is not running yet could otherwise block the restore forever.
+ */
 const ANNOTATE_MS = 30_000
 const STARTUP_TAINT = /^node\.(?:cloudprovider\.)?kubernetes\.io\/(?:not-ready|unreachable|uninitialized)$/
 
@@ -31,13 +41,19 @@ export class RestoredNodes {
     this.#hasNode = hasNode
   }
 
-  /** Annotates all Nodes, and undoes drains from the time of the backup. Returns whether the restore may finish. */
+  /**
+   * Annotates all Nodes as restored from a backup, and uncordons those that muster had cordoned when the backup was
+   * taken. Returns true once this has succeeded or timed out.
+   */
   async annotate({ epoch }: KubernetesOrder, api: KubernetesApi, now: number): Promise<boolean> {
     if (this.#annotating?.epoch !== epoch) this.#annotating = { epoch, since: now }
     return (await nullOnApiError(annotateAll(api))) !== null || now - this.#annotating.since >= ANNOTATE_MS
   }
 
-  /** Deletes the pods of lost Nodes when that is due, and returns the names of the Nodes for the caller to delete. */
+  /**
+   * Deletes the pods of restored Nodes whose machines no longer exist, once the current machines are ready or a timeout
+   * has passed. Returns the names of those Nodes, which the caller then deletes.
+   */
   async release(
     order: KubernetesOrder,
     nodes: readonly KubernetesNode[],
@@ -55,8 +71,9 @@ export class RestoredNodes {
     const hasBegun = lost.some(({ annotations }) => annotations[RESTORED] === 'lost')
     const isDue = hasBegun || areAllReady(order, nodes, this.#hasNode(order))
     if (!isDue && now - this.#waiting.since < SPREAD_WAIT_MS) return []
-    // Cordon all lost Nodes first, because they may still look ready to the scheduler. Failed requests are ignored,
-    // because Kubernetes also deletes the pods of a deleted Node, about a minute later.
+    // Cordon the Nodes whose machines no longer exist before deleting their pods, or the scheduler could place the
+    // replacements there. Ignore API errors: these Nodes are deleted next, and Kubernetes removes any remaining pods
+    // about a minute later.
     const fresh = lost.filter(({ annotations }) => annotations[RESTORED] !== 'lost')
     const patch = { metadata: { annotations: { [RESTORED]: 'lost' } }, spec: { unschedulable: true } }
     for (const { name } of fresh) await nullOnApiError(api.patchNode(name, patch))
@@ -74,7 +91,10 @@ async function annotateAll(api: KubernetesApi): Promise<void> {
   for (const { name, annotations } of nodes) if (CORDONED in annotations) await api.patchNode(name, uncordon)
 }
 
-/** Patches the status subresource, which admission webhooks rarely intercept. */
+/**
+ * Sets or removes the annotation that marks a Node as restored. The patch goes to the status subresource, which
+ * admission webhooks rarely intercept, because a webhook's pod may not be running after a restore.
+ */
 async function setAnnotation(
   { name }: KubernetesNode,
   value: string | null,

@@ -34,7 +34,8 @@ export function restartReason(
   if (started !== null && started.role !== order.role) return 'its role has changed'
   if (order.role === 'agent' && started?.name != null && started.name !== order.self.name)
     return 'its name has changed'
-  // The CA changes when another cluster's backup is restored, and an agent reads its CA only at startup.
+  // Restart an agent if the cluster's CA has changed, because the agent reads the CA only at startup. The CA changes
+  // when another cluster's backup is restored.
   if (
     order.role === 'agent' &&
     authority !== null &&
@@ -46,8 +47,8 @@ export function restartReason(
   if (order.role === 'agent' && hasStalePods) return 'the datastore was restored or rebuilt'
   if (order.role === 'agent' && isCutOff) return 'its pod network is lost'
   if (started?.revision === order.revision) {
-    // Switching to another server can require a restart, because a node that has never joined only retries the server
-    // that it was started with.
+    // Restart a node that stays unready if it should now join through a different, reachable server. A node that has
+    // never joined only retries the server address that it was started with.
     const isElsewhere = target !== null && started.target !== target && answers(target)
     const isStuck = (order.role === 'agent' || !hasLog) && sinceReadyMs >= OWN_FAILOVER_MS
     return isElsewhere && isStuck ? 'it connects through another server now' : null

@@ -30,7 +30,8 @@ const CHANGES_AT_ONCE = 3
 /** How long the peers' WireGuard endpoints are cached, because many peers may ask at once and a refresh runs `wg`. */
 const CACHE_MS = 1_000
 /**
- * The shorter lifetime of the cached `wg show` endpoints when a peer asks for its own endpoint and is not among them.
+ * A peer can ask at which endpoint this machine sees it. If the cached `wg show` output has no endpoint for that peer,
+ * the cache is refreshed once it is this old.
  */
 const CACHE_MISS_MS = 200
 const FIRST_PATH_MS = 200

@@ -4,9 +4,9 @@ import { setBounded } from '../../../../core/base/bounded-map.ts'
 
 /** This machine's address as observed by one member or rendezvous server. */
 export interface ObservedEndpoint {
-  /** The source endpoint of this machine's WireGuard packets, or null if the observer received none. */
+  /** The `ip:port` from which the other machine receives our WireGuard packets, or null if it has received none. */
   readonly endpoint: string | null
-  /** The IP address at which the observer successfully dialled this machine. */
+  /** The IP address at which the other machine successfully connected to this machine. */
   readonly dialled: string | null
 }
 
@@ -68,9 +68,9 @@ class LatestByObserver {
     const before = this.#seen.get(peer) ?? null
     const former = before === null || before.place === place ? (before?.former ?? null) : before.place
     this.#seen.delete(peer)
-    // If this peer sees us at a new public endpoint, other peers' reports of the old endpoint (`former`) may be stale.
-    // Drop them once a second peer confirms the change, because one peer could lie. If only one other peer still
-    // reports the old endpoint, drop its report right away, because that peer may be offline for hours.
+    // If this peer now sees us at a new public endpoint, forget that other peers saw us at the old one (`former`). One
+    // peer could lie, so wait until a second peer has seen the change. Do not wait if only one other peer saw the old
+    // endpoint, because that peer may be offline for hours.
     const isConfirmed = former !== null && [...this.#seen.values()].some((seen) => seen.former === former)
     const past = [...this.#seen].filter(([, seen]) => seen.place === former && seen.at < now)
     if (isConfirmed || past.length === 1) for (const [other] of past) this.#seen.delete(other)

@@ -26,7 +26,7 @@ interface PeerTunnelPorts {
   onControlMessage(message: Exclude<TunnelMessage, { kind: 'ping' | 'pong' | 'udp' }>): void
   onChange(): void
   onUdp(isOpen: boolean): void
-  /** Called when the stream could not be opened, possibly because there is no connection to the peer. */
+  /** Called when the TCP tunnel's libp2p stream could not be opened, for example because the peer is disconnected. */
   onFailed(): void
   count(counter: string): void
 }

@@ -11,12 +11,15 @@ const SIMULTANEOUS_MS = 3_000
  * The delay lets messages in flight arrive.
  */
 const CLOSE_AFTER_MS = 500
-/** The machine with the larger ID closes a duplicate connection after this delay if the peer has not done so. */
+/**
+ * Of two machines with duplicate connections, the one with the smaller node ID normally closes the extra connection. If
+ * it has not done so after this delay, the other machine does.
+ */
 const CLOSE_BACKUP_MS = 3_000
 /**
- * When a connected peer opens a second connection through a relay, its first connection may be dead, and is pinged with
- * this timeout. Our replies use the first connection until then, so the timeout must be shorter than the time for which
- * the peer waits for a reply ({@link DEAD_MS}).
+ * The timeout for pinging a peer's existing connection after the peer has reconnected through a relay, which suggests
+ * that the existing connection is dead. We keep replying on the existing connection until the ping fails, so this
+ * timeout must be shorter than the peer's timeout for our replies ({@link DEAD_MS}).
  */
 export const SUSPECT_MS = DEAD_MS / 2
 const CLOSE_SUSPECT_MS = DEAD_MS + 2_000

@@ -131,8 +131,8 @@ export function startRedial(
       return
     }
     ports.count('network.dial.failed', { kind: failure.kind })
-    // A peer's addresses are dialled in order of oldest failure. Record failure times that reverse the order for the
-    // next attempt, because this dial may have timed out before it reached the last addresses.
+    // Reverse the order of the peer's addresses for the next dial, because this dial may have timed out before it tried
+    // the last ones. Addresses are sorted by oldest failure, so later addresses get earlier failure times.
     dialOrder(target).forEach((address, i) => {
       const entry = target.addresses.get(address.toString())
       if (entry !== undefined) entry.failedAt = now - i
@@ -285,7 +285,7 @@ export function choosePeers<T extends Pick<StoredPeer, 'written' | 'wantedUntil'
   // into groups that connect only among themselves.
   const others = shuffled(away.filter((target) => !isNamed(target))).slice(0, Math.max(room, 0))
   const relayed = shuffled(absent.filter(isRelayed)).slice(0, Math.max(relayedRoom, 0))
-  // Among the configured and explicitly requested peers, dial those whose last dial failed last. They may still be
+  // Sort the configured and explicitly requested peers so that those with a failed dial come last. They may still be
   // powered off, and would hold up the dials to reachable peers.
   const named = away.filter(isNamed).sort((a, b) => Number(a.failure !== null) - Number(b.failure !== null))
   return [...named, ...others, ...relayed]

@@ -1,6 +1,6 @@
 /**
- * Runs muster's DHT inside the libp2p private network. Any peer can overwrite a value, so validators check signatures
- * and readers collect several answers.
+ * Runs muster's DHT inside the libp2p private network. Any peer can overwrite a value, so signatures are verified and
+ * each lookup collects answers from several peers.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type KadDHT, kadDHT, passthroughMapper } from '@libp2p/kad-dht'

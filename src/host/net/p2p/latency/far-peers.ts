@@ -68,8 +68,8 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
     const toRelay = connections.to(relay)
     const toRelayMs = toRelay && (await kernelRoundTrip(toRelay))
     if (toRelayMs === null) return null
-    // The ping travelled through the relay, so the leg from the relay to the peer took at most `pingMs - toRelayMs`. By
-    // the triangle inequality, a direct path takes at least our time to the relay minus that leg.
+    // Estimate a lower bound for the direct round trip to a relayed peer. By the triangle inequality, it is our round
+    // trip to the relay minus the relay's round trip to the peer, and the latter is at most `pingMs - toRelayMs`.
     const leastMs = toRelayMs - (pingMs - toRelayMs)
     return leastMs > NEAR_MS ? leastMs : null
   }

@@ -3,7 +3,7 @@
  * datagram cannot be timed, because the kernel updates CPU time only about 250 times a second.
  */
 
-/** The sampling interval, which spans dozens of the kernel's CPU time updates. */
+/** The interval for sampling CPU usage. It is long enough to span dozens of the kernel's CPU time updates. */
 const SAMPLE_MS = 100
 /** Sampling intervals with fewer datagrams than this are ignored, because other work dominates their CPU time. */
 const DATAGRAMS_MIN = 100

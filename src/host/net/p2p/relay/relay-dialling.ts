@@ -106,8 +106,8 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
       return isAnyAway()
     },
     ROUND_MS,
-    // The polling interval while all peers are connected. A relay is first tried HEAD_START_MS after a peer
-    // disconnects, so a longer interval would delay that attempt.
+    // While all peers are connected, check for disconnected peers at this interval. A lost peer should be dialled
+    // through a relay after HEAD_START_MS, and slower polling would notice the loss too late for that.
     HEAD_START_MS,
   )
 }

@@ -58,7 +58,7 @@ const ONE_BOOT_LEFT = '2'
 
 export interface AfterBoot {
   readonly changes: Readonly<Record<string, string | null>>
-  /** Whether the machine should reboot to try its normal system once more. */
+  /** Whether the machine, which has booted a fallback slot, should reboot to try the active slot once more. */
   readonly isAgain: boolean
 }
 

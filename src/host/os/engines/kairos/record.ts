@@ -37,7 +37,10 @@ export const recordSchema = z.strictObject({
       digest: imageDigestSchema,
       how: z.enum(['confirmed', 'rolled-back']),
       reason: z.string().max(1_024).nullable(),
-      /** Identifies the running image if an upgrade replaced its file and was then cancelled before the reboot. */
+      /**
+       * The file system UUID of the running OS image, saved if a cancelled upgrade has already replaced that image's
+       * file on disk. It is valid only during the boot with this ID.
+       */
       displaced: z
         .strictObject({ bootId: bootIdSchema, uuid: uuidSchema.nullable() })
         .nullable()
