@@ -356,7 +356,7 @@ describe('muster config apply', () => {
     const renamed = file(`, kind: k0s, manifests: [{name: shop-1-5, checksum: ${OTHER}}]`)
     const { stderr } = await config(['apply', renamed], { isInteractive: true, stdin: 'n\n' }, k0s)
     expect(stderr).toContain('The manifest shop-1-4 is removed, and k0s deletes its objects')
-    expect(stderr).toContain('give that manifest `name: shop-1-4`')
+    expect(stderr).toContain('set `name: shop-1-4` in its entry')
     expect(stderr).not.toContain('restarts')
   })
 
