@@ -44,16 +44,17 @@ export function chartError({ source, values }: Chart): ManifestIssue | null {
     }
   if (Buffer.byteLength(values.join('')) > VALUES_BYTES_MAX)
     return {
-      message: 'the values are larger than the limit of 512 KiB',
+      message: 'the Helm values are larger than the limit of 512 KiB',
       hint: 'keep only the values that differ from the Helm chart’s defaults',
     }
-  for (const [index, text] of values.entries())
-    for (const document of yamlDocuments(text)) {
-      const label = values.length === 1 ? 'the values file' : `values file ${index + 1}`
-      if ('error' in document) return { ...document.error, message: `${label} ${document.error.message}` }
+  for (const [index, text] of values.entries()) {
+    const label = values.length === 1 ? 'the values file' : `values file ${index + 1}`
+    for (const document of yamlDocuments(text, label)) {
+      if ('error' in document) return document.error
       if (document.value !== null && !isRecord(document.value))
         return { message: `${label} is not a YAML map`, hint: 'write lines such as `replicaCount: 2`' }
     }
+  }
   return null
 }
 

@@ -17,7 +17,7 @@ import { jsonOrNull } from '../../host/base/files/json.ts'
 import { shown } from '../config-error.ts'
 import { ALIASES_MAX, whyInvalid } from '../reading/document.ts'
 
-/** An error or warning about a manifest. The message is displayed after the file name. */
+/** An error or warning about a manifest. */
 export interface ManifestIssue {
   readonly message: string
   readonly hint: string
@@ -31,15 +31,15 @@ const SEPARATOR = /^---[ \t]*(?:#.*)?$/m
 const FALSE_OR_TRUE = /^(?:(n|N|no|No|NO|off|Off|OFF)|y|Y|yes|Yes|YES|on|On|ON)$/
 
 /** Yields one document at a time, because a parsed document uses about forty times its size in memory. */
-export function* yamlDocuments(text: string): Generator<YamlDocument> {
+export function* yamlDocuments(text: string, file = 'the manifest'): Generator<YamlDocument> {
   let line = 1
   for (const part of text.split(SEPARATOR)) {
-    const read = readDocument(part, line)
+    const read = readDocument(part, line, file)
     // k3s parses a manifest document as JSON instead of YAML if it starts with `{`. For the first document, k3s looks
     // at the start of the file, so a leading `---` makes it YAML.
     const isTakenForJson = /^\s*\{/.test(line === 1 ? text : part)
     yield 'value' in read && isTakenForJson && jsonOrNull(part) === null
-      ? { ...read, warnings: [notJson(read.line), ...read.warnings] }
+      ? { ...read, warnings: [notJson(file, read.line), ...read.warnings] }
       : read
     line += part.split('\n').length - 1
   }
@@ -75,26 +75,26 @@ export function insertNamespace(
   return text.split(SEPARATOR).map(edit).join('---')
 }
 
-const notJson = (line: number): ManifestIssue => ({
-  message: `has a document that begins with { at line ${line}: k3s parses that document as JSON, and rejects the whole manifest`,
+const notJson = (file: string, line: number): ManifestIssue => ({
+  message: `${file} has a document that begins with { at line ${line}: k3s parses that document as JSON, and rejects the whole manifest`,
   hint: 'remove the outer braces, and put each key on its own line',
 })
 
-function readDocument(text: string, firstLine: number): YamlDocument {
+function readDocument(text: string, firstLine: number, file: string): YamlDocument {
   try {
     const strictly = parse(text)
     const { document, lines, error } = strictly.error === undefined ? strictly : parse(indented(text))
     const lineOf = (offset = 0): number => firstLine + lines.linePos(offset).line - 1
     if (error !== undefined) {
-      const message = `is not valid YAML at line ${lineOf(error.pos[0])}${whyInvalid(error)}`
+      const message = `${file} is not valid YAML at line ${lineOf(error.pos[0])}${whyInvalid(error)}`
       return { error: { message, hint: 'check indentation, quotes and brackets at this line' } }
     }
-    const { errors, warnings } = inspect(document, lineOf)
+    const { errors, warnings } = inspect(document, file, lineOf)
     if (errors[0] !== undefined) return { error: errors[0] }
     const value: unknown = document.toJS({ maxAliasCount: ALIASES_MAX })
     return { value, line: lineOf(document.contents?.range?.[0]), warnings }
   } catch {
-    const message = `cannot be read from line ${firstLine} on: it is nested too deeply, uses << on a value that is not a map, or uses a YAML anchor more than ${ALIASES_MAX} times`
+    const message = `${file} cannot be read from line ${firstLine} on: it is nested too deeply, uses << on a value that is not a map, or uses a YAML anchor more than ${ALIASES_MAX} times`
     return { error: { message, hint: 'replace the YAML aliases with their values' } }
   }
 }
@@ -114,7 +114,7 @@ function parse(text: string) {
 }
 
 /** Finds errors and duplicate keys, and converts values such as `yes` and `off` to booleans as Kubernetes does. */
-function inspect(document: Document, lineOf: (offset?: number) => number) {
+function inspect(document: Document, file: string, lineOf: (offset?: number) => number) {
   const errors: ManifestIssue[] = []
   const warnings: ManifestIssue[] = []
   const anchors = new Set<string>()
@@ -123,7 +123,7 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
     Alias(_, { source, range }) {
       if (anchors.has(source)) return
       errors.push({
-        message: `is not valid YAML at line ${lineOf(range?.[0])}: a value that begins with * is an alias, but no anchor has that name`,
+        message: `${file} is not valid YAML at line ${lineOf(range?.[0])}: a value that begins with * is an alias, but no anchor has that name`,
         hint: 'put the value in quotes, such as "*.example.org"',
       })
     },
@@ -131,7 +131,7 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
       if (node.anchor !== undefined) anchors.add(node.anchor)
       if (place === 'key' && isCollection(node))
         errors.push({
-          message: `has a template’s {{ … }} at line ${lineOf(node.range?.[0])}, or a map or list where YAML expects a key name`,
+          message: `${file} has a template’s {{ … }} at line ${lineOf(node.range?.[0])}, or a map or list where YAML expects a key name`,
           hint: 'render the template first; if the braces are intended, put the value in quotes',
         })
       if (place === 'key' || !isScalar(node) || node.type !== 'PLAIN' || node.tag !== undefined) return
@@ -144,7 +144,7 @@ function inspect(document: Document, lineOf: (offset?: number) => number) {
       const seen = keysOf.get(map) ?? new Set()
       if (seen.has(key.value))
         warnings.push({
-          message: `has the key ${shown(key.value)} twice in one map, at line ${lineOf(key.range?.[0])}: only the last value is used`,
+          message: `${file} has the key ${shown(key.value)} twice in one map, at line ${lineOf(key.range?.[0])}: only the last value is used`,
           hint: 'remove the duplicate key',
         })
       keysOf.set(map, seen.add(key.value))

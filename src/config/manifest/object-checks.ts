@@ -8,22 +8,26 @@ export const at = (value: unknown, ...path: readonly string[]): unknown =>
     value,
   )
 
-export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names): ManifestIssue[] {
+export function objectWarnings(
+  value: unknown,
+  { apiVersion, kind, name }: Names,
+  file: string,
+): ManifestIssue[] {
   const called = name === '' ? `a ${kind.slice(0, 63)}` : `${kind.slice(0, 63)} ${name.slice(0, 253)}`
   const warnings: ManifestIssue[] = []
   if (name === '')
     warnings.push({
-      message: `has ${called} without a name, which Kubernetes will reject`,
+      message: `${file} has ${called} without a name, which Kubernetes will reject`,
       hint: 'set metadata.name to a string',
     })
   if ((at(value, 'metadata', 'resourceVersion') ?? '') !== '')
     warnings.push({
-      message: `has a resourceVersion in ${called}, probably copied from \`kubectl get\`: Kubernetes will refuse to create the object`,
+      message: `${file} has a resourceVersion in ${called}, probably copied from \`kubectl get\`: Kubernetes will refuse to create the object`,
       hint: 'remove resourceVersion, uid and status from each object',
     })
   if (/test|delete|rollback/.test(String(at(value, 'metadata', 'annotations', 'helm.sh/hook'))))
     warnings.push({
-      message: `has ${called}, a Helm hook for tests, deletion or rollback: without Helm, it is created immediately`,
+      message: `${file} has ${called}, a Helm hook for tests, deletion or rollback: muster applies manifests without Helm, so the object is created immediately`,
       hint: 'pass the chart itself to `muster app apply`, or remove the object',
     })
   if (
@@ -31,7 +35,7 @@ export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names
     (at(value, 'spec', 'failurePolicy') || 'reinstall') === 'reinstall'
   )
     warnings.push({
-      message: `has ${called} with the failure policy reinstall: after a failed upgrade, k3s uninstalls the release and deletes its volumes`,
+      message: `${file} has ${called} with the failure policy reinstall: after a failed upgrade, k3s uninstalls the release and deletes its volumes`,
       hint: 'set spec.failurePolicy to abort, or pass the chart itself to `muster app apply`',
     })
   const containers = containersOf(value)
@@ -45,13 +49,13 @@ export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names
   const noText = texts.find(({ text }) => typeof text === 'number' || typeof text === 'boolean')
   if (noText !== undefined)
     warnings.push({
-      message: `has a ${typeof noText.text} for ${keyText([noText.key])} in ${called}: Kubernetes requires a string there`,
+      message: `${file} has a ${typeof noText.text} for ${keyText([noText.key])} in ${called}: Kubernetes requires a string there`,
       hint: 'put the value in quotes',
     })
   const words = [name, at(value, 'metadata', 'namespace'), ...containers.map((each) => at(each, 'image'))]
   if (words.some((word) => typeof word === 'string' && /\$\{|\{\{/.test(word)))
     warnings.push({
-      message: `has a template’s placeholder in the name, the namespace or an image of ${called}: muster does not render templates`,
+      message: `${file} has a template’s placeholder in the name, the namespace or an image of ${called}: muster does not render templates`,
       hint: 'render the template before you apply the manifest',
     })
   return warnings

@@ -36,49 +36,49 @@ export type ManifestReading =
     }
   | ({ readonly kind: 'error' } & ManifestIssue)
 
-/** Parses and validates a manifest. `source` is the manifest's path or URL, and is the prefix of every message. */
-export function readManifest(bytes: Uint8Array, source: string): ManifestReading {
-  const named = ({ message, hint }: ManifestIssue): ManifestIssue => ({
-    message: `${source} ${message}`,
-    hint,
-  })
-  const refuse = (issue: ManifestIssue): ManifestReading => ({ kind: 'error', ...named(issue) })
-  if (bytes.length > MANIFEST_BYTES_MAX) return refuse(TOO_LARGE)
+/** Parses and validates a manifest. `file` is the manifest's path or URL, and is the prefix of every message. */
+export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
+  const refuse = (issue: ManifestIssue): ManifestReading => ({ kind: 'error', ...issue })
+  if (bytes.length > MANIFEST_BYTES_MAX)
+    return refuse({ ...TOO_LARGE, message: `${file} ${TOO_LARGE.message}` })
   const { text, brokenLine } = decodeText(bytes)
   if (text === null) {
     const [message, hint] = notText(bytes, brokenLine)
-    return refuse({ message, hint })
+    return refuse({ message: `${file} ${message}`, hint })
   }
   const objects: ManifestObject[] = []
   // Check valid YAML for paste errors too, because no-break spaces in the indentation silently become part of a key.
-  const warnings: ManifestIssue[] = [pasteError(text) ?? []].flat()
+  const warnings: ManifestIssue[] = [pasteError(text, file) ?? []].flat()
   let number = 0
-  for (const document of yamlDocuments(text)) {
-    if ('error' in document) return refuse(wrongFileType(text) ?? pasteError(text) ?? document.error)
+  for (const document of yamlDocuments(text, file)) {
+    if ('error' in document)
+      return refuse(wrongFileType(text, file) ?? pasteError(text, file) ?? document.error)
     warnings.push(...document.warnings.slice(0, WARNINGS_MAX))
     if (document.value === null) continue
     number += 1
     for (const item of itemsOf(document.value)) {
-      if (isKustomization(item)) return refuse(KUSTOMIZATION)
+      if (isKustomization(item)) return refuse(kustomizeError(file))
       const object = objectOf(item)
-      if (object === null && isRecord(at(item, 'services'))) return refuse(COMPOSE)
+      if (object === null && isRecord(at(item, 'services'))) return refuse(composeError(file))
       if (object === null)
-        return refuse(wrongFileType(text) ?? pasteError(text) ?? noObject(number, document.line))
+        return refuse(
+          wrongFileType(text, file) ?? pasteError(text, file) ?? noObject(file, number, document.line),
+        )
       objects.push(object)
       // The warning about a HelmChart's failure policy concerns data loss, so the limit must not hide it.
-      if (object.apiVersion === 'helm.cattle.io/v1') warnings.unshift(...objectWarnings(item, object))
-      else if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object))
+      if (object.apiVersion === 'helm.cattle.io/v1') warnings.unshift(...objectWarnings(item, object, file))
+      else if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object, file))
     }
   }
   if (number === 0)
-    return refuse({ message: 'is empty', hint: 'add at least one Kubernetes object to the manifest' })
-  return { kind: 'manifest', text, objects, warnings: warnings.slice(0, WARNINGS_MAX).map(named) }
+    return refuse({ message: `${file} is empty`, hint: 'add at least one Kubernetes object to the manifest' })
+  return { kind: 'manifest', text, objects, warnings: warnings.slice(0, WARNINGS_MAX) }
 }
 
 /** Returns the complete objects of a manifest that {@link readManifest} has accepted. */
 export const valuesOf = (text: string): unknown[] =>
   [...yamlDocuments(text)].flatMap((document) => {
-    if ('error' in document) throw new Error(`the manifest ${document.error.message}`)
+    if ('error' in document) throw new Error(document.error.message)
     return document.value === null ? [] : itemsOf(document.value)
   })
 
@@ -101,8 +101,8 @@ export function objectOf(value: unknown): ManifestObject | null {
   return { apiVersion, kind, namespace: word('metadata', 'namespace'), name: word('metadata', 'name') ?? '' }
 }
 
-const noObject = (number: number, line: number): ManifestIssue => ({
-  message: `lacks apiVersion or kind in document ${number}, from line ${line} on`,
+const noObject = (file: string, number: number, line: number): ManifestIssue => ({
+  message: `${file} lacks apiVersion or kind in document ${number}, from line ${line} on`,
   hint: 'a manifest must contain Kubernetes objects, as for `kubectl apply -f`; Helm values are not manifests',
 })
 
@@ -113,27 +113,27 @@ function isKustomization(value: unknown): boolean {
   return at(value, 'kind') === 'Kustomization' || Array.isArray(at(value, 'resources'))
 }
 
-const KUSTOMIZATION: ManifestIssue = {
-  message: 'is a file for kustomize, which k3s and k0s cannot apply directly',
+const kustomizeError = (file: string): ManifestIssue => ({
+  message: `${file} is a file for kustomize, which k3s and k0s cannot apply directly`,
   hint: 'pass its folder to `muster app apply`, or render it with `kubectl kustomize DIRECTORY > app.yaml`',
-}
+})
 
-const COMPOSE: ManifestIssue = {
-  message: 'is a Docker Compose file, which Kubernetes cannot run',
+const composeError = (file: string): ManifestIssue => ({
+  message: `${file} is a Docker Compose file, which Kubernetes cannot run`,
   hint: 'convert it with `kompose convert --file FILE --out FOLDER/`, and check the result as described in docs/apps.md, "Convert a Compose file"',
-}
+})
 
 /**
  * Detects web pages, archives and Helm templates. Call this only for invalid files, because a valid manifest may
  * contain `{{` and would be mistaken for a Helm template.
  */
-function wrongFileType(text: string): ManifestIssue | null {
+function wrongFileType(text: string, file: string): ManifestIssue | null {
   const first = text.trimStart().slice(0, 64)
   const why = /^(<[!?h]|PK|\{\\rtf)/i.test(first) ? stray(first) : null
-  if (why !== null) return { message: 'is not a manifest', hint: why }
+  if (why !== null) return { message: `${file} is not a manifest`, hint: why }
   if (!/\{\{-? *(\.(Values|Release|Chart)\b|include ")/.test(text)) return null
   return {
-    message: 'is a Helm template, not a manifest',
+    message: `${file} is a Helm template, not a manifest`,
     hint: 'pass the chart’s folder or archive to `muster app apply`',
   }
 }
@@ -144,17 +144,17 @@ const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?${ODD_SPACE.source}`, 'm'
 /**
  * Reports Markdown code fences and Unicode spaces, which usually come from copy and paste. The text is not modified.
  */
-function pasteError(text: string): ManifestIssue | null {
+function pasteError(text: string, file: string): ManifestIssue | null {
   const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
   const [fence, space] = [text.search(CODE_FENCE), text.search(ODD_SYNTAX)]
   if (fence >= 0)
     return {
-      message: `has a code fence at line ${lineAt(fence)}`,
+      message: `${file} has a code fence at line ${lineAt(fence)}`,
       hint: 'delete the Markdown ``` lines from the manifest, because they are not YAML',
     }
   if (space < 0) return null
   return {
-    message: `has a no-break space or another unusual space at line ${lineAt(space)}`,
+    message: `${file} has a no-break space or another unusual space at line ${lineAt(space)}`,
     hint: 'YAML needs plain spaces: retype them, or download the file instead of copying it from a web page',
   }
 }
