@@ -42,7 +42,7 @@ export function addLock(program: CliCommand, context: Context): CliCommand {
     .helpGroup(HELP_GROUPS.cluster)
     .summary('show or break the disruption lock')
     .description(
-      'Manages the disruption lock, which allows only one operation at a time that could take a server down. JSON output and some messages call a lock an "act".',
+      'Manages the disruption lock. A machine must hold this lock before a reboot or other planned downtime, so that only one server is down at a time. JSON output and some messages call a lock an "act".',
     )
   withSocket(withJson(lock.command('list')))
     .summary('show which machines hold a disruption lock')
@@ -110,7 +110,7 @@ export function lockBreakCommand(
   }
   if (number === undefined && others.length > 0)
     throw new UsageError(
-      'several disruption locks are held, one for each machine that is permitted to go offline',
+      'cannot tell which lock to break: several machines each hold a disruption lock (a permission to go offline)',
       'give the number of the lock to break: `muster lock list` shows the numbers',
     )
   const attempt = number === undefined ? first.attempt : Number(number)

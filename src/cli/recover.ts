@@ -77,7 +77,7 @@ async function recover(options: Options, context: Context): Promise<void> {
   }
   if (proposal === null) {
     const { message, hint } = refused ?? {
-      message: 'this machine cannot recover the cluster',
+      message: 'the cluster cannot be recovered from this machine',
       hint: 'run `muster status` to see which servers still work, and repeat the command on one of them',
     }
     throw new CliError('MUSTER_E_REFUSED', message, hint)

@@ -34,7 +34,7 @@ const wholeNumber =
   (min: number, max: number) =>
   (text: string): number => {
     if (/^\d+$/.test(text) && Number(text) >= min && Number(text) <= max) return Number(text)
-    throw new InvalidArgumentError(`Use a whole number from ${min} to ${max}.`)
+    throw new InvalidArgumentError(`The value must be a whole number from ${min} to ${max}.`)
   }
 
 const HELP = `

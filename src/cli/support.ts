@@ -98,7 +98,7 @@ async function support(
   await write(file, await packed(stem, all, missing))
   const { size } = all
   print(
-    `${file}: ${size} machine${size === 1 ? '' : 's'}${missing.length === 0 ? '' : `, ${missing.length} missing`}`,
+    `wrote ${file} with the diagnostics of ${size} machine${size === 1 ? '' : 's'}${missing.length === 0 ? '' : `, ${missing.length} missing`}`,
   )
 }
 

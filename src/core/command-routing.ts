@@ -380,7 +380,7 @@ function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
     if (next !== null && ([name, next].includes(command.node) || id.startsWith(command.node)))
       return no(
         `${name} is about to be renamed to ${next}, and cannot be promoted until then`,
-        `repeat the command when the machine that had the name ${next} has left the cluster and \`kubectl get nodes\` no longer lists it`,
+        `another node still uses the name ${next}. Repeat the command when that node has left the cluster and \`kubectl get nodes\` no longer lists it`,
         true,
       )
   }
@@ -422,7 +422,7 @@ function liveStateError(
   // A revoked server can no longer sign. With two servers, the remaining one could never commit the removal.
   if (command.verb === 'revoke' && isOfServers && plan.voters.length === 2)
     return no(
-      `${nameOf(plan, id)} is one of two servers, and the remaining server would lose its majority`,
+      `${nameOf(plan, id)} is one of two servers, and the remaining server would lose its majority without it`,
       `first run \`muster node demote ${nameOf(plan, id)}\`; if that server is permanently lost, run \`muster recover\``,
     )
   switch (command.verb) {

@@ -92,7 +92,10 @@ export function commandTargets(
     const [id] = found
     if (id === undefined) return no(`no node is called ${word}`, suggestion(state, plan, word))
     if (found.length > 1)
-      return no(`${word} is ambiguous: ${found.join(' or ')}`, 'use a longer prefix of the node ID')
+      return no(
+        `${word} is ambiguous: it could mean the node ${found.join(' or ')}`,
+        'use a longer prefix of the node ID',
+      )
     resolved.targets.push(id)
     const nonMember = memberOf(plan, id) === undefined ? state.gossip.records.get(id)?.signed : undefined
     if (nonMember !== undefined) resolved.records.push(nonMember)

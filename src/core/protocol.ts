@@ -490,6 +490,6 @@ export function decodeMessage(bytes: Uint8Array): Message {
   if (parsed.success) return parsed.data
   const issue = parsed.error.issues[0]
   throw new ProtocolError(
-    `${issue?.path.join('.') || 'message'}: ${issue?.message ?? 'does not fit its schema'}`,
+    `the peer sent an invalid message: ${issue?.path.join('.') || 'message'}: ${issue?.message ?? 'does not fit its schema'}`,
   )
 }

@@ -32,7 +32,7 @@ it('has the files of every machine that answers, and names the others', async ()
   })
   const file = join(lab().directory, 'archive.tar.gz')
   const { code, stdout, stderr } = await run(['support', file, '--socket', lab().socket])
-  expect([code, stdout]).toEqual([0, `${file}: 2 machines, 2 missing\n`])
+  expect([code, stdout]).toEqual([0, `wrote ${file} with the diagnostics of 2 machines, 2 missing\n`])
   expect(stderr).toMatch(/^not in the archive: .* does not answer\n/)
   const files = await filesIn(file)
   expect([...files.keys()]).toEqual([
@@ -106,7 +106,7 @@ it('without a daemon is of this machine, and has none of its secrets, whoever lo
   const file = at('archive.tar.gz')
   const env = { MUSTER_SOCKET: at('nobody.sock') }
   const ran = await run(['support', file, '--config', at('muster.yaml')], { env })
-  expect([ran.code, ran.stdout]).toEqual([0, `${file}: 1 machine\n`])
+  expect([ran.code, ran.stdout]).toEqual([0, `wrote ${file} with the diagnostics of 1 machine\n`])
   const files = await filesIn(file)
   expect([...files.keys()]).toEqual(
     expect.arrayContaining([

@@ -320,7 +320,11 @@ describe('with --with-config', () => {
   })
 
   it.each([
-    ['another cluster’s file', () => diskWith('', 'other'), 'network settings of other, but this cluster is'],
+    [
+      'another cluster’s file',
+      () => diskWith('', 'other'),
+      'network settings of other, but this cluster’s network is',
+    ],
     [
       'a token in a packed file',
       () => diskWith('write_files: [{path: /etc/a, encoding: gz+b64, content: PACKED}]'),

@@ -180,14 +180,14 @@ describe('a value', () => {
       '5 muster.max_nodes: the node limit is 300, but the range 10.86.0.0/24 has addresses for only 254 nodes',
     ])
     expect(faultsIn(muster('max_nodes: 2'))).toEqual([
-      '4 muster.max_nodes: this setting allows only 2 nodes, but 3 are expected initially',
+      '4 muster.max_nodes: this setting allows only 2 nodes, but the cluster is configured to start with 3 machines',
     ])
     expect(faultsIn(muster('founders: [12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R]'))).toEqual([
-      '4 muster.founders: this list allows only 1 of the machines to form the cluster, but a cluster of 3 needs at least 3',
+      '4 muster.founders: this list allows only 1 of the machines to form the cluster, but forming a cluster of 3 machines needs at least 3',
     ])
     const large = muster('vpn: {cidr: 10.86.0.0/24}').replace(TOKEN, tokenFor(300))
     expect(faultsIn(large)).toEqual([
-      '4 muster.vpn.cidr: this setting allows only 254 nodes, but 300 are expected initially',
+      '4 muster.vpn.cidr: this setting allows only 254 nodes, but the cluster is configured to start with 300 machines',
     ])
   })
 })

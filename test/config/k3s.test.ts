@@ -400,7 +400,7 @@ describe('a checksum', () => {
 
   it('without a release is refused: no rollout could go by it', () => {
     expect(faultsIn(`download: {amd64: {url: "${URL_K3S}", checksum: ${HASH}}}`)).toEqual([
-      '4 muster.distribution.download: specifies a download of k3s, but muster.distribution.version is not set',
+      '4 muster.distribution.download: this key specifies a download of k3s, but muster.distribution.version is not set',
     ])
   })
 

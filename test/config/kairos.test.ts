@@ -168,9 +168,9 @@ describe('the table of Kairos’ keys', () => {
     ['p2p.role', 'king', 'must be master, worker or none, not "king"'],
     ['p2p.disable_dht', '[1]', 'must be true or false, not a list'],
     ['p2p.auto.ha.master_nodes', '-1', 'must be a whole number from 0 to 64, not -1'],
-    ['p2p.vpn', 'off', 'must be a map of settings, not "off"'],
+    ['p2p.vpn', 'off', 'this block must be a map of settings, not "off"'],
     ['p2p.network_token', '[a]', 'must be a token, not a list'],
-    ['kubevip', 'on', 'must be a map of settings, not "on"'],
+    ['kubevip', 'on', 'this block must be a map of settings, not "on"'],
     ['kubevip.eip', 'vip.example', 'must be an IP address, not "vip.example"'],
     [
       'p2p.auto.ha.external_db',
@@ -237,7 +237,7 @@ describe('p2p', () => {
       line: 4,
       key: 'p2p.minimum_nodes',
       message: expect.stringMatching(
-        /^the initial number of machines is set to 5 here, but the token .* expects 3 machines$/,
+        /^the initial number of machines is set to 5 here, but the token .* was created for 3 machines$/,
       ),
     })
     expect(errorsOf([text('network_id: prod')])[0]).toMatchObject({

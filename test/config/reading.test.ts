@@ -152,7 +152,7 @@ describe('expect', () => {
   it('that differs from the token is an error that names both', () => {
     const file = inFiles().write('muster.yaml', muster('expect: 5'))
     expect(errorsOf([file]).map(short)).toEqual([
-      `4 muster.expect: the initial number of machines is set to 5 here, but the token in ${file}:2: muster.token expects 3 machines`,
+      `4 muster.expect: the initial number of machines is set to 5 here, but the token in ${file}:2: muster.token was created for 3 machines`,
     ])
   })
 

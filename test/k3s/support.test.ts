@@ -138,7 +138,10 @@ describe('a server and an agent of k3s', () => {
 
   it('an archive of both has everything but secrets', async () => {
     const ran = await agent.muster(['support', '/run/lab/disk/archive.tar.gz'])
-    expect([ran.exitCode, ran.stdout]).toEqual([0, '/run/lab/disk/archive.tar.gz: 2 machines'])
+    expect([ran.exitCode, ran.stdout]).toEqual([
+      0,
+      'wrote /run/lab/disk/archive.tar.gz with the diagnostics of 2 machines',
+    ])
     const archive = readFileSync(join(agent.place.stateDirectory, '../archive.tar.gz'))
     const entries = await unpackTar(gunzipSync(archive))
     const files = new Map(

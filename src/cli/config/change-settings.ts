@@ -243,7 +243,7 @@ export function refuseFixedKeys(changes: readonly SettingChange[]): void {
   if (fixed === undefined) return
   throw new CliError(
     'MUSTER_E_REFUSED',
-    `${settingChangeLines(fixed).join()}: this cannot be changed in an existing cluster`,
+    `${settingChangeLines(fixed).join()}: this setting cannot be changed in an existing cluster`,
     'keep the current value, or create a new cluster with the new value and migrate your apps',
   )
 }

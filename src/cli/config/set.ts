@@ -52,7 +52,7 @@ export function addConfigSet(config: CliCommand, context: Context): void {
   withDowngradeOption(withChangeOptions(config.command('unset')))
     .argument('<key...>', 'keys, such as distribution.args')
     .summary('reset cluster settings to their defaults')
-    .description('Resets these settings to their defaults, for all machines.')
+    .description('Resets the given cluster settings to their defaults, for all machines.')
     .addHelpText('after', `${COMMAND_HELP}${KEYS}`)
     .action((keys: string[], options: ChangeOptions) =>
       change(
@@ -73,7 +73,9 @@ export function addConfigSet(config: CliCommand, context: Context): void {
       .usage('[options] <key> <item...>')
       .argument('<key>', 'a key whose value is a list, such as distribution.args')
       .summary(what)
-      .description(`${kind === 'add' ? 'Adds items to' : 'Removes items from'} a list, for all machines.`)
+      .description(
+        `${kind === 'add' ? 'Adds items to' : 'Removes items from'} a cluster setting that is a list, for all machines.`,
+      )
       .addHelpText('after', LIST_HELP)
     command.action((key: string, options: ChangeOptions) => {
       const items = command.args.slice(1)

@@ -39,7 +39,7 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
     if ([keysText(written), ...(config.write_files ?? []).map(contentOf)].some(holdsToken))
       throw new DiskError(
         'MUSTER_E_DISK_FILE',
-        `a file or command in the cloud-config of ${name} contains a token, which must not be uploaded`,
+        `a file or command in the cloud-config of ${name} contains a token, which must not be uploaded to the cluster with the OS image`,
         'keep the token only in the `muster:` block, and rebuild the image',
       )
     // Fail early: an encrypted machine would also reject this configuration, but only after the upload.

@@ -29,7 +29,7 @@ export async function configChanges(
     const foreign = foreignCluster(file, cluster)
     if (foreign !== null)
       throw new UsageError(
-        `${file.name} contains the accounts and network settings of ${foreign}, but this cluster is ${cluster.network}`,
+        `${file.name} contains the accounts and network settings of ${foreign}, but this cluster’s network is ${cluster.network}`,
         'build an image from this cluster’s cloud-config, or omit --with-config',
       )
   }

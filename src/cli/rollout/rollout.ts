@@ -74,7 +74,7 @@ export function addRollout(program: CliCommand, context: Context): CliCommand {
   withYesOption(withCommandOptions(rollout.command('limit')))
     .summary('change the limits of the current rollout')
     .description(
-      'Changes the limits of the current rollout. A settings rollout supports only --accept-downtime.',
+      'Changes the limits of the current rollout, such as its maintenance window. A settings rollout supports only --accept-downtime.',
     )
     .option('--max-unavailable <n>', MAX_UNAVAILABLE_HELP, parseWholeNumber)
     .option('--health-deadline <time>', DEADLINE_HELP)
@@ -183,7 +183,7 @@ function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
   const end = rollout.command === undefined ? back : 'rollout abort'
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
-    `the rollout is ${rollout.state}`,
+    `the rollout is ${rollout.state}, and has not finished`,
     `to continue, fix the cause and run \`muster rollout resume${flag}\`. Otherwise, run \`muster ${end}\``,
   )
 }

@@ -144,12 +144,12 @@ export function addUpgrade(program: CliCommand, context: Context): void {
 
 export function parseWholeNumber(text: string): number {
   if (/^[0-9]{1,3}$/.test(text)) return Number(text)
-  throw new InvalidArgumentError('specify a whole number')
+  throw new InvalidArgumentError('the value must be a whole number from 0 to 999')
 }
 
 function parseVersionName(version: string): string {
   if (version.length > 0 && version.length <= VERSION_MAX) return version
-  throw new InvalidArgumentError(`specify a version of 1 to ${VERSION_MAX} characters`)
+  throw new InvalidArgumentError(`the version must have 1 to ${VERSION_MAX} characters`)
 }
 
 async function upgrade(words: readonly string[], options: Options, context: Context): Promise<void> {
@@ -383,7 +383,7 @@ const FLAGS: Readonly<Record<string, string>> = {
 export function outOfRange({ issues: [issue] }: ZodError): UsageError {
   const key = String(issue?.path[0])
   return new UsageError(
-    `${FLAGS[key] ?? key}: ${issue?.message ?? 'out of range'}`,
+    `invalid value for ${FLAGS[key] ?? key}: ${issue?.message ?? 'out of range'}`,
     '--canary takes 0 to 64, --max-unavailable 1 to 64, --health-deadline 30s to 24h, and --window a range such as 22:30-05:00',
   )
 }

@@ -28,7 +28,7 @@ export function addScreen(program: Command, context: Context): void {
     .argument('<file>', 'the issue file of agetty')
     .summary('keep the status on the console up to date')
     .description(
-      'Writes this machine’s name, addresses, cluster and most severe problem to the file, and reloads agetty after each change. Images from `muster image build` run this command.',
+      'Writes this machine’s name, addresses, cluster and most severe problem to the given file for the console’s login screen, and reloads agetty after each change. Images from `muster image build` run this command.',
     )
     .action((file: string, options: SocketOption) => updateLoop(file, context.connect(options), context))
 }
@@ -70,7 +70,7 @@ async function serviceState(): Promise<ScreenFacts['muster']> {
     if (isStarting) return { kind: 'starting' }
     return {
       kind: 'away',
-      why: { message: 'the service was stopped', hint: 'run `systemctl start muster`, or reboot' },
+      why: { message: 'the muster service was stopped', hint: 'run `systemctl start muster`, or reboot' },
     }
   }
   const log = [

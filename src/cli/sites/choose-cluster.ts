@@ -73,7 +73,7 @@ export async function chooseCluster(
       faulty.get(name) ??
       misnamed?.[1] ??
       new UsageError(
-        `the contexts file ${file} has no cluster ${name}`,
+        `your list of remote clusters in ${file} has no cluster ${name}`,
         all.size === 0
           ? '`muster context add NAME ADDRESS --key FILE` adds a cluster'
           : nearest(name, [...all.keys()], 'clusters'),
@@ -88,8 +88,8 @@ export async function chooseCluster(
       add.push(...site.rendezvous.map((at) => `--rendezvous ${shellWord(at)}`), '--member ID')
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      `cannot connect to the cluster ${name}, because its context does not list any machines yet`,
-      `\`muster image serve\` adds new machines to the context automatically. If the machines are already running, run \`${add.join(' ')}\``,
+      `cannot connect to the cluster ${name}, because none of its machines is registered on this computer yet`,
+      `\`muster image serve\` registers the machines that it installs. If the machines are already running, run \`${add.join(' ')}\``,
     )
   }
   const { remoteClusterOf } = await import('./remote-cluster.ts')

@@ -132,17 +132,17 @@ function checkPaths(addresses: readonly string[], { rendezvous = [], member = []
   if (rendezvous.length > RENDEZVOUS_MAX)
     throw new UsageError(
       `--rendezvous can be given at most ${RENDEZVOUS_MAX} times`,
-      'list the hosts in `remote.rendezvous`',
+      'pass only the rendezvous servers that the cluster lists in its `remote.rendezvous` setting',
     )
   if (addresses.length + rendezvous.length === 0)
     throw new UsageError(
-      'the address of a member is missing',
+      'the address of a cluster member to connect to is missing',
       'add HOST or HOST:PORT, or --rendezvous for a site behind NAT',
     )
   const isInvalid = member.some((id) => publicKeyOf(nodeId(id)) === null)
   if (rendezvous.length > 0 && (isInvalid || addresses.length + member.length === 0))
     throw new UsageError(
-      '--rendezvous needs the complete ID of a server, which begins with 12D3KooW',
+      '--rendezvous needs the complete ID of a cluster server to connect to, which begins with 12D3KooW',
       'add --member ID; `muster node list --json` shows the IDs',
     )
 }

@@ -29,7 +29,9 @@ export function addContext(program: Command, context: Context): Command {
   addContextAdd(group, context)
   withJson(group.command('list'))
     .summary('list the clusters')
-    .description('Lists the clusters. `muster sites` also shows their state.')
+    .description(
+      'Lists the remote clusters that are registered on this computer. `muster sites` also shows their state.',
+    )
     .addHelpText('after', HELP)
     .action((options: JsonOption) => list(options, context))
   withJson(group.command('use'))
@@ -41,7 +43,9 @@ export function addContext(program: Command, context: Context): Command {
   withJson(group.command('remove'))
     .argument('<cluster>', 'a name from `muster context list`')
     .summary('remove a cluster from the list')
-    .description('Removes a cluster from the list. The key file and the cluster itself are not changed.')
+    .description(
+      'Removes a cluster from this computer’s list of remote clusters. The key file and the cluster itself are not changed.',
+    )
     .addHelpText('after', HELP)
     .action((name: string, options: JsonOption) => remove(name, options, context))
   return group
@@ -97,5 +101,7 @@ async function remove(name: string, { json }: JsonOption, context: Context): Pro
 function requireContext(name: string, { all, faulty }: ClusterContexts): void {
   if (all.has(name)) return
   const hint = all.size === 0 ? 'there are none yet' : nearest(name, [...all.keys()], 'clusters')
-  throw faulty.get(name) ?? new UsageError(`no cluster is called ${name} in your contexts file`, hint)
+  throw (
+    faulty.get(name) ?? new UsageError(`no cluster is called ${name} in your list of remote clusters`, hint)
+  )
 }

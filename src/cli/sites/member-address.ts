@@ -30,7 +30,7 @@ export function parseRendezvous(text: string): HostPort {
   const address = parseRelayAddress(text)
   if (address !== null) return address
   throw new UsageError(
-    `${JSON.stringify(text)} is not the address of a rendezvous`,
+    `${JSON.stringify(text)} is not the address of a rendezvous server`,
     `use HOST or HOST:PORT as in \`remote.rendezvous\`, such as rendezvous.example:${REMOTE_RELAY_PORT}`,
   )
 }

@@ -29,7 +29,9 @@ Examples:
 export function addTokenInspect(token: Command, context: Context): void {
   withConfig(withJson(token.command('inspect')))
     .summary('show what a token contains')
-    .description('Shows a token’s network name, expected number of machines, pinned cluster and version.')
+    .description(
+      'Shows a token’s network name and version, how many machines form the cluster, and which cluster the token is restricted to, if any.',
+    )
     .argument(
       '[token]',
       'the token, or - for stdin (prefer - or --file, because other users can see arguments)',

@@ -53,7 +53,7 @@ async function pin(options: Options, context: Context): Promise<void> {
   if (token.pin !== null && token.pin !== pinned.pin) {
     throw new CliError(
       'MUSTER_E_PINNED',
-      `the token is pinned to another cluster, ${token.pin}`,
+      `the token is pinned to another cluster, ${token.pin}, so it can join only that cluster`,
       'use the network’s original, unpinned token',
     )
   }
@@ -99,7 +99,7 @@ async function genesisOfDaemon(options: Options, token: Token, context: Context)
     throw new CliError(
       'MUSTER_E_PINNED',
       `the daemon belongs to the network ${cluster.network}, but the token belongs to ${foreign}`,
-      'pass the token of the daemon’s network, or specify the cluster ID with --genesis',
+      'pass the token of the daemon’s network, or use --genesis to specify the ID of the cluster that the token should join',
     )
   }
   if (cluster.id !== null) return cluster.id

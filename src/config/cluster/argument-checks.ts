@@ -82,7 +82,7 @@ export function secretWarnings(
   return at.map((place) => ({
     code: 'config.secret-in-plan',
     severity: 'warning',
-    message: `${locationText(place)}: contains a secret, and every member of the cluster can read it`,
+    message: `${locationText(place)}: this value contains a secret, and every member of the cluster can read it`,
     hint:
       kind === 'k3s'
         ? 'keep the secret on the servers, in a file such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600)'

@@ -20,8 +20,8 @@ export function readChartEntry(
   if (kind === 'k0s') return NEEDS_K3S
   if (/^traefik(-crd)?$/.test(name))
     return {
-      message: 'has the name of one of k3s’ own charts',
-      hint: 'add a different name, such as `name: ingress`',
+      message: 'this Helm chart has the same name as one of k3s’ own charts',
+      hint: 'give the entry a different name, such as `name: ingress`',
     }
   const isValid =
     archive === null
@@ -31,11 +31,14 @@ export function readChartEntry(
       : isGzip(archive) && repo === undefined && version === ''
   if (!isValid || checksum !== undefined)
     return {
-      message: 'is not a valid entry for a Helm chart',
+      message: 'this is not a valid entry for a Helm chart',
       hint: 'write {file: CHART.tgz}, {chart: oci://…, version: …}, or {chart: NAME, repo: https://…, version: …}; only these entries can have values and a namespace',
     }
   if (archive === null && !EXACT_VERSION.test(version))
-    return { message: 'has no exact chart version', hint: 'add a version such as 1.5.0' }
+    return {
+      message: 'this Helm chart entry has no exact chart version',
+      hint: 'add a version such as 1.5.0',
+    }
   const given = { source: archive ?? { chart, repo, version }, values: values === undefined ? [] : [values] }
   return chartError(given) ?? chartManifest(name, namespace, given)
 }

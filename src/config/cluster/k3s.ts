@@ -150,7 +150,7 @@ export function checkedKubernetes(
   if (artefacts.length > 0 && version === null && !muster.mayBeSet('distribution.version')) {
     errors.push({
       ...muster.place('distribution.download'),
-      message: `specifies a download of ${kind}, but muster.distribution.version is not set`,
+      message: `this key specifies a download of ${kind}, but muster.distribution.version is not set`,
       hint: 'set muster.distribution.version to the version of the downloaded binary',
     })
   }

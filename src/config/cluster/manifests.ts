@@ -34,13 +34,20 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
       return []
     }
     if ([url, file, content, chart].filter((each) => each !== undefined).length > 1)
-      return refuse('has more than one source', 'keep only one of url, file, content and chart')
+      return refuse(
+        'this manifest entry has more than one source',
+        'keep only one of url, file, content and chart',
+      )
     const path = file ?? chart
     const called = name ?? (url !== undefined ? fileNameOf(url) : path && basename(path))
-    if (called === undefined) return refuse('has no name', 'add a short name, such as shop')
+    if (called === undefined)
+      return refuse('this manifest entry has no name', 'add a short name, such as shop')
     const kept = manifestName(called)
     if (kept === '')
-      return refuse(`cannot be named ${shown(called)}`, 'use a name that contains letters, such as shop')
+      return refuse(
+        `this manifest entry cannot be named ${shown(called)}`,
+        'use a name that contains letters, such as shop',
+      )
     const at = muster.place(`distribution.manifests.${index}.checksum`)
     if (isChartEntry(item)) {
       const archive = file === undefined ? undefined : fromFile(file, place, inputs)

@@ -42,7 +42,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
     const isOwn = values.max_nodes !== undefined
     errors.push({
       ...muster.place(isOwn ? 'max_nodes' : 'vpn.cidr'),
-      message: `this setting allows only ${maxNodes} nodes, but ${expect} are expected initially`,
+      message: `this setting allows only ${maxNodes} nodes, but the cluster is configured to start with ${expect} machines`,
       hint: isOwn ? 'increase max_nodes' : 'use a larger address range',
     })
   }
@@ -50,7 +50,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
     warnings.push({
       code: 'config.servers',
       severity: 'warning',
-      message: `${servers} servers are configured, but only ${expect} machines are expected initially: there will be fewer servers`,
+      message: `\`servers\` is ${servers}, but the cluster is configured to start with only ${expect} machines, so there will be fewer servers`,
       hint: 'reduce `servers` to at most the number of initial machines, or set it to auto',
     })
   }
@@ -197,7 +197,7 @@ function warnIgnoredK3sKeys({ kairos, warnings }: KubernetesInputs, kind: Distri
     warnings.push({
       code: 'config.ignored',
       severity: 'warning',
-      message: `${locationText(kairos.place(key))}: is ignored, because distribution.kind is ${kind}`,
+      message: `${locationText(kairos.place(key))}: this key is ignored, because distribution.kind is ${kind}`,
       hint: 'remove this key, or write `muster: {distribution: {kind: k3s}}`',
     })
   }
@@ -216,7 +216,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
     if (other !== fromToken) {
       errors.push({
         ...place,
-        message: `the initial number of machines is set to ${other} here, but the token in ${locationText(text.place)} expects ${fromToken} machines`,
+        message: `the initial number of machines is set to ${other} here, but the token in ${locationText(text.place)} was created for ${fromToken} machines`,
         hint: 'remove this key to use the token’s number, or give all machines a new token from `muster token new --expect N`',
       })
     }
@@ -272,7 +272,7 @@ function checkFounders({ muster, errors }: SettingsInputs, expect: number): void
   if (founders === undefined || new Set(founders).size >= quorum) return
   errors.push({
     ...muster.place('founders'),
-    message: `this list allows only ${new Set(founders).size} of the machines to form the cluster, but a cluster of ${expect} needs at least ${quorum}`,
+    message: `this list allows only ${new Set(founders).size} of the machines to form the cluster, but forming a cluster of ${expect} machines needs at least ${quorum}`,
     hint: 'list more of the initial machines, or remove this key',
   })
 }

@@ -148,7 +148,7 @@ class Collector {
     if (typeof data !== 'object' || Array.isArray(data)) {
       this.#errors.push({
         ...place,
-        message: `must be a map of settings, not ${shown(data)}`,
+        message: `this block must be a map of settings, not ${shown(data)}`,
         hint: 'see the Kairos documentation for this block',
       })
       return

@@ -26,7 +26,7 @@ export function templateWarnings(document: ConfigDocument): HostProblem[] {
   return placeholders(document.block('muster', []), ['muster']).map((path) => ({
     code: 'config.template',
     severity: 'warning',
-    message: `${locationText(document.place(path))}: contains a Jinja template placeholder, which muster does not render`,
+    message: `${locationText(document.place(path))}: this value contains a Jinja template placeholder, which muster does not render`,
     hint: `use a literal value, or ${OWN_FILE}`,
   }))
 }

@@ -54,7 +54,7 @@ export const startRecall = (now: Millis): RecallState => ({
 export const OLD_COPY: Blocked = {
   code: 'state.restored',
   message:
-    'the state on this disk is an old copy: this server has signed votes or changes that are missing on the disk',
+    'the state on this disk is an old copy: it lacks consensus votes or cluster changes that this server is known to have signed',
   hint: 'run `muster reset` here: the machine joins again as a new node. If most servers were restored from a backup, first compare `muster history` on all of them',
 }
 

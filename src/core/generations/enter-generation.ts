@@ -38,7 +38,7 @@ export function leavingBlock(state: NodeState): Blocked | null {
   const names = missing.map((id) => base.plan.members.find((member) => member.id === id)?.name ?? id)
   return {
     code: 'era.leaving',
-    message: `this server has confirmed the recovery of the cluster, and waits for ${names.join(', ')}`,
+    message: `this server has confirmed the recovery of the cluster, and waits for ${names.join(', ')} to confirm it too`,
     hint: `run \`muster recover\` on ${names.join(' and on ')}; if one of those servers is permanently lost too, run the command here again`,
   }
 }

@@ -238,7 +238,8 @@ function propose(
     from === null ? undefined : sources.find((id) => nameOf(plan, id) === from || id.startsWith(from))
   if (from !== null && isHealthy)
     return {
-      message: '--from does not apply: the datastore works, and does not need to be rebuilt',
+      message:
+        '--from selects the server to rebuild the datastore from, but the datastore works, and does not need to be rebuilt',
       hint: 'run the command without --from',
     }
   if (from !== null && chosen === undefined) {
@@ -317,7 +318,7 @@ function recoverError(
   if (!maySurvive(plan, state.id)) {
     const names = plan.voters.map((id) => nameOf(plan, id)).join(', ')
     return {
-      message: 'this node is not a server',
+      message: 'cannot recover the cluster from here, because this node is not a server',
       hint: `run the command on one of these servers that still works: ${names}`,
     }
   }
@@ -335,7 +336,7 @@ function recoverError(
     const [id, reply] = ahead
     const hint = `run the command on ${nameOf(plan, id)}, or try again in a moment`
     return {
-      message: `${nameOf(plan, id)} has a newer cluster state (plan ${reply.plan.index}) than this node (plan ${index})`,
+      message: `${nameOf(plan, id)} has a newer cluster state (revision ${reply.plan.index}) than this node (revision ${index})`,
       hint,
     }
   }
@@ -344,7 +345,7 @@ function recoverError(
     if (leader === null || why !== null) continue
     const by = id === leader ? '' : `, says ${nameOf(plan, id)}`
     return {
-      message: `there is nothing to recover: ${nameOf(plan, leader)} is the leader${by}`,
+      message: `there is nothing to recover: the cluster still has a quorum, and ${nameOf(plan, leader)} is the leader${by}`,
       hint: 'run `muster status` to see which servers are unreachable; remove lost servers with `muster node remove`',
     }
   }
@@ -442,8 +443,8 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
   const known = certifiedOf(state)?.index ?? 0
   if (known > target.era.start.base.index && !isBegun)
     return no(
-      `the recovery proposal is outdated, because the cluster state has changed (now plan ${known})`,
-      'run `muster recover --dry-run` again',
+      `the recovery proposal is outdated, because the cluster state has changed (it is now at revision ${known})`,
+      'run `muster recover --dry-run` again to get a current proposal',
     )
   if (target.isForPlan && state.replication.leader !== null && next?.proof !== 'operator')
     return no(
@@ -467,7 +468,7 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
     .filter((node) => !confirmed.confirmations.some((one) => one.node === node))
     .map((node) => nameOf(proposed.start.base.plan, node))
   return yes(
-    `this server has confirmed the recovery, and waits for ${names.join(', ')}`,
+    `this server has confirmed the recovery, and waits for ${names.join(', ')} to confirm it too`,
     `run \`muster recover\` on ${names.join(' and on ')}`,
   )
 }

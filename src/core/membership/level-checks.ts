@@ -70,7 +70,7 @@ export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | n
   })
   if (older.length === 0) return null
   return no(
-    `the previous image of ${namesOf(older)} is not known to support format level ${levelOf(plan)}, which a machine needs to stay in the cluster`,
+    `cannot roll back: the previous image of ${namesOf(older)} is not known to support format level ${levelOf(plan)}, which a machine needs to stay in the cluster`,
     'rebuild the previous image with the current muster release, and install it with `muster upgrade`; if one of these machines is unreachable, bring it back first',
   )
 }

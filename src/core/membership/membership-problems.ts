@@ -88,7 +88,7 @@ function delayedReplacement(plan: Plan, names: string): HostProblem[] {
     {
       code: 'server.waited-for',
       severity: 'info',
-      message: `${names} will be replaced after ${text} at the earliest: muster waits longer than usual, because servers that it replaced earlier came back online`,
+      message: `${names} will be replaced after ${text} of downtime at the earliest: muster waits longer than usual, because servers that it replaced earlier came back online`,
       hint: 'if the server is permanently lost, run `muster node remove NAME`: another machine then replaces it at once',
     },
   ]

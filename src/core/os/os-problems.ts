@@ -70,7 +70,7 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
       code,
       severity: 'info',
       message: `${left.join(', ')} cannot rejoin the restored datastore until ${left.length === 1 ? 'it boots' : 'they boot'} ${osTargetText(os)}`,
-      hint: 'the servers roll back automatically, one after another: see `muster rollout status`',
+      hint: 'wait: muster rolls the servers back to that OS image automatically, one after another. `muster rollout status` shows the progress',
     },
   ]
 }
@@ -128,7 +128,7 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
     {
       code: 'os.stray-trial',
       severity: 'warning',
-      message: `this machine still runs an unconfirmed OS image on trial, although the rollout no longer waits for this machine: ${isRejected ? 'the image has been rejected' : 'the image is kept if it proves healthy'}`,
+      message: `this machine still runs a new OS image on trial, although its step in the rollout has ended: ${isRejected ? 'the image has been rejected' : 'the image is kept if it proves healthy'}`,
       hint: 'if the image is rejected, reboot this machine to return to the previous image, but only while the other servers are healthy',
     },
   ]

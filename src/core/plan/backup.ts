@@ -70,7 +70,7 @@ export function backupError(plan: Plan, node: NodeId): { message: string; hint: 
   const having = havingData(plan)
   if (isServer(plan, node) && having.includes(node)) return null
   return {
-    message: `${nameOf(plan, node)} is not a member of the datastore`,
+    message: `cannot restore the backup: ${nameOf(plan, node)} is not a member of the datastore`,
     hint: `run the command on a member: ${having.map((id) => nameOf(plan, id)).join(', ')}`,
   }
 }

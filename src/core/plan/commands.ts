@@ -195,7 +195,7 @@ export const no = (message: string, hint: string, later = false): CommandAnswer 
 })
 
 export const NO_LEADER: CommandAnswer = no(
-  `there was no leader for ${COMMAND_WAIT_MS / 1000} s: nothing was done`,
+  `the cluster had no leader for ${COMMAND_WAIT_MS / 1000} s: nothing was done`,
   '`muster status` shows which servers are missing',
   true,
 )

@@ -27,7 +27,7 @@ export function rollbackError(view: StateAt, plan: Plan): { message: string; hin
   if (error === null || errors.includes(null)) return null
   return {
     message: `the previous image may not be able to read the datastore: ${error}`,
-    hint: `use \`muster upgrade\` with a working image that has the same or a newer Kubernetes version; or, if you know that the previous image can read the datastore, add --keep-datastore${restoreText(plan, os)}`,
+    hint: `run \`muster upgrade\` with a working image that has the same or a newer Kubernetes version. If you know that the previous image can read the datastore, roll back with --keep-datastore${restoreText(plan, os)}`,
   }
 }
 

@@ -456,7 +456,7 @@ const agentWarning = (
   cluster: StatusDocument['cluster'],
 ): Pick<StatusProblem, 'message' | 'hint' | 'severity'> => ({
   severity: 'warning',
-  message: `${message}: it is off, asleep or disconnected`,
+  message: `${message}: the machine is off, asleep or disconnected`,
   hint: `nothing needs to be done if the machine was switched off on purpose; otherwise check its power and network${olderMusterHint(cluster)}`,
 })
 

@@ -55,7 +55,7 @@ function farSpares(plan: Plan, away: readonly LatencyBetween[]): HostProblem {
   return {
     code: 'spares.far',
     severity: 'info',
-    message: `these spare machines have a high latency to the servers: ${joinNames(names)}`,
+    message: `these agents, which could replace a failed server, have a high latency to the servers: ${joinNames(names)}`,
     hint: 'nothing needs to be done: these machines become servers only if no closer machine is available, or if you run `muster node promote`',
   }
 }

@@ -30,7 +30,7 @@ export function podRangeProblems({
     {
       code: 'members.pods-range',
       severity: 'warning',
-      message: `the cluster has ${members.length} machines, and the pod CIDR has room for ${room}: additional machines cannot run pods`,
+      message: `the cluster has ${members.length} machines, and the pod CIDR has room for ${room}: machines beyond that limit cannot run pods`,
       hint: 'for more machines, create another cluster with a wider range, such as `--cluster-cidr=10.40.0.0/14` for k3s',
     },
   ]

@@ -173,7 +173,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'founding.expect-differs',
       severity: 'error',
-      message: `this node expects ${expect} machine${expect === 1 ? '' : 's'}, but ${list}`,
+      message: `the machines disagree on the initial size of the cluster: this node expects ${expect} machine${expect === 1 ? '' : 's'}, but ${list}`,
       hint: 'give all machines the same token, and the same `muster.expect` where it is set',
     })
   }
@@ -195,7 +195,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'genesis.conflict',
       severity: 'error',
       message: `there are two clusters with this token (${geneses.map((id) => id.slice(0, 12)).join(', ')}), and this node joins neither`,
-      hint: 'use a token pinned to the correct cluster (`muster token pin`), or run `muster reset` on the machines of the other cluster',
+      hint: 'give this node the token that `muster token pin` prints in the correct cluster, or run `muster reset` on the machines of the other cluster',
     })
   }
   const isLate = now - state.startedAt >= DISCOVERY_MS
@@ -207,7 +207,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'genesis.not-given',
       severity: 'warning',
-      message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms the report, so this node does not wait for that cluster`,
+      message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms the report, so this node does not wait for that cluster, and may form a new one`,
       hint: 'if that cluster exists, allow TCP between its machines and this one; if not, the report is false, so check whether the token has leaked',
     })
   }
@@ -244,14 +244,14 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
       return {
         code: 'founding.held',
         severity: 'warning',
-        message: `this machine is still waiting for ${text}`,
+        message: `to form the cluster, this machine is still waiting for ${text}`,
         hint: 'run `muster status` on the machine that is blocking bootstrap, and fix the problems it reports; the cluster then forms automatically',
       }
     case 'machines':
       return {
         code: 'founding.machines-missing',
         severity: 'warning',
-        message: `this machine is still waiting for ${text}`,
+        message: `to form the cluster, this machine is still waiting for ${text}`,
         hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls. If the network blocks multicast, list one machine under `muster.discovery.peers`. If all machines are behind routers that block incoming connections, list a `muster rendezvous` under `muster.discovery.rendezvous`',
       }
     case 'genesis':
@@ -259,13 +259,13 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         code: 'genesis.not-given',
         severity: 'warning',
         message: 'a cluster with this token exists, but has not admitted this machine',
-        hint: 'check that firewalls allow TCP in both directions between this machine and the cluster. Also check that both use the same expected number of machines (`expect`)',
+        hint: 'check that firewalls allow TCP in both directions between this machine and the cluster. Also check that `expect`, the number of machines that form the cluster, is the same on both',
       }
     case 'pin':
       return {
         code: 'genesis.pinned-missing',
         severity: 'warning',
-        message: `this machine is still waiting for ${text}`,
+        message: `this machine’s token can only join one existing cluster, and the machine is still waiting for ${text}`,
         hint: 'check that the cluster’s machines are running and reachable, or give this machine the token of the correct cluster. If all its machines are lost, form a new cluster with a new token',
       }
     default:

@@ -50,7 +50,7 @@ const awaitsApps = (plan: Plan, kind: RolloutKind, apps: string): HostProblem =>
   code: 'rollout.apps',
   severity: 'warning',
   message: `the rollout of ${contentText(plan, kind)} is blocked while it waits for ${apps}`,
-  hint: `fix the problems that \`muster status\` shows for these apps. Pausing and resuming skips the wait: run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`,
+  hint: `fix the problems that \`muster status\` shows for these apps. To continue without waiting for them, run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`,
 })
 
 const resumeHint = (plan: Plan, kind: RolloutKind): string =>

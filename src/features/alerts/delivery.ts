@@ -228,7 +228,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
         const message = `${receiver} answers with ${answer.status}${answer.text === '' ? '' : `: ${answer.text}`}`
         return refusalOfWebhook(answer) === null ? yes(message) : no(message, REFUSED)
       } catch (error) {
-        return no(`cannot send to ${receiver}: ${errorText(error)}`, REFUSED)
+        return no(`cannot send the test event to ${receiver}: ${errorText(error)}`, REFUSED)
       }
     },
     problems: () =>

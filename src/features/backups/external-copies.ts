@@ -127,7 +127,7 @@ export class ExternalCopies {
             this.#recordFailure(
               place,
               [backup],
-              new BackupError(`its images were not copied: ${message}`, hint),
+              new BackupError(`the backup’s container images were not copied: ${message}`, hint),
             )
           }
           left.shift()

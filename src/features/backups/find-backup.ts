@@ -65,14 +65,14 @@ export async function findBackup(
 async function fetchFromS3(s3: S3Destination | null, from: string, path: string): Promise<void> {
   const unreached = (error: unknown): never => {
     throw error instanceof BackupError
-      ? new BackupError(`cannot get ${from}: ${error.message}`, error.hint)
+      ? new BackupError(`cannot download the backup ${from}: ${error.message}`, error.hint)
       : error
   }
   const name = (await s3?.nameIn(from).catch(unreached)) ?? null
   if (s3 === null || name === null)
     throw new BackupError(
-      `cannot get ${from}: this machine’s configuration has ${s3 === null ? 'no S3 URL' : `another S3 URL, ${s3.name}`}`,
-      'set `backups.s3` and `backups.s3_credentials_file`, then try again',
+      `cannot download the backup ${from}: this machine’s configuration has ${s3 === null ? 'no S3 URL' : `another S3 URL, ${s3.name}`}`,
+      'configure the backup’s bucket in `backups.s3` and `backups.s3_credentials_file`, then try again',
     )
   await s3.fetch(name, path).catch(unreached)
 }

@@ -27,7 +27,10 @@ export async function prepareRestore(
   // backup, and without an unpacked backup the restore would wait forever.
   if (![self.id, self.name].includes(command.node)) {
     const hint = 'run `muster snapshot restore` on the server that should restore it'
-    return no('this machine cannot check whether another server has unpacked the backup', hint)
+    return no(
+      'cannot start a restore on another server: this machine cannot check whether that server has unpacked the backup',
+      hint,
+    )
   }
   const fitting = await backups.hold(command.backup)
   if (fitting === null)
@@ -39,7 +42,7 @@ export async function prepareRestore(
   if (!isSigned) return isSameSet(manifests, present) ? plain : { ...plain, manifests: [...manifests] }
   if (command.manifests !== undefined || isSameSet(fitting, present)) return command
   return no(
-    'cannot restore: the cluster’s manifests differ from the backup’s, and applying them would delete restored objects. The signed command does not list the backup’s manifests, probably because it came from an older muster',
+    'cannot restore: the signed command does not list the backup’s manifests, probably because an older muster sent it. The cluster would keep its current manifests, and applying them would delete restored objects',
     'update muster on the computer that has your operator key, or run `muster snapshot restore` on the server without --key',
   )
 }

@@ -91,7 +91,7 @@ async function refuseKubeVip(setup: Setup | null): Promise<void> {
   if (address !== undefined && (await placeOf(address)).kind !== 'none')
     throw new BackupError(
       `the backup contains kube-vip, which would take the address ${address} from the live cluster`,
-      'run the drill in a different network',
+      'run this test restore in a different network than the live cluster',
     )
 }
 

@@ -142,7 +142,7 @@ export class EncryptedDisk {
     if (leaver?.keeps === null && current.get(id) && !this.#unencrypted.has(id))
       return {
         isUnknown: true,
-        message: `${leaver.name} did not report which encrypted disks depend on it as their unlock server`,
+        message: `${leaver.name} did not report which encrypted disks depend on it to be unlocked at boot`,
         hint: 'try again',
       }
     const rest = all.filter(
@@ -231,7 +231,8 @@ export async function rebootVeto(places: DiskPlaces, signal: AbortSignal): Promi
   const timeout = AbortSignal.timeout(BEFORE_REBOOT_MS)
   if (await unlockWithServers(places, null, AbortSignal.any([signal, timeout]))) return null
   return {
-    message: 'no unlock server could unlock this machine’s disk after a reboot',
+    message:
+      'this machine would not boot again, because no unlock server could unlock its encrypted disk in a test',
     hint: CHECK_UNLOCK_SERVERS,
   }
 }

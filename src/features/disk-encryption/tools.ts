@@ -25,7 +25,7 @@ export async function runTool(
   if (ok) return stdout
   if (errno === 'ENOENT') throw new EncryptionError(`${program} is not installed`, `install ${program}`)
   throw new EncryptionError(
-    `${program}: ${why.replace(`${program}: `, '').replaceAll('\n', ' ').slice(0, 200)}`,
+    `the program ${program} failed: ${why.replace(`${program}: `, '').replaceAll('\n', ' ').slice(0, 200)}`,
   )
 }
 

@@ -21,8 +21,8 @@ const DRILL: HostProblem = {
   code: 'backup.drill',
   severity: 'info',
   message:
-    'this machine is part of a recovery drill: it sends no alerts, and writes no backups to the folder or bucket',
-  hint: 'if this is not a trial cluster, remove `backups.drill` from the configuration and restart muster',
+    'this machine is part of a disaster recovery drill: it sends no alerts, and writes no backups to the backup folder or S3 bucket',
+  hint: 'if this is a production cluster, remove `backups.drill` from the configuration and restart muster',
 }
 
 export function recoveryFeature(context: FeatureContext, backups: RecoveryBackups): Feature {

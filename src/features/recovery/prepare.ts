@@ -109,7 +109,7 @@ async function requireUniformDrill({ members, ask, config }: FeatureContext): Pr
   if (differing.length > 0)
     throw new BackupError(
       `${joinNames(differing)} did not report the same value of \`backups.drill\` as this machine`,
-      'for a recovery drill, set `backups.drill` on all trial machines, and give them a different network token than the live cluster',
+      'to rehearse disaster recovery, set `backups.drill` on all machines of the test cluster, and give them a different network token than the live cluster',
     )
 }
 

@@ -308,7 +308,7 @@ function followed(status: RolloutStatus, seen: RolloutClusterState): RolloutStat
     return {
       ...status,
       phase: 'Superseded',
-      message: `this Rollout was superseded by rollout ${seen.rollout.number}; to deploy its images again, create a new Rollout`,
+      message: `this Rollout resource was superseded by rollout ${seen.rollout.number}, a later OS upgrade; to deploy this resource’s images again, create a new Rollout`,
       nodes: [],
     }
   }

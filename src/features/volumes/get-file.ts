@@ -38,7 +38,7 @@ async function localRepository(
   const repository = await [own, ...external].find(({ kind }) => kind === store)?.find(await key(), claim)
   if (repository) return repository
   throw new VolumeError(
-    `${own.place()} cannot read the ${store} that contains the backup`,
+    `${own.place()} cannot read the storage location (${store}) that contains the backup`,
     'run the command on another server',
   )
 }

@@ -99,14 +99,14 @@ export async function discardCopy(
   for (const volume of (await readInventory(api)).volumes) {
     if (isWithin(volume.path, path))
       throw new VolumeError(
-        `cannot discard the directory: ${path} has the volume of ${volume.claim}`,
+        `cannot discard the directory: ${path} contains the volume of ${volume.claim}`,
         'delete that PersistentVolumeClaim first',
       )
     // Refuse while an operation runs on the volume, because the renamed old directory may then be the
     // only copy of the data.
     if (volume.record?.order && path.startsWith(`${volume.path}.`))
       throw new VolumeError(
-        `a job is running on ${volume.claim}`,
+        `cannot discard the directory while a backup, restore or move job is running on ${volume.claim}`,
         'wait until `muster volume list` shows that the job has ended, then try again',
       )
   }

@@ -43,7 +43,10 @@ const NETWORK_ERROR =
 export async function requireRestic(pace: Pace): Promise<{ restoresSparse: boolean }> {
   const [version, minor = '15'] = /^restic 0\.(\d+)/.exec(await runTool('restic', ['version'], pace)) ?? []
   if (Number(minor) < 14)
-    throw new VolumeError(`${version} is too old`, 'install restic 0.14 or later on the affected machine')
+    throw new VolumeError(
+      `${version} is too old for volume backups`,
+      'install restic 0.14 or later on the affected machine',
+    )
   return { restoresSparse: Number(minor) >= 15 }
 }
 

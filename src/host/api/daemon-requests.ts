@@ -100,7 +100,9 @@ export function adoptDisk(driver: CoreDriver): CommandAnswer {
     return no(message, '`muster status` shows what this node is waiting for')
   }
   driver.handle({ kind: 'adopt' })
-  return yes('this machine has adopted the disk and its node identity')
+  return yes(
+    'this machine has adopted the disk that was moved from another machine, and now uses the node identity on that disk',
+  )
 }
 
 export async function resetMachine(
@@ -112,6 +114,6 @@ export async function resetMachine(
   await leave()
   const { aside } = await resetDirectory(stateDirectory)
   return yes(
-    `moved to ${aside}, nothing was deleted; \`systemctl start muster\` or \`muster up\` starts the machine as a new node`,
+    `this machine’s state was moved to ${aside}, and nothing was deleted; \`systemctl start muster\` or \`muster up\` starts the machine as a new node`,
   )
 }

@@ -154,7 +154,7 @@ type Refusal = ErrorDocument['error']
 
 const tooLarge = (bytesMax: number): Refusal => ({
   code: 'MUSTER_E_API_TOO_LARGE',
-  message: `the request is larger than ${bytesMax} bytes`,
+  message: `the request is larger than ${bytesMax} bytes, the limit of this API endpoint`,
   hint: `reduce the request body to at most ${bytesMax} bytes`,
 })
 

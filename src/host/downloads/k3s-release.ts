@@ -60,7 +60,7 @@ export async function releaseChecksum(
   if ('sha256' in found) return found.sha256
   throw new ContentError(
     'MUSTER_E_CONTENT_CHECKSUM',
-    `cannot get ${name}: ${redactedUrl(url)} ${found.error} for ${K3S_FILES[arch]}`,
+    `cannot get ${name}: the checksum list at ${redactedUrl(url)} ${found.error} for ${K3S_FILES[arch]}`,
     'check whether a login page or a proxy intercepts requests to that URL',
   )
 }

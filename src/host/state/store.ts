@@ -95,7 +95,11 @@ const damagedError = (loaded: { readonly what: string; readonly hint: string }):
   new StoreError('MUSTER_E_STATE_DAMAGED', loaded.what, loaded.hint)
 
 const closedError = (directory: string): StoreError =>
-  new StoreError('MUSTER_E_STATE_CLOSED', `the state directory ${directory} was closed`, 'start muster again')
+  new StoreError(
+    'MUSTER_E_STATE_CLOSED',
+    `cannot save the node’s state, because the daemon has already closed the state directory ${directory}`,
+    'start muster again',
+  )
 
 async function writeState(path: string, bytes: Uint8Array): Promise<void> {
   try {

@@ -213,7 +213,7 @@ async function fillPartitions(
 }
 
 /**
- * Converts an error of the OS upgrade code, which image builds reuse, to a DiskError. Removes "the slots are unchanged"
+ * Converts an error of the OS upgrade code, which image builds reuse, to a DiskError. Removes "the installed OS is unchanged"
  * from the hint, because that phrase makes sense only during an upgrade.
  */
 function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
@@ -224,5 +224,5 @@ function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
       cause,
     })
   const kind = code === 'MUSTER_E_SLOT_SPACE' ? 'MUSTER_E_DISK_SPACE' : 'MUSTER_E_DISK_SYSTEM'
-  return new DiskError(kind, message, hint.replace(/; the slots are unchanged$/, ''), { cause })
+  return new DiskError(kind, message, hint.replace(/; the installed OS is unchanged$/, ''), { cause })
 }

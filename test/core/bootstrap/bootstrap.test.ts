@@ -136,7 +136,9 @@ describe('a founding', () => {
     stage.pass(60_000)
     expect(geneses(stage).size).toBe(0)
     const codes = statusIn(stage, stage.actor(0)).problems.filter((p) => p.code === 'founding.expect-differs')
-    expect(codes[0]?.message).toBe('this node expects 3 machines, but host-2 expects 4')
+    expect(codes[0]?.message).toBe(
+      'the machines disagree on the initial size of the cluster: this node expects 3 machines, but host-2 expects 4',
+    )
   })
 
   test('only listed founders found, where founders are listed', async () => {

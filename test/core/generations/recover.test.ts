@@ -68,7 +68,7 @@ describe('a survey', () => {
     expect(answers()).toHaveLength(1)
     stage.pass(4_000)
     expect(answers()[1]?.refused?.message).toBe(
-      `host-1 has a newer cluster state (plan ${index + 3}) than this node (plan ${index})`,
+      `host-1 has a newer cluster state (revision ${index + 3}) than this node (revision ${index})`,
     )
   })
 
@@ -130,7 +130,9 @@ describe('a survey', () => {
     })
     expect(proposed(survey(stage, left, null, [[agent, newer]])).plan.index).toBe(index)
     const led = survey(stage, left, null, [[agent, { leader: gone[1].id }]])
-    expect(led.refused?.message).toBe('there is nothing to recover: host-2 is the leader, says host-1')
+    expect(led.refused?.message).toBe(
+      'there is nothing to recover: the cluster still has a quorum, and host-2 is the leader, says host-1',
+    )
   })
 
   test('says why no era can begin here', async () => {
@@ -202,7 +204,7 @@ describe('the datastore', () => {
     datastore({ members: [left.id] })
     find(stage, left)
     expect(survey(stage, left, 'host-0').refused?.message).toBe(
-      '--from does not apply: the datastore works, and does not need to be rebuilt',
+      '--from selects the server to rebuild the datastore from, but the datastore works, and does not need to be rebuilt',
     )
   })
 
@@ -304,7 +306,7 @@ describe('a person’s word', () => {
     const certified = planIn(left)
     left.state.durable = { ...durable, certified: { ...certified, index: certified.index + 1 } }
     expect(said()).toBe(
-      `the recovery proposal is outdated, because the cluster state has changed (now plan ${certified.index + 1})`,
+      `the recovery proposal is outdated, because the cluster state has changed (it is now at revision ${certified.index + 1})`,
     )
     left.state.durable = durable
     left.state.root = root && { ...root, id: ELSEWHERE }

@@ -64,7 +64,7 @@ test('a lost server that is waited for longer than `replace_after` is told of', 
     return membershipProblems(leader.state, { ...plan, ...changes }, stage.now)[0]?.message
   }
   expect(messageAfter(0)).toBeUndefined()
-  expect(messageAfter(1)).toContain('replaced after 60 minutes at the earliest')
+  expect(messageAfter(1)).toContain('replaced after 60 minutes of downtime at the earliest')
   expect(messageAfter(2)).toContain('4 hours')
   expect(messageAfter(9)).toContain('72 hours')
 })

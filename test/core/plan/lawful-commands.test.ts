@@ -254,7 +254,7 @@ describe('what a person sets', () => {
     const { plan } = here
     const { vpnCidr } = plan.settings
     expect(typeof configured(plan, { vpnCidr, servers: 5 })).toBe('object')
-    expect(configured(plan, { k3s: null })).toContain('Kubernetes settings are required with k3s or k0s')
+    expect(configured(plan, { k3s: null })).toContain('a k3s or k0s cluster must have Kubernetes settings')
     expect(configured(plan, { maxNodes: 4 })).toBe('max_nodes is too low: the cluster already has 5 nodes')
     expect(configured({ ...plan, act: null }, { k3s: plainKubernetes() })).toMatchObject({
       rollout: plan.rollout,

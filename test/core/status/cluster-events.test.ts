@@ -204,7 +204,7 @@ describe('a person is told', () => {
     const [notice, ...others] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
     expect(others).toEqual([])
     expect(notice).toMatchObject({ event: 'problem.appeared', severity: 'warning', isShared: true })
-    expect(notice?.message).toBe('rack-2 is unreachable: it is off, asleep or disconnected')
+    expect(notice?.message).toBe('rack-2 is unreachable: the machine is off, asleep or disconnected')
     watcher.change({ nodes: [node(0), node(1, { ...agent, alive: true }), node(2)], problems: [] })
     expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 is back' }])
   })

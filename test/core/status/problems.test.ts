@@ -123,7 +123,7 @@ describe('a problem', () => {
     const stage = await cast({ count: 3, expect: 3, settings: (i) => (i === 0 ? { expect: 5 } : {}) })
     stage.pass(2_000)
     expect(problem(stage, stage.actor(0), 'founding.expect-differs').message).toBe(
-      'this node expects 5 machines, but host-1 expects 3, host-2 expects 3',
+      'the machines disagree on the initial size of the cluster: this node expects 5 machines, but host-1 expects 3, host-2 expects 3',
     )
   })
 
@@ -136,7 +136,9 @@ describe('a problem', () => {
     stage.pass(2_000)
     const { message, hint, severity } = problem(stage, a, 'founding.machines-missing')
     expect(severity).toBe('warning')
-    expect(message).toBe('this machine is still waiting for 2 more machines: 1 of 3 are here')
+    expect(message).toBe(
+      'to form the cluster, this machine is still waiting for 2 more machines: 1 of 3 are here',
+    )
     expect(hint).toContain('power on the missing machines')
     stage.switchOn(b)
     stage.switchOn(c)

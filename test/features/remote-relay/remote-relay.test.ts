@@ -153,7 +153,7 @@ it('`context add` needs only a rendezvous and the ID of a server', async () => {
   const { startServer, type, address, me } = await setUp()
   const { id } = await startServer()
   const add = (...more: string[]) => type(['context', 'add', 'other', '--key', me.file, ...more])
-  expect(await add()).toMatchObject(failure(2, /address of a member is missing/))
+  expect(await add()).toMatchObject(failure(2, /address of a cluster member to connect to is missing/))
   expect(await add('--rendezvous', address)).toMatchObject(failure(2, /needs the complete ID/))
   expect(await add('--rendezvous', '/ip4/127.0.0.1/tcp/4001')).toMatchObject(failure(2, /HOST:PORT/))
   expect(await add('--rendezvous', address, '--member', id)).toMatchObject(SUCCESS)

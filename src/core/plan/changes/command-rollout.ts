@@ -24,7 +24,7 @@ export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): Guar
   const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
   if (errand !== undefined && !isAgain)
     return {
-      message: `the earlier command ${shownCommand(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
+      message: `cannot start another \`muster run --all\`: the earlier command ${shownCommand(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
       hint: '`muster rollout status` shows the command’s progress; `muster rollout abort` cancels it',
       later: errand.state === 'running',
     }

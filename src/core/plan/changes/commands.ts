@@ -103,7 +103,7 @@ function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRe
   if (lately.length < COMMANDS_MAX) return null
   return refusal(
     'the cluster received too many commands in a short time',
-    'try again later, after the cluster has committed other changes',
+    'try again later: older commands stop counting towards the limit as the cluster commits other changes',
   )
 }
 
@@ -211,7 +211,7 @@ function execute(
       )
         return refusal(
           'the names and URLs of the backup’s manifests would exceed the size limit of the cluster’s settings',
-          'shorten distribution.args or distribution.rules with `muster config edit`, then restore again',
+          'make room in the settings by shortening distribution.args or distribution.rules with `muster config edit`, then restore again',
         )
       return { changes, node: id, name: 'restore' }
     }
@@ -227,7 +227,7 @@ const lockHeld = (plan: Plan): CommandRefusal => {
   const { act } = plan
   const holder = act === null ? '' : (memberOf(plan, act.node)?.name ?? act.node)
   return refusal(
-    `lock ${act?.attempt} is held: another operation (${lockWord(act?.kind ?? '')}) is in progress on ${holder}`,
+    `only one disruptive operation may run at a time, and lock ${act?.attempt} is held: another operation (${lockWord(act?.kind ?? '')}) is in progress on ${holder}`,
     `wait until the lock is released; if the lock holder is stuck, run \`muster lock break ${act?.attempt}\``,
     true,
   )
@@ -235,7 +235,7 @@ const lockHeld = (plan: Plan): CommandRefusal => {
 
 const tooManyRevoked = refusal(
   'too many nodes have been revoked',
-  'the revocation list is full: create a new cluster with another token',
+  'the revocation list is full, so the only way to lock out more nodes is to create a new cluster with another token',
 )
 
 function approve(
@@ -450,12 +450,12 @@ function configure(
   const settings = settingsWithHeartbeat(plan, written, heartbeatIn(settingsOf(plan))) ?? written
   if ((settings.k3s !== null) !== isKubernetes(settings.distribution))
     return refusal(
-      'Kubernetes settings are required with k3s or k0s, and not allowed with other distributions',
+      'the new settings do not match the cluster’s distribution: a k3s or k0s cluster must have Kubernetes settings, and any other cluster must have none',
       'run `muster config edit` to start from the cluster’s current settings, and make your change there',
     )
   if (writtenKeys(settings).length > KEYS_MAX)
     return refusal(
-      `a cluster can have at most ${KEYS_MAX} operator and reader keys in total`,
+      `a cluster can have at most ${KEYS_MAX} operator and read-only keys in total`,
       'remove an existing key first',
     )
   if (settings.maxNodes < plan.members.length)

@@ -116,7 +116,7 @@ function manifestOf(
   const what = typeof index === 'number' ? named[index]?.name : issue?.path.join('.')
   throw new ContentError(
     'MUSTER_E_CONTENT_FILE',
-    `a bundle cannot contain ${what}: ${issue?.path.at(-1)?.toString()}: ${issue?.message}`,
+    `a bundle cannot contain ${what}, because the field ${issue?.path.at(-1)?.toString()} is invalid: ${issue?.message}`,
     `a name can have up to 200 characters, a file up to 16 GiB, and a bundle up to ${FILES_MAX} files`,
   )
 }

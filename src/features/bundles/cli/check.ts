@@ -19,7 +19,7 @@ export function addBundleCheck(bundle: Command, context: Context): void {
     .argument('<file>', 'a bundle from `muster bundle make`')
     .summary('verify a bundle and list its contents')
     .description(
-      'Verifies the checksums in a bundle and lists its contents. The daemon does not need to be running.',
+      'Verifies the checksums in an offline bundle and lists its contents. The daemon does not need to be running.',
     )
     .addHelpText('after', HELP)
     .action((file: string, options: JsonOption) => check(file, options, context))
@@ -38,6 +38,6 @@ async function check(path: string, { json }: JsonOption, context: Context): Prom
   const { network, at } = bundle
   context.print(bundleTable(bundle).join('\n'))
   context.print(
-    `${context.terminal.good('ok')}: the bundle has ${sizeText(bundleBytes(bundle))} for ${plain(network)}, made ${at.slice(0, 10)}`,
+    `${context.terminal.good('ok')}: the bundle is intact. It contains ${sizeText(bundleBytes(bundle))} for the network ${plain(network)}, and was made on ${at.slice(0, 10)}`,
   )
 }

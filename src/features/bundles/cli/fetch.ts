@@ -38,7 +38,7 @@ export function addBundleFetch(bundle: Command, context: Context): void {
     .argument('<name>', 'a file in a bundle, with @sha256:DIGEST if another machine loaded it')
     .summary('get a file from a bundle that any machine has loaded')
     .description(
-      'Fetches a bundled file from any machine that has it, and saves it in the current directory.',
+      'Fetches a file of an offline bundle from any machine that has it, and saves it in the current directory.',
     )
     .option(
       '-o, --output <file>',

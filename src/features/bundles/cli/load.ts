@@ -35,7 +35,9 @@ export function addBundleLoad(bundle: Command, context: Context): void {
   withSocket(withJson(bundle.command('load')))
     .argument('<file>', 'the local path of a bundle from `muster bundle make`')
     .summary('load a bundle and share it with all machines')
-    .description('Stores a bundle on this machine, which serves its contents to the whole cluster.')
+    .description(
+      'Stores an offline bundle on this machine. The machine then serves the bundle’s files to the whole cluster.',
+    )
     .addHelpText('after', HELP)
     .action((file: string, options: JsonOption & SocketOption) => load(file, options, context))
 }

@@ -52,7 +52,7 @@ export function addDisk(program: Command, context: Context): void {
     .helpCommand(false)
   withJson(disk.command('check'))
     .summary('test the unlock servers of this machine’s disk')
-    .description('Tests whether each unlock server can unlock this machine’s disk, as it would during boot.')
+    .description('Tests each server that can unlock this machine’s encrypted disk at boot.')
     .addHelpText('after', CHECK_HELP)
     .action((options: JsonOption) => check(options, context))
   withJson(disk.command('open'))
@@ -90,7 +90,7 @@ async function check({ json }: JsonOption, { io, print, printJson, end }: Contex
   if (!isProtected || keepers.length === 0 || keepers.some(({ fault }) => fault !== null)) end(EXIT.failed)
   if (json) return printJson(found)
   print(
-    `${isProtected ? 'protected' : 'not yet protected: it unlocks itself'}; its recovery key is ${recoveryKey}`,
+    `${isProtected ? 'protected: the disk is encrypted' : 'not yet protected: the disk unlocks itself'}; the name of its recovery key is ${recoveryKey}`,
   )
   for (const { name, fault } of keepers)
     print(plain(fault === null ? `${name} unlocks it` : `${name}: ${fault}`))

@@ -31,7 +31,7 @@ export function diskProblems(name: string, report: DiskReport, alive: ReadonlySe
   const damaged: HostProblem = {
     code: `disk.recovery-fails.${name}`,
     severity: 'error',
-    message: `the recovery key slot on the disk of ${name} failed its test, so the disk may now depend entirely on its current unlock servers`,
+    message: `the recovery key slot on the disk of ${name} failed its test, so the encrypted data may be lost if the servers that unlock the disk at boot fail`,
     hint: 'back up the machine’s volumes, then remove and reinstall the machine; replace the disk if `dmesg` shows errors',
   }
   return [...unlockServerProblems(name, report, alive), ...(report.takesRecoveryKey ? [] : [damaged])]
@@ -61,7 +61,7 @@ function unlockServerProblems(name: string, report: DiskReport, alive: ReadonlyS
       code: `disk.keeper-fails.${name}`,
       severity: 'warning',
       message: `the disk of ${name} cannot be unlocked by ${names(failing)}${why}`,
-      hint: 'other unlock servers still work. Check that the failing server is running, and that cluster members share a LAN with port 7945 open',
+      hint: 'other servers can still unlock the encrypted disk at boot. Check that the failing server is running, and that cluster members share a LAN with port 7945 open',
     },
   ]
 }
@@ -95,14 +95,14 @@ export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]):
   const names = (disks: readonly MemberDisk[]): string => joinNames(disks.map(({ name }) => name))
   if (stranded.length > 0)
     return {
-      message: `without ${leaver.name}, no reachable server could unlock the disk of ${names(stranded)}`,
+      message: `without ${leaver.name}, no reachable server could unlock the disk of ${names(stranded)} at boot`,
       hint: 'first bring back or add another encrypted machine, or configure an unlock server in `disk_encryption.tang`',
     }
   if (atRisk.length === 0) return null
   return {
     isUnknown: true,
     message: `muster cannot confirm that the disk of ${names(atRisk)} can be unlocked without ${leaver.name}`,
-    hint: `first bring back or remove ${names(atRisk)}, and fix the disk problems in \`muster status\``,
+    hint: `first bring ${names(atRisk)} back online or remove them from the cluster, and fix the disk encryption problems that \`muster status\` shows`,
   }
 }
 

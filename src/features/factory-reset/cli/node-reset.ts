@@ -61,7 +61,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   if (role === 'server' && servers === 1)
     throw new CliError(
       'MUSTER_E_REFUSED',
-      `${name} is the only server`,
+      `${name} is the only server, so a factory reset would destroy the cluster`,
       'make another machine a server first, with `muster node promote NAME`. To erase the whole cluster instead, select the reset entry in each machine’s boot menu',
     )
   const { way } = await prepare(machine, null, client)

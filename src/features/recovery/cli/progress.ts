@@ -64,7 +64,7 @@ export class Progress {
         throw new CliError(
           'MUSTER_E_REFUSED',
           `the rollout of the settings has halted: ${rollout.reason}`,
-          'run `muster rollout rollback --settings`, and then `muster snapshot recover --keep-settings`',
+          'undo the settings change with `muster rollout rollback --settings`. Then run `muster snapshot recover --keep-settings` to restore the backup without its settings',
         )
       if (rollout?.state === 'running')
         return [

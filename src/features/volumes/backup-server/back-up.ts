@@ -120,11 +120,12 @@ export async function sourceOf(
   const source = livingMachine(server, machine)
   const state = await server.call(source, 'look', { path }, signal)
   const restore = `run \`muster volume restore ${claim}\``
-  if (state === 'missing') throw new VolumeError(`${machine} has no directory ${path}`, restore)
+  if (state === 'missing')
+    throw new VolumeError(`cannot back up the volume: ${machine} has no directory ${path}`, restore)
   // On a new disk the kubelet may have created an empty directory, which must not become the newest backup.
   if (state === 'unknown' && record?.backup)
     throw new VolumeError(
-      `${path} on ${machine} is not the directory that was saved before, so muster does not back it up`,
+      `${path} on ${machine} is not the directory that was saved before, so muster does not back it up: an empty replacement directory must not become the volume’s newest backup`,
       `${restore}. If the directory already has the correct data, reset its backup record instead with \`kubectl -n kube-system delete configmap ${recordName(name)}\``,
     )
   return source

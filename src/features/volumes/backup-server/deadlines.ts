@@ -33,7 +33,7 @@ export function withDeadline<T>(
   signal: AbortSignal,
   task: Task<T>,
 ): Promise<T> {
-  const timeout = () => new VolumeError(`timed out after ${durationText(ms)}`, HINT)
+  const timeout = () => new VolumeError(`the volume operation timed out after ${durationText(ms)}`, HINT)
   return withWatchdog(signal, (ended) => clock.sleep(ms, ended).then(timeout), task)
 }
 

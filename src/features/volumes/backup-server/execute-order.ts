@@ -266,7 +266,10 @@ export class OrderRun {
           : ''
     await this.#end(
       true,
-      { message: `${claim} is on ${to}, and its app is starting${former}${this.#caveat}`, hint: '' },
+      {
+        message: `the volume ${claim} is on ${to}, and its app is starting${former}${this.#caveat}`,
+        hint: '',
+      },
       ({ left }) => ({
         cluster,
         triedAt: null,
@@ -344,7 +347,10 @@ interface Source {
 }
 
 const CANCELLED: Reason = {
-  message: 'the job was cancelled by an operator',
+  message: 'the volume’s backup, restore or move was cancelled by an operator',
   hint: 'see `muster volume list`',
 }
-const INTERRUPTED: Reason = { message: 'the job was interrupted', hint: 'run the command again' }
+const INTERRUPTED: Reason = {
+  message: 'the volume’s backup, restore or move was interrupted',
+  hint: 'run the command again',
+}

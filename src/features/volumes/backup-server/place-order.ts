@@ -61,7 +61,7 @@ export async function placeOrder(
   const bare = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
   if (bare !== undefined && !awaitsRecovery(volume, view))
     throw new VolumeError(
-      `the pod ${bare.name} uses ${claim}, and has no controller that would recreate it`,
+      `the pod ${bare.name} uses ${claim}, and has no controller that would recreate it after muster stops it to replace or move the volume`,
       'delete that pod first',
     )
   const apart = volumes.filter(
@@ -117,7 +117,7 @@ export async function placeOrder(
       !(replaced?.kind === 'save' && record.outcome?.id === replaced.id)
     )
       throw new VolumeError(
-        `another job on ${claim} finished while this command was being prepared`,
+        `another backup, restore or move of the volume ${claim} finished while this command was being prepared`,
         'try again',
       )
     if (record.order === null) return { order }
@@ -180,11 +180,17 @@ function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: 
 function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterView): void {
   const cannot = `cannot ${kind} ${volume.claim}`
   if (awaitsRecovery(volume, view))
-    throw new VolumeError(`${cannot}: its data has not been restored yet`, 'see `muster volume list`')
+    throw new VolumeError(
+      `${cannot}: the volume’s data has not been restored yet from its backup`,
+      'see `muster volume list`',
+    )
   const away = absence(volume, view)
   if (away !== null) throw new VolumeError(`${cannot}: ${away.message}`, away.hint)
   if (kind === 'save' && volume.policy.method === null)
-    throw new VolumeError(`${cannot}: the claim has the annotation ${HOW}: none`, 'remove that annotation')
+    throw new VolumeError(
+      `${cannot}: backups are disabled, because the claim has the annotation ${HOW}: none`,
+      'remove that annotation',
+    )
 }
 
 async function targetOf(
@@ -220,7 +226,10 @@ async function targetOf(
     )
   livingMachine(server, target)
   if (!ready.some(({ name }) => name === target))
-    throw new VolumeError(`${target} is not ready for pods`, 'see `kubectl get nodes`')
+    throw new VolumeError(
+      `the target machine ${target} is not ready for pods`,
+      'check the machine’s state with `kubectl get nodes`, or choose another machine',
+    )
   return target
 }
 
@@ -252,7 +261,7 @@ async function backupFor(
   if (isAutomatic && (doubts.length > 0 || silent.some(({ isMissing }) => !isMissing)))
     throw new VolumeError(
       `muster cannot determine which backup to restore: ${[...doubts, ...warnings].join('; ')}`,
-      `see \`muster volume list ${claim}\`, and run \`muster volume restore ${claim}\``,
+      `choose a backup from \`muster volume list ${claim}\`, and restore it with \`muster volume restore ${claim}\``,
     )
   if (choose(found, true) !== backup)
     warnings.push('there is a newer live copy, which you can select with --live')

@@ -125,7 +125,7 @@ export async function maintain(
     const { message, hint } = errorOf(error)
     if (store.kind === 'server' || error instanceof DamagedRepository)
       return { ...copy, checkedAt, damage: message }
-    throw new VolumeError(`the copy could not be checked: ${message}`, hint)
+    throw new VolumeError(`the copy of the volume’s backup could not be checked for damage: ${message}`, hint)
   }
   await prune(server, store, repository, work)
   return { ...copy, checkedAt, damage: null }

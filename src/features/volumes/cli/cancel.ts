@@ -20,7 +20,7 @@ export function addVolumeCancel(volume: Command, context: Context): void {
     .argument('<claim>', CLAIM_HELP)
     .summary('cancel a running backup, restore or move')
     .description(
-      'Cancels the job that is running for a volume. The volume keeps its data and stays on its current machine.',
+      'Cancels the backup, restore or move that is running for a volume. The volume keeps its data and stays on its current machine.',
     )
     .addHelpText('after', HELP)
     .action(async (word: string, options: JsonOption & SocketOption) => {

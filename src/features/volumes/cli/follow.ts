@@ -52,7 +52,7 @@ export async function followOrder(
   }
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
-    `the result of the job on ${claim} is unknown`,
+    `the result of the backup, restore or move of the volume ${claim} is unknown`,
     'the servers finish or undo the job automatically: see `muster volume list`',
   )
 }

@@ -41,7 +41,11 @@ export async function requireDisks(volume: string, file: string, fstab = '/etc/f
 /** Throws if a file system is mounted at or below `path`, because renaming or deleting the path would affect it too. */
 export async function requireNoMounts(path: string, hint: string): Promise<void> {
   const [mount] = await mountsWithin(path)
-  if (mount !== undefined) throw new VolumeError(`${mount.point} is a mount point`, hint)
+  if (mount !== undefined)
+    throw new VolumeError(
+      `cannot move or delete the volume’s directory, because ${mount.point} is a mount point`,
+      hint,
+    )
 }
 
 /**

@@ -131,7 +131,10 @@ export class VolumeMachine {
   discard(path: string, signal: AbortSignal): Promise<void> {
     return this.#queueOf(path.replace(ASIDE_SUFFIX, '')).run(async () => {
       if (!(await this.setAside.scan()).includes(path))
-        throw new VolumeError(`${path} is not a set-aside copy`, 'see `muster volume list --set-aside`')
+        throw new VolumeError(
+          `${path} is not an old copy of a volume that muster set aside during a restore or move`,
+          'see `muster volume list --set-aside`',
+        )
       await this.#requireUnused(path)
       await requireNoMounts(path, 'unmount it first')
       // Use plain `rm -rf`, because `removeTree` does not descend into btrfs subvolumes.

@@ -44,8 +44,8 @@ export function rendezvousProblems(
 export const limitProblem = (limits: readonly string[]): HostProblem => ({
   code: 'rendezvous.full',
   severity: 'warning',
-  message: `a rendezvous server does not relay for this machine, because it has reached its limit (${limits.join(', ')})`,
-  hint: 'raise this option of `muster rendezvous`, or use another rendezvous server',
+  message: `a rendezvous server does not relay traffic for this machine, because it has reached its limit (${limits.join(', ')})`,
+  hint: 'restart `muster rendezvous` on that server with a higher limit, or use another rendezvous server',
 })
 
 /** Reports a partial outage of the rendezvous servers, which would otherwise go unnoticed until all have failed. */

@@ -38,5 +38,5 @@ export const notSet = (address: string, why: string): HostProblem => ({
   code: 'address.not-set',
   severity: 'error',
   message: `cannot set or remove the shared address ${address} on this machine: ${why}`,
-  hint: 'another server takes over the address meanwhile; fix this error, so that this server can hold it again',
+  hint: 'fix this error, so that this server can hold the virtual IP address again. Meanwhile, another server takes it over',
 })

@@ -87,7 +87,7 @@ export class Neighbours {
         problems.push({
           code: path === 'udp' ? 'firewall.udp' : 'firewall.mesh',
           severity: 'warning',
-          message: `packets from this machine ${what[path]} do not reach ${there}: most likely a firewall drops them`,
+          message: `packets that this machine sends ${what[path]} do not reach ${there}: most likely a firewall drops them`,
           hint: hint(`on ${there}`),
         })
       const senders = names((_, { word }) => word.lost.includes(path))
@@ -95,7 +95,7 @@ export class Neighbours {
         problems.push({
           code: path === 'udp' ? 'firewall.udp-here' : 'firewall.mesh-here',
           severity: 'warning',
-          message: `packets from ${senders} ${what[path]} do not arrive here: most likely this machine's firewall drops them`,
+          message: `packets sent by ${senders} ${what[path]} do not arrive here: most likely this machine's firewall drops them`,
           hint: hint('on this machine'),
         })
     }

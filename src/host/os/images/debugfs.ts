@@ -80,5 +80,5 @@ const cannotOpen = (image: string, why: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `debugfs cannot open ${image}: ${why.slice(0, 200)}`,
-    'e2fsprogs must be installed; the slots are unchanged',
+    'e2fsprogs must be installed; the installed OS is unchanged',
   )

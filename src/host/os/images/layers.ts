@@ -107,7 +107,7 @@ export async function extractLayer(
     new SlotError(
       'MUSTER_E_SLOT_IMAGE',
       `a layer of ${name} cannot be extracted: ${errorText(error)}`,
-      'build the image again; the slots are unchanged',
+      'build the image again; the installed OS is unchanged',
       { cause: error },
     )
   let preparation: LayerPlan
@@ -230,7 +230,7 @@ async function untar(
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
       `${tree} does not have enough free space to extract the image`,
-      'free some space on that file system; the slots are unchanged',
+      'free some space on that file system; the installed OS is unchanged',
     )
   }
   throw new Error(result.why.slice(0, 500))

@@ -121,7 +121,7 @@ const refused = (what: string, hint: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
     `the image’s signature ${what}`,
-    `${hint}; the slots are unchanged`,
+    `${hint}; the installed OS is unchanged`,
   )
 
 const lines = (text: string): string[] =>

@@ -84,7 +84,7 @@ export function chooseManifest(
   throw new SlotError(
     'MUSTER_E_SLOT_ARCHITECTURE',
     `${what} has no image for linux/${architecture}, only for ${offered.join(', ') || 'unnamed platforms'}`,
-    'build the image for this architecture too, or use a different image; the slots are unchanged',
+    'build the image for this architecture too, or use a different image; the installed OS is unchanged',
   )
 }
 
@@ -109,5 +109,5 @@ const unreadable = (what: string, why: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${what} is not a container image: ${why}`,
-    'check the image source; the slots are unchanged',
+    'check the image source; the installed OS is unchanged',
   )

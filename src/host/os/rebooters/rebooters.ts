@@ -170,8 +170,8 @@ export async function rejectAutoRebooters(shell: Shell): Promise<void> {
   if (found === undefined) return
   throw new SlotError(
     'MUSTER_E_SLOT_LATER',
-    `${found.unit} ${found.does}, before this machine is drained for its rollout step`,
-    `run \`${found.off}\` here, or set os.only_muster_reboots: true`,
+    `cannot install the OS image, because another service could reboot this machine before it is drained: ${found.unit} ${found.does}`,
+    `run \`${found.off}\` here to disable that service, or set os.only_muster_reboots: true`,
   )
 }
 

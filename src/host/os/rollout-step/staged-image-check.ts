@@ -162,7 +162,7 @@ async function checkUki(path: string, shell: Shell): Promise<SlotError | null> {
 const imageError = (finding: Finding, detail: string, tool: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `muster would be unable to check the image after the reboot: ${MESSAGES[finding](finding === 'toolless' ? tool : detail)}`,
+    `the new OS image was rejected, because muster would be unable to check its health after the reboot: ${MESSAGES[finding](finding === 'toolless' ? tool : detail)}`,
     'correct the image, and run `muster upgrade` again; this machine keeps running its current system',
   )
 

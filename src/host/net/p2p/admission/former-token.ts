@@ -53,7 +53,7 @@ export class FormerTokenDetector {
       problems.push({
         code: 'token.refused',
         severity: 'error',
-        message: `this machine has an old token, or was revoked: ${rejecting.join(', ')} of the same network ${rejecting.length === 1 ? 'rejects' : 'reject'} it`,
+        message: `this machine has an old token, or was revoked, so ${rejecting.join(', ')} ${rejecting.length === 1 ? 'rejects' : 'reject'} its connections`,
         hint: 'on a server of the cluster, `muster token pin` prints the current token: write it into this machine’s configuration, and restart muster',
       })
     return problems

@@ -384,7 +384,7 @@ export class KairosEngine implements SlotEngine {
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
       `${on} has ${mebibytes(free)} MiB free, but the image needs ${mebibytes(needed)} MiB`,
-      'free some space on that partition, or use a smaller image; the slots are unchanged',
+      'free some space on that partition, or use a smaller image; the installed OS is unchanged',
     )
   }
 
@@ -404,7 +404,7 @@ export class KairosEngine implements SlotEngine {
       throw new SlotError(
         'MUSTER_E_SLOT_DIGEST',
         `${image.path} has digest ${read}, not ${image.digest}`,
-        'the image is corrupt or is not the expected image: download it again; the slots are unchanged',
+        'the image is corrupt or is not the expected image: download it again; the installed OS is unchanged',
       )
     }
     await this.#stages.inside(transition)
@@ -460,7 +460,7 @@ function fileOf(target: StageTarget): PreparedImage {
   if (path !== null && size !== null) return { ...target, path, size }
   throw new SlotError(
     'MUSTER_E_SLOT_UNSUPPORTED',
-    'this machine’s A/B slots need an image file, so a `ref:` source (a name for an OS update tool) cannot be installed',
+    'this machine installs OS upgrades from image files, so it cannot use a `ref:` source, which is only for update tools such as ostree',
     'pass an image file, URL or container image to `muster upgrade` instead',
   )
 }

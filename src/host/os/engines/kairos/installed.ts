@@ -57,7 +57,7 @@ async function checkBootArgs(state: string, image: string): Promise<void> {
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `the image has no ${BOOT_ARGS}, which this machine’s GRUB needs for the kernel command line`,
-    'build the image from a Kairos image (kairos-init writes that file); the slots are unchanged',
+    'build the image from a Kairos image (kairos-init writes that file); the installed OS is unchanged',
   )
 }
 

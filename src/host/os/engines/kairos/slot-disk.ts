@@ -114,7 +114,7 @@ const verificationError = (path: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IO',
     `verification failed: ${path} does not contain what was written`,
-    'the disk is failing: check `dmesg`; the slots are unchanged',
+    'the disk is failing: check `dmesg`; the installed OS is unchanged',
   )
 
 /** Reads a file in chunks. Buffers are reused, so a chunk is valid only until the next chunk is requested. */

@@ -218,7 +218,7 @@ function diskError(path: string, error: unknown): SlotError {
 const unreachable = (what: string, failure: RegistryError): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_SOURCE',
-    `cannot get ${what}: ${failure.message}`,
+    `cannot download ${what}: ${failure.message}`,
     failure.message.includes(LIMITED)
       ? 'the registry is rate-limiting requests: try again later to resume the download. To avoid the limit, configure credentials or a mirror in os.registries'
       : 'check the reference, credentials, CA and proxy (os.registries), and try again; muster then resumes the download',
