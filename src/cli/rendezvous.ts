@@ -104,7 +104,8 @@ async function rendezvous(
       await point.stop()
       throw new CliError('MUSTER_E_REFUSED', message, hint)
     }
-    // A server that is used only for discovery must still start if the default port is taken.
+    // Only warn if the default remote access port is unavailable. The user did not pass --remote-port, and may need
+    // this rendezvous server only for peer discovery.
     printNote(`warning: ${message}; ${hint}`)
   }
   printNote(

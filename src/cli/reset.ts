@@ -1,5 +1,6 @@
 /**
- * Implements `muster reset`, which moves the node's state into a subdirectory. It never deletes data (safety rule 8).
+ * Implements `muster reset`, which moves the node's state into a subdirectory. It never deletes data (rule 8 of
+ * docs/protocol.md).
  */
 
 import { existsSync } from 'node:fs'
@@ -134,8 +135,8 @@ async function resetByDaemon(
 ): Promise<string> {
   const { self, cluster } = status
   if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
-  // Show the warnings about losing this member, for example for encrypted disks. Only an agent counts as leaving here,
-  // because a server that is reset stays in the member list until the cluster removes it.
+  // Show the warnings that apply if this machine leaves the cluster, for example about encrypted disks that it unlocks.
+  // Pass this machine's ID only if it is an agent, because resetting a server does not remove it from the member list.
   for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : []))
     context.printNote(line)
   // Skip the volume check if this machine has not joined yet. Volumes are looked up by machine name, so the check could

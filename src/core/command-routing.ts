@@ -139,7 +139,8 @@ const shortened = (text: string): string =>
 
 function historyReason(command: Command, why: string | null): string | null {
   const changed = command.verb === 'config' ? Object.keys(command.settings) : []
-  // The history entry names the changed settings. Do not add them if the CLI has already put them in `why`.
+  // A history entry should name the changed settings once. Check whether the CLI has already listed them in the
+  // command's reason text (`why`).
   const isListed = why?.startsWith('changed: ') === true
   const unlisted = isListed ? [] : changed.filter((key) => why?.includes(key) !== true)
   const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []

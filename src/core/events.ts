@@ -39,7 +39,7 @@ export interface NodeStart {
   readonly version: string
   /** A hash of this machine's unique ID. */
   readonly fingerprint: Digest | null
-  /** This machine's hardware IDs, such as serial numbers, which are not copied with a disk. */
+  /** This machine's hardware IDs, such as serial numbers. They reveal whether its disk came from another machine. */
   readonly signs?: HardwareIds
   /** The hardware IDs of the machine that created the state, or null if they are unknown. */
   readonly knownSigns?: HardwareIds | null
@@ -87,7 +87,7 @@ export type Event =
   | { readonly kind: 'mesh'; readonly facts: MeshFacts }
   | { readonly kind: 'distribution'; readonly facts: DistributionFacts }
   | { readonly kind: 'address'; readonly facts: AddressFacts }
-  /** The daemon is stopping, so another server should take over the shared address. */
+  /** The daemon is stopping, so another server should take over the cluster's virtual IP. */
   | { readonly kind: 'address.leave' }
   /** The result of probing kubelet ports. `unanswered` lists the nodes that did not respond within PROBE_MS. */
   | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }

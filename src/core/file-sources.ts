@@ -68,7 +68,10 @@ export type FileSource =
   | { readonly kind: 'origin' }
   | { readonly kind: 'none'; readonly why: string }
 
-/** How many peers may download a file from one node at once. A second peer does so only if waiting would be slower. */
+/**
+ * How many peers may download a file from one node at once. A second peer starts only if that is faster than waiting
+ * for another source.
+ */
 export const FOLLOWERS_MAX = 2
 
 /** Orders nodes per file by rendezvous hashing (Thaler and Ravishankar, 1998). All nodes get the same order. */
@@ -88,7 +91,8 @@ export function chooseSource(view: SourceView): FileSource {
   const { now, bytes, source, others, idleSince, originAt } = view
   const isStalled = ({ movedAt }: FilePeer): boolean => now - movedAt >= CONTENT_STALL_MS
   const none = (why: string): FileSource => ({ kind: 'none', why })
-  // Find the peers that have more of the file. The current source stays eligible unless its own download has stalled.
+  // Find the peers that have more of the file than this node. Also include the peer that this node is downloading from,
+  // unless that peer has stopped making progress.
   const ahead = others.filter(
     (other) => other.isWhole || other.bytes > bytes || (other.id === source && !isStalled(other)),
   )

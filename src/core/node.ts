@@ -363,7 +363,8 @@ function finish(step: Step): Effect[] {
   if (certifiedOf(step.state) !== null) tickHeartbeats(step, OWN_FACTS)
   proposeChanges(step)
   askForMissing(step)
-  // Schedule the pod checks again, because in a one-server cluster the calls above may have started a rollout step.
+  // In a one-server cluster, the calls above may already have started an update of this machine. Re-evaluate which
+  // health checks are due, so that the pre-update checks run first.
   tickServingOrder(step)
   giveHostOrders(step)
   tickManifests(step)
@@ -450,7 +451,8 @@ function enterCluster(step: Step): void {
   const leads = genesis.genesis.voters.includes(founding.candidate ?? state.id)
     ? isOwn
     : genesis.genesis.voters[0] === state.id
-  // If this process did not help to form the cluster, ask peers what this node has signed, to detect an outdated disk.
+  // If this daemon process did not help to form the cluster, its disk could be an old copy that lacks later votes.
+  // Check for that by asking the peers what this node has signed.
   if (!hasAccepted) beginRecall(step)
   beginReplication(step, leads)
 }

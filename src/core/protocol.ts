@@ -153,7 +153,7 @@ const viewSchema = z.object({
   apps: z.string().max(400).optional(),
   /** The unready apps that rollouts do not wait for. They are shared so that the next leader knows them. */
   excused: z.array(excusedAppsSchema).max(8).optional(),
-  /** The server that holds the shared address. */
+  /** The server that holds the cluster's virtual IP. */
   holder: nodeIdSchema.optional(),
 })
 export type LeaderView = z.infer<typeof viewSchema>
@@ -171,7 +171,9 @@ export const messageSchema = z.discriminatedUnion('kind', [
     records: z.string().length(16),
     genesis: digestSchema.nullable(),
     plan: z.object({ term: termSchema, index: countSchema }).nullable(),
-    /** The sender's cluster generation ID. Null in the first generation, which is usually the only one. */
+    /**
+     * The sender's cluster generation ID, which changes with each `muster recover`. Null if there has been no recovery.
+     */
     era: digestSchema.nullable(),
     pull: z.boolean(),
   }),
@@ -307,8 +309,8 @@ export const messageSchema = z.discriminatedUnion('kind', [
     term: termSchema,
     planIndex: countSchema,
     /**
-     * The plan index that all servers have reached. A manifest from that plan is safe to apply, because no server still
-     * applies an older version. Omitted if the cluster has no manifests.
+     * The newest plan version that every server has received. Its manifests are safe to apply, because no server will
+     * overwrite them with older ones. Omitted if the cluster has no manifests.
      */
     indexOfAll: countSchema.optional(),
     view: viewSchema.nullable(),
@@ -340,24 +342,29 @@ export const messageSchema = z.discriminatedUnion('kind', [
     /** Identifies the sender's daemon process. The reply echoes this field and `asked`, to match it to the request. */
     run: z.string().length(16),
     asked: countSchema,
-    /** Whether the sender already holds the lease, which makes this request a renewal. */
+    /** Whether the sender already holds the lease on the virtual IP, which makes this request a renewal. */
     holds: z.boolean(),
     /** Whether the sender has configured the virtual IP. False while a machine outside the cluster uses that IP. */
     isSet: z.boolean(),
-    /** The sender's health. 0: going down. 1: up, but Kubernetes does not answer. 2: healthy. */
+    /**
+     * The sender's health, which sets its priority for the virtual IP. 0: going down. 1: up, but Kubernetes does not
+     * answer. 2: healthy.
+     */
     fitness: z.union([z.literal(0), z.literal(1), z.literal(2)]),
   }),
   z.object({
     kind: z.literal('address.answer'),
     run: z.string().length(16),
     asked: countSchema,
-    /** `taken` means that the voter has reserved the address for another server. */
+    /** `taken` means that the answering server has reserved the virtual IP for another server. */
     answer: z.enum(['granted', 'refused', 'taken']),
   }),
   z.object({
     kind: z.literal('address.release'),
     run: z.string().length(16),
-    /** The timestamp of the sender's last lease request. That request and all earlier ones are cancelled. */
+    /**
+     * The timestamp of the sender's last request for the virtual IP. That request and all earlier ones are cancelled.
+     */
     asked: countSchema,
   }),
   // Failure detection (failover/lost-machines.ts)

@@ -59,7 +59,10 @@ export const durableSchema = z.strictObject({
   /** The highest sequence number reserved for this node's gossip records. */
   seq: countSchema,
   founding: z.strictObject({
-    /** The highest Paxos round that this node has promised during bootstrap, always to one proposer only (rule 2). */
+    /**
+     * The highest Paxos round that this node has promised during bootstrap, always to one proposer only (rule 2 of
+     * docs/protocol.md).
+     */
     term: termSchema,
     candidate: nodeIdSchema.nullable(),
     accepted: proposalSchema.nullable(),

@@ -107,7 +107,8 @@ export async function programOf(
   argv: readonly string[] = [],
 ): Promise<Command> {
   const { stdout, stderr } = context.io
-  // In `muster app apply`, --version is the version of a chart. A global option of that name would take precedence.
+  // Do not register the global --version option for `muster app apply`. That command has its own --version, for the
+  // version of a Helm chart, and the global option would override it.
   const versionFlags = fromSubcommandOn(argv)[0] === 'app' && argv.includes('apply') ? '-V' : '-V, --version'
   const program = new Command('muster')
     .usage('<command> [options]')

@@ -22,9 +22,9 @@ import { changeContextsOf, type Person } from '../sites/person.ts'
 export interface ClusterAccess extends ClusterOnDisk {
   /** The public operator keys and read-only keys. */
   readonly keys: readonly NodeId[]
-  /** The port of the remote API, or 0 if the machines do not listen for it. */
+  /** The port of the remote API, or 0 if the machines accept no direct connections to it. */
   readonly port: number
-  /** The addresses in `remote.rendezvous`. */
+  /** The addresses of the rendezvous servers that relay remote API connections (`remote.rendezvous`). */
   readonly rendezvous: readonly string[]
 }
 

@@ -42,7 +42,7 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
   ].join('\n')
 }
 
-/** Mentions a halted or paused image rollout while another rollout is shown. */
+/** Returns a note about a halted or paused OS upgrade, if the status is showing a different rollout. */
 function stoppedImageRollout({ rollout, beside }: StatusDocument, terminal: Terminal): string[] {
   if (rollout === null || rolloutKind(rollout) === 'os') return []
   if (beside?.state !== 'halted' && beside?.state !== 'paused') return []

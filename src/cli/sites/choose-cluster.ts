@@ -51,7 +51,7 @@ export async function chooseCluster(
   const file = contextsPath(context.io)
   const asked = named ?? (env.MUSTER_CLUSTER || undefined)
   if (asked === undefined && (env.MUSTER_SOCKET || !existsSync(file))) return
-  // Load the YAML parser lazily, because most commands use the local daemon.
+  // Import the contexts.yaml reader only here, so that commands for the local daemon do not load the YAML parser.
   const { CONTEXT_NAME, readContexts } = await import('./contexts-file.ts')
   const { all, current, faulty } = readContexts(file)
   const name = asked ?? current
@@ -80,8 +80,9 @@ export async function chooseCluster(
       )
     )
   }
-  // The CLI connects only to the trusted members in the cluster's contexts.yaml entry. That list is still empty in an
-  // entry that `muster image build` has just created. With a site ID, the members are found through the rendezvous.
+  // Fail if the cluster's contexts.yaml entry lists no trusted machines, as is the case right after
+  // `muster image build`. The exception is an entry with a `site` ID, with which the CLI can look up the cluster's
+  // servers at a rendezvous.
   if (Object.keys(site.members).length === 0 && !(site.site && site.rendezvous?.length)) {
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
     if (site.rendezvous?.length)

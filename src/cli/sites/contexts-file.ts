@@ -53,7 +53,7 @@ const siteSchema = z
       .array(wordSchema.pipe(z.string().min(1).max(300)))
       .max(ADDRESSES_MAX)
       .default([]),
-    /** The rendezvous servers through which the cluster is reached if no address responds. */
+    /** The rendezvous servers that relay the CLI's connection if it cannot reach the cluster directly. */
     rendezvous: z
       .array(
         z
@@ -63,13 +63,16 @@ const siteSchema = z
       )
       .max(RENDEZVOUS_MAX)
       .optional(),
-    /** The site ID, which identifies the cluster's servers at the rendezvous while `members` is empty. */
+    /**
+     * An ID for the whole cluster. While `members` is empty, the CLI uses it to look up the cluster's servers at the
+     * rendezvous.
+     */
     site: nodeIdSchema.optional(),
     key: z.string().min(1).max(4_096),
     network: wordSchema.nullable().default(null),
     /** The trusted members, keyed by node ID. */
     members: z.record(nodeIdSchema, z.strictObject({ name: wordSchema, server: z.boolean() })).default({}),
-    /** The address that responded most recently. */
+    /** The address at which the CLI last reached the cluster. */
     reached: wordSchema.nullable().default(null),
     seen: z.string().max(40).nullable().default(null),
   })
@@ -311,7 +314,7 @@ function textOf(path: string): string | null {
   }
 }
 
-/** Rereads and updates the file under a lock. Unrelated entries and comments are preserved. */
+/** Rereads and updates contexts.yaml under a lock. Unrelated entries and comments are preserved. */
 export async function changeContexts(
   named: string,
   change: (sites: ClusterContexts) => ContextsChange,

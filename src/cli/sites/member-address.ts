@@ -35,7 +35,10 @@ export function parseRendezvous(text: string): HostPort {
   )
 }
 
-/** Returns an address for each member at each rendezvous. Agents come last: they register only once promoted. */
+/**
+ * Returns the addresses for reaching each cluster member through each rendezvous server. Agents are tried last, because
+ * only servers register at a rendezvous, so an agent responds only if it has since become a server.
+ */
 export const relayedAddresses = (
   rendezvous: readonly HostPort[],
   members: Readonly<Record<string, { readonly name: string; readonly server: boolean }>>,
@@ -45,6 +48,6 @@ export const relayedAddresses = (
     .slice(0, SERVERS_MAX)
     .flatMap(([id, { name }]) => rendezvous.map((at) => ({ ...at, relayTo: { id: nodeId(id), name } })))
 
-/** Describes servers of which only the IDs are known. */
+/** Builds contexts.yaml member entries for servers whose names are not known yet. Each ID doubles as the name. */
 export const unnamedServers = (ids: readonly string[]) =>
   Object.fromEntries(ids.map((id) => [id, { name: id, server: true }]))

@@ -1,4 +1,4 @@
-/** Identifies the invoking user, even under sudo, so that keys, contexts and images are not owned by root. */
+/** Identifies the invoking user, even under sudo, so that the files which the CLI creates are not owned by root. */
 import { existsSync, lchownSync, mkdirSync, realpathSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { runProgram } from '../../host/base/run-program.ts'

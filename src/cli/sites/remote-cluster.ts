@@ -157,7 +157,7 @@ function withShared(site: ClusterContext, address: string | null): ClusterContex
   if (address === null || isIP(address) === 0 || site.addresses.length === 0 || site.addresses.some(isIt))
     return { ...site, shared: null }
   if (site.shared !== null && isIt(site.shared)) return site
-  // Assume that all members use the same port.
+  // Use the port of a known member for the virtual IP too, assuming that all members listen on the same port.
   const direct = site.reached?.includes(' via ') ? site.addresses[0] : site.reached
   const { port } = parseMemberAddress(direct ?? address)
   return { ...site, shared: memberAddressText({ host: address, port }) }

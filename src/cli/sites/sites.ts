@@ -1,4 +1,4 @@
-/** Implements `muster sites`, which summarizes all clusters in the user's contexts. */
+/** Implements `muster sites`, which summarizes all clusters that are saved in the user's contexts.yaml. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'

@@ -17,7 +17,7 @@ export function table(header: readonly string[], rows: readonly (readonly string
   )
 }
 
-/** Formats a table for printing, with a faint header. */
+/** Formats a table for the terminal, with a dimmed header row. */
 export function tableText(header: readonly string[], rows: readonly string[][], terminal: Terminal): string {
   const [first = '', ...lines] = table(header, rows)
   return [terminal.faint(first), ...lines].join('\n')

@@ -10,7 +10,10 @@ type Entry = Readonly<
 export const isChartEntry = (entry: Entry): boolean =>
   CHART_KEYS.some((key) => entry[key] !== undefined) || (entry.file ?? entry.url ?? '').endsWith('.tgz')
 
-/** Returns the manifest of a chart entry, or the error. `archive` is the content of the entry's `file`, if it has one. */
+/**
+ * Builds the manifest for a Helm chart that the configuration lists, or returns an error. `archive` is the content of
+ * the chart's local file, if it has one.
+ */
 export function readChartEntry(
   name: string,
   { chart = '', repo, version = '', namespace = 'default', values, checksum }: Entry,

@@ -16,7 +16,7 @@ export interface LocalManifest {
   readonly name: string
   readonly sha256: string
   readonly text: string
-  /** Set for a Helm chart. A remote chart is downloaded by the cluster. */
+  /** Set if the manifest installs a Helm chart. `isRemote` is true if the cluster must download the chart. */
   readonly chart?: { readonly namespace: string; readonly isRemote: boolean }
 }
 

@@ -102,7 +102,10 @@ export function readKairosBlocks(
   }
 }
 
-/** Raises the expected machine count to `master_nodes` + 1, because Kairos waits for that many machines. */
+/**
+ * Raises `expect`, the number of machines that muster waits for before it forms a cluster, to at least `master_nodes` +
+ * 1. Kairos waits for that many machines, because its `master_nodes` setting does not count the first server.
+ */
 function countMasters(draft: KairosDraft, given: ReadonlyMap<string, LocatedValue>): void {
   const masters = numberOf(given.get('p2p.auto.ha.master_nodes')?.value)
   if (draft.expect === null || typeof masters !== 'number') return

@@ -43,7 +43,9 @@ export interface KairosDraft {
   token: string | null
   /** The raw `p2p.network_id`. It is converted to a DNS label to form the network name. */
   networkId: string | null
-  /** The number of machines expected at bootstrap, and the Kairos key from which it was derived. */
+  /**
+   * How many machines to wait for before forming the cluster, and the Kairos key from which that number was derived.
+   */
   expect: { readonly count: number; readonly isFrom: 'minimum_nodes' | 'master_nodes' | 'default' } | null
   servers: ServerTarget | null
   vpnMode: VpnMode | null
@@ -192,7 +194,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     'a whole number from 1 to 512',
     z.preprocess(numberOf, z.int().min(0).max(512)),
     (value, draft) => {
-      // Kairos treats 0 as unset.
+      // Kairos treats `minimum_nodes: 0` as unset, so use the default of two machines in that case.
       draft.expect = { count: value || 2, isFrom: value ? 'minimum_nodes' : 'default' }
     },
   ),
@@ -301,8 +303,8 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   }),
   ignored('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
   ...ENABLED.map(([block, kind]) =>
-    // Keys such as `k3s.enabled` select the distribution, so `muster.distribution.kind` overrides them.
-    // `k3s-agent.enabled` is never overridden, because it has a second purpose: it turns on `k3s-agent.args`.
+    // The Kairos keys such as `k3s.enabled` select the distribution, and are skipped if `muster.distribution.kind` is
+    // set. `k3s-agent.enabled` is always read, because it also decides whether `k3s-agent.args` applies.
     flag(`${block}.enabled`, block === 'k3s-agent' ? null : 'distribution.kind', (value, draft) => {
       if (value !== true) return
       draft.kind ??= kind

@@ -21,7 +21,7 @@ export interface BackupSettings {
   readonly usesDefault: boolean
   /** The number of backups to retain. Scheduled and manual backups are counted separately. */
   readonly keep: number
-  /** True in a trial cluster that practises disaster recovery, and must not write to the off-site backups. */
+  /** True in a test cluster that rehearses disaster recovery, and so must not write to the off-site backups. */
   readonly isDrill: boolean
   /** A directory that receives a copy of each backup, such as a network mount. */
   readonly folder: string | null

@@ -7,7 +7,7 @@ import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
 /** The annotation that marks muster's HelmCharts. Its value identifies the chart together with its values. */
 export const CHART_DIGEST = 'muster.dev/chart-digest'
 export const CHART_ATTEMPT = 'muster.dev/chart-attempt'
-/** k3s stores the archive in base64 in a ConfigMap, which holds 1 MiB. */
+/** The size limit of a Helm chart archive. k3s stores it base64-encoded in a ConfigMap, which holds at most 1 MiB. */
 const CHART_BYTES_MAX = 768 * 1024
 const VALUES_BYTES_MAX = 512 * 1024
 export const EXACT_VERSION = /^v?\d+\.\d+\.\d+([-+][\w.+-]+)?$/
@@ -17,7 +17,7 @@ export const NEEDS_K3S: ManifestIssue = {
   hint: 'run `helm install` with the kubeconfig that `muster kubeconfig` prints',
 }
 
-/** A chart that the Helm job downloads. The keys are those of a HelmChart's spec. */
+/** The location of a Helm chart that the cluster downloads. The fields match the spec of k3s' HelmChart resource. */
 export interface ChartReference {
   readonly chart: string
   readonly version: string
@@ -27,7 +27,7 @@ export interface ChartReference {
 
 export interface Chart {
   readonly source: Uint8Array | ChartReference
-  /** The contents of the values files. Later files take precedence. */
+  /** The contents of the Helm values files. Later files take precedence. */
   readonly values: readonly string[]
   /** How long Helm waits for a hook, as a Go duration. */
   readonly timeout?: string | undefined
@@ -35,7 +35,7 @@ export interface Chart {
 
 export const isGzip = (bytes: Uint8Array): boolean => bytes[0] === 0x1f && bytes[1] === 0x8b
 
-/** Checks the size limits and the syntax of the values. The error never quotes a value. */
+/** Checks a Helm chart's size and the size and syntax of its values files. The error never quotes a value. */
 export function chartError({ source, values }: Chart): ManifestIssue | null {
   if (source instanceof Uint8Array && source.length > CHART_BYTES_MAX)
     return {
@@ -58,7 +58,10 @@ export function chartError({ source, values }: Chart): ManifestIssue | null {
   return null
 }
 
-/** Builds the manifest of a chart app. A different `attempt` makes Helm run again for the same chart and values. */
+/**
+ * Builds the manifest that installs a Helm chart. Pass a new `attempt` value to make Helm run again even though the
+ * chart and its values are unchanged.
+ */
 export function chartManifest(
   name: string,
   namespace: string,

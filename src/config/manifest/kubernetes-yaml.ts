@@ -46,8 +46,8 @@ export function* yamlDocuments(text: string, file = 'the manifest'): Generator<Y
 }
 
 /**
- * Adds `metadata.namespace` to the selected objects of a valid manifest, unless they have one. It edits the text,
- * because printing the parsed values would change those that YAML 1.1 reads differently, such as the file mode 0644.
+ * Adds `metadata.namespace` to the selected objects of a valid manifest, unless they have one. The text is edited in
+ * place, because parsing and re-serialising it would change values on which YAML versions disagree, such as 0644.
  */
 export function insertNamespace(
   text: string,

@@ -65,7 +65,8 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
           wrongFileType(text, file) ?? pasteError(text, file) ?? noObject(file, number, document.line),
         )
       objects.push(object)
-      // The warning about a HelmChart's failure policy concerns data loss, so the limit must not hide it.
+      // Put HelmChart warnings first, because they can be about data loss and only the first WARNINGS_MAX warnings are
+      // shown.
       if (object.apiVersion === 'helm.cattle.io/v1') warnings.unshift(...objectWarnings(item, object, file))
       else if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object, file))
     }

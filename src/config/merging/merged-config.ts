@@ -71,7 +71,10 @@ function at(values: unknown, key: string): unknown {
   return value
 }
 
-/** The merged `muster:` block, and the lists in which the reader of a section reports what is wrong. */
+/**
+ * The inputs for parsing one configuration section: the merged `muster:` block, and lists that collect errors and
+ * warnings.
+ */
 export interface SectionInputs {
   readonly muster: MergedConfig
   readonly errors: ConfigIssue[]

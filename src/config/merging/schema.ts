@@ -64,13 +64,13 @@ export const DEFAULTS = {
    */
   settleMs: 10_000,
   /**
-   * With `expect: 1`, a machine waits this long for peer discovery before it forms a cluster. Otherwise it could
-   * overlook an existing machine and form a second cluster.
+   * If the cluster is configured to start with one machine, that machine searches for peers for this long before it
+   * forms the cluster. Otherwise it could overlook an existing machine and form a second cluster.
    */
   settleAloneMs: DISCOVERY_MS,
   /**
-   * How long a single machine (`expect: 1`) searches for peers before forming a cluster, if it uses a rendezvous
-   * server. The wait is long because a lookup in a public DHT takes about a minute.
+   * If the cluster is configured to start with one machine and uses a rendezvous server, that machine searches for
+   * peers for this long before it forms the cluster. A lookup in a public DHT takes about a minute.
    */
   settleAfarMs: 3 * 60_000,
   /** By default, listen on all IPv4 and IPv6 addresses. Machines without IPv6 ignore `::`. */

@@ -11,6 +11,8 @@ export interface Crypto {
   verify(signer: NodeId, data: Statement | Uint8Array, signature: Uint8Array): boolean
   /** Encrypts to the X25519 public key `sealKey`. Never reuse `entropy` (32 bytes) for another plaintext. */
   seal(sealKey: Uint8Array, context: string, plaintext: Uint8Array, entropy: Uint8Array): Uint8Array
-  /** Decrypts the output of `seal`. Returns null if it was encrypted for another node or context. */
+  /**
+   * Decrypts the output of `seal`. Returns null if it was encrypted for another node, or with another `context` label.
+   */
   open(context: string, sealed: Uint8Array): Uint8Array | null
 }

@@ -5,8 +5,9 @@ import type { KubernetesKind } from './settings.ts'
 export type ProblemRow = keyof typeof PROBLEMS
 
 /**
- * Converts a key of problem-table.ts to the type of its problem codes. The placeholder `KIND` becomes k3s or k0s, and
- * `NAME` and `PART` become any string. `CODE` is left as it is, because it would match every dotted string.
+ * Converts a key of problem-table.ts, which may contain a placeholder, to a type that matches its problem codes. `KIND`
+ * becomes k3s or k0s, and `NAME` and `PART` become any string. The placeholder `CODE` is not expanded, because the
+ * resulting type would accept every string that contains a dot.
  */
 type CodesOf<Row> = Row extends `KIND.${infer Rest}`
   ? `${KubernetesKind}.${Rest}`

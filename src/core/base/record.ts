@@ -13,7 +13,10 @@ export const countSchema = z.number().int().min(0).max(MAX_TERM)
 export const termSchema = countSchema.transform(term)
 export const EXPECT_MAX = 512
 export const expectSchema = z.number().int().min(1).max(EXPECT_MAX)
-/** The most machines that can form a cluster together. Bootstrap allows one more than the token specifies. */
+/**
+ * The maximum number of initial members of a cluster. A token can specify up to EXPECT_MAX initial machines, and
+ * bootstrap tolerates one extra machine.
+ */
 export const FOUNDERS_MAX = EXPECT_MAX + 1
 export const bytesSchema = (max: number) =>
   z.custom<Uint8Array>((value) => value instanceof Uint8Array && value.length <= max, 'bytes')
@@ -87,7 +90,7 @@ export function verifyRecord(crypto: Crypto, signed: SignedRecord): boolean {
   return isWithinBounds(record) && crypto.verify(record.id, recordStatement(record), signature)
 }
 
-/** Checks the record size limit. A cheap upper bound avoids encoding most records. */
+/** Checks a gossip record's size limit. A cheap upper bound avoids encoding most records. */
 function isWithinBounds(record: NodeRecord): boolean {
   let maxBytes = 1_024 + 3 * (record.session.length + record.version.length)
   for (const text of record.addresses) maxBytes += 3 * text.length + 3

@@ -55,7 +55,7 @@ export interface Settings {
   readonly network: string
   /** The network's ID. It is derived from the token, but is not secret. */
   readonly networkId: Digest
-  /** The number of machines expected at bootstrap, from 1 to 512. */
+  /** How many machines to wait for before forming the cluster, from 1 to 512. */
   readonly expect: number
   /** The ID of the only cluster that this node's token may join, or null if the token is not restricted. */
   readonly pin: Digest | null

@@ -40,8 +40,8 @@ export const GOSSIP_FORMED_MS = 10_000
 /** The gossip interval in a small, fully connected cluster in which no node has restarted recently. */
 export const GOSSIP_IDLE_MS = 20_000
 /**
- * For this long after a peer restarts, this node gossips with it in every round. The apparent restart may be a clone
- * with the same node key, which shows when the old daemon process keeps answering.
+ * For this long after a peer seems to have restarted, this node includes it in every gossip round. If the peer's old
+ * daemon process still answers, the new process is really a cloned machine with the same node key.
  */
 export const RESTART_ASKED_MS = 60_000
 export const RESTARTS_ASKED_MAX = 8
@@ -78,7 +78,7 @@ export const CANDIDACY_PAUSE_MAX_MS = 60_000
  * cluster whose machines are still booting. The wait is limited because anyone can claim to have such files.
  */
 export const ORPHAN_DATA_MS = 10 * 60_000
-/** How long a node waits for another bootstrap candidate to succeed before it may become a candidate itself. */
+/** How long a node waits for another node's attempt to form the cluster before it may start its own attempt. */
 export const CANDIDATE_TIMEOUT_MS = 3_000
 /** The largest term increase per message, so that a malicious peer cannot exhaust the term numbers. */
 export const TERM_JUMP_MAX = 1_000
@@ -107,7 +107,7 @@ export const LEADER_RECONNECT_MS = 4_000
 export const SECOND_VOTER_MS = 5_000
 /** The retry interval for the messages that tell peers about a disaster recovery (`muster recover`). */
 export const GENERATION_RETRY_MS = 2_000
-/** How long a peer may stay in an earlier cluster generation before that is reported as a conflict. */
+/** How long a peer may remain unaware of the last `muster recover` before that is reported as a conflict. */
 export const GENERATION_BEHIND_MS = 10_000
 /** How long the status still reports a split after `muster recover` once the peer on the other side disconnects. */
 export const GENERATION_SHOWN_MS = 30_000
@@ -313,7 +313,9 @@ export const NEXT_PROMOTION_MS = 5_000
 /** How long a command waits for the leader's answer: enough for an election and a few commits. */
 export const COMMAND_WAIT_MS = 15_000
 export const COMMAND_RETRY_MS = 1_000
-/** How long a starting server tries its previous addresses to find out whether a clone of itself runs there. */
+/**
+ * How long a starting server dials its own previous IP addresses, to detect another machine with a copy of its disk.
+ */
 export const CLONE_SEARCH_MS = 3_000
 /** A clone of this machine counts as gone if it is not seen for this long. The daemon checks every ten seconds. */
 export const CLONE_GONE_MS = 60_000

@@ -23,7 +23,9 @@ const TEXT_MAX = 512
 
 export interface Token {
   readonly secret: Secret<Uint8Array>
-  /** The number of machines expected at bootstrap (1 to 512). Null if the token comes from another program. */
+  /**
+   * How many machines to wait for before forming the cluster (1 to 512). Null if the token comes from another program.
+   */
   readonly expect: number | null
   readonly network: string
   /** The ID of the only cluster that this token joins. Null if the token may form a new cluster. */
@@ -207,8 +209,9 @@ export interface TokenKeys {
 }
 
 /**
- * Derives the network's keys from the token's secret and network name. The expected machine count is left out, so that
- * nodes that disagree on the count can still connect and report the mismatch.
+ * Derives the network's keys from the token's secret and network name. A token also specifies the cluster's initial
+ * number of machines. That number does not affect the keys, so nodes whose tokens differ only in that number can still
+ * connect and report the mismatch.
  */
 export function deriveKeys(token: Token): TokenKeys {
   const derive = (label: string, length: number): Uint8Array =>

@@ -1,8 +1,8 @@
 /**
  * Forms the cluster. The first machines agree on one genesis by single-decree Paxos (Lamport, "Paxos Made Simple"),
- * knowing only how many machines to expect. See docs/protocol.md for an example.
+ * knowing only the configured initial number of machines (`expect`). See docs/protocol.md for an example.
  *
- * Any two quorums overlap, even with one identity more than `expect` (`slackOf`). Acceptors verify that a proposal is
+ * Any two quorums overlap, even if one machine more than that number takes part. Acceptors verify that a proposal is
  * consistent with the promises attached to it.
  */
 
@@ -55,10 +55,10 @@ interface Candidacy {
 
 export interface BootstrapState {
   candidacy: Candidacy | null
-  /** The earliest time to become a candidate again after a rejection. */
+  /** The earliest time at which this node may propose a new cluster again after a rejection. */
   standAt: Millis
   backoffMs: number
-  /** Since when a quorum of eligible machines has been continuously visible. */
+  /** Since when this node has continuously seen enough machines to form a cluster. */
   readySince: Millis | null
   /** When another node last started an attempt to form the cluster, or sent a proposal for it. */
   othersAt: Millis | null
@@ -136,7 +136,8 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
     founding.readySince = null
     return null
   }
-  // A cluster of one machine is not formed at once, because the machine may still discover an existing cluster.
+  // Stop waiting once the configured number of initial machines is present. If that number is 1, keep waiting anyway,
+  // because this machine may still discover an existing cluster.
   const complete = eligible.length >= settings.expect && settings.expect > 1
   founding.readySince ??= now
   // The wait for late machines is limited, because anyone with the token can keep creating new identities.
@@ -189,8 +190,8 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   }
   if (state.durable.genesis !== null || now < candidacy.retryAt) return
   candidacy.retryAt = after(step, candidacy.retryMs)
-  // Retry less often once the messages contain a full cluster proposal. On a 32 kbit/s link, one such message every 400
-  // ms fills the send queue until all replies arrive too late.
+  // Back off once this node has accepted a proposal for the new cluster, because the Paxos messages then carry that
+  // large proposal. Resending it every 400 ms would congest a 32 kbit/s link until all replies arrive too late.
   if (state.durable.founding.accepted !== null)
     candidacy.retryMs = Math.min(2 * candidacy.retryMs, BOOTSTRAP_BACKOFF_MAX_MS)
   for (const id of known) {
@@ -205,8 +206,8 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
 }
 
 /**
- * Returns until when to wait for missing Paxos promises. A newly connected peer gets extra time, because it measures
- * its latencies before it answers.
+ * Returns the deadline for the Paxos promises that have not arrived yet. A newly connected peer gets extra time,
+ * because it measures its latency to the other machines before it answers.
  */
 const awaitedUntil = ({ links }: NodeState, quorumAt: Millis, missing: readonly NodeId[]): number =>
   Math.max(
@@ -264,7 +265,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
   }
   if ((founding.accepted?.layers.at(-1)?.term ?? -1) >= message.term) return
   if (isMeasuring(state, from, step.now)) {
-    // Another node is a candidate, so this node postpones its own candidacy.
+    // Another node is trying to form the cluster, so this node postpones its own attempt.
     state.founding.othersAt ??= step.now
     return
   }

@@ -67,8 +67,8 @@ export function considerGenesis(step: Step, from: NodeId, shown: Digest | null):
   if (shown === null || shown === genesisId) return
   const isProven = joining.proven.has(shown)
   if (!isProven) noteClaim(step, shown)
-  // A node that is free to join requests the peer's genesis even if it has rejected that genesis before, because the
-  // reason for the rejection may have been fixed.
+  // A node that has no cluster yet may request the peer's genesis again after rejecting it, because the reason for the
+  // rejection may have been fixed.
   const mayJoin = genesisId === null && state.blocked === null
   if ((isProven && !mayJoin) || now < joining.askAt) return
   if (genesisId === null && settings.pin !== null && settings.pin !== shown) return

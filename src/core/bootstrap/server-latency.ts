@@ -38,8 +38,9 @@ const isFarFromMost = (state: NodeState, servers: readonly NodeId[]): boolean =>
   !servers.includes(state.id) && isMajorityOf(servers.filter((id) => isFar(state, id)).length, servers.length)
 
 /**
- * Whether this machine should avoid the server role at bootstrap, because too few machines are near it. If two sites
- * may both have enough machines, the site of the first machine by rank gets the servers.
+ * Whether this machine should avoid becoming a server of a new cluster, because too few machines have a low latency to
+ * it. If two locations may both have enough machines, the servers go to the location of the machine that is first in
+ * line to propose the cluster.
  *
  * Only connected machines count as near. Otherwise a remote machine that has connected to one of three peers would
  * assume that the other two are near, and could become a server far from all three.

@@ -40,7 +40,7 @@ export interface HeartbeatState {
     /** The apps that a rollout is waiting for, as a phrase that completes "waits for …". */
     apps?: string | undefined
     excused?: LeaderView['excused']
-    /** The server that holds the shared address. */
+    /** The server that holds the cluster's virtual IP. */
     holder: NodeId | null
   }
   /** Leader only: the status that each node last reported. */

@@ -11,7 +11,7 @@ export interface LatencyBetween {
   readonly ms: number
 }
 
-/** Returns the time until which bootstrap waits for pending latency measurements. */
+/** Returns the time until which cluster formation waits for pending latency measurements between machines. */
 export const latencyKnownAt = ({ latencies, links }: NodeState): number =>
   Math.max(
     0,

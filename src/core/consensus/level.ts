@@ -25,9 +25,9 @@ const levelOfFounder = (state: NodeState, id: NodeId): number | undefined =>
   recordOf(state, id)?.rules ?? state.bootstrapLevels.get(id)
 
 /**
- * Keeps the format levels of the initial members (founders) on disk, from this machine's first Paxos promise until the
- * first log entry. Gossip records are kept only in memory, so after a power cut the leader would otherwise not know the
- * level of a founder that is still off.
+ * Saves the highest format level that each initial member supports to disk while the cluster is forming. The first
+ * leader needs these levels to choose the cluster's level. They are learned by gossip, so after a power cut the level
+ * of a member that is still powered off would otherwise be unknown.
  */
 export function storeBootstrapLevels({ state, effects }: Step): void {
   const { founding, genesis, certified } = state.durable

@@ -80,9 +80,9 @@ function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): voi
   }
   checkForgottenEntry(step, certified)
   if (isOldCopy(state)) {
-    // This node's disk was restored from an old copy, so the node must not act on the received plan. It still records
-    // who signed the plan, because a restarting server asks its peers for that to detect the same problem with its own
-    // disk.
+    // This node's disk was restored from an old copy, so the node must not act on the received plan. Still record the
+    // plan's signatures: a restarting server asks its peers what it has signed, to check whether its own disk is
+    // outdated.
     keepSignatures(step, certified)
     return
   }

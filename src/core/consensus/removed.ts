@@ -9,7 +9,7 @@ import { type DepartedMember, departedOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { departureOf, planOf } from './voters.ts'
 
-/** Blocks this node if the plan lists it as removed, and unblocks it when a later plan readmits it. */
+/** Stops this node from taking part in the cluster if the plan lists it as removed, until a later plan readmits it. */
 export function blockIfRemoved(step: Step): void {
   const { state } = step
   const { admission, root } = state
@@ -22,8 +22,8 @@ export function blockIfRemoved(step: Step): void {
   }
   if (left === undefined || state.blocked?.code === 'node.revoked') return
   if (state.blocked?.code === 'node.removed' && left.why !== 'revoked') return
-  // A removed node rejoins automatically only if it has no other blocking problem, such as a cloned disk, and was not
-  // removed by or before the last `muster recover`.
+  // Check whether this node was already removed when the last `muster recover` took effect. Such a node must not rejoin
+  // automatically. Neither may a node with another problem that keeps it out, such as a cloned disk.
   const wasDropped = root !== null && departedOf(root.first.plan, state.id) !== undefined
   admission.returns = state.blocked === null && !wasDropped && plan !== null && mayComeBack(plan, state.id)
   state.blocked = blockedAs(state, left)

@@ -274,7 +274,8 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
     refuse(step, from, 'offer', 'it changes the voters twice')
     return
   }
-  // This log entry promotes this agent to a voter. Before signing, apply Raft's term rules, which agents normally skip.
+  // If this node is an agent, the log entry promotes it to a voter. Agents skip the usual Raft term check, so do it
+  // before signing: reject an older term, or advance to a newer one.
   if (state.replication.role === 'idle' && !catchUpTerm(step, from, message)) return
   const entry: PlanEntry = held ?? { ...position, base: message.base, plan, causes: message.causes }
   const signature = acceptEntry(step, entry)

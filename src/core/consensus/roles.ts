@@ -42,7 +42,8 @@ export interface Leadership {
   queue: Cause['what'][]
   pending: PendingEntry | null
   /**
-   * The index of the last log entry that the leader withdrew. A peer may have signed it, so the index is not reused.
+   * The index of the last log entry that the leader proposed and then cancelled. A peer may already have signed that
+   * entry, so the index must not be reused for a different one.
    */
   withdrawnIndex: number
   /** The signed history of voter changes, which proves who was entitled to elect this leader. */

@@ -44,8 +44,8 @@ export function checkTerm(step: Step, from: NodeId, message: Message): boolean {
   const { role, leaderTerm } = state.replication
   const isAsked = message.kind === 'poll' || message.kind === 'poll.answer'
   if (isAsked || role !== 'idle') return catchUpTerm(step, from, message)
-  // An agent checks the message against its last leader's term. The agent's own term may be higher than any leader's,
-  // if it voted for a candidate that lost.
+  // On an agent, compare the message's Raft term with the term of the last known leader. The agent's own term may be
+  // higher if it voted for a candidate that lost, and using that term would reject the real leader's messages.
   return message.term >= leaderTerm && message.term <= leaderTerm + TERM_JUMP_MAX
 }
 
@@ -73,7 +73,10 @@ function termOf(message: TermMessage): Term {
   return isOfNext ? term(message.term - 1) : message.term
 }
 
-/** Limits a term increase, so that a malicious peer cannot exhaust the terms. Larger gaps take several steps. */
+/**
+ * Limits how far one message can raise this node's Raft term, so that a malicious peer cannot use up all term numbers.
+ * A node that is further behind catches up over several messages.
+ */
 const cappedTerm = (own: Term, claimed: Term): Term => term(Math.min(claimed, own + TERM_JUMP_MAX))
 
 /** Whether a message belongs to this cluster generation. Heartbeats carry only a prefix of the generation ID. */

@@ -1,7 +1,7 @@
 /**
  * Derives the desired state of this node's k3s, k0s or etcd from the plan. Four properties ensure that there is only
- * one datastore (rule 4). Each initialisation attempt (epoch) needs approval from a majority. Only one epoch is ever
- * recorded as complete. Servers join only that epoch's datastore, and they join one at a time.
+ * one datastore (rule 4 of docs/protocol.md). Each initialisation attempt (epoch) needs approval from a majority. Only
+ * one epoch is ever recorded as complete. Servers join only that epoch's datastore, and they join one at a time.
  */
 
 import { assertNever, type NodeId } from '../base/ids.ts'
@@ -80,7 +80,8 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const isBefore = settingsUnderWay(plan)?.rotates === true && revision.revision !== target.revision
   const [secret, otherSecret] = activeSecretFirst(secrets, isBefore)
   const [agentSecret, otherAgentSecret] = activeSecretFirst(agentSecretsOf(step, plan), isBefore)
-  // During a datastore rebuild, use the previous cluster ID so that agents keep running.
+  // While the datastore is being rebuilt, it has no cluster ID. Use its previous ID, because agents would stop
+  // Kubernetes without one.
   const clusterId = plan.datastore.clusterId ?? plan.datastore.remains?.clusterId ?? null
   const mayRun =
     member !== undefined && clusterId !== null && agentSecret !== null && awaitedName(state, plan) === null
@@ -146,12 +147,14 @@ function ownRevision(state: NodeState, plan: Plan): Revision | null {
 }
 
 /**
- * Returns the k3s settings and servers through which this server can join during a settings rollout. Returns null if it
- * has already joined, or if every server accepts the newest settings.
+ * During a settings rollout, k3s servers with different settings may reject each other. Returns the settings with which
+ * this server can join, and the servers that accept them. Returns null if this server has already joined, or if every
+ * server accepts the newest settings.
  */
 function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null {
   const { voter, dataBegun, revision } = state.distribution
-  // `voter` is briefly false during a restart, so a server with data and the newest settings also counts as joined.
+  // Return null if this server has already joined etcd. `voter` is briefly false during a restart, so a server that has
+  // etcd data and runs the newest settings also counts as joined.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
   return joinSettingsOf(plan, (id) => isAlive(state, id, now))
 }

@@ -129,7 +129,7 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
     restored: false,
     agentSecret: isLost ? null : agentSecret,
     certified: begun.first,
-    // Terms never decrease, and votes from the previous cluster generation do not count.
+    // After `muster recover`, move to a higher Raft term and clear this node's vote, which no longer counts.
     voting: { term: term(Math.max(voting.term, begun.first.term) + 1), vote: null, accepted: null },
   })
   Object.assign(state, startOfGeneration(now, begun))

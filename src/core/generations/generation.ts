@@ -52,7 +52,7 @@ export const generationStartSchema = z.strictObject({
   /** The counter for the next mesh address. It skips every address that the surviving servers know to be in use. */
   nextAddress: countSchema,
   by: z.strictObject({ who: z.string().max(64), where: nodeIdSchema, why: z.string().max(256).nullable() }),
-  /** When the generation was proposed, as Unix time in milliseconds. */
+  /** When the disaster recovery (`muster recover`) was proposed, as Unix time in milliseconds. */
   at: countSchema,
 })
 export type GenerationStart = z.infer<typeof generationStartSchema>
@@ -92,7 +92,7 @@ export const hasDatastore = ({ datastore }: Plan, id: NodeId): boolean =>
   (datastore.remains?.nodes.includes(id) ?? false) ||
   (datastore.clusterId === null && datastore.initialiser === id)
 
-/** Whether a node can be a voter in the next cluster generation. Revoked and departing servers cannot. */
+/** Whether a node can remain a voting server after `muster recover`. Revoked and departing servers cannot. */
 export const maySurvive = (plan: Plan, id: NodeId): boolean => isServer(plan, id) && !isLeaving(plan, id)
 
 /** Computes a new cluster generation's ID and first state. Returns null if `start` contradicts the previous state. */

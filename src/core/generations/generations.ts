@@ -1,4 +1,7 @@
-/** Tracks peers that are in other cluster generations, and exchanges the missing generations with them. */
+/**
+ * Tracks peers that disagree with this node about the last `muster recover`, and exchanges the missing recoveries with
+ * them.
+ */
 
 import type { Crypto } from '../base/crypto.ts'
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
@@ -43,7 +46,10 @@ export function rootOnDisk(crypto: Crypto, { genesis, eras }: Durable): Generati
   return root
 }
 
-/** Handles a peer's generation ID. Sends newer generations if the peer is behind, and otherwise requests them. */
+/**
+ * Handles a peer's cluster generation ID, which changes with each `muster recover`. Sends the newer generations if the
+ * peer is behind, and otherwise requests them from the peer.
+ */
 export function seeGeneration(step: Step, from: NodeId, shown: Digest): void {
   const { state, now } = step
   const own = generationOf(state)

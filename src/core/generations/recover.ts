@@ -54,7 +54,9 @@ interface SurveyRequest {
 interface Draft {
   readonly era: ClusterGeneration
   readonly root: GenerationRoot
-  /** Whether the reason for this recovery is that no leader can be elected. If so, a successful election cancels it. */
+  /**
+   * True if `muster recover` was run because no leader can be elected. A successful election then cancels the recovery.
+   */
   readonly isForPlan: boolean
 }
 
@@ -259,7 +261,8 @@ function propose(
   const start: GenerationStart = {
     base: certified,
     survivors,
-    // If an operator aborts the first server's rebuild, the next server in the list tries.
+    // List the servers whose data can rebuild the datastore, starting with the chosen one. If an operator aborts its
+    // rebuild, the next server in the list takes over.
     sources: source === undefined ? [] : [source, ...sources.filter((id) => id !== source)],
     // Skip every VPN address that any server has seen assigned. Agents are not consulted, because they are not trusted.
     nextAddress: Math.max(...plan.voters.map((id) => replies.get(id)?.nextAddress ?? plan.nextAddress)),
@@ -349,7 +352,8 @@ function recoverError(
       hint: 'run `muster status` to see which servers are unreachable; remove lost servers with `muster node remove`',
     }
   }
-  // Count a `recalling` server as able to vote, because it is only briefly checking its disk after a restart.
+  // Count a server in the `recalling` state as able to vote. That state is a brief startup check that the server's disk
+  // is not an old copy.
   const isAble = ({ blocked: why }: SurveyAnswer): boolean => why === null || why === 'recalling'
   const able = new Set([...replies].filter(([, reply]) => isAble(reply)).map(([id]) => id))
   if (voteOutcome(simpleConfig(plan.voters), able) !== 'won') return null
@@ -360,7 +364,10 @@ function recoverError(
   }
 }
 
-/** Returns a warning if a survivor has signed an entry that the lost servers may have committed. */
+/**
+ * Returns a warning if `muster recover` may discard a change: a surviving server has signed a log entry that the lost
+ * servers may have committed.
+ */
 function uncommittedWarnings(
   plan: Plan,
   certified: CertifiedPlan,

@@ -23,8 +23,8 @@ export type SurveyNode = Inferred<typeof nodeSchema>
 const proposalSchema = z.object({
   id: digestSchema,
   /**
-   * Where the recovery comes from. `new`: this node proposes it. `confirm`: another server has proposed it. `follow`:
-   * it has already taken effect on other servers.
+   * The state of the `muster recover` operation. `new`: this node proposes it. `confirm`: another server has proposed
+   * it. `follow`: it has already taken effect on other servers.
    */
   kind: z.enum(['new', 'confirm', 'follow']),
   survivors: z.array(z.string()),

@@ -53,7 +53,7 @@ export function cloneDeadlines({ clones: { earlier } }: NodeState, now: Millis):
   return [{ at: searchEndsAt(earlier), why: 'nobody answers where this node ran before' }]
 }
 
-/** Blocks this node after a handshake proved that another machine has the same key. */
+/** Stops this node from taking part in the cluster, after a handshake proved that another machine has the same key. */
 export function cloneFound(step: Step, address: string): void {
   const { state } = step
   state.clones.provenAt = step.now

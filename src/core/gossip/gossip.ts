@@ -50,7 +50,7 @@ export interface GossipState extends RecordStore {
   askedAt: Millis
   /** Counts gossip record updates, so that callers can detect changes cheaply. */
   changes: number
-  /** Counts restarts and WireGuard endpoint changes of members. */
+  /** Counts the restarts and endpoint changes of members, so that callers can tell when to reconfigure WireGuard. */
   moves: number
   /**
    * The session ID of another daemon process that published a newer gossip record with this node's key. Once, that can
@@ -169,8 +169,9 @@ export function handleConnected(step: Step, peer: NodeId): void {
   const { gossip, id, recall } = step.state
   const own = gossip.records.get(id)
   if (own !== undefined) {
-    // A starting server first asks the peer for the gossip record from its previous run, which the new record
-    // overwrites. It needs the addresses in the old record to check whether a clone of itself is running there.
+    // A starting server first asks the peer for the gossip record that this server published before its restart,
+    // because the new record will overwrite it. The server dials the addresses in the old record to detect a machine
+    // with the same node key.
     if (recall.until !== null)
       send(step, peer, { kind: 'inventory', seqs: [], parts: [bucketOf(own.rank)], pull: false })
     send(step, peer, { kind: 'records', records: [own.signed] })
@@ -317,7 +318,8 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   const known = before?.signed.record
   const isNewRun = known?.session !== signed.record.session
   const hasMoved = isNewRun || !sameItems(known.endpoints, signed.record.endpoints)
-  // `moves` triggers an update of the WireGuard peers. Only cluster members are peers, so ignore other nodes.
+  // If a member has restarted or changed its endpoints, increment `gossip.moves`, which triggers an update of the
+  // WireGuard configuration. Non-members are not WireGuard peers, so ignore them.
   const plan = durable.certified?.plan
   if (hasMoved && plan !== undefined && memberOf(plan, id) !== undefined) gossip.moves += 1
   addToBucket(gossip, rank, signed)
@@ -332,7 +334,8 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
 function checkForClone(step: Step, id: NodeId): void {
   const { state } = step
   const { gossip, links } = state
-  // An apparent restart may be a clone starting. To limit traffic, only a few randomly chosen peers check for that.
+  // A peer that seems to have restarted may really be a second machine with a copy of its disk. To limit traffic, each
+  // node decides at random whether to check for that, so that only a few nodes do.
   if (state.genesisId === null || !links.has(id) || jitter(state, links.size / SHARED_WORK_FROM) > 0) return
   const isAsked = step.now - (gossip.ranAnew.get(id) ?? -RECORDS_ASK_MS) < RECORDS_ASK_MS
   setBounded(gossip.ranAnew, id, step.now, RESTARTS_ASKED_MAX)
@@ -404,7 +407,8 @@ function sendDigest(step: Step, peer: NodeId, pull: boolean): void {
     records: recordsDigest(step),
     genesis: genesisId,
     plan: plan === null ? null : { term: term(plan.term), index: plan.index },
-    // The first cluster generation is sent as null, because its ID equals the genesis ID.
+    // Until the first `muster recover`, the cluster generation ID equals the genesis ID, so send null instead of
+    // repeating it.
     era: root === null || root.id === genesisId ? null : root.id,
     pull,
   })

@@ -6,7 +6,9 @@ import type { OwnLock, Plan } from '../plan/plan.ts'
 import type { Durable, NodeState } from '../state.ts'
 
 export interface GuardedCommandState {
-  /** The request of a command whose process is suspended until the servers permit it to start. */
+  /**
+   * The pending request of `muster run` to start its command. The command's process waits until the servers approve.
+   */
   asking: (Extract<Event, { kind: 'errand.begin' }> & { readonly until: Millis }) | null
   /** When a command last asked to use this node's disruption lock. A lock that stays unused is released. */
   wanted: { readonly attempt: number; readonly at: Millis } | null

@@ -10,19 +10,24 @@ interface Since {
 }
 
 const SINCE = {
-  /** Token rotation through `PUT /v1-k3s/token`. */
+  /** The k3s releases that can rotate their token through `PUT /v1-k3s/token`. */
   'token-rotation': { kind: 'k3s', minors: { 25: 15, 26: 10, 27: 7, 28: 3 } },
-  /** The `--etcd-arg` flag. */
+  /** The k3s releases that have the `--etcd-arg` flag. */
   'etcd-arguments': { kind: 'k3s', minors: { 21: 7, 22: 4 } },
-  /** The `--embedded-registry` flag, with support for mirroring every registry (`"*"`). */
+  /** The k3s releases whose `--embedded-registry` flag can mirror every registry (`"*"`). */
   registry: { kind: 'k3s', minors: { 26: 15, 27: 12, 28: 8, 29: 3 } },
   /** Support for the k0s options that muster always sets: `spec.network.nodeLocalLoadBalancing` and etcd arguments. */
   settings: { kind: 'k0s', minors: { 26: 0 } },
-  /** Support for passing arguments to kube-router, which by default assumes that all machines are on one LAN. */
+  /**
+   * The k0s releases that accept arguments for kube-router, which by default assumes that all machines are on one LAN.
+   */
   'pods-on-mesh': { kind: 'k0s', minors: { 29: 1 } },
-  /** Traefik as the workers' load balancer. The default, Envoy, has no build for ARMv7. */
+  /** The k0s releases that can use Traefik as the workers' load balancer. The default, Envoy, has no ARMv7 build. */
   'balancer-on-arm': { kind: 'k0s', minors: { 36: 1 } },
-  /** containerd 2, whose drop-in files use configuration version 3. containerd 1 fails to start with such a file. */
+  /**
+   * The k0s releases that bundle containerd 2. Its drop-in files use configuration version 3, with which containerd 1
+   * fails to start.
+   */
   'containerd-2': { kind: 'k0s', minors: { 36: 0 } },
 } as const satisfies Readonly<Record<string, Since>>
 export type ReleaseFeature = keyof typeof SINCE

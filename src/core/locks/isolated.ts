@@ -90,8 +90,8 @@ export const isIsolated = (state: NodeState, plan: Plan): boolean =>
 export function isDatastoreUnaffected(state: NodeState, plan: Plan): boolean {
   if (!isDatastoreInternal(plan) || isDowntimeAccepted(plan)) return true
   if (state.distribution.healthy) return canDatastoreSpare(state, plan, state.id)
-  // etcd must have had no leader for a long time, and must confirm that now. The duration alone is not enough, because
-  // it keeps counting while etcd does not respond.
+  // Require that the local etcd member has had no leader for a long time, and is known to have none right now. The
+  // elapsed time alone is not enough, because it keeps growing while etcd does not respond.
   return hasLasted(state.os.datastoreLeaderless) && isMemberLeaderless(state, plan) === true
 }
 

@@ -38,8 +38,8 @@ export function lockResultReport({ acts: { result } }: NodeState): Pick<
 export function takeLockResult(step: Step, plan: Plan): boolean {
   const { state, crypto } = step
   const holders = [...(plan.act === null ? [] : [plan.act]), ...(plan.os?.under ?? [])]
-  // Ignore a lock holder's result if it is invalid. Otherwise the leader would propose it on every tick, and never get
-  // to the check that times out the disruption lock.
+  // Skip invalid completion reports from the holder of the disruption lock. Otherwise the leader would try to commit
+  // the same invalid report on every tick, and would never reach the code that times out the lock.
   const result = holders
     .flatMap(({ node }) => lockResultsOf(state, node))
     .find((result) => isValidResult(crypto, plan, result))

@@ -31,8 +31,9 @@ export function acceptsMessageFrom(step: Step, from: NodeId, message: Message): 
 }
 
 /**
- * Whether the message shows that its sender may have missed a `muster recover`. Such messages are accepted even from a
- * node that was removed from the cluster, which cannot verify the plan that removed it until it learns of the recovery.
+ * Whether the message shows that its sender may have missed a disaster recovery (`muster recover`). Such messages are
+ * handled even if the sender was removed from the cluster. The sender needs the details of the recovery to verify later
+ * plans, including the plan that removed it.
  */
 const asksForGeneration = (state: NodeState, message: Message): boolean =>
   message.kind === 'era.pull' ||

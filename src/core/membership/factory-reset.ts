@@ -4,8 +4,8 @@ import { fromOldPlan } from '../old-formats/plan.ts'
 import { departedOf, type Plan } from '../plan/plan.ts'
 
 /**
- * Means that the plan no longer shows whether a node's removal was a factory reset. Format level 15 records this only
- * in the plan's history, which drops old entries.
+ * A placeholder for a factory reset's ID, used if it is no longer known whether a node was removed for a factory reset.
+ * Format level 15 records that only in the plan's history, which drops old entries.
  */
 export const MARK_FORGOTTEN = 'forgotten'
 

@@ -135,8 +135,8 @@ function hasNewest(state: NodeState, plan: Plan): boolean {
 export function lacksSecret(state: NodeState): boolean {
   const plan = planOf(state)
   if (plan === null || state.blocked !== null) return false
-  // Agents need their secret to join Kubernetes, and to derive the new network token after a token rotation. If neither
-  // applies, the secret is not missing.
+  // An agent needs a secret from the servers only to join Kubernetes, or to derive the new network token after a token
+  // rotation. Return false if the cluster runs no Kubernetes and its token was never rotated.
   if (!isKubernetes(plan.settings.distribution) && plan.agentGeneration === 0) return false
   if (!isMember(state) || isServer(plan, state.id)) return false
   return !hasNewest(state, plan)

@@ -184,7 +184,8 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   const spare = spares.find(({ id }) => isCaughtUp(state, id, now))
   if (spare !== undefined && wantsAnother(plan, spares.length) && promotionError(state, plan, now) === null)
     return { kind: 'promote', spare }
-  // A recent promotion made the number of servers even, so wait briefly for a second agent to be ready for promotion.
+  // If promoting an agent has just made the number of servers even, wait briefly so that a second promotion can make it
+  // odd again.
   if (servers(plan).length % 2 === 0 && now < state.membership.growingUntil) return { kind: 'wait' }
   if (spares.length === 0 && !isMoreThanWanted(plan)) return null
   const dead = deadServers(state, plan, now).map(({ id }) => ({

@@ -28,7 +28,7 @@ interface SomeSettings {
 
 // --- reading -------------------------------------------------------------------------------------------
 
-/** Moves settings from their level 15 encodings into their own fields. Newer settings are left unchanged. */
+/** Converts settings from format level 15, which embeds some values in other fields, to the current layout. */
 export function fromOldSettings<T extends SomeSettings>(settings: T): T {
   const { k3s, operators } = settings
   const failoverAfterMs = k3s == null ? undefined : failoverIn(k3s)
@@ -48,7 +48,10 @@ export function fromOldKubernetes(k3s: KubernetesSettings): KubernetesSettings {
   return etcdHeartbeatMs === undefined ? plain : { ...plain, etcdHeartbeatMs }
 }
 
-/** Converts a settings change in the format of 0.2.0, whose `operators` list also replaces the read-only keys. */
+/**
+ * Converts a settings change from muster 0.2.0 to the current format. That release keeps read-only keys in `operators`,
+ * so a change to `operators` also replaces the list of read-only keys (`readers`).
+ */
 export const fromOldChange = <T extends SomeSettings>(changed: T): T =>
   fromOldSettings(changed.operators === undefined ? changed : { readers: null, ...changed })
 
@@ -81,8 +84,8 @@ export function toOldSettings({ readers, ...settings }: ClusterSettings): Cluste
 }
 
 /**
- * Returns `k3s` with the `failover_after` value of `source`. Format level 15 stores that value in a k3s environment
- * variable, where a difference would otherwise trigger a needless restart of k3s.
+ * Returns the k3s settings with the `failover_after` value copied from `source`. Format level 15 stores that value in a
+ * k3s environment variable, so differing values would look like a k3s change and cause a needless restart.
  */
 export const withOldFailoverOf = (k3s: KubernetesSettings, source: KubernetesSettings): KubernetesSettings =>
   failoverIn(k3s) === failoverIn(source) ? k3s : withVariable(k3s, FAILOVER, failoverIn(source))

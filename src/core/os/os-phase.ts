@@ -39,7 +39,7 @@ export interface OsState {
   wellSince: Millis | null
   /** When this machine was last told to reboot during its maintenance window, and for which rollout step. */
   goesDown: { readonly attempt: number; readonly at: Millis } | null
-  /** How long this node has been without a leader. It is tracked only during a trial boot. */
+  /** How long this node has been without a leader. It is tracked only while a new OS image is being test-booted. */
   leaderless: LastingCondition | null
   datastoreLeaderless: LastingCondition | null
   /**
@@ -137,7 +137,8 @@ export const isSteady = (state: NodeState, now: Millis): boolean =>
   state.os.wellSince !== null && now - state.os.wellSince >= OS_STEADY_MS && hasServed(state)
 
 /**
- * Whether the machine can run and expose pods. This is required only during a trial boot (rule 17 of docs/protocol.md).
+ * Whether a machine that is test-booting a new OS image has passed its pod and network checks. Always true at other
+ * times (rule 17 of docs/protocol.md).
  */
 const hasServed = (state: NodeState): boolean =>
   state.os.facts?.trial == null || servingFailure(state) === null
@@ -218,8 +219,8 @@ export const isLeftover = (
 const isByPowerCut = ({ isOrdered }: OsFacts, { os }: Plan): boolean => os?.state === 'aborted' && !isOrdered
 
 /**
- * Whether the cluster state lists this node as rolled back, although the node still runs the unwanted OS image. That
- * image must not be made permanent, so that the node can still return to the previous image.
+ * Whether the plan says that this node has completed an OS rollback, although it still runs the image that it should
+ * have left. That image must not become the boot default, or the node could not return to the previous image.
  */
 const isWithdrawn = ({ id }: NodeState, { os }: Plan, { booted }: OsFacts): boolean =>
   os?.isBack === true && os.moved.includes(id) && isImageOf(os.target, booted.digest)

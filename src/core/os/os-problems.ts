@@ -117,7 +117,9 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
   return [...problems, ...strayTrialProblems(state, plan, now)]
 }
 
-/** Warns about an image that is still in its trial boot after the machine's rollout step has ended. */
+/**
+ * Warns if a machine's OS upgrade has ended, but its new image is still being test-booted and is not the boot default.
+ */
 function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { facts } = state.os
   if (facts === null || facts.trial === null || osRolloutStepOf(plan, state.id)?.attempt === facts.trial)

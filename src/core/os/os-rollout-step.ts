@@ -141,8 +141,8 @@ function isGranted(state: NodeState, step: LockStep): boolean {
   if (state.shutdown === 'going') return false
   const act = ownLock(state)
   if (act?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
-  // The servers' approval is always for the current operation (drain, reboot or rollback), because permits.ts discards
-  // it when the operation changes. Comparing the disruption lock number is therefore enough.
+  // Check that the servers have approved this disruption lock. There is no need to check which operation they approved
+  // (drain, reboot or rollback), because permits.ts discards an approval when the operation changes.
   return state.acts.permitted === act.attempt
 }
 

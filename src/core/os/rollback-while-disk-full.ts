@@ -40,14 +40,15 @@ export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readon
   const trial = state.os.facts?.trial ?? null
   if (plan === null || plan.os === null || trial === null || !mayGiveHostOrders(state)) return null
   watchDatastoreLeader(state, plan, now)
-  // Evaluate the new OS image as if the machine were unhealthy, because with a full disk the daemon sends no messages.
+  // Treat the machine as unhealthy when deciding whether its new OS image has failed. A daemon with a full disk cannot
+  // take part in the cluster, whatever the last health check said.
   const unwell = { ...state, os: { ...state.os, wellSince: null } }
   if (now - since < ISOLATED_MS || osPhase(unwell, plan, now) !== 'failed') return null
   if (isServer(plan, state.id) && !isDatastoreUnaffected(state, plan)) return null
   // Record that this server is about to reboot, so that it does not allow another server to reboot at the same time.
   state.os.selfRollbackAt = now
-  // This rollback bypasses the cache of the last desired slot state. Clear the cache, so that the regular desired state
-  // is sent again once the disk accepts writes.
+  // The desired state of the OS slots is normally sent only if it differs from `lastOrders.os`. This rollback overrides
+  // that state, so clear the value to have the state sent again once the disk accepts writes.
   state.lastOrders.os = ''
   const { number, isBack, target, policy } = plan.os
   const reason = 'its time on trial is over, and the disk with muster’s state refuses writes'

@@ -49,7 +49,7 @@ export type GuardedCommandResult = z.infer<typeof ranSchema>
 
 const causeKinds = [
   z.strictObject({ kind: z.literal('lead') }),
-  /** Sets a new cluster's data format level, and adds the settings that the bootstrap format cannot store. */
+  /** Sets a new cluster's format level. Also adds the settings that are too new to be stored in the genesis. */
   z.strictObject({ kind: z.literal('level'), level: levelSchema, settings: clusterSettingsSchema }),
   z.strictObject({ kind: z.literal('admit'), record: signedRecordSchema }),
   z.strictObject({ kind: z.literal('initialise'), node: nodeIdSchema }),

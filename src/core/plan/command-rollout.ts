@@ -41,7 +41,7 @@ export const commandRolloutSchema = guardedCommandSchema.extend({
   left: z.array(nodeIdSchema).max(4_096),
   /** The machines that ran the command and were healthy afterwards, in order of completion. */
   moved: z.array(nodeIdSchema).max(4_096),
-  /** The number of the disruption lock for the current rollout step, or null between steps. */
+  /** The ID of the disruption lock that the machine running the command holds, or null if no machine is running it. */
   attempt: countSchema.nullable(),
   failed: nodeIdSchema.nullable(),
 })
@@ -53,7 +53,9 @@ export interface GuardedCommandOrder {
   readonly words: readonly string[]
   readonly reboots: boolean
   readonly drains: boolean
-  /** Identifies the command's process; null before it starts. The command starts at most once per attempt. */
+  /**
+   * Identifies the command's process, or is null before the command starts. It starts at most once per disruption lock.
+   */
   readonly process: string | null
   /** The machine has rebooted since the command started. */
   readonly hasBooted: boolean

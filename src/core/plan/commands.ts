@@ -47,8 +47,8 @@ const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
 )
 
 /**
- * Returns the changed settings. `readers` is always sent with `operators`, because sending `operators` alone would
- * clear the read-only keys.
+ * Returns the changed settings. If the operator keys (`operators`) changed, the read-only keys (`readers`) are included
+ * too, because a change that has only `operators` clears the read-only keys.
  */
 export function settingsChange(from: ClusterSettings, to: ClusterSettings): SettingsChange {
   const names = Object.keys({ ...from, ...to }) as (keyof ClusterSettings)[]

@@ -93,10 +93,16 @@ export const certifiedGenesisSchema = z.strictObject({
 })
 export type CertifiedGenesis = z.infer<typeof certifiedGenesisSchema>
 
-/** Returns how many machines beyond the token's machine count can bootstrap without risking two clusters. */
+/**
+ * `expect` is the configured initial number of machines. Returns how many additional machines may boot with the same
+ * token without the risk that two separate clusters form.
+ */
 const slackOf = (expect: number): number => (expect === 1 ? 0 : 1)
 
-/** The number of nodes needed to form a cluster: a majority of (the token's machine count + tolerated extras). */
+/**
+ * Returns how many machines must agree to form a cluster. This is a majority of the configured initial number of
+ * machines (`expect`) plus the additional machines that bootstrap tolerates.
+ */
 export const bootstrapQuorum = (expect: number): number => majorityOf(expect + slackOf(expect))
 
 const genesisIds = new WeakMap<Genesis, Digest>()

@@ -111,7 +111,7 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly members: readonly DatastoreMember[]
   /** All servers, including this one. Every server's certificate must list them (`tls-san`). */
   readonly servers: readonly DatastoreMember[]
-  /** The cluster's shared address, which the server certificates must also list. */
+  /** The cluster's virtual IP, which the server certificates must also list. */
   readonly address?: string
   /** The names of all machines. Only the leader gets them, and only once the datastore has been restored or rebuilt. */
   readonly machines?: readonly string[]
@@ -189,7 +189,7 @@ export interface ManifestsOrder {
   readonly planned: readonly Manifest[]
   /** Whether this machine must fetch the manifests. Only servers do. */
   readonly isWanted: boolean
-  /** The names of the manifests to apply. All other manifests are withdrawn. */
+  /** The names of the manifests that k3s or k0s may apply now. The files of all other manifests are hidden from it. */
   readonly due: readonly string[]
   /**
    * The monotonic time until which this server may apply or delete manifests. Null if the server must not change
@@ -198,16 +198,18 @@ export interface ManifestsOrder {
   readonly until: Millis | null
 }
 
-/** Tells the host layer whether to hold the cluster's shared IP address (core/shared-address/lease.ts). */
+/** Tells the host layer whether to hold the cluster's virtual IP (core/shared-address/lease.ts). */
 export interface AddressOrder {
   readonly number: number
   readonly address: string | null
   /**
-   * Whether this machine should hold the shared IP address, and until what monotonic time. `as-is` keeps an address
+   * Whether this machine should hold the cluster's virtual IP, and until what monotonic time. `as-is` keeps an address
    * that was configured before the daemon restarted, until the address expires.
    */
   readonly hold: { readonly until: Millis } | 'no' | 'as-is'
-  /** True if no server has held the shared IP recently, so a host that answers on it is an address conflict. */
+  /**
+   * True if no server has held the cluster's virtual IP recently, so a host that answers on it is an address conflict.
+   */
   readonly isNew: boolean
 }
 
@@ -216,9 +218,9 @@ export interface AddressFacts {
   /** This machine is in the shared address's subnet, and no other host answers for the address. */
   readonly canHold: boolean
   readonly isSet: boolean
-  /** The sequence number of the last {@link AddressOrder} for which this machine confirmed releasing the address. */
+  /** The sequence number of the last request to remove the virtual IP that this machine has carried out. */
   readonly done: number
-  /** Set if the machine's own address in the shared address's subnet comes from DHCP. */
+  /** Set if this machine got its own IP address by DHCP, in the subnet that contains the cluster's virtual IP. */
   readonly isLeased?: true
   readonly problems: readonly HostProblem[]
 }

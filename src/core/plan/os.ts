@@ -222,16 +222,19 @@ export interface OsFacts {
   readonly fetched: { readonly bytes: number; readonly size: number } | null
   /** Whether the maintenance window is open, by this machine's clock. */
   readonly isOpen: boolean
-  /** The number of the rollout step for which the node is drained and the new image is selected for the next boot. */
+  /**
+   * The ID of this machine's OS upgrade attempt, once the node is drained and the new image is selected for the next
+   * boot.
+   */
   readonly drained: number | null
-  /** The number of the rollout step whose OS image is selected for the next boot, or null if there is none. */
+  /** The ID of the OS upgrade attempt whose image is selected for the next boot, or null if there is none. */
   readonly armed: number | null
   readonly armedVersion: string | null
-  /** The number of the rollout step whose image is running in a trial boot, and has not been made permanent yet. */
+  /** The ID of the OS upgrade attempt whose image is being test-booted, and is not the boot default yet. */
   readonly trial: number | null
   /** True if muster ordered the reboot into the new image, false if a power cut caused it. */
   readonly isOrdered: boolean
-  /** The trial image was rejected, and the previous image boots next. */
+  /** The new OS image failed its test boot, and the previous image is selected for the next boot. */
   readonly isLeaving: boolean
   readonly trialForMs: number
   /** The user-defined health check (`os.health`) that is failing, if any. */

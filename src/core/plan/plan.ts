@@ -113,7 +113,7 @@ const departedSchema = z.strictObject({
   generation: countSchema,
   /** The node that takes over this node's name once the removal is complete. */
   successor: nodeIdSchema.nullable(),
-  /** The name that this node's replacement had before it was renamed. That name stays reserved. */
+  /** If another machine took over this removed node's name, that machine's previous name. It stays reserved. */
   freed: z.string().max(63).nullable(),
   /** Set if the node was removed for a factory reset. */
   reset: resetMarkSchema.optional(),
@@ -196,7 +196,10 @@ export type Plan = z.infer<typeof planSchema>
 /** Returns the cluster settings in the current format, whatever the plan's format level. */
 export const settingsOf = (plan: Plan): ClusterSettings => fromOldPlan(plan).settings
 
-/** Returns which of the numbered attempts to create the datastore succeeded, or the current attempt if none has yet. */
+/**
+ * Attempts to create the datastore are numbered. Returns the number of the attempt that succeeded, or of the current
+ * attempt if none has succeeded yet.
+ */
 export const madeIn = ({ datastore: { epoch, made, clusterId, remains } }: Plan): number =>
   clusterId === null && remains === null ? epoch : made
 

@@ -71,7 +71,8 @@ export function asksForDowntime(plan: Plan): string | null {
 }
 
 export function restartError({ settings, datastore: { members } }: Plan): string | null {
-  // Word the error accurately: with an external datastore, restarting one of two servers does not take the API down.
+  // With an external datastore, the Kubernetes API stays up while one of two servers restarts, so the error message
+  // must not claim that the API goes down.
   const isOneLeft = settings.k3s?.external === true && members.length > 1
   const cost = isOneLeft ? 'only one is left while the other restarts' : 'the API is down while one restarts'
   return tooFewServers(members.length, cost)
@@ -123,7 +124,7 @@ export function isNewestInUse(plan: Plan): boolean {
   if (rollout === null) return true
   if (rollout.moved.length > 0 || rollout.under.length > 0 || plan.act !== null) return true
   if (rollout.left.some(({ revision }) => revision === rollout.number)) return true
-  // A server whose etcd join was aborted also counts, because it may have started Kubernetes with the newest settings.
+  // A server whose attempt to join etcd was aborted may also have started Kubernetes with the newest settings.
   return plan.datastore.aborted.some((id) => isServer(plan, id))
 }
 

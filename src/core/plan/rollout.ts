@@ -120,7 +120,8 @@ export function storeRollout(plan: Plan, changed: Rollout): Partial<Pick<Plan, '
       }
     }
     case 'command': {
-      // A finished or aborted command rollout is removed, because older releases cannot parse those states.
+      // Delete a finished or aborted `muster run --all` rollout from the plan, because older releases cannot parse it
+      // in those states.
       if (errand === undefined || state === 'aborted' || state === 'done') return { errand: undefined }
       const attempt = holder === null ? null : errand.attempt
       return {

@@ -30,8 +30,9 @@ export interface Lacking {
 export interface AppsWait {
   readonly number: number
   /**
-   * The apps that the rollout ignores because they were already unready. `next` means that the next query fills the
-   * list. Null if a new leader has not received the list from the previous leader.
+   * The apps that the rollout does not wait for, because they were already unready. The value `next` means that the
+   * list will be taken from the next app readiness query. Null if a new leader did not get the list from the previous
+   * leader.
    */
   excused: readonly string[] | 'next' | null
   /**

@@ -23,8 +23,8 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
     return due
   }
   if (state !== 'running') return null
-  // Choose the next machine as if no agent were upgrading its OS. If one is, the command is still reported as due,
-  // which keeps further OS upgrades from starting ahead of it.
+  // Ignore running OS upgrades when choosing the machine that runs the command next. The command still waits for them,
+  // but it is then reported as pending, which keeps further OS upgrades from starting ahead of it.
   const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
   const node = nextOf(step, free, commandRolloutStrategy(step, free, rollout))
   if (node === undefined) return null
@@ -55,8 +55,8 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
 function lackOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
   if (!isAlive(view.state, id, view.now)) return 'is unreachable, and follows once it is back'
   if (!isReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
-  // Check the machine as if the disruption lock were free, because rollout-steps.ts already reports a wait for the
-  // lock.
+  // Ignore the disruption lock when checking why this machine cannot run the command. rollout-steps.ts already reports
+  // when a machine is waiting for that lock.
   const free = { ...plan, act: null }
   return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.message ?? null
 }

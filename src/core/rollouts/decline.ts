@@ -60,8 +60,8 @@ type TakesDown = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
 
 function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): act is TakesDown {
   if (state.blocked !== null || isRecalling(state)) return false
-  // A server may postpone a settings update only while it still runs the old settings. Otherwise the plan would list it
-  // with settings that it no longer runs.
+  // A server may postpone its settings update only if it has not applied the new settings yet. After postponing, the
+  // plan lists the server as running the old settings, which must be true.
   if (act.kind === 'upgrade') return state.distribution.revision === revisionFor(plan, state.id)?.revision
   return act.kind === 'reboot' && isBeforeReboot(osPhase(state, plan, now))
 }

@@ -33,8 +33,8 @@ export function tickHeldLock(step: Step): void {
     acts.permitted = null
     return
   }
-  // A daemon restart loses the other servers' approval of a settings update. If this server already runs the new
-  // settings, it reports its result without being approved again.
+  // A server needs the other servers' approval to apply new settings, and forgets that approval if its daemon restarts.
+  // If it already runs the new settings, let it report the result without a new approval.
   const isChanged = act.kind === 'upgrade' && runsNewest(plan, state.distribution)
   if ((isChanged || acts.permitted === act.attempt) && act.kind !== 'reboot' && act.kind !== 'run') {
     report(step, plan, act, act.kind)

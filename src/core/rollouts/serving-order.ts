@@ -10,8 +10,9 @@ import { isSameOrder, type ServingOrder } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 /**
- * The defaults for checking that a machine can run pods. `baselineMs` limits the checks before a change. It must be
- * below DECLINE_MS, or a `muster run` command would give up its disruption lock while waiting for the checks.
+ * The default options for a machine's pod and network checks. `baselineMs` is the time limit for the checks that run
+ * before a change. It must be below DECLINE_MS, the time after which a waiting `muster run` releases its disruption
+ * lock.
  */
 const DEFAULTS = { isTrial: false, revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
 const IMAGE_BASELINE_MS = 120_000
@@ -47,8 +48,8 @@ function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | 
 }
 
 /**
- * Schedules the pod checks before and after a `muster run` command. A retry in a rollout reuses the baseline from
- * before the first run, so that damage caused by the first run is still detected.
+ * Schedules the pod and network checks before and after a `muster run` command. If a rollout retries the command,
+ * results are compared with those from before the first run, so that damage from the first run is still detected.
  */
 function forCommand(state: NodeState, plan: Plan): ServingOrder | null {
   const act = ownLock(state)

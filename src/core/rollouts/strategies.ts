@@ -25,9 +25,8 @@ export function strategyOf(view: StateAt, plan: Plan, kind: RolloutKind): Rollou
 export function watchRollout(step: Step, plan: Plan, kind: RolloutKind): boolean {
   const strategy = strategyOf(step, plan, kind)
   if (strategy !== null) return watchRolloutSteps(step, plan, strategy)
-  // No rollout of this kind is active, so forget when its machines' updates and errors began. Skip this while the
-  // disruption lock is held: a server may be joining etcd, and the same record tracks how long its join has been
-  // failing.
+  // No rollout of this kind is active, so reset its timeout timers. Skip this while the disruption lock is held,
+  // because the same timers measure how long a server has been failing to join etcd.
   if (plan.act === null) forgetRolloutSteps(step.state.rollouts[kind])
   return false
 }

@@ -1,4 +1,4 @@
-/** Turns failed serving checks into status problems. */
+/** Turns a machine's failed pod and network checks into status problems. */
 import type { HostProblem } from '../base/problem.ts'
 import type { NodeState } from '../state.ts'
 import { servingFailure } from './state.ts'

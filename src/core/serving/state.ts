@@ -18,11 +18,11 @@ export interface ServingOrder {
   /** The revision of the Kubernetes settings to check. Check results for another revision are ignored. */
   readonly revision: number
   /**
-   * The time limit for the checks before the change, so that failing checks cannot block the repair of a broken
-   * machine.
+   * The time limit for the health checks that run before a machine is changed. The change then proceeds anyway, because
+   * it may be the repair for a broken machine.
    */
   readonly baselineMs: number
-  /** How long the machine has to pass the checks after the change. */
+  /** How long the machine has to pass its health checks after an upgrade or other change. */
   readonly deadlineMs: number
 }
 
@@ -30,7 +30,7 @@ export interface ServingResult {
   /** The first failed check with its cause, or null if the machine has passed. */
   readonly failure: string | null
   readonly isOverdue: boolean
-  /** The skipped and unknown checks with their reasons, or null if there are none. */
+  /** The health checks that were skipped or gave no result, with their reasons. Null if there are none. */
   readonly skipped: string | null
 }
 
@@ -70,8 +70,8 @@ export function takeServingEvent({ serving }: NodeState, event: ServingEvent): v
 }
 
 /**
- * Whether the checks that precede a change are unfinished. Until they finish, the machine must not be drained or
- * changed.
+ * Whether the health checks that run before an upgrade or other change are still in progress. Until they finish, the
+ * machine must not be drained or changed.
  */
 export const awaitsBaseline = ({ serving: { order, baseline } }: NodeState): boolean =>
   order?.phase === 'before' && baseline !== order.change

@@ -59,7 +59,7 @@ export interface AddressState {
   promise: AddressPromise | null
   voters: readonly string[]
   votersSince: Millis
-  /** For each voter, the time when this node sent the latest request that the voter granted. */
+  /** For each server, when this node sent the latest virtual IP lease request that the server granted. */
   readonly granted: Map<NodeId, Millis>
   readonly taken: Set<NodeId>
   heldUntil: Millis | null
@@ -67,7 +67,7 @@ export interface AddressState {
   askedAt: Millis
   askedAs: Fitness
   void: Millis
-  /** The earliest time for the next lease request. Renewals are exempt. */
+  /** The earliest time for the next request for the virtual IP's lease. Renewals are exempt. */
   askAt: Millis
   /**
    * The sequence number of the pending request to remove the virtual IP from this machine, or null if there is none.
@@ -79,9 +79,9 @@ export interface AddressState {
   leaves: boolean
   /** The wall clock minus the monotonic clock at the last lease request. A jump in this offset reveals a suspend. */
   wallOffsetMs: number
-  /** The last known lease holder, or null once that server has released the address. */
+  /** The server that last held the virtual IP, or null once that server has released it. */
   holder: { readonly id: NodeId; readonly at: Millis } | null
-  /** When any server of this cluster last held the currently configured address. */
+  /** When any server of this cluster last held the currently configured virtual IP. */
   heldAt: Millis | null
   order: AddressOrder
 }
@@ -107,7 +107,7 @@ export const startAddress = (now: Millis): AddressState => ({
   order: { number: 0, address: null, hold: 'as-is', isNew: true },
 })
 
-/** Returns the server that holds the shared address, as far as this node knows. */
+/** Returns the server that holds the cluster's virtual IP, as far as this node knows. */
 export function addressHolder(state: NodeState, now: Millis): NodeId | null {
   const { holder, facts } = state.address
   if (facts?.isSet === true) return state.id
@@ -184,14 +184,14 @@ const runOf = ({ session }: NodeState): string => session.slice(0, 16)
 
 // --- requesting the lease --------------------------------------------------------------------------------
 
-/** The delay between the lease requests of successive servers, so that they rarely compete. */
+/** Servers request the virtual IP one after another and this far apart, so that their requests rarely compete. */
 const STAGGER_MS = 200
 /**
  * The extra delay before requesting the virtual IP after its lease expires. Servers see the expiry at slightly
  * different times, and would refuse a request that comes too early.
  */
 const SPREAD_MS = 50
-/** The delay before retrying a failed lease request. Up to the same amount of jitter is added. */
+/** The delay before retrying a failed request for the virtual IP's lease. Up to the same amount of jitter is added. */
 const RETRY_MS = 300
 /** How much longer a less healthy server waits before it requests the virtual IP, so that a healthier one gets it. */
 const FITTER_MS = 2_000
@@ -220,8 +220,8 @@ function ask(step: Step): void {
     // Only a minority granted the last request for the virtual IP, perhaps because another server asked at the same
     // time. Give those votes back, and retry after a random delay.
     if (own.granted.size > 0) {
-      // `as-is` means that the virtual IP may still be on the interface from before a daemon restart. Remove it before
-      // letting another server take it.
+      // In the `as-is` state, the virtual IP may still be on the network interface from before a daemon restart. Remove
+      // the IP before letting another server take it.
       if (own.order.hold === 'as-is') drop(step, 'too few servers answer')
       else release(step)
       own.askAt = after(step, RETRY_MS + jitter(state, RETRY_MS))
@@ -275,7 +275,7 @@ function takeAnswer(step: Step, from: NodeId, answer: MessageOf<'address.answer'
     const others = votersOf(state).filter((id) => !own.taken.has(id))
     if (isMajority(state, new Set(others))) return
     if (own.heldUntil !== null) drop(step, 'another server has it')
-    // This server can no longer win a majority for the virtual IP. Run `ask` at once, which gives back the votes
+    // This server can no longer win a majority for the virtual IP. End the attempt now, which gives back the votes
     // received so far, so that another server can win.
     else if (own.granted.size > 0) own.askAt = now
   }

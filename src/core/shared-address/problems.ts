@@ -18,7 +18,7 @@ export function addressProblems(state: NodeState, now: Millis): HostProblem[] {
   ]
 }
 
-/** Warns if the shared address lies between two DHCP-assigned addresses, and so probably in the DHCP pool. */
+/** Warns if the cluster's virtual IP lies between two DHCP-assigned addresses, and so probably in the DHCP pool. */
 function dhcpPoolWarning(state: NodeState, address: string, now: Millis): HostProblem[] {
   // An IPv6 address converts to NaN, so it never causes a warning. That is intended: IPv6 addresses are not assigned
   // sequentially, so the neighbouring addresses say nothing about the DHCP pool.

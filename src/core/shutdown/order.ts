@@ -81,8 +81,8 @@ export function takeOrder(
   alive: readonly string[],
 ): ShutdownRecord | null {
   if (order.boot !== boot || now >= order.until) return record
-  // If the sender is already powering off (`off`), advance only to the stage before that. A server must pass the
-  // shutdown request on to the other machines before it powers off itself.
+  // Adopt the sender's shutdown stage, but do not jump to the final stage (`off`). A server must first forward the
+  // shutdown request to the other machines, and only then power off.
   const stage = order.stage === 'off' ? 'servers' : order.stage
   const news = order.ids.filter((id) => record?.ids.includes(id) !== true)
   if (record?.phase !== 'going')
@@ -107,8 +107,8 @@ export function takeOrder(
 export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): ShutdownRecord {
   if (record.phase === 'over') return record
   if (record.boot !== boot) {
-    // Shutdown requests with known IDs are ignored. If a reboot interrupted the shutdown, forget the IDs, so that the
-    // machine still powers off when a server repeats the request.
+    // A machine ignores shutdown requests whose IDs it has already seen. If a reboot interrupted the shutdown, forget
+    // those IDs, so that the machine still powers off when a server repeats the request.
     const ids = record.stage === 'off' ? record.ids : []
     return { ...record, ids, phase: 'returning', boot, until: now + RETURN_MS, failure: null }
   }

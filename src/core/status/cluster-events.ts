@@ -246,8 +246,8 @@ const timeOf = (moment: string): number => new Date(moment).getTime()
 const minuteOf = (since: string): string => since.slice(0, 16)
 
 /**
- * Returns the history index after which entries are new. `muster recover` may continue from an older plan, so the
- * result can be lower than `index`, the last index that was processed.
+ * Returns the index after which history entries still have to be processed. This is normally `index`, the last one
+ * processed. It can be lower after `muster recover`, which may rewind the history.
  */
 const beginOf = (history: readonly HistoryEntry[], index: number): number =>
   Math.min(index, history.findLast(({ cause }) => cause === 'recovered')?.index ?? index)

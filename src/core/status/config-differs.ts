@@ -17,7 +17,7 @@ export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): H
   const list = PLAIN_SETTINGS
     // If the configuration lists no operator keys, `muster operator` manages them and they are not compared.
     .filter((name) => !unsaid.includes(name) && (name !== 'operators' || writtenKeys(cluster).length > 0))
-    // Skip `readers`, because read-only keys are compared as part of `operators`.
+    // Skip the list of read-only keys (`readers`), because the comparison of `operators` already includes those keys.
     .filter((name) => name !== 'readers')
     .flatMap((name) => {
       const [here, there] = [cluster, inPlan].map((all) => String(writtenValue(all, name) ?? '') || 'none')

@@ -144,7 +144,7 @@ export interface HealthVerdict {
   readonly text: string
 }
 
-/** Summarises the cluster's health. `mayName` says whether the reader is allowed to see app names. */
+/** Summarises the cluster's health. The summary includes app names only if `mayName` is true. */
 export function verdictOf(
   status: StatusDocument,
   health: ClusterHealth | null,

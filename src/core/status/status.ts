@@ -128,7 +128,7 @@ export const statusSchema = z.object({
     networkId: z.string().optional(),
     state: z.enum(['discovering', 'founding', 'formed', 'degraded', 'conflict']),
     expect: z.number(),
-    /** The ID of the cluster generation. */
+    /** The ID of the cluster generation, which changes with each `muster recover`. */
     era: z.string().nullable(),
     term: z.number(),
     leader: z.string().nullable(),

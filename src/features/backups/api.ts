@@ -35,7 +35,7 @@ export const backupListSchema = documentOf({
   silent: z.array(z.object({ name: z.string(), why: z.string() })),
 })
 
-/** Describes which manifests a restore applies. `Takeover` in takeover.ts explains the fields. */
+/** The API schema that describes which manifests a restore applies. Its fields are documented in takeover.ts. */
 export const takeoverSchema = z.object({
   manifests: manifestListSchema,
   isKnown: z.boolean(),

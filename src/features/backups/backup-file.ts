@@ -64,9 +64,9 @@ export const backupHeaderSchema = z.object({
   /** The snapshot status from etcdutl, or null if etcdutl was not run. */
   status: z.object({ revision: z.number(), keys: z.number() }).nullable(),
   isScheduled: z.boolean(),
-  /** The names of the image archives that belong to this backup (image-copies.ts). */
+  /** The file names of the container image archives that are stored alongside this backup (image-copies.ts). */
   images: z.array(z.string().max(64)).optional(),
-  /** After disaster recovery: the ID of the lost cluster's backup that was restored into this cluster. */
+  /** After disaster recovery: the ID of the original cluster's backup that was restored into this cluster. */
   restoredFrom: digestSchema.optional(),
   salt: z.base64().max(64),
   /** A key check value, which shows whether a token can decrypt this backup. */

@@ -17,7 +17,9 @@ export class BackupPlaces {
   /** A temporary directory, for one job at a time. */
   readonly work: string
   readonly s3: S3Destination | null
-  /** The off-site backup folder and S3 bucket, if configured. A recovery drill reads them, but never writes to them. */
+  /**
+   * The off-site backup folder and S3 bucket, if configured. A cluster that tests disaster recovery only reads them.
+   */
   readonly offSite: readonly BackupDestination[]
   readonly external: ExternalCopies
   readonly images: ImageCopies

@@ -80,7 +80,7 @@ export interface RestorableBackup extends CheckedBackup {
 export interface RecoverableBackup extends RestorableBackup {
   /** The cluster settings and list of uploaded images at the time of the backup. Null for backups of 0.3.0 or older. */
   readonly setup: Setup | null
-  /** The backup's images that could not be added to this machine's file store. */
+  /** The container image archives of the backup that could not be copied to this machine, each with the reason. */
   readonly lostImages: readonly (OwnImage & { readonly why: string })[]
 }
 
@@ -98,7 +98,7 @@ export interface Backups {
   /** Unpacks a backup like `open`, and also downloads its container images for `muster snapshot recover`. */
   openWithImages(from: string, token: Token | null): Promise<RecoverableBackup>
   /**
-   * Schedules a new backup for the moment when the restore of `backup` has finished. Call it before requesting that
+   * Arranges for a new backup to be saved as soon as `backup` has been restored. Call this before requesting the
    * restore, with the plan's current version number as `index`.
    */
   beforeRestore(backup: Digest, index: number): Promise<void>
@@ -174,7 +174,8 @@ export function startBackups(options: BackupOptions): Backups {
     async completeCopies(id) {
       const backup = (await places.list(options.cluster())).backups.find((each) => each.id === id)
       if (backup === undefined) return null
-      // A folder or bucket may have the backup file, but still lack the container images that the apps need.
+      // Find the backup destinations that may have the backup file, but still lack the container images that belong to
+      // it.
       const incomplete = [...places.external.lacking].flatMap(([{ name }, lacks]) =>
         lacks.has(backup.about.name) ? name : [],
       )

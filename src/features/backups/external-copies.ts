@@ -66,7 +66,7 @@ export class ExternalCopies {
 
   async put(cluster: Cluster, backup: CheckedBackup): Promise<void> {
     await Promise.all(this.places.map((place) => this.#upload(place, cluster, [backup])))
-    // A destination may be reachable again, so allow an immediate retry of the missing copies.
+    // Allow an immediate retry of earlier failed uploads, because their backup destination may be reachable again.
     this.#retriedAt = Number.NEGATIVE_INFINITY
   }
 

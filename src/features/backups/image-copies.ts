@@ -1,7 +1,7 @@
 /**
- * Stores the cluster's own container images beside its off-site backups, as `images/CLUSTER/NAME.backup`. Each archive
- * is stored once, in the format of a backup, for as long as the header of a backup names it. Each cluster has its own
- * folder, so that it never deletes another cluster's images.
+ * Stores the container image archives that users uploaded next to the off-site backups, as
+ * `images/CLUSTER/NAME.backup`. Each archive is stored once, encrypted like a backup, and is kept while any backup
+ * refers to it. Each cluster has its own folder, so that it never deletes another cluster's images.
  */
 import { hash } from 'node:crypto'
 import { rm, stat } from 'node:fs/promises'
@@ -34,7 +34,10 @@ export class ImageCopies {
     this.#options = options
   }
 
-  /** Uploads a backup's images that the destination lacks. Images that the cluster has since dropped are skipped. */
+  /**
+   * Uploads the container image archives that a backup refers to, unless the destination already has them. Archives
+   * that have since been removed from the cluster are skipped.
+   */
   async put(place: BackupDestination, { images = [], ...header }: BackupHeader): Promise<void> {
     const token = this.#options.tokens().find((each) => each !== null && isEncryptedWith(each, header))
     const setup = this.#options.cluster()?.setup
@@ -62,7 +65,7 @@ export class ImageCopies {
     })
   }
 
-  /** Deletes the cluster's images that no backup in the destination needs. */
+  /** Deletes this cluster's container image archives from a backup destination if no backup there refers to them. */
   async prune(place: BackupDestination, cluster: string): Promise<void> {
     const folder = imagesIn(place, cluster)
     // List the stored images first, and then the backups that refer to them. Uploads happen in the opposite order, so
@@ -73,7 +76,10 @@ export class ImageCopies {
     for (const { about } of stored) if (!needed.includes(about.name)) await folder.remove(about.name)
   }
 
-  /** Adds an image of a backup to this machine's file store. Returns null, or the reason why that failed. */
+  /**
+   * Copies a container image archive of a backup to this machine. Returns null on success, or the reason for the
+   * failure.
+   */
   async fetch(
     image: OwnImage,
     cluster: string,

@@ -59,7 +59,8 @@ export async function openForRestore(
     const setup = opened.settings?.setup ?? null
     if (kind === 'etcd' || k3s === null) return { ...checked, setup, lostImages: [], takeover: null }
     if (options.settings.isDrill) await refuseKubeVip(setup)
-    // `snapshot recover` also restores the backup's k3s arguments, so suppress the warning about differing arguments.
+    // Suppress the warning that the backup's k3s arguments differ from the cluster's if `muster snapshot recover` is
+    // running, because that command restores the arguments too.
     const saved = withSetup && opened.settings?.setup ? { ...opened.settings, args: null } : opened.settings
     const takeover = takeoverOf(saved, { kind, settings: k3s, isSame: about.cluster === cluster.id }, from)
     await unpackManifests(saved, takeover, place)
@@ -83,8 +84,8 @@ export async function openForRestore(
 }
 
 /**
- * Refuses a recovery drill if the backup uses kube-vip with an address in this network. The restored kube-vip pods
- * would take that address away from the production cluster.
+ * Refuses a test restore (`backups.drill`) if the backup uses kube-vip with an IP address in this machine's network.
+ * The restored kube-vip pods would take that address away from the production cluster.
  */
 async function refuseKubeVip(setup: Setup | null): Promise<void> {
   const address = setup?.settings.k3s?.kubevip?.eip

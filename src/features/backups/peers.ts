@@ -69,8 +69,8 @@ export async function serveBackups(
     fileStatus: async ({ file, from }) => {
       if (file === DAILY) return answer(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
       let given = await (file === LIST ? list() : find(file))
-      // A server announces a new backup by asking the other servers for that file's status. So if the requested backup
-      // is missing here, download it before responding.
+      // A status request for a backup that is missing here is another server's way of announcing a new backup. Download
+      // that backup before responding.
       if (given === null && from === null) {
         await catchUp()
         given = await find(file)

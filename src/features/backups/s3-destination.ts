@@ -174,7 +174,8 @@ export class S3Destination implements BackupDestination {
         this.#isFound = true
         return
       } catch (error) {
-        // Rethrow a connection error, because it does not show that the bucket name was guessed wrongly from the URL.
+        // This loop tries each bucket name that the URL could mean. Stop if the first request fails without a rejection
+        // from S3, for example with a connection error, because another name would not help.
         if (refusals.length === 0 && !isRefusal(error)) throw error
         refusals.push(error)
       }

@@ -165,8 +165,8 @@ type OnSaved = (cluster: BackupCluster, backups: readonly ListedBackup[]) => voi
 const NAME_MAX = 96
 
 /**
- * Returns the ID of the lost cluster's backup from which this cluster was recovered, if any. Every new backup copies
- * the ID from an earlier backup's header, so that the ID survives when old backups are pruned.
+ * If this cluster was recovered from another cluster's backup, returns that backup's ID. Every new backup copies the ID
+ * from an earlier backup's header, so that the ID survives when old backups are pruned.
  */
 function originOf(own: readonly CheckedBackup[], restored: Digest | undefined): Digest | undefined {
   if (restored !== undefined && !own.some(({ id }) => id === restored)) return restored

@@ -39,7 +39,7 @@ export class Binder {
   readonly #clevis: Clevis
   /** The monotonic time of each key slot's last successful test, indexed by the slot's encrypted passphrase (JWE). */
   readonly #verifiedAt = new Map<string, number>()
-  /** The disk's state after the last pass, or null while it is unknown. */
+  /** The disk's encryption state as of the last check, or null while it is unknown. */
   report: DiskReport | null = null
 
   constructor(options: BinderOptions) {
@@ -124,7 +124,10 @@ export class Binder {
     }
   }
 
-  /** Returns a working binding to the server's current key, and creates that binding if the disk has none. */
+  /**
+   * Returns a working Clevis binding (a LUKS2 key slot) for the unlock server's current key, and creates it if
+   * necessary.
+   */
   async #bindingTo(server: UnlockServer, bindings: readonly StoredBinding[]): Promise<StoredBinding> {
     const { clusterView, askOffer, places, log } = this.#options
     const { self } = clusterView()

@@ -28,7 +28,10 @@ import { unlockWithServers } from './unlock.ts'
 
 /** How often the membership is checked for changes. A revoked machine's key is deleted within this time. */
 const WATCH_MS = 2_000
-/** The interval between disk checks after a membership change. It doubles after each check, up to the maximum. */
+/**
+ * The interval between checks of the disk's unlock servers after a membership change. It doubles after each check, up
+ * to the maximum.
+ */
 const INTERVAL_MIN_MS = 5_000
 const INTERVAL_MAX_MS = 60_000
 const BEFORE_REBOOT_MS = 60_000

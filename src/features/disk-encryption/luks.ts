@@ -93,7 +93,7 @@ export class Luks {
     await this.#run(['open', how, '--key-slot', String(slot), '--key-file', '-'], name ?? [], passphrase)
   }
 
-  /** Adds a key slot with its token, and returns the slot number. */
+  /** Adds a LUKS2 key slot and its metadata (a LUKS2 token), and returns the key slot's number. */
   async add(token: Token, passphrase: string, keyFile: string): Promise<number> {
     const { keyslots } = await this.#metadata()
     const slot = OWN_SLOTS.find((each) => !(each in keyslots))

@@ -37,7 +37,8 @@ export function startSpreading(context: FeatureContext): ControllerLoop {
     const index = context.distribution()?.index ?? -1
     const isDue = (failoverAfterMs || address) && (index !== done.index || clock.monotonic() >= done.until)
     if (distribution !== 'k3s' || !isDue || !leadsControlPlane(context)) return POLL_MS
-    // A restored datastore lacks the Nodes of new machines at first, and still has the Nodes of lost machines.
+    // Do not scale CoreDNS and Traefik during a datastore restore. Their replica counts depend on the Node list, which
+    // at first still describes the machines from the time of the backup.
     if (context.status().restore !== undefined) return POLL_MS
     await withOwnApi(context, async (api) => {
       const names = new Set(context.members().map(({ name }) => name))

@@ -31,7 +31,10 @@ const requestSchema = z.strictObject({
 export type RecoveryRequest = Inferred<typeof requestSchema>
 
 export const RECOVERY_ROUTES = {
-  /** Downloads a backup and its images. `preview` is null if no backup was named and a restore has already begun. */
+  /**
+   * Downloads a backup and its container images, and previews what restoring them would change. There is no preview if
+   * a restore has already begun and the request names no backup.
+   */
   prepareRecovery: post('/v1/backups/recovery', 'datastore', {
     request: requestSchema,
     answer: outcomeOf(z.object({ preview: previewSchema.nullable(), missing: missingSchema })),

@@ -1,4 +1,4 @@
-/** Rebuilds a lost cluster from its backups, and tells the owner of a new cluster when that is possible. */
+/** Restores a destroyed cluster from its backups, and notifies the user if a new cluster finds such backups. */
 import { isAbsolute } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'

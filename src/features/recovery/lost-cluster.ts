@@ -9,7 +9,7 @@ import { lastRestore } from '../backups/core/last-restore.ts'
 import type { BackupListing, ListedBackup } from '../backups/list-backups.ts'
 import { isMisdated, recoveryCandidates } from './core/earlier-clusters.ts'
 
-/** How long the status of a new cluster suggests recovering the backups of an earlier cluster. */
+/** For this long after a cluster is formed, its status suggests restoring any backups found from an earlier cluster. */
 const NEW_MS = 7 * 86_400_000
 
 /** Whether this machine is a server of a new cluster into which no backup has been restored. */
@@ -62,7 +62,7 @@ export function earlierClusterProblems(
   ]
 }
 
-/** Returns the newest backup of the lost cluster. Throws if there is any doubt about which backup that is. */
+/** Returns the newest backup of the destroyed cluster that this one replaces. Throws if the choice is uncertain. */
 export function newestOfLostCluster(
   context: FeatureContext,
   { backups, silent }: BackupListing,

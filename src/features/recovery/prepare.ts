@@ -1,4 +1,4 @@
-/** Downloads a backup with its images, and works out what a recovery would change. The cluster is not changed yet. */
+/** Downloads a backup and its container images, and previews what `muster snapshot recover` would change. */
 import { join } from 'node:path'
 import * as z from 'zod'
 import { joinNames } from '../../core/base/join-names.ts'
@@ -97,8 +97,8 @@ export async function prepareRecovery(
 }
 
 /**
- * Throws unless all machines agree on `backups.drill`. In a trial cluster, one machine without that setting would write
- * to the production cluster's backups.
+ * Throws unless all machines agree on `backups.drill`, which makes off-site backups read-only in a cluster that tests
+ * disaster recovery. One machine without that setting would write to the production cluster's backups.
  */
 async function requireUniformDrill({ members, ask, config }: FeatureContext): Promise<void> {
   const all = members()

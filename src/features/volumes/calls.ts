@@ -69,7 +69,7 @@ const CALLS = {
   receive: { asks: ofPath.extend({ order: z.uuid(), host }), gives: listener },
   send: { asks: ofPass.extend({ to: listener.extend({ host }) }), gives: z.null() },
   seal: { asks: ofPass, gives: z.null() },
-  /** Lists a claim's backups. This call and `wake` are sent only to servers. */
+  /** Lists a PersistentVolumeClaim's backups. This call and `wake` are sent only to servers. */
   backups: { asks: z.object({ claim: claimSchema, isLocal: z.boolean().optional() }), gives: backupsSchema },
   wake: { asks: z.null(), gives: z.null() },
 }

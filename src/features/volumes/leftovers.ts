@@ -1,6 +1,6 @@
 /**
- * Finds unused data: backups of deleted claims, and old directories left by restores and moves,
- * which it can also delete.
+ * Finds unused data: backups of deleted PersistentVolumeClaims, and old directories left by restores and moves, which
+ * it can also delete.
  */
 import * as z from 'zod'
 import { handleCall, type PeerCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
@@ -19,7 +19,8 @@ const LIST_MS = 90_000
 const ITEMS_MAX = 10_000
 const LISTING = { request: z.object({}), isForServers: true } as const
 /**
- * The peer RPC that lists the claims of which a server has backups, and the backup locations that it could not read.
+ * The peer RPC that lists the PersistentVolumeClaims of which a server has backups, and the backup locations that it
+ * could not read.
  */
 const CLAIMS = peerCall({ ...LISTING, about: 'volume-claims', item: claimSchema.or(namedWhySchema) })
 const COPIES = peerCall({ ...LISTING, about: 'volume-copies', item: setAsideSchema.omit({ machine: true }) })

@@ -105,7 +105,8 @@ export function saveDirectory(
 ) {
   const time = new Date(at).toISOString().slice(0, 19).replace('T', ' ')
   const args = [
-    // Use one connection, because each further one would add to the data in flight that receive-window.ts limits.
+    // Use one connection. receive-window.ts limits each connection's data in flight to prevent packet loss in the mesh,
+    // and more connections would multiply that limit.
     '--option=rest.connections=1',
     `--host=${machine}`,
     `--time=${time}`,
@@ -229,7 +230,8 @@ function parseSnapshots(json: string): Snapshot[] {
 export const copySnapshots = (from: Repository, to: Repository, ids: readonly string[], pace: Pace) =>
   restic({ ...from, ...to }, ['copy', '--no-lock', '--from-repo', from.address, ...ids], {
     ...pace,
-    // An unreadable snapshot that was not requested must not prevent a restore.
+    // restic only warns when it skips an unreadable snapshot. Treat the warning as a failure only if it affects a
+    // requested snapshot, so that an unrelated damaged snapshot cannot prevent a restore.
     failsOn:
       ids.length === 0
         ? SKIPPED

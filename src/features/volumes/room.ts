@@ -17,7 +17,7 @@ export class NoRoom extends VolumeError {
   override readonly name = 'NoRoom'
 }
 
-/** Throws NoRoom if writing `bytes` would leave less free space or fewer inodes than the reserve. */
+/** Throws NoRoom if writing `bytes` would leave less than the required minimum of free disk space or inodes. */
 export async function requireRoom(directory: string, bytes: number, purpose: Purpose): Promise<void> {
   const { bavail, blocks, bsize, files, ffree } = await statfs(directory)
   const share = RESERVES[purpose]
@@ -35,7 +35,7 @@ export const hasRoom = (...request: Parameters<typeof requireRoom>): Promise<boo
     () => false,
   )
 
-/** Runs a job that writes an unknown amount of data, and aborts it when free space falls to the reserve. */
+/** Runs a job that writes an unknown amount of data, and aborts it if free disk space falls to the required minimum. */
 export async function withinRoom<T>(
   directory: string,
   purpose: Purpose,

@@ -75,8 +75,8 @@ export function applyCommand(
   proposed: Pick<Cause, 'by' | 'index'>,
   next: NextPlan,
 ): Plan | CommandRefusal {
-  // Commands expire by plan index. Use at least the index of the latest history entry, or a leader could replay an
-  // expired command by proposing it with an old index.
+  // A command expires a fixed number of plan versions after it was issued. Use at least the version of the latest
+  // history entry as the current one, or a leader could replay an expired command by claiming an old version.
   const at = Math.max(proposed.index, plan.history.at(-1)?.index ?? 0)
   const { ordered } = what
   const unauthorised = authorityError(crypto, plan, ordered)

@@ -1,4 +1,4 @@
-/** Defines the result of a command that the plan refuses. */
+/** Defines the result of a command that is rejected because the current cluster state does not allow it. */
 export interface CommandRefusal {
   readonly refused: string
   readonly hint: string

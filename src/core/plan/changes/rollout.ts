@@ -19,8 +19,8 @@ export function halted(rollout: Rollout, node: NodeId, why: string): Rollout {
   // A halted OS rollout keeps its first failure reason. Other rollouts overwrite the reason, as older releases do.
   if (state === 'aborted' || (kind === 'image' && state === 'halted')) return rollout
   const reason = why.slice(0, REASON_MAX)
-  // Halting an OS rollout does not add the machine to `failed`, which there lists only the machines that fell back to
-  // their previous image.
+  // Record the machine as failed, except in an OS rollout. An OS rollout's `failed` list is only for machines that fell
+  // back to their previous image.
   const failed = kind === 'image' ? rollout.failed : [{ node, attempt: 0, reason }]
   return { ...rollout, state: 'halted', reason, failed }
 }

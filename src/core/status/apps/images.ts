@@ -31,8 +31,8 @@ export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingIma
     .filter((node) => hasPlace(node, app))
     .take(CANDIDATES_MAX)
   return [...candidates].flatMap(({ name: machine, images }) => {
-    // Skip machines that run the app, and machines that list no images, because a kubelet can be configured to list
-    // none.
+    // Skip machines that already run the app. Also skip machines that report no container images: a kubelet can be
+    // configured not to report them, so an empty list does not prove that an image is missing.
     if (running.has(machine) || images.length === 0) return []
     const names = new Set(images.flat())
     return pod.images

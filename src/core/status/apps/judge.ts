@@ -85,8 +85,8 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   const error = pod.machine === null ? null : machineError(pod.machine, index)
   if (error !== null) {
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
-    // A Deployment's terminating pod on a failed machine already has a replacement. Classify it as `left-behind`, so
-    // that the status prefers to show why the replacement is not ready.
+    // A Deployment has already replaced a pod that is terminating on a failed machine. Give that pod the low-priority
+    // cause `left-behind`, so that the status shows why the replacement is not ready instead.
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
   if (pod.isLeaving) return null

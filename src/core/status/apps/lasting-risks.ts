@@ -11,7 +11,10 @@ import { fullName, groupBy, keyOf } from './workloads.ts'
 
 /** The delay before warning that all pods of an app are on one machine. It gives muster time to spread them. */
 const RISK_DELAY_MS = 10 * 60_000
-/** Warnings about single-machine apps can stay open for years, so they may fill only half of the list of outages. */
+/**
+ * The maximum number of warnings about apps that run on only one machine. They share a bounded list with real outages
+ * and can stay open for years, so they may fill only half of that list.
+ */
 const RISKS_MAX = OUTAGES_MAX / 2
 
 export interface RiskState {

@@ -1,4 +1,4 @@
-/** Explains why running apps are unreachable through the shared address, an Ingress or a load balancer. */
+/** Explains why running apps are unreachable through the cluster's virtual IP, an Ingress or a load balancer. */
 import { joinNames } from '../../base/join-names.ts'
 import { parseFlags } from '../../kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../kubernetes/settings.ts'
@@ -84,7 +84,9 @@ function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: rea
   ]
 }
 
-/** Explains why these k3s arguments close NodePorts on the shared address. k0s (iptables mode) is not affected. */
+/**
+ * Explains why these k3s arguments close NodePorts on the cluster's virtual IP. k0s (iptables mode) is not affected.
+ */
 function nodePortError(args: readonly string[]): string | null {
   const flags = parseFlags(args, {})
   if (flags.some(({ name, value }) => name === 'disable-kube-proxy' && value !== 'false'))

@@ -50,7 +50,7 @@ export function newestBackup(seen: readonly BackupSeen[], now: number): number |
 
 export function dueSince(schedule: BackupSchedule, seen: readonly BackupSeen[], now: number): number | null {
   const due = lastDue(schedule, now)
-  // A manual backup also satisfies the schedule.
+  // No scheduled backup is needed if any backup, even a manual one, was saved after the scheduled time.
   return newestOf(seen, now) >= due ? null : due
 }
 

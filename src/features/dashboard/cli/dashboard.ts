@@ -110,7 +110,7 @@ function addClusters(
 ): void {
   const file = contextsPath(context.io)
   const answers: ActionResults = new Map()
-  /** Builds a cluster's routes. The contexts file is read on every request, because it can change at any time. */
+  /** Builds a cluster's HTTP routes. contexts.yaml is read on every request, because it can change at any time. */
   const clusterOf = (name: string): Hono | null => {
     const site = readContexts(file).all.get(name)
     if (site === undefined) return null

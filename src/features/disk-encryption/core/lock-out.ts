@@ -120,8 +120,8 @@ export function departureWarnings(
 ): string[] {
   const namesWhere = (matches: (disk: DiskState) => boolean): string =>
     joinNames(remaining.filter(({ disk }) => matches(disk)).map(({ name }) => name))
-  // Whether an unlock server will still be available after the machines have left. An external Tang server must have
-  // passed its last unlock test, because the disk may not have a key slot for that server yet.
+  // Whether a server can still unlock the disk after the departing machines have left. An external Tang server counts
+  // only if it passed its last unlock test, because the disk may not have a key slot for that server yet.
   const stays = (server: DiskReport['keepers'][number]): boolean =>
     isTang(server) ? server.opens : remaining.some(({ id }) => id === server.id)
   const exposed = namesWhere(

@@ -19,7 +19,7 @@ export const isTang = ({ id }: Pick<UnlockServer, 'id'>): boolean => id.includes
 
 export interface Binding {
   readonly slot: number
-  /** The unlock server. */
+  /** The cluster member or Tang server that can unlock this LUKS key slot. */
   readonly keeper: UnlockServer
   /**
    * The node ID that this machine had when the LUKS key slot was created. If that ID is revoked, the unlock server

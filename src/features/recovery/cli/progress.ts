@@ -12,8 +12,8 @@ import { RECOVERY_ROUTES } from '../api.ts'
 import type { Missing } from '../core/merge-settings.ts'
 
 /**
- * The interval between progress polls. A recovery must pass two polls in a row, which gives the Ingress controller this
- * much time to start routing to the last pod that became ready.
+ * The interval between progress polls. Disaster recovery counts as complete only after two successful polls in a row,
+ * which gives the Ingress controller this much time to start routing to the last pod that became ready.
  */
 const POLL_MS = 3_000
 /**
@@ -171,8 +171,8 @@ export class Progress {
       passed = waiting.length === 0 ? passed + 1 : 0
       if (passed === rounds) return []
       for (const item of waiting) this.#print(item)
-      // The timeout restarts when a machine or app first becomes ready, so that a crash loop cannot prolong the wait. It
-      // always restarts after a volume transfer, which may have used up the time that the volume's app needs to start.
+      // Restart the timeout when a machine or app becomes ready, but only the first time, so that a crash loop cannot
+      // prolong the wait. Always restart it after a volume transfer, so that the volume's app has time to start.
       for (const { what, isBusy } of before) {
         if (waiting.some((one) => one.what === what)) continue
         if (isBusy || !finished.has(what)) deadline = io.timeout(this.#timeoutMs)

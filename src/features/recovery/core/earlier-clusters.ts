@@ -1,4 +1,7 @@
-/** Finds the lost cluster among the backups in a folder or bucket, which several clusters may have used. */
+/**
+ * Determines which cluster's backups disaster recovery should restore, if several clusters used the same folder or
+ * bucket.
+ */
 
 interface Backup {
   readonly id: string
@@ -11,8 +14,8 @@ interface Backup {
 }
 
 /**
- * Returns the newest backup of each cluster that may be the lost one. If there are several, an operator must choose:
- * the cluster with the latest backup may be an abandoned replacement.
+ * Returns the newest backup of each earlier cluster that the user may want to recover. If there are several, an
+ * operator must choose, because the latest backup may come from an abandoned attempt to replace the original cluster.
  * @param backups newest first
  */
 export function recoveryCandidates<T extends Backup>(
@@ -23,7 +26,8 @@ export function recoveryCandidates<T extends Backup>(
   const others = backups.filter(({ about }) => about.cluster !== self)
   const clusters = Map.groupBy(others, ({ about }) => about.cluster)
   const hasNoSuccessor = ({ id }: T): boolean => !others.some(({ about }) => about.restoredFrom === id)
-  // A cluster with just one scheduled backup counts as unused, because every new cluster backs itself up right away.
+  // Prefer to recover a cluster that was really in use. A single scheduled backup is no sign of use, because every new
+  // cluster backs itself up right away.
   const wasUsed = ({ about }: T): boolean =>
     !about.isScheduled || about.restoredFrom !== undefined || clusters.get(about.cluster)?.length !== 1
   return [hasNoSuccessor, wasUsed, canDecrypt].reduce(
@@ -36,8 +40,8 @@ export function recoveryCandidates<T extends Backup>(
 const SKEW_MS = 5 * 60_000
 
 /**
- * Whether a wrong clock may have made an old backup look like its cluster's newest. If all of the cluster's backups are
- * dated in the future, this machine's clock is probably behind, and the order of the backups is still right.
+ * Whether a backup is dated in the future, and so may wrongly look like its cluster's newest. Returns false if all of
+ * that cluster's backups are in the future, because this machine's clock is then probably behind.
  */
 export const isMisdated = (
   { about: { at, cluster } }: Backup,

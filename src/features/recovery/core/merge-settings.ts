@@ -1,6 +1,6 @@
 /**
- * Decides which settings a recovery takes from the backup. It is a three-way merge: the backup wins, unless the owner
- * gave the new cluster a value that differs from the lost cluster's configuration file.
+ * Decides which cluster settings disaster recovery takes from the backup. The backup's value is used, unless the user
+ * gave the new cluster a value that differs from the one in the original cluster's configuration file.
  */
 import { SETTINGS, type SettingName } from '../../../core/base/setting-keys.ts'
 import { type ClusterSettings, readKeys, writtenKeys } from '../../../core/base/settings.ts'
@@ -43,7 +43,7 @@ export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; m
   for (const name of differingSettings(saved.settings, current.settings)) {
     if (name === 'operators' || name === 'readers') continue
     const value = settingOf(saved.settings, name)
-    // The lost cluster predates this setting, so the new cluster keeps its default.
+    // If the backup is from a cluster that is older than this setting, keep the new cluster's value.
     if (value === undefined && SETTINGS[name].ofNewCluster) continue
     const why = obstacleTo(name, inputs)
     const what = `the setting ${SETTINGS[name].keys[0]}${typeof value === 'string' ? ` (${value})` : ''}`
@@ -73,8 +73,8 @@ function mergeKeys(inputs: MergeInputs) {
   const [then, now] = [writtenKeys(saved.settings), writtenKeys(current.settings)]
   const inOldFile = writtenKeys(saved.configured)
   const inAnyFile = [...inOldFile, ...writtenKeys(current.configured)]
-  // Remove the operator keys that the lost cluster had revoked. The new cluster accepts these keys only because it was
-  // created from the same configuration file, which still lists them.
+  // Remove the operator keys that had been revoked when the backup was taken. The new cluster has these keys only
+  // because it was created from the original configuration file, which still lists them.
   const keys = now.filter((key) => isInPlace || then.includes(key) || !inOldFile.includes(key))
   const missing: Missing[] = []
   for (const key of then.filter((each) => !now.includes(each))) {

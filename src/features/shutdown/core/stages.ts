@@ -41,7 +41,7 @@ export type ShutdownReport = Inferred<typeof shutdownReportSchema>
 export interface ShutdownPeer extends Pick<StatusNode, 'id' | 'name' | 'role' | 'alive'> {
   /** Whether the member responded to the last call. */
   readonly answer: 'awaited' | 'given' | 'none'
-  /** The member's most recent report. */
+  /** The shutdown progress that the member last reported. */
   readonly reported: Pick<ShutdownReport, 'stage' | 'isServing' | 'stays'> | null
 }
 

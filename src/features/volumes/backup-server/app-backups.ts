@@ -1,7 +1,8 @@
 /**
  * Backs up the datastore soon after an app, a volume or a cluster setting has changed. It also tracks which volumes
- * have their app's Kubernetes objects in an off-site datastore backup (rule 18). To avoid comparing clocks, it hashes
- * the objects before each backup, and stores the hashes in a ConfigMap once an off-site copy is verified.
+ * have their app's Kubernetes objects in an off-site datastore backup (rule 18 of docs/protocol.md). To avoid comparing
+ * clocks, it hashes the objects before each backup, and stores the hashes in a ConfigMap once an off-site copy is
+ * verified.
  */
 import * as z from 'zod'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
@@ -17,10 +18,13 @@ export interface DatastoreBackups {
   settings(): object
   /** Names the backup directory and S3 bucket. Empty if automatic datastore backups are off. */
   destinations(): readonly string[]
-  /** Whether this cluster is a recovery drill, which may only read the backup directory and S3 bucket. */
+  /** Whether this cluster only tests disaster recovery, and so must not write to the backup directory or S3 bucket. */
   isDrill(): boolean
   afterAppChange(): Promise<{ readonly id: string }>
-  /** Names the locations that have a verified copy of a backup and its images. Null if the backup no longer exists. */
+  /**
+   * Lists the locations that have a verified copy of a backup and its container images. Null if the backup no longer
+   * exists.
+   */
   completeCopies(id: string): Promise<readonly string[] | null>
 }
 
@@ -118,8 +122,8 @@ export class AppBackups {
       backedUp.map(({ machine }) => machine),
     )
     if (isLeader && clock.monotonic() - this.#custom.readAt >= CUSTOM_POLL_MS) {
-      // Record the attempt before listing the custom resources. Otherwise a persistent listing error would be thrown on
-      // every call, and prevent all backups of app changes.
+      // Update the poll time before listing the custom resources, which may throw. Otherwise a persistent error would
+      // recur on every call, and the backup code below would never be reached.
       this.#custom.readAt = clock.monotonic()
       this.#custom.hash = await hashCustomResources(api)
     }

@@ -39,8 +39,8 @@ export async function backUp(
   })
   const before = volume.record?.copies ?? []
   const own = copyIn(server.own, before)
-  // Drop the healthy off-site locations from the volume's record, because listing them would imply that they already
-  // have the new backup. Keep the locations that have an error.
+  // The new backup has not been copied off site yet, so drop the off-site locations from the volume's list of copies.
+  // Keep only those with an error, so that the error is still reported.
   const troubled = before.slice(1).filter(({ fault, damage }) => (fault ?? damage) !== null)
   const template = await server.tools.readTemplate(repository).catch(() => volume.record?.template)
   const record = await changeIfCurrent(server, volume, (current) => ({
@@ -122,7 +122,8 @@ export async function sourceOf(
   const restore = `run \`muster volume restore ${claim}\``
   if (state === 'missing')
     throw new VolumeError(`cannot back up the volume: ${machine} has no directory ${path}`, restore)
-  // On a new disk the kubelet may have created an empty directory, which must not become the newest backup.
+  // Refuse if the volume has backups, but muster has never seen this directory. It may be an empty directory that the
+  // kubelet created on a replacement disk, and must not become the newest backup.
   if (state === 'unknown' && record?.backup)
     throw new VolumeError(
       `${path} on ${machine} is not the directory that was saved before, so muster does not back it up: an empty replacement directory must not become the volume’s newest backup`,
@@ -182,12 +183,14 @@ const baselineAfter = (size: Pick<Snapshot, 'bytes' | 'baseline'>) =>
   hasShrunk(size) ? size.baseline : size.bytes
 
 /**
- * Reserves the next backup's sequence number, and finds the earlier size against which shrinkage is detected (rule 19).
+ * Reserves the sequence number of a volume's next backup. Also finds the volume's earlier size, which is used to detect
+ * that it has suddenly shrunk (rule 19 of docs/protocol.md).
  */
 async function nextInSeries(server: BackupServer, volume: LocalVolume, signal: AbortSignal) {
   const { record, claim } = volume
-  // The volume's record may be stale after a datastore restore, and muster 0.3.0 drops the sequence number and baseline
-  // size from it. So look up the last backup in the repositories if either field is missing, and otherwise once a day.
+  // The last backup's sequence number and size are cached in `record`. Read them from the restic repositories instead
+  // if they are missing (muster 0.3.0 drops them), and also once a day, because a datastore restore can make them
+  // stale.
   const isKnown =
     record?.serial !== undefined &&
     record.baseline !== undefined &&
@@ -204,7 +207,10 @@ async function nextInSeries(server: BackupServer, volume: LocalVolume, signal: A
   return { at, serial, ...(baseline !== undefined && { baseline }) }
 }
 
-/** Hands a volume to another backup server because this one is full. Returns that server, or null if all are full. */
+/**
+ * Assigns a volume's backups to another server, because this server's disk is full. Returns that server, or null if all
+ * servers are full.
+ */
 export async function passOver(server: BackupServer, volume: LocalVolume): Promise<Machine | null> {
   const view = server.view()
   const { keeper, full } = await changeRecord(server, volume, (record) => {

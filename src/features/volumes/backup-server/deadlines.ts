@@ -37,7 +37,10 @@ export function withDeadline<T>(
   return withWatchdog(signal, (ended) => clock.sleep(ms, ended).then(timeout), task)
 }
 
-/** Stops waiting for a task when its signal aborts. A request to a hanging share or bucket cannot be interrupted. */
+/**
+ * Wraps a task so that the caller stops waiting when the signal aborts, even if the task keeps running. This is needed
+ * because a request to a hanging network share or S3 bucket cannot be interrupted.
+ */
 export const abandoning =
   <T>(task: Task<T>): Task<T> =>
   async (signal) => {

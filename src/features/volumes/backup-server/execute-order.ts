@@ -1,7 +1,7 @@
 /**
- * Executes an order (a requested backup, restore or move) in the steps that features/volumes/core/record.ts defines.
- * Each update of the volume's record checks that this server still owns the order, so a disconnected server stops once
- * another server has taken over.
+ * Executes a requested backup, restore or move of a volume, in the steps that features/volumes/core/record.ts defines.
+ * Whenever this server saves its progress, it checks that it still owns the operation. A disconnected server therefore
+ * stops once another server has taken over.
  */
 
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
@@ -246,8 +246,8 @@ export class OrderRun {
         aside = await server.call(livingMachine(server, to), 'swap', { path, order: id }, this.#work.signal)
       } catch (error) {
         this.#work.signal.throwIfAborted()
-        // Do not undo an in-place restore whose machine did not respond. That machine may have moved the old directory
-        // away without installing the new one yet, so the app must not start there.
+        // Do not roll back if the volume is being restored on its own machine and that machine did not respond. Rolling
+        // back restarts the app, but the machine may have moved the old data away without installing the new data yet.
         if (error instanceof Unanswered && to === machine && machineCalled(server.view(), to) !== null)
           throw error
         return await this.#undo(errorOf(error))
@@ -256,7 +256,8 @@ export class OrderRun {
     this.#work.report('starting the app')
     await this.#update({ step: 'bind' })
     await bindVolume(server.api, object, machine, to, this.#confirm)
-    // Prompt Kubernetes to rebind the claim now. Errors are ignored, because Kubernetes rebinds it later anyway.
+    // Prompt Kubernetes to rebind the PersistentVolumeClaim now. Errors are ignored, because Kubernetes rebinds it
+    // later anyway.
     await wakeClaim(server.api, server.clock, claim).catch(() => undefined)
     const former =
       aside !== null
@@ -289,8 +290,8 @@ export class OrderRun {
     const { kind, object } = this.#order
     const { claim, machine } = this.#volume
     if (kind !== 'save') {
-      // Set the stored step back to `stop`, so that a server that takes over also rolls the operation back. Completing
-      // the operation could lose writes, because the app is about to restart on its old data.
+      // Save the operation's progress as `stop`, a step from which any server that takes over will also roll back.
+      // Completing the operation instead could lose writes, because the app is about to restart on its old data.
       await this.#update({ step: 'stop' })
       await bindVolume(this.#server.api, object, machine, machine, this.#confirm)
       await withDeadline(this.#server, CLEAN_UP_MS, this.#work.signal, (signal) =>

@@ -22,7 +22,7 @@ const unavailable = (name: string, error: unknown): FoundBackups => ({
   silent: [{ name, why: errorOf(error).message, ...(error instanceof MissingFolder && { isMissing: true }) }],
 })
 
-/** Lists a claim's backups in the backup locations that this server can access. */
+/** Lists a PersistentVolumeClaim's backups in the backup locations that this server can access. */
 export async function backupsHere(
   server: BackupServer,
   { claim, isLocal }: Asks<'backups'>,

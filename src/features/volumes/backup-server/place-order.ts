@@ -123,7 +123,8 @@ export async function placeOrder(
     if (record.order === null) return { order }
     const message = `the ${record.order.kind} of ${claim} was cancelled by a restore`
     return {
-      // Keep the PersistentVolume as the replaced operation saved it, because that operation may have modified it since.
+      // If this restore cancels another restore or a move, reuse that operation's saved copy of the PersistentVolume.
+      // The cancelled operation may already have modified the live object.
       order: record.order.kind === 'save' ? order : { ...order, object: record.order.object },
       outcome: { id: record.order.id, ok: false, message, hint: 'see `muster volume list`' },
       // The cancelled move may have left a partial copy on its target machine, so mark that machine for cleanup.

@@ -23,8 +23,9 @@ export function readableOf(error: unknown): Snapshot[] {
 }
 
 /**
- * Returns this server's repository for a claim. A new repository takes the chunker parameters of the previous backup
- * server, or else those of the bucket or folder. With different parameters, restic would upload the whole volume again.
+ * Returns this server's restic repository for a PersistentVolumeClaim. A new repository copies the chunker parameters
+ * from the server that made the previous backups, or else from the off-site repository. With different parameters,
+ * restic would upload the whole volume again.
  */
 export async function ownRepository(
   server: BackupServer,

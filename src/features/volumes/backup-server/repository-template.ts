@@ -1,6 +1,7 @@
 /**
- * Passes a restic repository's chunker parameters to the next backup server. restic can take them only from another
- * repository, but needs just its `config` and one key file. Both are small, and encrypted with the repository's password.
+ * Copies a restic repository's chunker parameters to another server, so that data is still deduplicated after that
+ * server takes over a volume's backups. restic reads the parameters only from an existing repository, but needs just
+ * its `config` and one key file. Both are small, and encrypted with the repository's password.
  */
 import { hash } from 'node:crypto'
 import { mkdir, mkdtempDisposable, readdir, readFile, writeFile } from 'node:fs/promises'
@@ -9,7 +10,7 @@ import { join } from 'node:path'
 import { type RepositoryTemplate, templateSchema } from '../core/record.ts'
 import type { Repository } from '../restic.ts'
 
-/** Reads the template of a repository on this machine. */
+/** Reads a local restic repository's `config` and one key file, which are enough to copy its chunker parameters. */
 export async function readTemplate({ address }: Repository): Promise<RepositoryTemplate> {
   const [key = ''] = await readdir(join(address, 'keys'))
   return templateSchema.parse({
@@ -18,7 +19,7 @@ export async function readTemplate({ address }: Repository): Promise<RepositoryT
   })
 }
 
-/** Runs `use` with a temporary, empty repository that has the template's chunker parameters. */
+/** Runs `use` with a temporary, empty restic repository, built from the `config` and key file in `template`. */
 export async function withTemplate<T>(
   template: RepositoryTemplate,
   use: (like: Pick<Repository, 'address'>) => Promise<T>,

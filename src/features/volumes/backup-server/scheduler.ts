@@ -43,7 +43,9 @@ export class Scheduler {
     this.#options = options
   }
 
-  /** Records that a server has announced a new backup, restore or move for this server to execute. */
+  /**
+   * Notifies the scheduler that a user has just requested a volume backup, restore or move that this server must run.
+   */
   expectOrder(): void {
     this.#announcedAt = this.#options.clock.monotonic()
     this.#options.wake()

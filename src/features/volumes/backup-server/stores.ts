@@ -1,7 +1,7 @@
 /**
  * Defines where a server stores volume backups: on its disk, in the backup directory and in the S3 bucket. Each
- * location has one restic repository per claim, at `volumes/ID/NAMESPACE/NAME`. ID is derived from the cluster's backup
- * key, so that several clusters can share a bucket.
+ * location has one restic repository per PersistentVolumeClaim, at `volumes/ID/NAMESPACE/NAME`. ID is derived from the
+ * cluster's backup key, so that several clusters can share a bucket.
  */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -18,7 +18,7 @@ import { type Pace, removeTree } from '../tools.ts'
 
 export interface Store {
   readonly kind: Found['store']
-  /** The store's display name. */
+  /** The backup location's display name. */
   place(): string
   /** Lists the repositories as `NAMESPACE/NAME`. */
   claims(key: string): Promise<string[]>
@@ -41,7 +41,10 @@ export class MissingFolder extends VolumeError {
 }
 
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
-/** Each claim has its own password, so an agent can read only its own volumes. docs/volumes.md documents the formula. */
+/**
+ * Derives a separate restic password for each PersistentVolumeClaim, so that an agent can read only the backups of its
+ * own volumes. docs/volumes.md documents the formula.
+ */
 const passwordOf = (key: string, claim: string): string => sha256(`${claim}:${key}`)
 const pathOf = (key: string, claim: string): string => `volumes/${sha256(key).slice(0, 8)}/${claim}`
 

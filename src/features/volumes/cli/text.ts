@@ -1,4 +1,4 @@
-/** Parses and formats the claim names, times and backup kinds of `muster volume`. */
+/** Parses and formats the PersistentVolumeClaim names, times and backup kinds of `muster volume`. */
 
 import type { Command } from 'commander'
 import { UsageError } from '../../../cli/framework/errors.ts'

@@ -76,8 +76,8 @@ export function backupServerOf(
 ): Machine | null {
   const hasRoom = ({ id }: Machine): boolean => {
     const fullAt = record?.full?.[id]
-    // Avoid a server whose disk was full at an earlier backup. A server considers itself again after RETRY_MS, because
-    // servers on an older release may not take over, and the volume would then never be backed up.
+    // Avoid a server whose disk was full at an earlier backup. If that is this server, allow it again after RETRY_MS.
+    // Otherwise the volume might never be backed up, because servers with an older muster release may not take over.
     return fullAt === undefined || (id === self && Math.abs(now - fullAt) >= RETRY_MS)
   }
   const preferences: ((server: Machine) => boolean)[] = [

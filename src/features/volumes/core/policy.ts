@@ -1,4 +1,4 @@
-/** Reads a volume's backup method from the annotations of its claim. */
+/** Reads a volume's backup method from the annotations of its PersistentVolumeClaim. */
 import * as z from 'zod'
 import { durationMs } from '../../../core/base/duration.ts'
 import type { Inferred } from '../../../core/base/inferred.ts'

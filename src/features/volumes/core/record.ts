@@ -4,7 +4,7 @@ import type { Inferred } from '../../../core/base/inferred.ts'
 import type { Policy } from './policy.ts'
 import { copyKindSchema, foundSchema } from './snapshots.ts'
 
-/** A claim as `namespace/name`. The pattern makes it safe to use as a relative path. */
+/** A PersistentVolumeClaim as `namespace/name`. The pattern makes it safe to use as a relative path. */
 export const claimSchema = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}\/[a-z0-9][a-z0-9.-]{0,252}$/)
 
 export const reasonSchema = z.object({ message: z.string().max(2_048), hint: z.string().max(2_048) })
@@ -14,16 +14,15 @@ export type Reason = Inferred<typeof reasonSchema>
 export const wholeObjectSchema: z.ZodType<object> = z.looseObject({})
 
 /**
- * A save, restore or move in progress. Each step is stored before it runs. After a crash, the order is:
- *
- *     ordered ─▶ prepare ─▶ stop ─▶ swap ─▶ bind
- *     └────────── undone ──────────┘└─ finished ─┘
+ * A volume backup, restore or move in progress. Its steps are `ordered`, `prepare`, `stop`, `swap` and `bind`, and each
+ * step is stored before it runs. After a crash, the operation is completed if it had reached `swap`, and is otherwise
+ * undone.
  */
 const orderSchema = z.object({
   id: z.uuid(),
   kind: z.enum(['save', 'restore', 'move']),
   step: z.enum(['ordered', 'prepare', 'stop', 'swap', 'bind']),
-  /** The ID of the server that executes the order. That server renews its lease by rewriting `at`. */
+  /** The ID of the server that executes the volume operation. That server renews its lease by rewriting `at`. */
   by: z.string(),
   at: z.number(),
   cluster: z.string(),
@@ -85,16 +84,16 @@ export const recordSchema = z.object({
   /** The ID of the volume's backup server. */
   keeper: z.string().nullable().default(null),
   /**
-   * The config and key files of the volume's restic repository. A new backup server copies their chunker parameters, so
-   * that restic does not upload the whole volume off site again.
+   * The `config` and key files of the volume's restic repository. If another server takes over the backups, it uses
+   * them to split data into the same chunks, so that restic does not upload the whole volume off site again.
    */
   template: templateSchema.optional(),
   /** The servers that ran out of disk space since the last backup, each with the time by its own clock. */
   full: z.record(z.string(), z.number()).optional(),
   backup: savedSchema.extend({ at: z.number(), isShrunk: z.boolean().optional() }).nullable().default(null),
   /**
-   * The last backup's sequence number. The next backup's size is compared with `baseline` to detect a volume that
-   * shrank.
+   * `serial` is the last backup's sequence number. `baseline` is the size with which the next backup is compared, to
+   * detect a volume that shrank.
    */
   serial: z.number().optional(),
   baseline: z.number().optional(),
@@ -114,14 +113,14 @@ export const recordSchema = z.object({
 })
 export type VolumeRecord = Inferred<typeof recordSchema>
 
-/** A claimed volume that is a directory on one machine. */
+/** A bound PersistentVolume whose data is a directory on one machine. */
 export interface LocalVolume {
   readonly name: string
   readonly claim: string
   readonly machine: string
   readonly path: string
   readonly policy: Policy
-  /** The PersistentVolume. */
+  /** The volume's PersistentVolume object in Kubernetes. */
   readonly object: object
   /** The volume's stored backup state, or null until a server has run a job for the volume. */
   readonly record: VolumeRecord | null
@@ -130,7 +129,7 @@ export interface LocalVolume {
 export interface Machine {
   readonly id: string
   readonly name: string
-  /** The mesh address. */
+  /** The machine's IP address in the mesh. */
   readonly address: string
   readonly isServer: boolean
   readonly alive: boolean
@@ -152,7 +151,10 @@ export interface ClusterView {
    */
   readonly everyMs: number | null
   readonly now: number
-  /** The names of the backup directory and S3 bucket to which this server copies backups. Empty in a recovery drill. */
+  /**
+   * The names of the backup directory and S3 bucket to which this server copies backups. Empty in a cluster that only
+   * tests disaster recovery.
+   */
   readonly external: readonly string[]
   /** Returns the locations with a datastore backup that contains the volume's app, or null if that is not tracked. */
   placesWithApp(volume: LocalVolume): readonly string[] | null

@@ -1,4 +1,4 @@
-/** Chooses which of a claim's restic snapshots to restore, and which to prune. */
+/** Chooses which of a PersistentVolumeClaim's restic snapshots to restore, and which to prune. */
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
 
@@ -24,8 +24,8 @@ export const snapshotSchema = z.object({
   volume: z.string().max(253),
   cluster: z.string().max(128),
   /**
-   * A sequence number that orders a claim's backups even if clocks are wrong. It is never less than the timestamp `at`.
-   * Backups from muster 0.3.0 lack this field.
+   * A sequence number that orders a PersistentVolumeClaim's backups even if clocks are wrong. It is never less than the
+   * timestamp `at`. Backups from muster 0.3.0 lack this field.
    */
   serial: z.coerce.number<number>().optional(),
   /**

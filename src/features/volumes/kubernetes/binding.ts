@@ -99,7 +99,10 @@ export async function bindVolume(
 const claimSchema = z.object({ metadata: metadataSchema, status: z.object({ phase: z.string() }) })
 const WAKE_MS = 250
 
-/** Touches a Lost claim so that Kubernetes rebinds it now, rather than in its next resync after up to 15 s. */
+/**
+ * Touches a Lost PersistentVolumeClaim so that Kubernetes rebinds it now, rather than in its next resync after up to 15
+ * s.
+ */
 export async function wakeClaim(api: Requests, clock: Clock, claim: string): Promise<void> {
   const path = `/api/v1/namespaces/${claim.split('/').map(encodeURIComponent).join('/persistentvolumeclaims/')}`
   for (let steps = 0; steps < STEPS_MAX; steps++) {

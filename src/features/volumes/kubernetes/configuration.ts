@@ -7,16 +7,25 @@ import { listOf, metadataSchema } from '../../../host/distribution/kubernetes/sc
 export const hashOf = (...values: unknown[]): string => hash('sha256', JSON.stringify(values)).slice(0, 16)
 
 const OF_APPS = 'metadata.namespace!=kube-system'
-/** The field selector for each built-in kind of object. Helm's release history is left out because of its size. */
+/**
+ * The built-in Kubernetes resources whose changes trigger a backup, each with its field selector. The Secrets with
+ * Helm's release history are left out, because they are large.
+ */
 const BUILT_IN = {
   '/api/v1/configmaps': OF_APPS,
   '/api/v1/secrets': `${OF_APPS},type!=helm.sh/release.v1`,
   '/api/v1/services': OF_APPS,
   '/apis/networking.k8s.io/v1/ingresses': OF_APPS,
 }
-/** An object can hold about 1 MiB, so a page of this size stays below the API client's response limit. */
+/**
+ * The page size for listing Kubernetes objects. Each can be about 1 MiB, and a page must fit the API client's response
+ * limit.
+ */
 const PAGE_ITEMS = 20
-/** Hashes an object's content. Annotations and status are left out, because controllers keep their state there. */
+/**
+ * Reduces a Kubernetes object to a hash, to detect changes. Annotations and status are left out, because controllers
+ * update them constantly.
+ */
 const objectSchema = z
   .looseObject({ metadata: metadataSchema })
   .transform(({ metadata, data, binaryData, spec }) => ({
@@ -36,7 +45,10 @@ export async function hashConfiguration(api: Requests): Promise<string> {
  * tiny, whereas listing the CustomResourceDefinitions would download megabytes of schemas.
  */
 const CUSTOM_APIS = { labelSelector: 'kube-aggregator.kubernetes.io/automanaged=true' }
-/** k3s records etcd snapshots in this API group. If the group were hashed, each backup could trigger another backup. */
+/**
+ * k3s records its etcd snapshots as objects in this API group. Changes to these objects are ignored, or each backup
+ * could trigger another backup.
+ */
 const K3S_GROUP = 'k3s.cattle.io'
 const apiServiceSchema = z.object({ spec: z.object({ group: z.string(), version: z.string() }) })
 const discoverySchema = z.object({ resources: listOf(z.object({ name: z.string() })) })
@@ -54,7 +66,8 @@ export async function hashCustomResources(api: Requests): Promise<string> {
     const path = `/apis/${spec.group}/${spec.version}`
     const resources = (await readObject(api, path, discoverySchema))?.resources ?? []
     for (const { name } of resources.filter(({ name }) => !name.includes('/'))) {
-      // A kind cannot be listed while its conversion webhook is down. That error must not hide changes to other kinds.
+      // Skip a custom resource type that cannot be listed, for example because its conversion webhook is down, so that
+      // changes to the other types are still detected.
       const objects = await listObjects(api, `${path}/${name}`, objectSchema, { limit: PAGE_ITEMS }).catch(
         () => [],
       )

@@ -11,7 +11,7 @@ const writerOf = ({ containers }: Pod['spec'], volume: string, wanted?: string):
       volumeMounts.some(({ name, readOnly }) => name === volume && !readOnly),
   )?.name
 
-/** Lists the unfinished pods that use the claim, which is given as `namespace/name`. */
+/** Lists the unfinished pods that use the PersistentVolumeClaim, which is given as `namespace/name`. */
 export async function podsUsing(api: Requests, claim: string, containerName?: string) {
   const [namespace = '', claimName] = claim.split('/')
   const found = await mapPods(api, { namespace }, (pod) => {
@@ -36,7 +36,7 @@ export async function podsUsing(api: Requests, claim: string, containerName?: st
 }
 
 /**
- * Deletes the claim's pods, and returns how many existed. It does not evict them, as a disruption
+ * Deletes the PersistentVolumeClaim's pods, and returns how many existed. It does not evict them, as a disruption
  * budget could block that.
  */
 export async function stopPods(

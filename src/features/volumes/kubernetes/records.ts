@@ -54,7 +54,10 @@ export async function readRecords(api: Requests): Promise<VolumeRecord[]> {
 const isBusy = (error: unknown): boolean =>
   error instanceof KubernetesApiError && (error.status ?? 500) >= 429
 
-/** Updates a record by compare-and-swap. `change` gets the current or a blank record, and runs again on each retry. */
+/**
+ * Updates a volume's stored backup state by compare-and-swap. `change` gets the current state, or a blank one, and runs
+ * again on each retry.
+ */
 export async function changeRecord(
   { api, view, clock }: { readonly api: Requests; readonly clock: Clock; view(): ClusterView },
   { name, claim }: LocalVolume,

@@ -80,8 +80,8 @@ export class Mirror {
   }
 
   /**
-   * Updates the mirror, and returns the volume's listing from before the copy.
-   * @param present the mirror's current listing, which the caller reads before it pauses the pods
+   * Updates the volume's local copy, and returns the list of the volume's files from before the update.
+   * @param present the files that the copy has now, which the caller lists before it pauses the pods
    * @param findMapped returns the inodes that are memory-mapped for writing
    */
   async update(present: Tree, findMapped: () => Promise<ReadonlySet<string>>, pace: Pace): Promise<Tree> {
@@ -131,7 +131,10 @@ export class Mirror {
     return wanted
   }
 
-  /** Removes the extended attributes that the volume no longer has. cp leaves them on directories and patched files. */
+  /**
+   * Removes extended attributes from the volume's copy if the original no longer has them. cp does not remove them from
+   * directories, or from files that were updated in place.
+   */
   async removeStaleAttributes(volume: Tree, pace: Pace): Promise<void> {
     const kept = [...volume].flatMap(([path, entry]) =>
       entry.type === 'd' || isLargeFile(entry) ? `./${path}` : [],

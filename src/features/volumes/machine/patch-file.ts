@@ -10,7 +10,10 @@ const SAFE_READ_FLAGS = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_
 
 export const patchBuffers = () => [Buffer.allocUnsafe(READ_BYTES), Buffer.allocUnsafe(READ_BYTES)] as const
 
-/** @returns false if the source is no longer the file that was listed */
+/**
+ * Writes the changed blocks of `source` to `copy`. Returns false if `source` was deleted, replaced or truncated after
+ * the volume was scanned.
+ */
 export async function patchFile(
   source: Buffer,
   copy: Buffer,

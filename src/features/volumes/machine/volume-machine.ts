@@ -43,8 +43,8 @@ const beside = (path: string, ...parts: string[]): string =>
 export class VolumeMachine {
   readonly setAside: SetAsideCopies
   /**
-   * When a server last inspected each volume. Servers inspect a volume just before running its dump command, so an
-   * older file cannot be the new dump.
+   * When a server last checked each volume's directory. A server does so just before it runs the app's dump command, so
+   * a file that is older than this time cannot be the new dump.
    */
   readonly #lookedAt = new Map<string, number>()
   readonly #directory: string
@@ -52,7 +52,7 @@ export class VolumeMachine {
   readonly #clock: Clock
   readonly #transfers: Transfers
   readonly #pauseNote: string
-  /** This file lists the paths of the volumes that have a mirror, one per line. */
+  /** This file lists the paths of the volumes that have a local copy for backups, one per line. */
   readonly #mirrorsFile: string
   /** One request queue per volume path. */
   readonly #queues = new Map<string, SerialQueue>()

@@ -50,7 +50,8 @@ export async function writersOf(path: string, cgroups: string): Promise<string[]
     source === disk.source &&
     !isReadOnly &&
     join(root, '/').startsWith(within) &&
-    // Ignore monitoring and CSI pods, which see every volume through the kubelet's directory.
+    // Ignore mounts under the kubelet's pod directories. Monitoring and CSI pods see every volume there, and must not
+    // be counted as writers of this volume.
     !/\/pods\/[^/]+\/volume(s|-subpaths)\//.test(point)
   const writers: string[] = []
   for (const pod of await podsIn(cgroups, 0)) {
