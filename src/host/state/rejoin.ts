@@ -3,9 +3,9 @@
  * token in the cloud-config is invalid after a rotation. If it was created for a single machine (`--expect 1`), it
  * would also form a second cluster.
  *
- *   /oem/muster-cluster   always kept current, because a reset from the boot menu runs without muster
- *   /oem/muster-rejoin    a copy that the factory reset leaves for the next boot
- *   STATE/rejoin          where the daemon moves that copy, so that `muster reset` returns to the configured token
+ *     /oem/muster-cluster    always kept current, because a reset from the boot menu runs without muster
+ *     /oem/muster-rejoin     a copy that the factory reset leaves for the next boot
+ *     STATE/rejoin           where the daemon moves that copy, so that `muster reset` returns to the configured token
  */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
