@@ -33,6 +33,8 @@ export const backupListSchema = documentOf({
   backups: z.array(backupSchema),
   /** The servers and external destinations whose backups could not be listed, each with the reason. */
   silent: z.array(z.object({ name: z.string(), why: z.string() })),
+  /** The backup files whose header cannot be read. muster 0.3.0 does not send this field. */
+  unreadable: z.array(z.object({ name: z.string(), place: z.string() })).optional(),
 })
 
 /** The API schema that describes which manifests a restore applies. Its fields are documented in takeover.ts. */

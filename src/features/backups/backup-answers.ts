@@ -15,8 +15,8 @@ import type { ListedBackup } from './list-backups.ts'
 export const backupRoutes = (backups: Pick<Backups, 'list' | 'save' | 'open'>): BoundRoute[] =>
   bindRoutes(BACKUP_ROUTES, {
     async backups() {
-      const { backups: found, silent } = await backups.list()
-      return { apiVersion: 'muster/v1' as const, backups: found.map(backupDocumentOf), silent }
+      const { backups: found, silent, unreadable } = await backups.list()
+      return { apiVersion: 'muster/v1' as const, backups: found.map(backupDocumentOf), silent, unreadable }
     },
     saveBackup: ({ name }) => backupAnswer(() => backups.save(name)),
     openBackup: ({ from, token }, _, isLocal) =>

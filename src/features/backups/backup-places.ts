@@ -71,7 +71,7 @@ export class BackupPlaces {
 
   list(cluster: BackupCluster | null): Promise<BackupListing> {
     const { local, offSite } = this
-    const own = { name: cluster?.self.name ?? local.name, list: () => local.list() }
+    const own = { name: cluster?.self.name ?? local.name, list: local.list.bind(local) }
     if (cluster === null) return listBackups([own, ...offSite], [])
     // An agent does not query the servers, because servers list their backups only to other servers.
     return isServer(cluster)

@@ -1,4 +1,5 @@
 /** Defines the interface of backup storage, and implements it for a directory. */
+import { existsSync } from 'node:fs'
 import { copyFile, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
@@ -15,7 +16,8 @@ export interface StoredBackup extends CheckedBackup {
 export interface BackupSource {
   /** A server name, a path or a URL. */
   readonly name: string
-  list(): Promise<StoredBackup[]>
+  /** Calls `onUnreadable` for each backup file that is left out because it is damaged, renamed or archived. */
+  list(onUnreadable?: (name: string) => void): Promise<StoredBackup[]>
   /** Copies a backup to a local path. The caller must verify the file. */
   fetch(name: string, path: string): Promise<void>
 }
@@ -68,12 +70,14 @@ export class BackupFolder implements BackupDestination {
     }
   }
 
-  async list(): Promise<StoredBackup[]> {
+  async list(onUnreadable?: (name: string) => void): Promise<StoredBackup[]> {
     const files = await this.#files()
     const found = files
       .filter((file) => file.endsWith(BACKUP_EXTENSION))
       .map((file) => file.slice(0, -BACKUP_EXTENSION.length))
     const all = await Promise.all(found.map((name) => this.#readHeader(name)))
+    for (const [i, name] of found.entries())
+      if (all[i] === null && existsSync(this.path(name))) onUnreadable?.(name)
     return all.filter((kept) => kept !== null)
   }
 

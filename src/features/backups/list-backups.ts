@@ -3,6 +3,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import type { Digest } from '../../core/base/ids.ts'
 import type { CheckedBackup } from './backup-file.ts'
 import { type BackupSeen, OCCASIONS, ONLY_SERVERS, outdatedBackups } from './core/schedule.ts'
+import type { UnreadableBackup } from './core/unreadable.ts'
 import type { BackupSource, StoredBackup } from './destination.ts'
 
 export interface ListedBackup extends Omit<CheckedBackup, 'about'> {
@@ -14,6 +15,8 @@ export interface BackupListing {
   /** The backups, newest first. */
   readonly backups: readonly ListedBackup[]
   readonly silent: readonly { readonly name: string; readonly why: string }[]
+  /** The backup files whose header cannot be read, and of which no location has a readable copy. */
+  readonly unreadable: readonly UnreadableBackup[]
 }
 
 const LIST_MS = 10_000
@@ -28,10 +31,11 @@ export async function listBackups(
 ): Promise<BackupListing> {
   const silent = forbidden.map(({ name }) => ({ name, why: ONLY_SERVERS }))
   const found = new Map<string, ListedBackup>()
+  const skipped: UnreadableBackup[] = []
   const lists = await Promise.all(
     sources.map(async (source) => {
       try {
-        return await withListTimeout(source.list())
+        return await withListTimeout(source.list((name) => skipped.push({ name, place: source.name })))
       } catch (error) {
         silent.push({ name: source.name, why: errorText(error) })
         return []
@@ -45,7 +49,9 @@ export async function listBackups(
       found.set(backup.id, { ...known, places: [...known.places, { name, verifiedAt }] })
     }
   }
-  return { backups: [...found.values()].sort((a, b) => b.about.at - a.about.at), silent }
+  const backups = [...found.values()].sort((a, b) => b.about.at - a.about.at)
+  const readable = new Set(backups.map(({ about }) => about.name))
+  return { backups, silent, unreadable: skipped.filter(({ name }) => !readable.has(name)) }
 }
 
 export const withListTimeout = <T>(answer: Promise<T>): Promise<T> => {

@@ -78,7 +78,7 @@ export class S3Destination implements BackupDestination {
     )
   }
 
-  list(): Promise<StoredBackup[]> {
+  list(onUnreadable?: (name: string) => void): Promise<StoredBackup[]> {
     return this.#withBucket(async (bucket) => {
       const { objects } = await this.#listAll(bucket, '')
       const notes = new Map(objects.map(({ key, at }) => [key, at]))
@@ -88,8 +88,10 @@ export class S3Destination implements BackupDestination {
         const name = object.key.slice(this.#at.prefix.length, -BACKUP_EXTENSION.length)
         if (!object.key.endsWith(BACKUP_EXTENSION) || !BACKUP_NAME.test(name)) continue
         const seen = await this.#readHeader(bucket, object)
+        if (seen === 'deleted') continue
         const verifiedAt = notes.get(`${object.key}${VERIFIED_EXTENSION}`) ?? null
         if (seen?.about.name === name) kept.push({ ...seen, verifiedAt })
+        else onUnreadable?.(name)
       }
       return kept
     })
@@ -217,7 +219,10 @@ export class S3Destination implements BackupDestination {
     throw new Error('the bucket has too many objects to list: use a dedicated prefix for the backups')
   }
 
-  async #readHeader(bucket: BucketClient, { key, size, tag }: BucketObject): Promise<CheckedBackup | null> {
+  async #readHeader(
+    bucket: BucketClient,
+    { key, size, tag }: BucketObject,
+  ): Promise<CheckedBackup | 'deleted' | null> {
     const known = this.#headers.get(`${key} ${tag}`)
     if (known !== undefined) return known
     try {
@@ -227,7 +232,8 @@ export class S3Destination implements BackupDestination {
       return seen
     } catch (error) {
       if (!(error instanceof BackupError) && !isRefusal(error)) throw error
-      if (isRefusal(error) && statusOf(error) !== 404) this.#unread.set(key, size)
+      if (statusOf(error) === 404) return 'deleted'
+      if (isRefusal(error)) this.#unread.set(key, size)
       return null
     }
   }

@@ -14,6 +14,7 @@ import { backupDocumentOf } from '../backups/backup-answers.ts'
 import { BackupError } from '../backups/backup-errors.ts'
 import type { Backups, RecoverableBackup } from '../backups/backups.ts'
 import { differingSettings, type Setup } from '../backups/core/setup.ts'
+import { unreadableText } from '../backups/core/unreadable.ts'
 import { setupOf } from '../backups/saved-settings.ts'
 import { missingSchema, type RecoveryPreview, type RecoveryRequest } from './api.ts'
 import { type MergeInputs, type Missing, mergeSettings } from './core/merge-settings.ts'
@@ -90,6 +91,7 @@ export async function prepareRecovery(
       saved?.archives.filter(({ sha256 }) => !lostImages.some((lost) => lost.sha256 === sha256)) ?? [],
     warnings: [
       ...(newer ? [`a newer backup of the same cluster exists: ${newer.about.name}`] : []),
+      ...(request.from === null ? listing.unreadable.map(unreadableText) : []),
       ...extraKeys.map((key) => `the key ${key} stays authorized, although the backup does not list it`),
     ],
   }

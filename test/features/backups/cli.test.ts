@@ -30,7 +30,7 @@ const BACKUP: ListedBackup = {
 describe('snapshot', () => {
   it('save says how large the backup is, and where', async () => {
     await lab().start()
-    lab().daemon.found = { backups: [BACKUP], silent: [] }
+    lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     const { code, stdout } = await run(at('save', 'first'))
     expect([code, stdout]).toEqual([
       0,
@@ -44,7 +44,7 @@ describe('snapshot', () => {
 
   it('save fails where a place did not get it, and says where it is and is not', async () => {
     await lab().start()
-    lab().daemon.found = { backups: [BACKUP], silent: [] }
+    lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     lab().daemon.missing = [{ name: '/mnt/usb', why: 'it is full', hint: 'make room there' }]
     const { code, stderr } = await run(at('save'))
     expect(code).toBe(1)
@@ -60,10 +60,15 @@ describe('snapshot', () => {
   it('list shows what is where, and names places that do not answer', async () => {
     await lab().start()
     expect((await run(at('list'))).stdout).toContain('no backups')
-    lab().daemon.found = { backups: [BACKUP], silent: [{ name: 'rack-2', why: 'no \u001b[31manswer' }] }
+    lab().daemon.found = {
+      backups: [BACKUP],
+      silent: [{ name: 'rack-2', why: 'no \u001b[31manswer' }],
+      unreadable: [{ name: 'second', place: '/mnt/usb' }],
+    }
     const { stdout } = await run(at('list'))
     expect(stdout).toMatch(/first +2 h ago +2\.1 MB +etcd 3\.4\.23 +60 s ago +rack-1, s3:/)
     expect(stdout).toContain('rack-2 does not answer: no answer')
+    expect(stdout).toContain('the backup second in /mnt/usb was skipped')
     expect(documentOf(await run(at('list', '--json')))).toMatchObject({
       backups: [{ at: '2026-01-02T01:05:00.000Z', places: [{ name: 'rack-1' }, { verifiedAt: null }] }],
       silent: [{ name: 'rack-2' }],
@@ -81,7 +86,7 @@ describe('snapshot', () => {
 
   it('restore says what would be lost, and orders nothing without a yes', async () => {
     await lab().start()
-    lab().daemon.found = { backups: [BACKUP], silent: [] }
+    lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     const declined = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
     expect(declined.code).toBe(1)
     expect(declined.stderr).toMatch(
@@ -100,7 +105,7 @@ describe('snapshot', () => {
     const manifest = (name: string, sum: string) => ({ name, url: null, sha256: sum.repeat(64) })
     const present = [manifest('shop', '1'), manifest('later', '3'), manifest('same', '4')]
     const manifests = [manifest('shop', '2'), manifest('till', '5'), manifest('same', '4')]
-    daemon.found = { backups: [BACKUP], silent: [] }
+    daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     daemon.takeover = { manifests, present, isKnown: true, remarks: ['the arguments differ'] }
     const { stderr } = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
     expect(stderr).toMatch(
@@ -119,7 +124,7 @@ describe('snapshot', () => {
   it('restore names the volumes that keep their data, and those that lose their claims', async () => {
     await lab().start()
     const { daemon } = lab()
-    daemon.found = { backups: [BACKUP], silent: [] }
+    daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
     const asked = async () =>
       (await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })).stderr
@@ -146,6 +151,7 @@ describe('snapshot', () => {
       daemon.found = {
         backups: [{ ...BACKUP, about: { ...BACKUP.about, kind: 'k3s', version: made } }],
         silent: [],
+        unreadable: [],
       }
       const distribution = { ...daemon.current.distribution, kind: 'k3s', version: running }
       daemon.current = { ...daemon.current, distribution }

@@ -2,21 +2,22 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { type BackupDestination, BackupFolder } from '../../../src/features/backups/destination.ts'
+import { listBackups } from '../../../src/features/backups/list-backups.ts'
 import { backupIn, temporary } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
 interface Ground {
   readonly place: BackupDestination
-  spoil(name: string): void
+  spoil(name: string, offset?: number): void
 }
 
 function folder(): Ground {
   const directory = join(temporary(), 'usb')
   mkdirSync(directory)
-  const spoil = (name: string): void => {
+  const spoil = (name: string, offset = 9_000): void => {
     const path = join(directory, `${name}.backup`)
     const bytes = readFileSync(path)
-    writeFileSync(path, bytes.fill((bytes[9_000] ?? 0) ^ 1, 9_000, 9_001))
+    writeFileSync(path, bytes.fill((bytes[offset] ?? 0) ^ 1, offset, offset + 1))
   }
   return { place: new BackupFolder('usb', directory, false), spoil }
 }
@@ -24,9 +25,9 @@ function folder(): Ground {
 async function s3(): Promise<Ground> {
   const { bucket, s3: place } = await bucketAt()
   bucket.page = 1
-  const spoil = (name: string): void => {
+  const spoil = (name: string, offset = 9_000): void => {
     const bytes = bucket.objects.get(`shop 12/${name}.backup`)?.bytes
-    bytes?.fill((bytes[9_000] ?? 0) ^ 1, 9_000, 9_001)
+    bytes?.fill((bytes[offset] ?? 0) ^ 1, offset, offset + 1)
   }
   return { place, spoil }
 }
@@ -50,6 +51,21 @@ describe.each([
     expect(readFileSync(back)).toEqual(readFileSync(backups[1]?.path ?? ''))
     await place.remove('first')
     expect((await place.list()).map(({ about }) => about.name)).toEqual(['second.one'])
+  })
+
+  it('reports a backup with a damaged header, unless another location has a readable copy', async () => {
+    const { place, spoil } = await make()
+    const { path, ...backup } = await backupIn(temporary())
+    await place.put(backup, path)
+    spoil('first', 0)
+    expect(await listBackups([place], [])).toEqual({
+      backups: [],
+      silent: [],
+      unreadable: [{ name: 'first', place: place.name }],
+    })
+    const other = folder().place
+    await other.put(backup, path)
+    expect((await listBackups([place, other], [])).unreadable).toEqual([])
   })
 
   it('gives back what a disk made of a backup, for whoever fetches it to find out', async () => {

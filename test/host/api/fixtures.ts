@@ -197,7 +197,7 @@ export class FakeDaemon implements DaemonView {
   onErrand: (said: GuardedCommandReport) => void = () => undefined
   errandAnswers: CommandAnswer[] = []
   readonly backupsAsked: (string | null)[] = []
-  found: BackupListing = { backups: [], silent: [] }
+  found: BackupListing = { backups: [], silent: [], unreadable: [] }
   takeover: Takeover | null = null
   missing: { name: string; why: string; hint: string }[] = []
   readonly backups: Parameters<typeof backupRoutes>[0] = {

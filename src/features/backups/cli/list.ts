@@ -15,13 +15,14 @@ import { ageText } from '../../../host/api/status-text.ts'
 import type { BackupDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'
 import { ONLY_SERVERS } from '../core/schedule.ts'
+import { unreadableText } from '../core/unreadable.ts'
 
 const HELP = `
 The \`verified\` column shows when a copy was last read back and checked. Unreachable servers and backup destinations
 are listed below the table, and under "silent" in the JSON output.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"apiVersion", "backups": […],
-"silent": […]}.`
+"silent": […], "unreadable": [{"name", "place"}]}.`
 
 export function addSnapshotList(snapshot: Command, context: Context): void {
   withSocket(withJson(snapshot.command('list')))
@@ -52,6 +53,7 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
       ),
     )
   for (const { name, why } of silent) context.print(plain(`${name} does not answer: ${why}`))
+  for (const file of found.unreadable ?? []) context.print(plain(unreadableText(file)))
 }
 
 function row(
