@@ -7,8 +7,22 @@ import { eventually, type Shop, SITES, type Site, TRAEFIK } from './shop.ts'
 
 export type Say = Bench['say']
 
+/** The client sends five requests per second. */
+const REQUEST_INTERVAL_S = 0.2
+
 /** Seconds from the fault to the start of the last request that failed. */
-export function outageOf(shop: Shop, site: Site, from: number, say: Say): number {
+export const outageOf = (shop: Shop, site: Site, from: number, say: Say): number =>
+  reportOutages(shop, site, from, say).at(-1)?.last ?? 0
+
+/** The summed length of all outages in seconds, for an operation during most of which the app keeps running. */
+export const totalOutageOf = (shop: Shop, site: Site, from: number, say: Say): number =>
+  reportOutages(shop, site, from, say).reduce(
+    (sum, { first, last }) => sum + last - first + REQUEST_INTERVAL_S,
+    0,
+  )
+
+/** Prints and returns the periods in which requests failed, in seconds since `from`. */
+function reportOutages(shop: Shop, site: Site, from: number, say: Say): { first: number; last: number }[] {
   const spells: { first: number; last: number; count: number; failure: string | null }[] = []
   for (const { at, failure } of shop.failuresSince(site, from).sort((a, b) => a.at - b.at)) {
     const spell = spells.at(-1)
@@ -22,7 +36,7 @@ export function outageOf(shop: Shop, site: Site, from: number, say: Say): number
     ({ first, last, count, failure }) => `${second(first)}–${second(last)} s, ${count} × ${failure}`,
   )
   say(`  ${site}: ${words.slice(-8).join('; ').replaceAll('\n', '') || 'none failed'}`)
-  return second(spells.at(-1)?.last ?? from)
+  return spells.map(({ first, last }) => ({ first: second(first), last: second(last) }))
 }
 
 /** @param read gives a line for each row */

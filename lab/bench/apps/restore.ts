@@ -1,7 +1,7 @@
 /** Measures the backup, restore and move of a volume with incompressible data. */
 import { callsDuring } from '../../volumes/calls-by-name.ts'
 import { type Figure, inSeconds } from '../figure.ts'
-import { outageOf, type Say } from './outage.ts'
+import { outageOf, type Say, totalOutageOf } from './outage.ts'
 import type { Shop } from './shop.ts'
 
 const FILL =
@@ -48,8 +48,7 @@ export async function saveAndMove(shop: Shop, say: Say): Promise<Figure[]> {
   const movedFrom = Date.now()
   say(await shop.muster('volume', 'move', 'till', '--yes'))
   await shop.untilWell()
-  const downFrom = Math.min(Date.now(), ...shop.failuresSince('till', movedFrom).map(({ at }) => at))
-  const downtime = outageOf(shop, 'till', downFrom, say)
+  const downtime = totalOutageOf(shop, 'till', movedFrom, say)
   if ((await inTill(shop, `${CHECKSUM}; busybox rm photo-*`)) !== checksum)
     throw new Error('the moved files differ')
   return [
