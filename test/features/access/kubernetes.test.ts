@@ -15,7 +15,8 @@ import { meshOnlyCluster } from '../../../src/host/distribution/datastore-proble
 import { NOW } from '../../cli/run.ts'
 import { type Site, startSite } from './site.ts'
 
-const BINDINGS = '/apis/rbac.authorization.k8s.io/v1/clusterrolebindings'
+const RBAC = '/apis/rbac.authorization.k8s.io/v1'
+const BINDINGS = `${RBAC}/clusterrolebindings`
 const MAIN = join(import.meta.dirname, '../../../src/main.ts')
 const MINUTE = 60_000
 
@@ -31,7 +32,7 @@ async function credentialOf(site: Site, context: string) {
 
 it.each([
   ['operator', 'cluster-admin'],
-  ['reader', 'view'],
+  ['reader', 'muster:view-without-logs'],
 ] as const)('the %s gets a one-hour certificate for the role %s', async (role, clusterRole) => {
   const site = await startSite()
   const before = Date.now() - 1_000
@@ -47,6 +48,26 @@ it.each([
   expect([...site.objects.values()]).toMatchObject([
     { roleRef: { name: clusterRole }, subjects: [{ kind: 'Group', name: group }] },
   ])
+})
+
+it('a reader may read pod logs only outside kube-system, and nowhere once the binding has no subjects', async () => {
+  const site = await startSite()
+  const items = ['kube-system', 'shop'].map((name) => ({ metadata: { name } }))
+  site.objects.set('/api/v1/namespaces?fieldSelector=status.phase=Active', { items })
+  site.objects.set(`${RBAC}/clusterroles/view`, {
+    rules: [{ verbs: ['get'], resources: ['pods', 'pods/log'] }],
+  })
+  const bindings = () => [...site.objects.keys()].filter((path) => path.includes('/rolebindings/'))
+  site.objects.set(`${BINDINGS}/muster:readers`, { roleRef: { name: 'muster:view-without-logs' } })
+  await credentialOf(site, 'reader')
+  expect(bindings()).toEqual([])
+  site.objects.delete(`${BINDINGS}/muster:readers`)
+  await credentialOf(site, 'reader')
+  expect(bindings()).toEqual([`${RBAC}/namespaces/shop/rolebindings/muster:readers`])
+  expect([...site.objects.values()]).toContainEqual({
+    metadata: { name: 'muster:view-without-logs' },
+    rules: [{ verbs: ['get'], resources: ['pods'] }],
+  })
 })
 
 it('keeps an edited binding, issues certificates while the local API server is down, and refuses a removed key', async () => {
