@@ -107,7 +107,7 @@ muster:
     images: []
     # Kubernetes manifests to apply when the cluster forms. Each entry is a URL with a checksum, a local file, or inline
     # content. `muster app apply FILE` updates a manifest later, without a restart. An entry can also be a Helm chart,
-    # with a .tgz `file` or with `chart`, `repo` and `version`, and optionally with `namespace` and `values`.
+    # with a .tgz `file` or `url`, or with `chart`, `repo` and `version`, and optionally with `namespace` and `values`.
     # manifests: [{url: "https://get.example/shop.yaml", checksum: "64 hexadecimal digits"}, {file: shop.yaml}, {name: shop, content: "apiVersion: …"}]
 
     # Extra k3s arguments and environment variables for servers. With replace_args or replace_env, they replace muster's

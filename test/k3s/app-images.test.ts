@@ -61,6 +61,10 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
       hosts: 3,
       expect: 1,
       ownDirectories,
+      settings: {
+        args: ['--kubelet-arg=fail-cgroupv1=false'],
+        agent: { args: ['--kubelet-arg=fail-cgroupv1=false'] },
+      },
       more: { remote: {} },
     })
     ;[server, later] = [cluster.host(1), cluster.host(2)]

@@ -4,12 +4,14 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
+import type { ExecResult } from '../../lab/machines/host.ts'
 import { CONFIG_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { type Cluster, createCluster, startAll } from '../lab/cluster.ts'
 import { serversOf } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
 import { describeNeeds, testedK3s } from './tested-program.ts'
+import { hook, writeChart } from './till-chart.ts'
 import { succeeds } from './volume-checks.ts'
 
 const SHOP = EXAMPLE_APP.replaceAll(', namespace: default', '').replace('replicas: 3', 'replicas: 1')
@@ -40,6 +42,8 @@ spec: {storageClassName: ${storageClass}, accessModes: [ReadWriteOnce], resource
 
 describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
   let cluster: Cluster
+  /** The installation of a chart whose hook hangs. It takes five minutes, so it runs while the other tests do. */
+  let hanging: Promise<ExecResult>
 
   const options = { env: { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }, timeoutMs: 2 * PATIENCE_MS }
   const laptop = (line: string) => cluster.host(2).muster(line.split(' '), options)
@@ -69,6 +73,12 @@ describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
       server(`operator add ${await succeeds(laptop(`operator new ${DISK_PATH}/key.pem`))} --yes`),
     )
     await succeeds(laptop(`context add shop ${cluster.host(1).address} --key ${DISK_PATH}/key.pem --yes`))
+    const shared = join(cluster.lab.directory, 'shared')
+    writeChart(join(shared, 'hung'), 'hung', '1.0.0', {
+      'values.yaml': 'migration: busybox sleep 1d',
+      'templates/hook.yaml': hook('hung', 'pre-install,pre-upgrade'),
+    })
+    await execa('tar', ['-czf', 'hung.tgz', 'hung'], { cwd: shared })
   })
   afterAll(() => cluster?.lab.destroy())
 
@@ -90,6 +100,7 @@ describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
     const { urls } = JSON.parse(
       await succeeds(laptop(`--cluster shop app apply ${path}.tgz -n till --wait --json`)),
     )
+    hanging = server(`app apply ${SHARED_PATH}/hung.tgz -n hung`)
     expect(await Promise.all(urls.map(get))).toEqual(['open'])
   })
 
@@ -138,5 +149,17 @@ spec: {restartPolicy: Never, containers: [{name: migrate, image: "localhost:1/mi
     expect(await succeeds(laptop('--cluster shop app list'))).toMatch(
       /^shop +applied +\w+ +no +http.*cannot pull/m,
     )
+  })
+
+  it('does not show the old error when a refused manifest is applied again after a fix', async () => {
+    const text = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: hours, namespace: late}\n'
+    const line = `app apply ${cluster.lab.share('hours.yaml', text)}`
+    for (let attempt = 0; attempt < 2; attempt++)
+      expect((await server(line)).stderr).toContain('namespaces "late" not found')
+    await succeeds(server(`${line} --namespace late`))
+  })
+
+  it('shows Helm’s error about a hook that hangs, with the default timeout', async () => {
+    expect((await hanging).stderr).toMatch(/Helm cannot deploy hung: .*pre-install/s)
   })
 })

@@ -28,7 +28,11 @@ const MENU = {
   'templates/menu.yaml':
     'apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {{ .Release.Name }}\ndata:\n  dish: {{ .Values.dish }}\n',
 }
-const env = { HOME: DISK_PATH, PATH: `${dirname(HELM)}:/usr/bin`, KUBECONFIG: '/etc/rancher/k3s/k3s.yaml' }
+const env = {
+  HOME: DISK_PATH,
+  PATH: `${DISK_PATH}:${dirname(HELM)}:/usr/bin`,
+  KUBECONFIG: '/etc/rancher/k3s/k3s.yaml',
+}
 
 let lab: Lab
 let server: LabHost
@@ -52,7 +56,7 @@ async function muster(line: string, host = server): Promise<ExecResult> {
     env: host === laptop ? env : {},
     timeoutMs: TIMEOUT_MS,
   })
-  process.stderr.write(`${host.name}$ muster ${line}\n${result.stderr}\n${result.stdout}\n`)
+  process.stderr.write(`${host.name}$ muster ${line}\n${result.stderr}\n${result.stdout.slice(0, 2_000)}\n`)
   return result
 }
 const app = (line: string) => muster(`--cluster shop app ${line}`, laptop)
@@ -94,6 +98,14 @@ async function setUp(): Promise<void> {
   await supplyAddOns(lab, testedK3s.images ?? '')
   server = lab.hosts[0] ?? expect.fail()
   laptop = await lab.addHost()
+  await outputOf(
+    laptop.exec([
+      'ln',
+      '-s',
+      fileIn(process.env, 'KUBECTL_BIN') ?? testedK3s.binary ?? '',
+      `${DISK_PATH}/kubectl`,
+    ]),
+  )
   await publish('menu', '1.0.0', { ...MENU, 'photo.bin': randomBytes(700 * 1024) })
   for (const version of ['1.0.0', '1.1.0', '1.2.0']) await publish('till', version, TILL_FILES)
   await execa(HELM, ['repo', 'index', shared()])
@@ -175,6 +187,17 @@ else
       expect(seen.join()).not.toContain(LICENCE)
     })
 
+    it('lets readers list all pods and read the app’s log, but not the log of the Helm job', async () => {
+      const reader = (line: string) => muster(`--cluster reader kubectl ${line}`, laptop)
+      const log = '-n kube-system logs job/helm-install-till'
+      await expect.poll(() => kubectl(log), SOON).toContain(LICENCE)
+      await expect.poll(() => reader(log), SOON).toMatchObject(failure(1, /cannot get resource "pods\/log"/))
+      await outputOf(reader('-n shop logs deployment/till'))
+      const objects = await outputOf(reader('get all,configmaps,events -A -o yaml'))
+      expect(objects).toContain('helm-install-till')
+      for (const form of [LICENCE, btoa(`reject: ${LICENCE}`)]) expect(objects).not.toContain(form)
+    })
+
     it('repeats an attempt that failed without creating a revision', async () => {
       const job = () => kubectl('-n kube-system get job helm-install-till -o jsonpath={.metadata.uid}')
       const first = await job()
@@ -237,19 +260,20 @@ else
       await expectVersion('1.4.0')
     })
 
-    it('deletes the log of a successful Helm job', async () => {
-      await expect
-        .poll(() => kubectl('-n kube-system get pods -o name'), SOON)
-        .not.toContain('helm-install-till')
-    })
-
     it('does not count a retry that skipped a failed installation hook as a success', async () => {
-      await publish('seed', '1.0.0', { 'templates/seed.yaml': hook('seed', 'post-install') })
+      await publish('seed', '1.0.0', { 'templates/seed.yaml': hook('seed', 'post-install,pre-delete') })
       expect(
         (await muster(`app apply ${SHARED_PATH}/seed-1.0.0.tgz ${values('migration: exit 1')}`)).exitCode,
       ).toBe(1)
       await expect.poll(() => helm('status seed'), SOON).toContain('STATUS: deployed')
       expect(await outputOf(muster('app list'))).toMatch(/seed +refused.*does not repeat its hooks/)
+    })
+
+    it('fails each removal for as long as a hook keeps Helm from uninstalling the release', async () => {
+      for (let attempt = 0; attempt < 2; attempt++)
+        expect(await muster('app remove seed --yes')).toMatchObject(failure(1, /could not uninstall/))
+      await helm('uninstall seed --no-hooks')
+      expect(await outputOf(muster('app remove seed --yes'))).toBe('seed is removed')
     })
 
     it('stays applied under the previous release, through which no chart can be changed', async () => {

@@ -1,5 +1,14 @@
 /** Reads the entries of `muster.distribution.manifests` that are Helm charts. */
-import { chartError, chartManifest, EXACT_VERSION, isGzip, NEEDS_K3S } from '../manifest/chart-manifest.ts'
+import {
+  CHART_ARCHIVE,
+  type ChartDownload,
+  chartError,
+  chartManifest,
+  EXACT_VERSION,
+  isGzip,
+  NEEDS_K3S,
+  STATIC_CHARTS,
+} from '../manifest/chart-manifest.ts'
 import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
 
 const CHART_KEYS = ['chart', 'repo', 'version', 'namespace', 'values'] as const
@@ -8,16 +17,16 @@ type Entry = Readonly<
 >
 
 export const isChartEntry = (entry: Entry): boolean =>
-  CHART_KEYS.some((key) => entry[key] !== undefined) || (entry.file ?? entry.url ?? '').endsWith('.tgz')
+  CHART_KEYS.some((key) => entry[key] !== undefined) || CHART_ARCHIVE.test(entry.file ?? entry.url ?? '')
 
 /**
  * Builds the manifest for a Helm chart that the configuration lists, or returns an error. `archive` is the content of
- * the chart's local file, if it has one.
+ * the chart's local file, the URL and checksum of its archive, or null for a chart in a repository or registry.
  */
 export function readChartEntry(
   name: string,
   { chart = '', repo, version = '', namespace = 'default', values, checksum }: Entry,
-  archive: Uint8Array | null,
+  archive: Uint8Array | ChartDownload | null,
   kind: 'k3s' | 'k0s',
 ): string | ManifestIssue {
   if (kind === 'k0s') return NEEDS_K3S
@@ -26,22 +35,29 @@ export function readChartEntry(
       message: 'this Helm chart has the same name as one of k3s’ own charts',
       hint: 'give the entry a different name, such as `name: ingress`',
     }
+  const [bytes, download] =
+    archive instanceof Uint8Array ? [archive, undefined] : [null, archive ?? undefined]
   const isValid =
     archive === null
       ? repo === undefined
         ? /^oci:\/\/[\w.:/-]+$/.test(chart)
         : repo.startsWith('https://') && /^\w[\w.-]*$/.test(chart)
-      : isGzip(archive) && repo === undefined && version === ''
-  if (!isValid || checksum !== undefined)
+      : (bytes === null ? CHART_ARCHIVE.test(download?.url ?? '') : isGzip(bytes)) &&
+        repo === undefined &&
+        version === ''
+  if (!isValid || (checksum !== undefined && download === undefined))
     return {
       message: 'this is not a valid entry for a Helm chart',
-      hint: 'write {file: CHART.tgz}, {chart: oci://…, version: …}, or {chart: NAME, repo: https://…, version: …}; only these entries can have values and a namespace',
+      hint: 'write {file: CHART.tgz}, {url: https://…/CHART.tgz, checksum: …}, {chart: oci://…, version: …}, or {chart: NAME, repo: https://…, version: …}; only these entries can have values and a namespace',
     }
   if (archive === null && !EXACT_VERSION.test(version))
     return {
       message: 'this Helm chart entry has no exact chart version',
       hint: 'add a version such as 1.5.0',
     }
-  const given = { source: archive ?? { chart, repo, version }, values: values === undefined ? [] : [values] }
+  // k3s' Helm job replaces %{KUBERNETES_API}% with the address of the Kubernetes API.
+  const served = download && `https://%{KUBERNETES_API}%/${STATIC_CHARTS}/${download.sha256}.tgz`
+  const source = bytes ?? { chart: served ?? chart, repo, version }
+  const given = { source, download, values: values === undefined ? [] : [values] }
   return chartError(given) ?? chartManifest(name, namespace, given)
 }

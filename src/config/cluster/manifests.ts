@@ -4,6 +4,7 @@ import { basename, isAbsolute } from 'node:path'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import { type ConfigLocation, shown } from '../config-error.ts'
+import type { ChartDownload } from '../manifest/chart-manifest.ts'
 import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
 import { besideFile, readBytes } from '../reading/config-files.ts'
@@ -16,8 +17,12 @@ export interface LocalManifest {
   readonly name: string
   readonly sha256: string
   readonly text: string
-  /** Set if the manifest installs a Helm chart. `isRemote` is true if the cluster must download the chart. */
-  readonly chart?: { readonly namespace: string; readonly isRemote: boolean }
+  /** Set if the manifest installs a Helm chart. `isRemote` is true if Helm pulls it from a repository or registry. */
+  readonly chart?: {
+    readonly namespace: string
+    readonly isRemote: boolean
+    readonly download: ChartDownload | null
+  }
 }
 
 type Manifests = NonNullable<KubernetesSettings['manifests']>
@@ -49,10 +54,22 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
         'use a name that contains letters, such as shop',
       )
     const at = muster.place(`distribution.manifests.${index}.checksum`)
+    let download: ChartDownload | null = null
+    if (path === undefined && content === undefined) {
+      if (checksum === undefined)
+        return refuse(
+          'this download has no checksum, which muster needs to verify the file',
+          'add a checksum key with the SHA-256 of the file',
+        )
+      const sha256 = readChecksum(checksum, called, at, errors)
+      if (sha256 === null) return []
+      if (!isChartEntry(item)) return [{ name: kept, url: url ?? null, sha256 }]
+      if (url !== undefined) download = { url, sha256 }
+    }
     if (isChartEntry(item)) {
       const archive = file === undefined ? undefined : fromFile(file, place, inputs)
       if (archive === null) return []
-      const text = readChartEntry(kept, item, archive?.bytes ?? null, kind)
+      const text = readChartEntry(kept, item, archive?.bytes ?? download, kind)
       if (typeof text !== 'string') {
         bootstrapErrors.push({ ...place, ...text })
         return []
@@ -62,18 +79,9 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
         name: kept,
         sha256,
         text,
-        chart: { namespace: item.namespace ?? 'default', isRemote: archive === undefined },
+        chart: { namespace: item.namespace ?? 'default', isRemote: chart !== undefined, download },
       })
       return [{ name: kept, url: null, sha256 }]
-    }
-    if (file === undefined && content === undefined) {
-      if (checksum === undefined)
-        return refuse(
-          'this download has no checksum, which muster needs to verify the file',
-          'add a checksum key with the SHA-256 of the file',
-        )
-      const sha256 = readChecksum(checksum, called, at, errors)
-      return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
     }
     // A missing manifest file is fatal only when forming a new cluster. Existing members use the copy stored in the
     // cluster.
@@ -127,7 +135,7 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
 export const manifestName = (name: string): string =>
   name
     .replace(/\.(ya?ml|json)$/i, '')
-    .replace(/(-v?\d+\.\d+\.\d+.*)?\.tgz$/, '')
+    .replace(/(-v?\d+\.\d+\.\d+.*)?\.(tgz|tar\.gz)$/, '')
     .toLowerCase()
     .replace(/[^a-z0-9]+/g, '-')
     .slice(0, NAME_MAX)

@@ -7,6 +7,11 @@ import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
 /** The annotation that marks muster's HelmCharts. Its value identifies the chart together with its values. */
 export const CHART_DIGEST = 'muster.dev/chart-digest'
 export const CHART_ATTEMPT = 'muster.dev/chart-attempt'
+/** The annotation of a HelmChart whose archive the servers must fetch. Its value is a ChartDownload as JSON. */
+export const CHART_DOWNLOAD = 'muster.dev/chart-download'
+/** The location of fetched chart archives, both in k3s' server directory and in URLs on the Kubernetes API port. */
+export const STATIC_CHARTS = 'static/muster-charts'
+export const CHART_ARCHIVE = /\.(tgz|tar\.gz)(\?.*)?$/
 /** The size limit of a Helm chart archive. k3s stores it base64-encoded in a ConfigMap, which holds at most 1 MiB. */
 const CHART_BYTES_MAX = 768 * 1024
 const VALUES_BYTES_MAX = 512 * 1024
@@ -25,8 +30,15 @@ export interface ChartReference {
   readonly plainHTTP?: boolean | undefined
 }
 
+export interface ChartDownload {
+  readonly url: string
+  readonly sha256: string
+}
+
 export interface Chart {
   readonly source: Uint8Array | ChartReference
+  /** The archive that the servers must fetch, if `source` refers to a file in STATIC_CHARTS. */
+  readonly download?: ChartDownload | undefined
   /** The contents of the Helm values files. Later files take precedence. */
   readonly values: readonly string[]
   /** How long Helm waits for a hook, as a Go duration. */
@@ -65,7 +77,7 @@ export function chartError({ source, values }: Chart): ManifestIssue | null {
 export function chartManifest(
   name: string,
   namespace: string,
-  { source, values, timeout }: Chart,
+  { source, download, values, timeout }: Chart,
   attempt = '',
 ): string {
   const chart =
@@ -86,7 +98,11 @@ export function chartManifest(
       metadata: {
         name,
         namespace: 'kube-system',
-        annotations: { [CHART_DIGEST]: digest, [CHART_ATTEMPT]: attempt },
+        annotations: {
+          [CHART_DIGEST]: digest,
+          [CHART_ATTEMPT]: attempt,
+          [CHART_DOWNLOAD]: JSON.stringify(download),
+        },
       },
       spec: {
         targetNamespace: namespace,

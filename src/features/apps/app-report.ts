@@ -68,6 +68,8 @@ export const releaseReportSchema = z.object({
   /** Whether a HelmChartConfig replaces the failure policy. */
   isPolicyOverridden: z.boolean(),
   namespace: label,
+  /** The namespace in which the release still exists after a failed `helm uninstall`, or null. */
+  orphanNamespace: label.nullable(),
   attempt: z.string(),
   isDeployed: z.boolean(),
   error: z.string().nullable(),

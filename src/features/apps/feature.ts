@@ -12,6 +12,7 @@ import { handleCall } from '../../host/net/rpc/call.ts'
 import { platformArchitecture } from '../../host/os/images/oci.ts'
 import { APP_ROUTES, CHART_ROUTES } from './api.ts'
 import { type Apps, startApps } from './apps.ts'
+import { chartSupplier } from './charts/archives.ts'
 import { IMAGES_CALL, imageReports } from './image-reports.ts'
 import { AppImages } from './images/app-images.ts'
 import { localContainerd } from './images/containerd.ts'
@@ -24,6 +25,7 @@ export function appsFeature(context: FeatureContext): Feature {
     ...context,
     readObjects: manifestObjects,
     find: context.content.find,
+    supplyChart: chartSupplier(context.content, context.clock, dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s),
     placeOf: (kind, name) => ({
       path: manifestPath(manifestDirectory(kind, dataDirectory), name),
       owner: ownerOf(name),

@@ -9,6 +9,7 @@ import { ChecksumCache } from '../../host/distribution/kubernetes/program/fetch.
 import type { AppObject, AppState, Stray } from './app-report.ts'
 import { HELM_FAILED } from './app-report.ts'
 import type { ManifestCheck, ReadApplier } from './applier.ts'
+import type { SupplyChart } from './charts/archives.ts'
 import { chartProgress } from './charts/helm-job.ts'
 import { dataObjects, readHelmChart, releaseObjects } from './charts/release.ts'
 import { readStack } from './k0s-stacks.ts'
@@ -28,6 +29,7 @@ export interface ReadBackOptions {
   find(sha256: string): Promise<string | null>
   /** Returns the path at which k3s or k0s reads the manifest, and the name of its Addon or stack. */
   placeOf(kind: KubernetesKind, name: string): { readonly path: string; readonly owner: string }
+  readonly supplyChart: SupplyChart
   readonly clock: Clock
 }
 
@@ -130,14 +132,11 @@ export class ReadBack {
     return this.#tracked.find((each) => each.name === name)?.helmError ?? null
   }
 
-  /**
-   * Requests that an app's manifest is applied again, and marks the app as pending. This does nothing if Kubernetes has
-   * rejected the manifest, because rejected manifests are retried automatically.
-   */
+  /** Requests that an app's manifest is applied again. The app is pending until the new attempt has a result. */
   applyAgain({ name, sha256 }: PlannedManifest): void {
     const app = this.#tracked.find((each) => each.name === name && each.sha256 === sha256)
-    if (app === undefined || app.verdict.state === 'refused') return
-    app.verdict = { ...app.verdict, state: 'pending' }
+    if (app === undefined) return
+    app.verdict = { state: 'pending', reason: null }
     app.isWantedAgain = true
     app.dueAt = app.touchedAt = Number.NEGATIVE_INFINITY
   }
@@ -200,6 +199,7 @@ export class ReadBack {
       if (kind === 'k3s') await forgetAddon(server.api, owner, sha256)
       await touch()
       app.isWantedAgain = false
+      app.missingSince = app.stalled = null
     }
     const check: ManifestCheck = {
       ...server,
@@ -241,12 +241,16 @@ export class ReadBack {
   async #checkChart(app: Tracked, check: ManifestCheck): Promise<Tracked['verdict'] | null> {
     const chart = await readHelmChart(check.api, app.name)
     if (chart?.digest === undefined) return null
+    const noArchive = chart.download && this.#options.supplyChart(chart.download)
     const progress = await chartProgress(chart, check)
+    // A hook may run for longer than PENDING_MAX_MS, so that timeout does not apply while Helm is running.
+    if (progress.kind === 'pending' && progress.isRunning) app.missingSince = null
     const state = progress.kind === 'deployed' ? 'applied' : 'refused'
     if (progress.kind !== 'pending') {
       if (app.verdict.state !== state) await dataObjects(check.api, chart, true)
       app.helmError = progress.kind === 'failed' ? progress.message : null
-    } else if (app.helmError === null) return { state: 'pending', reason: printableText(progress.reason) }
+    } else if (app.helmError === null)
+      return { state: 'pending', reason: printableText(noArchive ?? progress.reason) }
     return state === 'applied' ? null : { state, reason: HELM_FAILED }
   }
 

@@ -1,18 +1,20 @@
 import { randomBytes } from 'node:crypto'
-import { writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { packTar } from 'modern-tar'
-import { beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { takeManifests } from '../../../src/config/image/disk-manifests.ts'
 import { chartManifest } from '../../../src/config/manifest/chart-manifest.ts'
 import { readManifest, valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { CHART_ROUTES } from '../../../src/features/apps/api.ts'
 import type { ReleaseReport } from '../../../src/features/apps/app-report.ts'
+import { chartSupplier } from '../../../src/features/apps/charts/archives.ts'
 import { chartProgress } from '../../../src/features/apps/charts/helm-job.ts'
 import { CONFIG_HASH } from '../../../src/features/apps/charts/release.ts'
 import { PERMISSIONS } from '../../../src/host/api/remote-access.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { useDaemon } from '../../cli/daemon.ts'
@@ -45,6 +47,7 @@ describe('muster app apply without Helm', () => {
       isSupported: true,
       isNameTaken: false,
       namespace: 'shop',
+      orphanNamespace: null,
       attempt: '',
       isDeployed: true,
       error: null,
@@ -178,11 +181,30 @@ describe('a chart in a cloud-config', () => {
     ['{chart: "oci://registry.example/till"}', 'k3s', 'no exact chart version'],
     ['{chart: "oci://registry.example/traefik", version: 1.5.0}', 'k3s', 'own charts'],
     ['{chart: till, version: 1.5.0}', 'k3s', 'not a valid entry'],
-    ['"https://charts.example/till-1.5.0.tgz"', 'k3s', 'not a valid entry'],
+    ['"https://charts.example/till-1.5.0.tgz"', 'k3s', 'has no checksum'],
+    [
+      `{url: "https://charts.example/till.yaml", checksum: ${'a'.repeat(64)}, values: "a: 1"}`,
+      'k3s',
+      'not a valid entry',
+    ],
     ['{chart: "oci://registry.example/till", version: 1.5.0}', 'k0s', 'only with k3s'],
   ] as const)('%s is refused with %s', ([entry, kind, message]) => {
     expect(errorsOf(config(entry, kind))[0]?.message).toContain(message)
   })
+})
+
+it('a server reports a missing chart archive, and serves it once a bundle has brought it', async () => {
+  const { directory } = lab()
+  const ensure = vi.fn(async () => file('stored', ARCHIVE)).mockRejectedValueOnce(new Error('no route'))
+  const download = { url: 'https://charts.example/till.tgz', sha256: sha256Hex(ARCHIVE) }
+  const adoptLocal = async () => ({ ...download, name: 'till', size: null })
+  let now = 0
+  const supply = chartSupplier({ ensure, adoptLocal }, { ...SYSTEM_CLOCK, monotonic: () => now }, directory)
+  await expect.poll(() => supply(download)).toBe('no route')
+  expect(ensure).toHaveBeenCalledOnce()
+  now = 60_000
+  await expect.poll(() => supply(download)).toBeNull()
+  expect(readFileSync(join(directory, `server/static/muster-charts/${download.sha256}.tgz`))).toEqual(ARCHIVE)
 })
 
 describe('the progress of a chart', () => {
@@ -210,7 +232,15 @@ describe('the progress of a chart', () => {
         return JSON.stringify({ metadata: { name: 'job', annotations }, spec: { suspend, template } })
       return JSON.stringify({ items: path.includes('/secrets') ? secrets : [{ metadata: { name: 'pod' } }] })
     }
-    const chart = { name: 'till', namespace: 'shop', digest: 'd2', attempt: '', owner: '', isDeleted: false }
+    const chart = {
+      name: 'till',
+      namespace: 'shop',
+      digest: 'd2',
+      attempt: '',
+      download: undefined,
+      owner: '',
+      isDeleted: false,
+    }
     return {
       ...(await chartProgress(chart, { api: { request }, isLeader: true, stalledMs: () => stalledMs })),
       patches,
@@ -237,6 +267,12 @@ describe('the progress of a chart', () => {
     expect(await check([], { log: `${log}Error: schema:\n- port\n+ exit\n` })).toMatchObject({
       message: 'schema:\n- port',
     })
+  })
+
+  it('waits if a server has not fetched the chart archive yet', async () => {
+    const log =
+      '+ helm install till\nError: failed to fetch https://10.43.0.1/static/muster-charts/ab.tgz : 404 Not Found'
+    expect((await check([], { log })).kind).toBe('pending')
   })
 
   it('suspends a Job once after three failures, and resumes it after ten minutes', async () => {

@@ -133,7 +133,7 @@ describe('muster app apply', () => {
     expect([code, stderr]).toEqual([1, expect.stringContaining(words)])
   })
 
-  it('suggests --namespace for a missing namespace, and then waits for the next attempt', async () => {
+  it('suggests --namespace for a missing namespace, and then applies the manifest again', async () => {
     const { daemon } = lab()
     const words = ['apply', fileWith('shop.yaml', HOURS)]
     becomes('refused', 'namespaces "shop" not found')
@@ -151,11 +151,11 @@ describe('muster app apply', () => {
     await lab().stop()
     await lab().start()
     expect((await app([...words, '-n', 'shop'])).stderr).toContain('does not run the Kubernetes API')
-    const stderr = new Screen()
-    const ran = app([...words, '-n', 'shop'], { stderr })
-    await expect.poll(() => stderr.text).toContain('not yet')
-    daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS) }]
-    expect((await ran).code).toBe(0)
+    daemon.applyAgain = async () => {
+      daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS) }]
+      return true
+    }
+    expect((await app([...words, '-n', 'shop'])).code).toBe(0)
   })
 
   it('asks if no server can tell what the app has', async () => {

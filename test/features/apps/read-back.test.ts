@@ -38,13 +38,15 @@ function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<s
     ...{
       readObjects: manifestObjects,
       find: async () => path,
-      clock: { ...SYSTEM_CLOCK, monotonic: () => now },
+      clock: { ...SYSTEM_CLOCK, monotonic: () => now, now: () => WRITTEN.getTime() + now + 1_000 },
     },
+    supplyChart: () => null,
     placeOf: () => ({ path, owner: 'shop' }),
   })
   readBack.follow([{ name: 'shop', sha256: createHash('sha256').update(text).digest('hex') }])
   return {
     answers,
+    applyAgain: () => readBack.applyAgain(readBack.states()[0] ?? expect.fail()),
     strays: () => readBack.straysOf('shop', kind, { request }),
     isTouched: () => statSync(path).mtimeMs > WRITTEN.getTime() + 1,
     async at(seconds: number) {
@@ -66,6 +68,13 @@ describe('with k3s', () => {
 
   it('a failure counts if this server began the try after the file was written', async () => {
     expect(await serverWith('k3s', MAP, tried('03:00:01', '03:00:01')).at(0)).toEqual(['refused', 'no'])
+  })
+
+  it('a failure no longer counts once the manifest is applied again', async () => {
+    const server = serverWith('k3s', MAP, tried('03:00:01', '03:00:01'))
+    await server.at(0)
+    server.applyAgain()
+    expect(await server.at(3_600)).toEqual(['pending', null])
   })
 
   it.for([

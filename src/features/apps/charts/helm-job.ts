@@ -3,6 +3,7 @@
  * status shows success, because the Job also completes after a failed upgrade.
  */
 import * as z from 'zod'
+import { STATIC_CHARTS } from '../../../config/manifest/chart-manifest.ts'
 import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
 import {
   listObjects,
@@ -30,7 +31,8 @@ import {
 
 export type ChartProgress =
   | { readonly kind: 'deployed' }
-  | { readonly kind: 'pending'; readonly reason: string }
+  /** `isRunning` means that Helm is deploying a revision, and will report a failure after its own timeout. */
+  | { readonly kind: 'pending'; readonly reason: string; readonly isRunning?: boolean }
   /** `message` is Helm's error, which may quote the values. */
   | { readonly kind: 'failed'; readonly message: string }
 
@@ -38,6 +40,8 @@ const PAUSED = 'muster.dev/paused'
 const PAUSE_AFTER_FAILURES = 3
 const REPEAT_MS = 60_000
 const PAUSE_MS = 10 * 60_000
+/** Helm errors that a retry fixes: the API server is down, or a server has not fetched the chart archive yet. */
+const TRANSIENT = new RegExp(`cluster unreachable|${STATIC_CHARTS}/\\S+ : 404`, 'i')
 
 const jobSchema = z.object({
   metadata: metadataSchema,
@@ -50,10 +54,6 @@ const jobSchema = z.object({
 type Job = z.infer<typeof jobSchema>
 type Check = Pick<ManifestCheck, 'api' | 'isLeader' | 'stalledMs'>
 
-const PODS = '/api/v1/namespaces/kube-system/pods'
-const podsOf = ({ metadata }: Job) => ({
-  labelSelector: `batch.kubernetes.io/controller-uid=${metadata.uid}`,
-})
 const isComplete = ({ status }: Job): boolean =>
   conditionOf(status.conditions, 'Complete', 'True') !== undefined
 const jobPath = (name: string): string => pathOf('/apis/batch/v1', 'jobs', { namespace: 'kube-system', name })
@@ -70,9 +70,6 @@ export async function chartProgress(chart: HelmChart, check: Check): Promise<Cha
   const older = revisions.findIndex((revision) => revision.hash !== hash)
   const own = older < 0 ? revisions : revisions.slice(0, older)
   if (own[0]?.status === 'deployed') {
-    // The pod's log ends with the chart's notes, which often contain passwords, and read-only keys can read pod logs.
-    if (check.isLeader && isComplete(job))
-      await check.api.request('DELETE', `${PODS}?${new URLSearchParams(podsOf(job))}`)
     const skipped = await skippedInstallHooks(check.api, chart, own[0])
     if (skipped.length === 0) return { kind: 'deployed' }
     return {
@@ -87,7 +84,7 @@ export async function chartProgress(chart: HelmChart, check: Check): Promise<Cha
   // "status forced" is not a real failure: the Helm job marks an interrupted revision as failed with this description,
   // and then repeats the upgrade.
   if (message !== undefined && !message.startsWith('status forced')) return { kind: 'failed', message }
-  return await podProgress(check.api, job)
+  return await podProgress(check.api, job, own[0]?.status?.startsWith('pending') === true)
 }
 
 /**
@@ -112,8 +109,9 @@ async function paceRetries(job: Job, isFailing: boolean, { api, stalledMs }: Che
 }
 
 /** Finds what keeps the Job's pod from starting, or an error that creates no revision, such as a template error. */
-async function podProgress(api: Requests, job: Job): Promise<ChartProgress> {
-  const pods = await listObjects(api, PODS, podSchema, podsOf(job))
+async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promise<ChartProgress> {
+  const labelSelector = `batch.kubernetes.io/controller-uid=${job.metadata.uid}`
+  const pods = await listObjects(api, '/api/v1/namespaces/kube-system/pods', podSchema, { labelSelector })
   for (const { metadata, status } of pods) {
     if (status.phase === 'Pending') {
       const why =
@@ -130,8 +128,9 @@ async function podProgress(api: Requests, job: Job): Promise<ChartProgress> {
       .split(/^\++ /m)
       .filter((command) => /^helm (install|upgrade|repo add) /.test(command))
       .flatMap((command) => /^Error: (.*)/ms.exec(command)?.[1] ?? [])[0]
-    if (message !== undefined && !/cluster unreachable/i.test(message))
-      return { kind: 'failed', message: message.trim() }
+    if (message !== undefined && !TRANSIENT.test(message)) return { kind: 'failed', message: message.trim() }
   }
-  return { kind: 'pending', reason: 'the Helm job has not finished' }
+  const isRunning =
+    isDeploying && pods.some(({ status }) => status.containerStatuses[0]?.state.running != null)
+  return { kind: 'pending', reason: 'the Helm job has not finished', isRunning }
 }

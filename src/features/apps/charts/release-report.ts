@@ -8,7 +8,14 @@ import { section, stringMap, text } from '../../../host/distribution/kubernetes/
 import { ownerOf } from '../../../host/distribution/manifests/files.ts'
 import { appObjectSchema, type ReleaseReport, type ReleaseRequest } from '../app-report.ts'
 import { chartProgress } from './helm-job.ts'
-import { dataObjects, isKeptOnUninstall, readHelmChart, releaseObjects, revisionsOf } from './release.ts'
+import {
+  dataObjects,
+  isKeptOnUninstall,
+  orphanNamespace,
+  readHelmChart,
+  releaseObjects,
+  revisionsOf,
+} from './release.ts'
 
 const CONFIGS = '/apis/helm.cattle.io/v1/namespaces/kube-system/helmchartconfigs'
 const CRD = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions/helmcharts.helm.cattle.io'
@@ -42,6 +49,7 @@ export async function releaseReport(
     isNameTaken: chart !== null && chart.owner !== ownerOf(name),
     isPolicyOverridden: (config?.spec.failurePolicy || 'retry') !== 'retry',
     namespace: release.namespace,
+    orphanNamespace: chart === null ? await orphanNamespace(api, name) : null,
     attempt: chart?.attempt ?? '',
     isDeployed: progress?.kind === 'deployed',
     error: progress?.kind === 'failed' ? progress.message : lastError,

@@ -1,8 +1,10 @@
 /** Reads a chart app's Helm release from the Secrets in which Helm stores its revisions, and protects its data. */
 import { gunzipSync } from 'node:zlib'
 import * as z from 'zod'
-import { CHART_ATTEMPT, CHART_DIGEST } from '../../../config/manifest/chart-manifest.ts'
+import { CHART_ATTEMPT, CHART_DIGEST, CHART_DOWNLOAD } from '../../../config/manifest/chart-manifest.ts'
 import { manifestObjects } from '../../../config.ts'
+import { artefactSchema } from '../../../core/file-sources.ts'
+import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { secretPath } from '../../../host/distribution/kubernetes/api.ts'
 import {
   listObjects,
@@ -25,6 +27,7 @@ export const CONFIG_HASH = 'helmcharts.helm.cattle.io/configHash'
 const RESOURCE_POLICY = 'helm.sh/resource-policy'
 const RELEASE_BYTES_MAX = 32 * 1024 ** 2
 
+const downloadSchema = z.object({ url: z.string(), sha256: artefactSchema.shape.sha256 })
 const chartSchema = z
   .object({ metadata: metadataSchema, spec: section({ targetNamespace: text }) })
   .transform(({ metadata, spec }) => ({
@@ -33,6 +36,7 @@ const chartSchema = z
     /** Undefined for a HelmChart that muster did not generate. */
     digest: metadata.annotations[CHART_DIGEST],
     attempt: metadata.annotations[CHART_ATTEMPT],
+    download: downloadSchema.safeParse(jsonOrNull(metadata.annotations[CHART_DOWNLOAD] ?? '')).data,
     owner: metadata.annotations['objectset.rio.cattle.io/owner-name'],
     isDeleted: metadata.deletionTimestamp != null,
   }))
@@ -116,6 +120,17 @@ export const isKeptOnUninstall = ({ value }: WantedObject): boolean =>
   storedSchema.safeParse(value).data?.metadata.annotations[RESOURCE_POLICY] === 'keep'
 
 const storedSchema = z.object({ metadata: metadataSchema })
+
+/** Returns the namespace of a release that k3s installed and whose HelmChart is gone, or null if there is none. */
+export async function orphanNamespace(api: Requests, name: string): Promise<string | null> {
+  const fieldSelector = `metadata.name=${name}`
+  const charts = await listObjects(api, '/apis/helm.cattle.io/v1/helmcharts', chartSchema, { fieldSelector })
+  const labelSelector = `owner=helm,name=${name},status!=superseded,${CONFIG_HASH}`
+  const revisions = await listObjects(api, '/api/v1/secrets', storedSchema, { labelSelector })
+  const namespaces = revisions.map(({ metadata }) => metadata.namespace)
+  return namespaces.find((each) => !charts.some(({ namespace }) => namespace === each)) ?? null
+}
+
 /** The kinds whose deletion destroys data, with their API groups. */
 const DATA_KINDS = {
   PersistentVolumeClaim: '',

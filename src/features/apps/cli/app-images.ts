@@ -39,8 +39,8 @@ const change = (
 })
 
 /**
- * Opens the image archives, and rejects any that no pod of the manifest could use. That check is skipped if `manifest`
- * is null, which stands for a Helm chart that could not be rendered.
+ * Opens the image archives, and rejects any that no pod of the manifest could use. `manifest` is null for a Helm chart
+ * that could not be rendered. All images then count as used, so only their architectures are checked.
  */
 export async function archivesFor(
   paths: readonly string[],
@@ -58,7 +58,8 @@ export async function archivesFor(
     .catch(nullFromOlderDaemon)
   const architectures = [...new Set(known?.machines.flatMap(({ report }) => report?.architecture ?? []))]
   const all = await Promise.all(paths.map(openArchive))
-  for (const warning of manifest === null ? [] : checkImages(all, manifest, { architectures, isUpdate }))
+  const text = manifest ?? `# ${all.flatMap(({ archive }) => archive.images).join(' ')}`
+  for (const warning of checkImages(all, text, { architectures, isUpdate }))
     context.printNote(`warning: ${warning}`)
   for (const { archive } of all) {
     const used = archive.images.filter((name) => named.has(name))

@@ -143,13 +143,13 @@ async function apply(sources: readonly string[], options: ApplyOptions, context:
     )
   if (!isSame) await warnAndAsk(warnings, options, context)
   await bringImages(name, archives, options, context)
-  const namespace = await createNamespace(given, options, context)
+  await createNamespace(given, options, context)
   if (isSame) await applyAgain(old, options, context)
   else {
     await sendManifest(name, given.text, old?.sha256 ?? null, options, context)
     context.printNote(`Waiting for Kubernetes to apply ${name}.`)
   }
-  const app = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context, namespace)
+  const app = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context)
   await requireWhole(app, missing.length > 0, options, context)
   await dropUnusedImages(name, given.text, options, context)
   const again = lacking(missing, 'got back ') || 'is unchanged'
@@ -159,17 +159,10 @@ async function apply(sources: readonly string[], options: ApplyOptions, context:
   print(message, readyLines(name, urls, given.objects), urls)
 }
 
-/**
- * Creates the namespace given with --namespace, and returns its name. If that fails, for example because an agent has
- * no Kubernetes API, it prints a warning and returns undefined.
- */
-async function createNamespace(
-  given: GivenManifest,
-  options: ApplyOptions,
-  context: Context,
-): Promise<string | undefined> {
+/** Creates the namespace given with --namespace. A failure is only a warning, because agents have no Kubernetes API. */
+async function createNamespace(given: GivenManifest, options: ApplyOptions, context: Context): Promise<void> {
   const { namespace: name } = options
-  if (name === undefined || !given.objects.some(({ namespace }) => namespace === name)) return undefined
+  if (name === undefined || !given.objects.some(({ namespace }) => namespace === name)) return
   const answer = await context
     .connect(options)
     .routes(WORKLOAD_ROUTES)
@@ -179,7 +172,6 @@ async function createNamespace(
       return null
     })
   if (answer?.isNew) context.printNote(`Created the namespace ${name}.`)
-  return answer === null ? undefined : name
 }
 
 const lacking = (missing: readonly AppObject[], words: string): string =>

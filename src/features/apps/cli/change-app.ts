@@ -110,10 +110,10 @@ export async function settled(
   doing: string,
   options: AppOptions,
   context: Context,
-  existingNamespace?: string,
+  extraMs = 0,
 ): Promise<AppReport> {
   const client = context.connect(options)
-  const timeoutMs = parseDuration(options.timeout)
+  const timeoutMs = parseDuration(options.timeout) + extraMs
   const over = context.io.timeout(timeoutMs)
   let last: AppReport | null = null
   while (!over.aborted) {
@@ -127,11 +127,7 @@ export async function settled(
     const app = apps?.find((each) => each.name === name && each.sha256 === sha256) ?? null
     // If an earlier poll listed this manifest version and the latest poll does not, someone else has changed the app.
     if (app === null && apps !== null && last !== null) throw changedMeanwhile(name)
-    // Keep waiting if the error is "namespace not found" for a namespace that this command has created since.
-    // Kubernetes retries the manifest by itself.
-    const isOutdated =
-      existingNamespace && app?.reason?.includes(`namespaces "${existingNamespace}" not found`)
-    if (app !== null && app.state !== 'pending' && !isOutdated) return app
+    if (app !== null && app.state !== 'pending') return app
     if (app?.reason != null && app.reason !== last?.reason) context.printNote(`not yet: ${app.reason}`)
     last = app ?? last
     await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)

@@ -96,17 +96,24 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
       `Kubernetes keeps trying; run \`muster app remove ${name}\` again after you have fixed the cause`,
       { name, reason },
     )
+  // k3s' Helm job also completes if `helm uninstall` fails, so look for the release. A repeated removal cannot tell
+  // whether the app was a chart, and must also work on machines that cannot read releases.
+  if (release !== null || app.sha256 === NO_OBJECTS_SHA256) {
+    const after = await releaseOf({ name }, context.connect(options)).catch((error: unknown) => {
+      if (release !== null || !(error instanceof CliError)) throw error
+      context.printNote(
+        `warning: if ${name} was a Helm chart, check with \`helm list -A\` that its release is gone`,
+      )
+      return null
+    })
+    if (after?.orphanNamespace)
+      throw new CliError(
+        'MUSTER_E_REFUSED',
+        `Helm could not uninstall the release ${name}`,
+        `run \`helm uninstall ${name} --namespace ${after.orphanNamespace}\`, with --no-hooks if a hook fails. Then remove the app again`,
+      )
+  }
   await dropUnusedImages(name, '', options, context)
   await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)
-  // k3s' Helm job also completes if `helm uninstall` fails.
-  if (
-    release !== null &&
-    (await releaseOf({ name, namespace: release.namespace }, context.connect(options))).rendered !== null
-  )
-    throw new CliError(
-      'MUSTER_E_REFUSED',
-      `the app ${name} is removed, but Helm could not uninstall its release`,
-      `run \`helm uninstall ${name} --namespace ${release.namespace}\` to see why; --no-hooks skips a failing hook`,
-    )
   print(`${name} is removed`)
 }

@@ -38,7 +38,7 @@ export async function untilReady(
       if (isDaemonAway(error) || over.aborted) return null
       if (!isUnknownRoute(error)) throw error
       throw new CliError(
-        'MUSTER_E_REFUSED',
+        'MUSTER_E_OLDER',
         `${name} is applied, but the daemon is too old for --wait`,
         'update muster on the machines',
       )

@@ -1,5 +1,6 @@
 /** Lists the parts of a bundle: the files in the configuration, and the OS images that the user names. */
 import { posix } from 'node:path'
+import type { LocalManifest } from '../../../config/cluster/manifests.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { imageOf } from '../../../core/plan/os.ts'
@@ -88,23 +89,32 @@ export function partsOf(
       }),
     ),
     // Manifests without a URL are not bundled, because they are distributed with the configuration.
-    ...manifests.flatMap(({ name, sha256, url }): BundlePart[] =>
-      url === null
-        ? []
-        : [
-            {
-              what: 'manifest',
-              name,
-              arch: null,
-              source: sourceOf(url),
-              file: `${name}.yaml`,
-              from: { kind: 'known', sha256, url, names: [fileOf(url)] },
-            },
-          ],
-    ),
+    ...manifests.flatMap(({ name, sha256, url }) => (url === null ? [] : appPart(name, 'yaml', url, sha256))),
   ]
   return { parts, remarks }
 }
+
+const appPart = (name: string, extension: string, url: string, sha256: string): BundlePart => ({
+  what: 'manifest',
+  name,
+  arch: null,
+  source: sourceOf(url),
+  file: `${name}.${extension}`,
+  from: { kind: 'known', sha256, url, names: [fileOf(url)] },
+})
+
+/** Lists the archives of Helm charts that have a URL. Their values may be secret, and stay in the configuration. */
+export const chartParts = (manifests: readonly LocalManifest[]): PlannedBundle => ({
+  parts: manifests.flatMap(({ name, chart }) =>
+    chart?.download ? appPart(name, 'tgz', chart.download.url, chart.download.sha256) : [],
+  ),
+  remarks: manifests
+    .filter(({ chart }) => chart?.isRemote)
+    .map(
+      ({ name }) =>
+        `the chart ${name} is missing: list its .tgz archive with url and checksum, or download it with \`helm pull\` and list it with file`,
+    ),
+})
 
 function etcdParts(etcd: EtcdArchives, architectures: readonly string[]): PlannedBundle {
   const remarks = [

@@ -14,7 +14,7 @@ import type { ReleaseArchitecture } from '../../../core/kubernetes/k3s-release.t
 import { withRelease } from '../../../tools/system/k3s-release.ts'
 import { makeBundle } from '../build/make.ts'
 import { musterParts, type PackageSearch } from '../build/muster-packages.ts'
-import { architecturesOf, type BundlePart, partsOf, systemPart } from '../build/parts.ts'
+import { architecturesOf, type BundlePart, chartParts, partsOf, systemPart } from '../build/parts.ts'
 import type { BundleManifest } from '../manifest.ts'
 import { bundleBytes, bundleTable } from './bundle-text.ts'
 
@@ -93,19 +93,11 @@ async function make(files: readonly string[], options: Options, context: Context
   const folders = [
     ...new Set([...(options.from ?? []), ...config.sources.map(dirname)].map((path) => resolve(path))),
   ]
-  const { parts, remarks: missingParts } = partsToBundle(cluster, config.etcd, options, {
+  const { parts, remarks } = partsToBundle(cluster, config, options, {
     version: context.version,
     folders,
     program: process.argv[1] ?? '',
   })
-  const remarks = missingParts.concat(
-    config.manifests
-      .filter(({ chart }) => chart?.isRemote)
-      .map(
-        ({ name }) =>
-          `the chart ${name} is missing: download it with \`helm pull\`, and list it as {file: CHART.tgz}`,
-      ),
-  )
   for (const each of remarks) printNote(each)
   const distribution = { kind: cluster.distribution, version: cluster.k3s?.version ?? null }
   const output = resolve(options.output ?? fileName(network, distribution))
@@ -163,12 +155,13 @@ const architecturesIn = ({ arch = [] }: Options): ReleaseArchitecture[] =>
 
 function partsToBundle(
   cluster: ClusterSettings,
-  etcd: NodeConfig['etcd'],
+  { etcd, manifests }: NodeConfig,
   { os = [], arch = [] }: Options,
   search: Omit<PackageSearch, 'architectures'>,
 ): { parts: BundlePart[]; remarks: readonly string[] } {
   const kinds = arch.length > 0 ? arch : architecturesOf(cluster, etcd)
   const named = partsOf(cluster, etcd, arch)
+  const charts = chartParts(manifests)
   const muster = musterParts({ ...search, architectures: kinds })
   const systems = os.map((word) => {
     const part = systemPart(word, kinds)
@@ -178,14 +171,14 @@ function partsToBundle(
       'use URL@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or a file on this computer',
     )
   })
-  const all = [...named.parts, ...systems, ...muster.parts]
+  const all = [...named.parts, ...charts.parts, ...systems, ...muster.parts]
   const twice = systems.find((part) => all.some((other) => other !== part && other.name === part.name))
   if (twice !== undefined)
     throw new UsageError(
       `two files in the bundle have the same name, ${twice.name}`,
       'rename one of the files, or put it into another bundle',
     )
-  if (all.length > 0) return { parts: all, remarks: [...named.remarks, ...muster.remarks] }
+  if (all.length > 0) return { parts: all, remarks: [...named.remarks, ...charts.remarks, ...muster.remarks] }
   throw new UsageError(
     'there is nothing to put into a bundle: the configuration lists no downloads, and --os was not specified',
     `add --k3s, or set version, download and images in the distribution section; see ${inManual('config/offline.yaml')} for an example`,

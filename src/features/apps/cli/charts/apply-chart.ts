@@ -36,6 +36,8 @@ import { installableRelease, releaseOf, wrapperObjects } from './release.ts'
 
 /** Helm's default timeout for a hook. */
 const HELM_TIMEOUT_MS = 5 * 60_000
+/** How much longer than Helm's timeout the command waits, so that it can show Helm's error about a hook that hangs. */
+const HELM_MARGIN_MS = 3 * 60_000
 
 export async function applyChart(given: GivenChart, options: ApplyOptions, context: Context): Promise<void> {
   const apps = await presentApps(options, context)
@@ -105,7 +107,8 @@ export async function applyChart(given: GivenChart, options: ApplyOptions, conte
     await sendManifest(name, text, old?.sha256 ?? null, options, context)
     context.printNote(`Waiting for Helm to ${before.rendered === null ? 'install' : 'upgrade'} ${name}.`)
   }
-  const app = await settled({ name, sha256 }, `applied ${name}`, options, context).catch(
+  const marginMs = timeoutMs < HELM_TIMEOUT_MS ? 0 : HELM_MARGIN_MS
+  const app = await settled({ name, sha256 }, `applied ${name}`, options, context, marginMs).catch(
     async (error: unknown) => {
       if (options.wait) await explainFailure(name, options, context)
       throw error

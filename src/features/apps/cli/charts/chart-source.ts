@@ -11,6 +11,7 @@ import * as z from 'zod'
 import type { Context } from '../../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import {
+  CHART_ARCHIVE,
   type Chart,
   type ChartReference,
   chartError,
@@ -37,7 +38,6 @@ export interface GivenChart extends Chart {
 const HELM_MS = 5 * 60_000
 /** Helm's own limit for an unpacked chart. */
 const UNPACKED_BYTES_MAX = 100 * 1024 ** 2
-const ARCHIVE = /\.(tgz|tar\.gz)(\?.*)?$/
 const FORMS = 'pass one chart: a .tgz archive, a folder with Chart.yaml, an oci:// URL, or a name with --repo'
 
 /** Returns null if the sources are not a chart. */
@@ -79,7 +79,7 @@ export async function chartFrom(
 function formOf(source: string, { repo, version }: ChartOptions): keyof typeof READERS | null {
   if (repo !== undefined || source.startsWith('oci://')) return 'remote'
   if (existsSync(join(source, 'Chart.yaml'))) return 'folder'
-  if (ARCHIVE.test(source)) return 'archive'
+  if (CHART_ARCHIVE.test(source)) return 'archive'
   // REPOSITORY/CHART refers to a repository from `helm repo add`.
   return version !== undefined && /^[\w-]+\/[\w-]+$/.test(source) && !existsSync(source) ? 'remote' : null
 }

@@ -58,7 +58,7 @@ export async function previewChart(
   })
   if (result === null) {
     const line = `muster cannot preview the chart: ${why}`
-    const isUpgrade = release.objects.length > 0
+    const isUpgrade = release.objects.length > 0 || Boolean(release.rendered)
     if (!isUpgrade && (dryRun || image)) context.printNote(`warning: ${line}`)
     const lines = isUpgrade
       ? [line, 'Helm deletes any objects that are no longer in the chart, except PersistentVolumeClaims.']

@@ -1,6 +1,7 @@
 /** Requests a chart app's Helm release from the daemon. */
 
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
+import { isUnknownRoute } from '../../../../cli/status/daemon-away.ts'
 import { NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
 import type { DaemonClient } from '../../../../host/api/client.ts'
 import { DaemonApiError } from '../../../../host/api/errors.ts'
@@ -23,7 +24,7 @@ export async function releaseOf(request: ReleaseRequest, client: DaemonClient): 
   } catch (error) {
     if (!(error instanceof DaemonApiError)) throw error
     throw new CliError(
-      'MUSTER_E_REFUSED',
+      isUnknownRoute(error) ? 'MUSTER_E_OLDER' : 'MUSTER_E_REFUSED',
       `cannot read the Helm release ${request.name}: ${error.message}`,
       'charts need a ready server with muster 0.4.0 or later: run the command there, or with --cluster and an operator’s key',
     )
