@@ -6,7 +6,7 @@ import { slipFrom } from './slip.ts'
 
 const slip = slipFrom(process.env.MUSTER_SLIP ?? '')
 /** These take a second or more, and are seldom the only ones to fail. */
-const SLOW = /\/(founding|protocol|rollout|gossip)\.test\.ts$/
+const SLOW = /\/(bootstrap|protocol|rollout|gossip)\.test\.ts$/
 const mirrored = `/${slip.file.replace('.ts', '.test.ts')}`
 
 /** vitest itself would begin with the longest. */
