@@ -28,8 +28,8 @@ const EDITS = 4
 const RESTARTS = 3
 const CARELESS_CHANGES = 16
 
-/** A step for a cluster of so many machines. */
-type BootInterface = (machines: number) => Step
+/** Creates a step for a cluster with the given number of machines. */
+type StepFactory = (machines: number) => Step
 
 export async function drawSteps(seed: number, rounds: number): Promise<Step[]> {
   const random = randomFrom(seed, 'operator')
@@ -40,9 +40,9 @@ export async function drawSteps(seed: number, rounds: number): Promise<Step[]> {
   return steps.toSpliced(joinsAt, 0, { kind: 'join', machine: MACHINES })
 }
 
-function round(verbs: readonly CliCommand[], random: Random): BootInterface[] {
+function round(verbs: readonly CliCommand[], random: Random): StepFactory[] {
   const typed =
-    (verb: CliCommand, manner: Manner, key?: string): BootInterface =>
+    (verb: CliCommand, manner: Manner, key?: string): StepFactory =>
     (machines) => ({
       kind: 'type',
       // An agent refuses most commands, and a careful person knows that.
@@ -58,7 +58,7 @@ function round(verbs: readonly CliCommand[], random: Random): BootInterface[] {
   const changing = verbs.filter(({ name }) => /^config (set|unset|add|remove)$/.test(name))
   const set = changing.filter(({ name }) => name === 'config set')
   const keys = random.shuffled(keysForFiles())
-  const times = (count: number, card: (index: number) => BootInterface): BootInterface[] =>
+  const times = (count: number, card: (index: number) => StepFactory): StepFactory[] =>
     Array.from({ length: count }, (_, index) => card(index))
   return [
     ...verbs.map((verb) => typed(verb, 'careful')),
