@@ -70,7 +70,8 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
 
     const api = await openApi(base, view)
     try {
-      // A node with damaged state stays off the network, and only reports the damage.
+      // Do not connect to peers if this machine's saved state is corrupt. The daemon then runs only to report that
+      // error.
       if (base.damaged === null) await openNetwork(base, mesh, core)
       // At shutdown, hand the cluster's virtual IP to another server. The handover needs the peer network, so register
       // it last: deferred cleanup steps run in reverse order.

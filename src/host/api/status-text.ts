@@ -25,7 +25,7 @@ export function factsOf(
 ): (readonly [label: string, fact: string])[] {
   const members = nodes.filter(({ role }) => role !== 'pending')
   const apps = (health && appsBy(health)?.people) ?? []
-  // muster does not back up an external datastore, so no backup time is shown for it.
+  // Show no backup time if there are no etcd members. The datastore is then external, and muster does not back it up.
   const backup = distribution.members.length === 0 ? null : (health?.backup ?? null)
   const saved = health?.remarks?.saved
   const volumes = Math.max(0, (health?.remarks?.volumes ?? 0) - (saved?.count ?? 0))

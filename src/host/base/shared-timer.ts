@@ -5,10 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const ROUND_MS = 1_000
-/**
- * The minimum time between two runs of the periodic polls. After this time, the polls may run ahead of their timer if
- * something else has woken the daemon, which saves a CPU wakeup.
- */
+/** Periodic polls may run early, this soon after their last run, if the daemon is awake anyway. That saves a wakeup. */
 const EARLY_MS = 700
 
 interface Poll {

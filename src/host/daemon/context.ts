@@ -49,10 +49,7 @@ export interface DaemonContext extends DaemonOptions {
   readonly identity: Identity
   readonly crypto: Crypto
   readonly token: TokenHistory
-  /**
-   * The network token in the configuration files. It differs from `config.token` if the token was rotated and this
-   * machine kept the new token across a factory reset.
-   */
+  /** The network token as written in the configuration files. It is outdated if the cluster has rotated its token. */
   readonly configuredToken: Token
   readonly redactor: FactRedactor
   readonly bugs: Bugs

@@ -132,8 +132,8 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
       token.rotate(rotation)
       if (rotation.secret !== null) redactor.setSecrets(ownSecrets(identity, token.all(), config))
     },
-    // Ignore a failure to save the hardware IDs or the downtime record. The node's main state file is on the same disk,
-    // and a failure to save that file is reported to the operator.
+    // Ignore errors when saving these two auxiliary files. A failing disk is reported when the main state file is
+    // saved.
     keepSigns: (signs) => void keepSigns(stateDirectory, signs).catch(() => undefined),
     saveDowntime: (downtime) => void saveDowntime(stateDirectory, downtime).catch(() => undefined),
     problems: () => [

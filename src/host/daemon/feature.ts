@@ -49,7 +49,7 @@ export interface FeatureContext
   readonly log: WriteLog
   readonly count: Metrics['count']
   readonly onBug: OnBug
-  /** The CA file and proxies for connections that leave the cluster. */
+  /** The trusted CA file and HTTP proxy settings for requests to servers outside the cluster, such as downloads. */
   readonly origin: OriginOptions
   /** Returns the cluster settings from the plan, or from the local configuration if this machine has no plan yet. */
   settings(): ClusterSettings
@@ -78,7 +78,7 @@ export interface Feature extends FeatureHooks {
 
 /** Optional hooks through which the daemon's own components call a feature. */
 interface FeatureHooks {
-  /** Wraps each cluster command that this daemon receives. */
+  /** Middleware for commands that change the cluster. It passes a command on by calling `send`. */
   aroundCommand?(
     command: Command,
     by: CommandIssuer,
@@ -86,11 +86,11 @@ interface FeatureHooks {
   ): Promise<CommandAnswer>
   /** Returns warnings to show before the user confirms that these members leave. */
   departureWarnings?(leaving: readonly string[]): Promise<string[]>
-  /** Runs before a rollout changes its first server. */
+  /** Called before a rollout changes any server, so that a feature can make a backup first. */
   beforeRollout?(rollout: string): Promise<void>
   /** Throws a SlotError to reject an OS image before it is installed for an upgrade. */
   checkImage?(system: string): void
-  /** The k3s binaries that need no download, newest first. */
+  /** Lists the k3s binaries in the offline installation bundles on this machine, newest first. */
   bundledK3s?(): readonly {
     readonly version: string
     readonly arch: string | null

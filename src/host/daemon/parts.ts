@@ -163,7 +163,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
   return distribution
 }
 
-/** Gives access to this machine's Kubernetes control plane. Call its functions only after the core has started. */
+/** Returns accessors for the local Kubernetes control plane. They work only once muster's state machine has started. */
 export const controlPlaneOf = ({ core }: DaemonContext, distribution: Distribution): LocalControlPlane => ({
   distribution: () => {
     const known = core.planned()
@@ -309,8 +309,8 @@ export function startControllers(base: DaemonContext, { distribution, rebooters,
   const { config, core, opened, log } = base
   const own = controlPlaneOf(base, distribution)
   rebooters.join(own)
-  // Start the controller that publishes machine names in CoreDNS, even if `names` is off in this machine's
-  // configuration. In that case, the controller removes the entries that this machine published earlier.
+  // Start the controller that publishes machine names in CoreDNS even if that feature is disabled (`config.names`),
+  // because the controller must then remove the DNS entries that it published earlier.
   opened.defer(startPodNames({ ...own, isOn: config.names, names: names.current, log: log.write }).stop)
   const forgetting = shortenConntrackTimeout(
     () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,

@@ -25,12 +25,12 @@ export function leadsControlPlane(own: LocalControlPlane): boolean {
   return seen !== null && seen.cluster.leader === seen.self.id
 }
 
-/** Returns the status document (which is expensive to build) if this is a healthy Kubernetes server, or else null. */
+/** Returns the cluster status if this machine is a healthy Kubernetes server, and null otherwise. */
 function serving({ distribution: planned, status }: LocalControlPlane): StatusDocument | null {
   if (!isKubernetes(planned()?.kind ?? 'none')) return null
   const seen = status()
   const { self, distribution, problems } = seen
-  // Also accept an etcd that is unhealthy because it has exceeded its storage quota, since it still serves reads.
+  // Treat the server as working if etcd has exceeded its storage quota (NOSPACE), because etcd still serves reads.
   const isServing = distribution.healthy || problems.some(isSpaceAlarm)
   return self.role === 'server' && self.stage === 'ready' && isServing ? seen : null
 }

@@ -18,7 +18,10 @@ export async function moveAside(directory: string, epoch: number): Promise<strin
   return aside
 }
 
-/** Replaces the directory with the contents that `make` writes. Returns the old data's new path, if there was any. */
+/**
+ * Replaces a data directory with one that `make` creates. Returns where the old data was moved, or null if none
+ * existed.
+ */
 export async function replaceData(
   directory: string,
   epoch: number,
@@ -91,8 +94,8 @@ export const copyNameBeforeRestore = ({ genesis, epoch }: Marker): string =>
   `before-${epoch}-${genesis.slice(0, 12)}`
 
 /**
- * Rolls back interrupted datastore restores by putting back the safety copy of the directory. A completed restore is
- * kept. It is recognised by the marker file (`found`), which then records the restore's epoch (generation number).
+ * Rolls back an interrupted restore by putting back the copy of the data directory that was made before the restore.
+ * Does nothing if the directory's metadata (`found`) shows that the restore completed.
  */
 export async function undoRestore(directory: string, found: Marker | null, wanted: Marker): Promise<void> {
   const isOther = found === null ? existsSync(directory) : found.genesis !== wanted.genesis

@@ -59,12 +59,12 @@ export interface DistributionOptions {
   readonly peerPort?: number
   /** Options for k3s and k0s. Without these options, requests to run k3s or k0s are ignored. */
   readonly kubernetes?: Omit<KubernetesOptions, 'log' | 'count'> & {
-    /** The path of the daemon's API socket, which the automatic renewal of certificates requires. */
+    /** The path of the daemon's API socket. A server uses it to coordinate the restart that renews its certificates. */
     readonly socketPath?: string
     /** muster's state directories for each distribution: /var/lib/muster/k3s and /var/lib/muster/k0s. */
     readonly directories: Readonly<Record<KubernetesKind, string>>
     readonly dataDirectory: string | null
-    /** The directory in which k3s or k0s is installed. Null selects muster's state directory, which is writable. */
+    /** The directory into which muster installs the k3s or k0s binary. If null, muster uses its own state directory. */
     readonly binDirectory: string | null
     /** The URL of k3s' external datastore. It may contain a password. */
     readonly externalDatastore: string | null
@@ -90,7 +90,7 @@ class SwitchingDistribution implements Distribution {
   #order: DistributionOrder | null = null
   #change: Promise<void> | null = null
   #isStopped = false
-  /** The downloaded k3s or k0s files, which are deleted once the cluster no longer runs Kubernetes. */
+  /** Used to delete the downloaded k3s or k0s binaries and images once the cluster no longer runs Kubernetes. */
   readonly #left: SharedFiles
   readonly #stopping = new AbortController()
 
@@ -133,8 +133,8 @@ class SwitchingDistribution implements Distribution {
   }
 
   /**
-   * Whether the cluster is known not to run Kubernetes, so that the downloaded k3s or k0s files can be deleted. A
-   * `kind` of `none` alone does not prove that, because `kind` is also `none` until the cluster's settings are known.
+   * Whether the cluster definitely does not use Kubernetes, so that the k3s or k0s downloads can be deleted. `kind ===
+   * 'none'` is not enough, because that is also the value while the cluster's settings are still unknown.
    */
   #needsNoFiles({ kind }: DistributionOrder): boolean {
     return kind === 'etcd' || (kind === 'none' && this.#kind === 'etcd' && this.#options.expected === 'none')

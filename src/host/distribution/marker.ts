@@ -42,8 +42,8 @@ export function readMarker(path: string): Marker | null {
 }
 
 /**
- * Whether a datastore reset may reuse the data on disk (`found`). The data must be from an earlier generation (epoch)
- * of the same cluster, and must not predate `made`, the epoch in which the current datastore was created.
+ * Whether the etcd data on disk (`found`) is an earlier generation of the `wanted` datastore, and so can be used to
+ * rebuild it. Generations before `made` do not qualify, because the datastore was created from scratch at that point.
  */
 export const isEarlierEpoch = (found: Marker | null, wanted: Marker, made: number): boolean =>
   found !== null && found.genesis === wanted.genesis && found.epoch >= made && found.epoch < wanted.epoch

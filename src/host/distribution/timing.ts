@@ -2,7 +2,9 @@
 
 /** etcd's poll interval just after a start or a change, when an operator may be waiting. */
 export const POLL_FAST_MS = 150
-/** How long fast polling lasts after a start or a change. This is longer than any healthy start takes. */
+/**
+ * How long etcd, k3s or k0s is polled more often after a start or a configuration change. A normal start takes less.
+ */
 export const FAST_PHASE_MS = 60_000
 export const POLL_UNHEALTHY_MS = 1_000
 /** The poll interval of a healthy node. Each poll takes about 10 ms of CPU time. */
@@ -17,7 +19,7 @@ export const POLL_BLOCKED_MS = 3_000
 /** The poll interval while no distribution should run. A change of the desired state wakes the loop immediately. */
 export const POLL_IDLE_MS = 60_000
 
-/** The bounds of the restart backoff, which doubles with each consecutive exit. */
+/** The initial delay before a crashed etcd, k3s or k0s is restarted. It doubles with each consecutive exit. */
 export const RESTART_MIN_MS = 1_000
 export const RESTART_MAX_MS = 30_000
 /** How long a process must run without exiting before its restart backoff is reset. */
@@ -36,8 +38,8 @@ export const FAILURES_SHOWN = 2
 /** The timeout of a request to etcd or the API server. For comparison, etcd's own health check allows 1 s. */
 export const REQUEST_MS = 2_500
 /**
- * The timeouts of status requests to the local and the other etcd members while the local etcd is starting. They are
- * short, so that a hanging request does not delay the join.
+ * The timeout of a status request to the local etcd during its startup, when requests can hang. It is short, so that a
+ * hanging request does not delay joining the cluster.
  */
 export const OWN_ANSWER_MS = 300
 export const OTHERS_ANSWER_MS = 1_000

@@ -74,9 +74,8 @@ export interface Content {
   /** Returns whether this machine has the complete file and serves it to every member. */
   isShared(sha256: string): Promise<boolean>
   /**
-   * Declares which stored files one daemon component (`owner`) still needs. Once every component has called this, the
-   * files that none of them needs are deleted. Running downloads and files that this daemon added with an `adopt…`
-   * method are always kept.
+   * Declares which downloaded files a daemon component (`owner`) still needs. Once every component has done so,
+   * unneeded files are deleted, except for running downloads and files that were imported since the daemon started.
    */
   keep(sha256s: Iterable<string>, owner?: ArtefactOwner): Promise<string[]>
   facts(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]
@@ -155,8 +154,8 @@ export async function startContent(options: ContentOptions): Promise<Content> {
   }
 
   /**
-   * Copies a file into the content store if it is missing there. The caller must first mark the checksum as in use, so
-   * that garbage collection does not delete the copy.
+   * Copies a local file into the download cache, unless it is already there. The caller must first mark the checksum as
+   * in use, or the cache's garbage collection could delete the copy.
    */
   const ensureCopy = async (sha256: string, path: string): Promise<void> => {
     // Wait for running garbage collections of the store. They may have started before this file was marked as in use,
@@ -244,8 +243,8 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       if (own !== null) return { sha256: basename(path), size: own.bytes, url: null, name: basename(path) }
       const { found, size } = await store.adopt(path, null, stopping.signal)
       adopted.add(found)
-      // Copy the file again if garbage collection has already deleted it from the store. The first copy could not be
-      // marked as in use until its checksum was known.
+      // The cache's garbage collection may have deleted the new copy before the previous line marked it as in use. In
+      // that case, copy the file again.
       await ensureCopy(found, path)
       return { sha256: found, size, url: null, name: basename(path) }
     },

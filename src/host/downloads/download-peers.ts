@@ -9,9 +9,9 @@ import { FILE_PROTOCOL, type FileInfo } from './file-protocol.ts'
 import { type FileResponse, getFile } from './get-file.ts'
 import type { WrongFileReport } from './origin-record.ts'
 
-/** The maximum number of peers polled per round. A sample of this size is enough to find a source. */
+/** The maximum number of peers that are asked at a time whether they have a file. A sample is enough to find a copy. */
 const POLLED_MAX = 16
-/** The timeout of a status query. It is long because a peer hashes the whole file before its first response. */
+/** The timeout for asking a peer whether it has a file. It is long, because the peer first hashes the whole file. */
 const ANSWER_MS = 60_000
 /**
  * How long a peer may take to start sending a requested file. The time is short, because the peer already did the slow
@@ -33,7 +33,7 @@ interface DownloadPeer {
   movedAt: number
   askedAt: number
   isAsked: boolean
-  /** Until this time, the peer is not polled and is not used as a source. */
+  /** Until this time, the download ignores this peer, because the peer sent corrupt data or violated the protocol. */
   bannedUntil: number
   /** The end of the backoff after a failed transfer. Until then, nothing is downloaded from the peer. */
   restsUntil: number
@@ -151,7 +151,7 @@ export class DownloadPeers {
     )
   }
 
-  /** Requests the file from a peer, starting at offset `from`. The response has `gives: false` if the peer is busy. */
+  /** Asks a peer to send the file from byte offset `from`. A busy peer declines by responding with `gives: false`. */
   async take(id: NodeId, from: number, others: number, signal: AbortSignal): Promise<FileResponse> {
     const asked = await this.#request(id, from, others, signal)
     this.#recordStatus(id, asked)

@@ -24,13 +24,13 @@ import type { PartialFile } from './partial-file.ts'
 import type { FileStatus } from './serve-files.ts'
 
 const TICK_MS = 250
-/** The interval for polling peers while searching for a download source, and (below) during a transfer. */
+/** How often peers are asked whether they have a file, while its download has no source yet. */
 const SEEK_MS = 500
 const POLL_MS = 2_000
 const DISK_RETRY_MS = 5_000
-/** How long to wait before reporting that no peer has the file. Peers need time to connect. */
+/** How long a download waits for peers to connect before it reports that no machine has the file. */
 const NO_SOURCE_MS = 10_000
-/** How long to wait for an idle peer before downloading from a peer that is already serving other machines. */
+/** How long a download waits for an idle peer with the file, before it settles for a peer that is already uploading. */
 const IDLE_SOURCE_WAIT_MS = 15_000
 const MEASURE_MS = 10_000
 /** A peer that sends fewer bytes than this in one measurement interval counts as stalled. */
@@ -78,8 +78,8 @@ export class Download {
     this.#ports = ports
     this.#size = artefact.size
     this.#peers = new DownloadPeers(artefact, ports, signal, () => this.poll())
-    // Peers may report that the file's download URL serves content with the wrong checksum. Ignore those reports if
-    // some peer has a complete, verified copy, which this machine can download instead.
+    // Peers tell us if the file that they downloaded from its URL had the wrong checksum. That no longer matters once
+    // any peer has a complete, verified copy, so ignore their reports in that case.
     const hasWhole = (): boolean => this.#others().some(({ isWhole }) => isWhole)
     this.#origin = new OriginRecord(artefact, () => (hasWhole() ? [] : this.#peers.wrong()))
   }
@@ -194,8 +194,8 @@ export class Download {
     const isAlone = hasOrigin && this.#wrongCopies >= WRONG_COPIES_MAX
     return chooseSource({
       sha256,
-      // The node ID is used only to coordinate the download with peers, so an empty ID will do until the peer network
-      // has started.
+      // This machine's peer ID is unknown until libp2p has started. An empty ID is harmless, because there are no peers
+      // to coordinate the download with until then.
       self: this.#ports.network()?.id ?? nodeId(''),
       now: clock(),
       bytes: this.#part?.bytes ?? 0,

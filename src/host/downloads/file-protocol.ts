@@ -23,11 +23,13 @@ const bytes = z.number().int().min(0).max(ARTEFACT_BYTES_MAX)
 
 /** A file request. Unknown fields are ignored here and in the response, so that later releases can add fields. */
 export const questionSchema = z.object({
-  /** An artefact's SHA-256, or a backup's name. */
+  /** Identifies the requested file: by its SHA-256, or by its name if it is a backup. */
   file: z.string().min(1).max(128),
   /** The byte offset at which to start sending. Null requests only the status of the file. */
   from: bytes.nullable(),
-  /** A load limit: the requested machine declines if it already sends this file to more than this many other peers. */
+  /**
+   * Asks the peer to decline this request if it is already uploading the file to more than this many other machines.
+   */
   others: z.number().int().min(0).max(64),
   /** Requests a delta transfer: only the blocks that are missing from the requester's older images. */
   inBlocks: z.boolean().optional(),
@@ -45,11 +47,13 @@ export const answerSchema = z.object({
   follows: z.boolean(),
   /** Whether a recent download from the origin URL failed or returned the wrong file. */
   failed: z.boolean(),
-  /** The actual SHA-256 of the responding machine's download from the origin URL, if it failed verification. */
+  /** If the responding machine downloaded the file from its URL and got the wrong content, that content's SHA-256. */
   wrong: sum.nullable(),
-  /** How many peers are downloading this file from the responding machine, and began before the requesting machine. */
+  /**
+   * The responding machine's upload load: how many peers started downloading this file from it before the requester.
+   */
   followers: z.number().int().min(0),
-  /** Whether the file data follows this response. */
+  /** Whether the peer agrees to send the requested file. If so, the file's bytes follow this message on the stream. */
   gives: z.boolean(),
   inBlocks: z.boolean().optional(),
 })

@@ -8,9 +8,10 @@ import { fromBlocks } from './blocks/block-stream.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'
 import { FILE_REQUEST, type FileInfo, type FileRequest } from './file-protocol.ts'
 
-/** The initial, minimum and maximum number of bytes in flight. The maximum equals the stream's receive window. */
+/** The initial flow control window of a file download from a peer: how many bytes the peer may send ahead. */
 const WINDOW_BEGIN = 128 * 1024
 const WINDOW_MIN = 64 * 1024
+/** The largest flow control window of a file download. It equals the receive window of a libp2p stream. */
 const WINDOW_MAX = 1024 * 1024
 /** The target queueing delay that a transfer may cause for other traffic on the link, such as heartbeats. */
 const QUEUE_MS = 500
@@ -84,14 +85,14 @@ export class FlowWindow {
   #allowed = WINDOW_BEGIN
   #got = 0
   /**
-   * The throughput measurement in progress. It begins when the sender is granted more flow control credit, and ends
-   * when data beyond the previous limit (`byte`) arrives.
+   * The running throughput measurement, which is used to size the flow control window. It started at the time `since`
+   * with `got` bytes received, and ends when the download passes the offset `byte`.
    */
   #awaited: { readonly byte: number; readonly since: number; readonly got: number } | null = null
 
   constructor(roundTripMs: number) {
-    // The flow control window holds this many milliseconds of data. That includes a round trip, because the sender
-    // would otherwise sit idle while it waits for the next window update.
+    // Let the sender run this many milliseconds' worth of data ahead of the receiver. The time must exceed a round
+    // trip, or the sender would sit idle while it waits for each flow control update.
     this.#aheadMs = QUEUE_MS + 1.5 * Math.min(ROUND_TRIP_MAX_MS, roundTripMs)
   }
 

@@ -8,8 +8,8 @@ import { OriginError, type OriginOptions, openOrigin, originContentError } from 
 const TRIES_MAX = 4
 const BACKOFF_MS = 500
 /**
- * The longest HTTP Retry-After delay that a running download waits for. A longer delay fails the attempt, because peers
- * that receive the file through this machine would treat the pause as a stall.
+ * If an HTTP server's Retry-After exceeds this limit, the download attempt fails instead of pausing. Peers may be
+ * streaming the file from this machine, and would treat a longer pause as a stalled transfer.
  */
 const RETRY_AFTER_MAX_MS = 10_000
 

@@ -8,7 +8,7 @@ import type { Artefact } from '../../core/file-sources.ts'
 import { type ContentError, checksumMismatch } from './errors.ts'
 import { OriginError, redactedUrl } from './origin.ts'
 
-/** The initial delay before the origin is retried. The delay doubles after each failure. */
+/** The initial delay before a failed download from a URL is retried. The delay doubles after each failure. */
 const RETRY_MS = 60_000
 const RETRY_MAX_MS = 10 * 60_000
 /** The upper limit for the delay that an origin can request with Retry-After. */
@@ -33,8 +33,8 @@ export class OriginRecord {
   #until: Millis = millis(0)
   #wrong: string | null = null
   /**
-   * The peers that have told us that the origin URL served them a corrupt file. Each peer may postpone our own download
-   * from that URL only once. The set is cleared when our own download fails.
+   * The peers that have reported a corrupt download from the file's URL since our own last failure. Each report delays
+   * our next attempt, so only one report per peer counts.
    */
   readonly #counted = new Set<NodeId>()
 
@@ -55,13 +55,16 @@ export class OriginRecord {
     return this.hasFailed(now) ? this.#wrong : null
   }
 
-  /** Records a failed download. @param hasOthers whether other members exist that can try the origin meanwhile */
+  /**
+   * Records a failed download from the file's URL, and schedules the retry. `wrong` is the actual checksum if the
+   * content was corrupt. `hasOthers` says whether other machines could try the URL in the meantime.
+   */
   failed(error: ContentError, wrong: string | null, hasOthers: boolean, now: number): void {
     this.#wrong = wrong
     this.#counted.clear()
     const restMs = error.cause instanceof OriginError ? error.cause.restMs : 0
-    // If the origin URL served a corrupt file, wait twice as long as the peers do before retrying. Another machine,
-    // which may get an intact copy, then makes the next attempt.
+    // Double the retry delay after downloading a corrupt file, so that another machine tries the URL first. That
+    // machine may get an intact copy.
     this.#backOff(now, wrong !== null && hasOthers ? 2 : 1, Math.min(restMs, RETRY_AFTER_MAX_MS))
   }
 

@@ -83,7 +83,7 @@ export async function openOrigin(
       if (Number(range?.[1]) === start) return { size: sizeOf(range?.[2], 0), pieces: from(response, 0) }
     }
     response.destroy()
-    // 416 means that no bytes are left after the offset. The checksum then shows whether the file is complete.
+    // HTTP 416 on a resumed download means that no bytes are left. The caller's checksum test detects a truncated file.
     if (statusCode === 416 && start > 0) return { size: null, pieces: nothing() }
     const restMs = retryAfterMs(headers['retry-after'], Date.now())
     const what =
@@ -123,7 +123,7 @@ function parseUrl(text: string, base?: URL): URL {
     const url = new URL(text, base)
     if (['http:', 'https:'].includes(url.protocol)) return url
   } catch {
-    // An unparsable URL gets the same error as an unsupported scheme.
+    // The URL is malformed. Fall through to the "not an http or https URL" error below.
   }
   throw new OriginError('the download source is not an http or https URL', true)
 }

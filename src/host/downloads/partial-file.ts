@@ -69,8 +69,8 @@ export class PartialFile implements ServedFile {
   async append(piece: Uint8Array): Promise<void> {
     const end = this.#bytes + piece.length
     const isDue = Math.floor(end / UNSYNCED_BYTES) > Math.floor(this.#bytes / UNSYNCED_BYTES)
-    // The file is fsynced in the background every UNSYNCED_BYTES. Wait for the previous fsync, so that at most twice
-    // that amount is unsynced. Recovery after a power cut relies on this limit when it truncates the file.
+    // Wait for the previous background fsync, so that at most 2 × UNSYNCED_BYTES are ever unflushed. After a power cut,
+    // muster relies on that bound to know how much of a partial download to discard.
     if (isDue) await this.#syncing
     for (let done = 0; done < piece.length; ) {
       const left = piece.length - done

@@ -33,7 +33,7 @@ export interface ServedFile {
   readonly source: string | Uint8Array
   readonly bytes: number
   readonly isWhole: boolean
-  /** Whether the file was withdrawn because it is corrupt or no longer needed. */
+  /** Whether this machine has stopped serving the file to peers, because the file is corrupt or no longer needed. */
   readonly isGone: boolean
   watch(onChange: () => void): () => void
 }
@@ -162,8 +162,8 @@ async function sendFile(
     for (let at = from; ; ) {
       await until(() => at < given.bytes || given.isWhole)
       if (at >= given.bytes) break
-      // Choose how many bytes to send next. A delta transfer compares whole blocks, so if it resumes in the middle of a
-      // block, first send only the rest of that block.
+      // Choose how many bytes of the file to send next. A delta transfer (`inBlocks`) needs block-aligned reads, so at
+      // an unaligned offset, send only up to the next block boundary.
       const most = !inBlocks
         ? READ_BYTES
         : at % BLOCK_BYTES === 0

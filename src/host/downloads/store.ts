@@ -45,8 +45,8 @@ export class ContentStore {
   static async open(directory: string): Promise<ContentStore> {
     await makeDirectoryDurably(directory)
     const names = await readdir(directory)
-    // An old release stored a partial download as a sparse `.part` file plus a `.journal` file that listed its holes.
-    // Delete both, the journal last. If a crash left only the `.part` file, its holes would pass for downloaded data.
+    // Delete partial downloads in an old release's format: a sparse `.part` file plus a `.journal` that lists its
+    // holes. Delete the journal last, because without it the `.part` file would look like valid data after a crash.
     const journals = names.filter((name) => JOURNAL.test(name))
     const holed = journals.map((name) => name.replace(JOURNAL, '$1.part'))
     const others = names.filter((name) => !NAME.test(name) && !journals.includes(name))
@@ -176,7 +176,9 @@ export class ContentStore {
     await syncDirectory(this.directory)
   }
 
-  /** Returns the checksum of `source` if an identical file is already stored, so that the copy can be skipped. */
+  /**
+   * Returns the SHA-256 of the file `source` if the download cache already has an identical file, and null otherwise.
+   */
   async #findCopy(size: number, source: string, wanted: string | null): Promise<string | null> {
     const { whole } = await this.names()
     // Ignore `stat` errors, because garbage collection may have deleted a file since the directory was listed.
@@ -239,8 +241,8 @@ async function truncateAfterReboot(directory: string): Promise<void> {
   if (now !== '' && (await readFile(note, 'utf8').catch(() => '')) === now) return
   for (const name of await readdir(directory))
     if (name.endsWith('.part')) await PartialFile.cut(join(directory, name))
-  // Record the boot ID, so that partial downloads are truncated only once per boot. Ignore a write error, because a
-  // full disk must not block startup and truncating again is harmless.
+  // Save the boot ID, so that a daemon restart within this boot does not truncate the partial downloads again. Ignore a
+  // write error, because a full disk must not block startup.
   await writeDurably(note, now).catch(() => undefined)
 }
 

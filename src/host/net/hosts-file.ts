@@ -56,8 +56,8 @@ export async function writeHostNames(
     try {
       return await tryWrite(path, interfaceName, names)
     } catch (error) {
-      // Retry if another process changed or created the hosts file meanwhile. That includes ENOENT: a muster daemon in
-      // another container that shares /etc uses the same temporary file, and may have renamed it.
+      // Retry if another process wrote /etc/hosts at the same time. ENOENT also indicates such a race: a second muster
+      // daemon that shares /etc has renamed the temporary file, whose name both daemons use.
       const isChanged = error instanceof ChangedError || ['EEXIST', 'ENOENT'].includes(errorCode(error) ?? '')
       if (!isChanged || tries === TRIES_MAX) throw error
     }

@@ -14,7 +14,7 @@ export async function anonymousFile(text = ''): Promise<FileHandle> {
   // Fall back to the temporary directory, because /dev/shm is missing or read-only in some containers.
   const file = await openIn(MEMORY).catch(() => openIn(tmpdir()))
   const bytes = Buffer.from(text)
-  // A positional write leaves the file offset at 0, where the child process starts reading.
+  // Write at an explicit position (pwrite), so that the file offset stays 0 and a child process reads the whole text.
   if (bytes.length > 0) await file.write(bytes, 0, bytes.length, 0)
   return file
 }

@@ -26,7 +26,7 @@ async function skip(body: ReadableStream<Uint8Array>): Promise<void> {
   while (!(await reader.read()).done);
 }
 
-/** Copies the archive into the decoder. Errors surface on the decoder's readable side. */
+/** Writes an archive's bytes to the tar parser. An error is thrown to the code that reads the parsed entries. */
 async function feed(bytes: Readable, writer: WritableStreamDefaultWriter<Uint8Array>): Promise<void> {
   try {
     for await (const chunk of bytes) {

@@ -15,7 +15,7 @@ export interface BucketAddress {
 const AWS =
   /^(?:(?<bucket>.+)\.)?(?<host>s3(?:-fips)?(?:\.dualstack)?(?:[.-](?<region>[a-z]{2}(?:-[a-z]+)+-\d+))?\.amazonaws\.com(?:\.cn)?)$/
 
-/** Matches a bucket name that is a single DNS label. Other names could direct the client to a different host. */
+/** Matches S3 bucket names that are a single DNS label, and are therefore safe to put into a host name. */
 const LABEL = /^[a-z\d][a-z\d-]{1,61}[a-z\d]$/
 
 /**

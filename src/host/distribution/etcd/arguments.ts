@@ -18,7 +18,7 @@ export interface EtcdMemberConfig {
 export interface EtcdBootstrap {
   /** `new` creates a cluster, and must be used only once. With `existing`, etcd can only join a cluster. */
   readonly state: 'new' | 'existing'
-  /** The peer URLs of the other members. */
+  /** The peer URLs of the other etcd members, for `--initial-cluster`. */
   readonly others: readonly string[]
   /** etcd derives its cluster and member IDs from this token, so that members of different clusters cannot mix. */
   readonly token: string
@@ -31,7 +31,7 @@ export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap
   const { name, address, clientPort, peerPort, credentials, heartbeatMs = ETCD_HEARTBEAT_MS } = member
   const peerUrl = urlOf(address, peerPort)
   const clientUrl = urlOf(address, clientPort)
-  // The other members get placeholder names, because etcd matches them by peer URL.
+  // In `--initial-cluster`, the other members can have placeholder names, because etcd matches them by peer URL.
   const cluster = [`${name}=${peerUrl}`, ...bootstrap.others.map((url, i) => `member-${i}=${url}`)]
   return [
     `--name=${name}`,

@@ -183,7 +183,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     const { args } = this.service
     const isSame = isSameMember(args, etcdArguments(config, this.#bootstrap(order)))
     if (!isSame || args.includes(FORCE_NEW_CLUSTER)) return 'it runs with another name, address or port'
-    // A new secret requires a restart, because the CA is derived from the secret and etcd reads the CA only at startup.
+    // Restart etcd if the secret from which its CA is derived has changed, because etcd reads its CA only at startup.
     const hasSecret = this.#opened === null || isDeepStrictEqual(this.#opened.secret, order.secret)
     return hasSecret ? null : 'the secret has changed'
   }
@@ -251,8 +251,8 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     const { self, members, gone, evict } = order
     const client = await this.#connect(order)
     const url = urlOf(self.address, this.#options.clientPort)
-    // The plan's `evict` list names the etcd learners to remove, but a learner that never started has no name yet. All
-    // unnamed learners are therefore removed whenever that list is not empty.
+    // `evict` lists by name the etcd learners to remove. A learner that never started has no name to match, so remove
+    // all unnamed learners whenever the list is not empty.
     const unstartedMs = evict.length > 0 ? EVICT_AFTER_MS : null
     const delays = { removalMs: 0, evictMs: EVICT_AFTER_MS, unstartedMs }
     const plan = { known: [self, ...members], gone, evict }

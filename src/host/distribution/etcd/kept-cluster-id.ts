@@ -1,4 +1,6 @@
-/** Records that a restore could not change etcd's cluster ID (cluster-id.ts), and warns until all servers rejoin. */
+/**
+ * Warns if a restore failed to give etcd a new cluster ID, because old members could then overwrite the restored data.
+ */
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'

@@ -51,14 +51,14 @@ export async function promote(
 type Plan = Pick<MemberOrder, 'gone' | 'evict'> & { readonly known: readonly DatastoreMember[] }
 
 export interface RemovalDelays {
-  /** How long to wait for k3s or k0s to remove a departed node's member before muster removes it. */
+  /** How long to wait for k3s or k0s to delete a removed machine's etcd member before muster deletes the member. */
   readonly removalMs: number
   /**
    * The delay before removing an etcd learner whose join was cancelled. A promotion to voter that was already requested
    * can finish during the delay, and the member is then kept.
    */
   readonly evictMs: number
-  /** The delay before removing an etcd learner that never started. It is null for k3s, which removes such learners. */
+  /** The delay before muster removes an etcd learner that never started. If null, muster leaves such learners alone. */
   readonly unstartedMs: number | null
 }
 
@@ -72,7 +72,7 @@ export interface RemovedMember {
  * whose machine is still in the plan is never removed.
  */
 export class OrphanedMembers {
-  /** When each member ID was first seen as orphaned, in monotonic milliseconds. */
+  /** Maps each etcd member that is due for removal to the monotonic time at which its removal delay began. */
   #seen: ReadonlyMap<string, number> = new Map()
 
   async remove(
@@ -108,7 +108,7 @@ function reasonFor(
   if (member.isOwn || known.some(({ address }) => hosts.includes(address))) return null
   if (gone.includes(member.node)) return { event: 'datastore.removed', delayMs: removalMs }
   if (known.some(({ name }) => name === member.node)) return null
-  // Only unhealthy etcd learners are evicted below. A healthy learner is still joining the cluster.
+  // From here on, remove only unhealthy etcd learners. A healthy learner is a server that is still joining.
   if (!member.isLearner || member.isHealthy) return null
   if (evict.includes(member.node)) return { event: 'datastore.evicted', delayMs: evictMs }
   if (unstartedMs === null) return null

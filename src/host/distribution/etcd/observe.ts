@@ -104,8 +104,8 @@ export async function observeMembers(
 }
 
 /**
- * Returns the node name of an etcd member. It falls back to matching by address, because a member that never started
- * has no name, and old k3s releases use the host name. `names` lists node names in the plan that are not in `known`.
+ * Returns the name of the machine that runs an etcd member. If the member's name matches no machine, its IP address is
+ * used, because a member that never started has no name, and old k3s releases name members after the host.
  */
 export function nodeOfMember(
   { id, peerUrls }: EtcdMember,

@@ -39,7 +39,10 @@ export class EtcdRelease {
     this.#library = library
   }
 
-  /** Starts the download if etcd is missing. `onChange` is called when etcd is installed or `problem` changes. */
+  /**
+   * Downloads the etcd binary in the background if it is missing. Calls `onChange` on success or when the error
+   * changes.
+   */
   want(onChange: () => void): void {
     const isDue = !this.#isGetting && performance.now() - this.#failedAt > POLL_BLOCKED_MS
     if (isDue && !existsSync(this.binary)) void this.#get(onChange)

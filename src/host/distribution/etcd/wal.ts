@@ -10,9 +10,9 @@ export interface WalRecord {
   readonly data: Uint8Array
 }
 
-/** The type of the log record that contains the cluster ID and member ID. */
+/** The type code of the record in etcd's write-ahead log that contains the cluster ID and member ID. */
 export const METADATA = 1
-/** The type of the records with raft's term and commit index. */
+/** The type code of the records in etcd's write-ahead log that contain the Raft term and commit index. */
 export const HARD_STATE = 3
 
 /**

@@ -16,7 +16,7 @@ import { resolveReleasedPods } from './released-pods.ts'
  * ready, the Service sends half of its requests to the unreachable pod until muster deletes that pod.
  */
 const FAST_POLL_MS = 400
-/** How many times to poll at the fast interval while waiting for the replacement of a failed machine's pod. */
+/** After this many polls for a replacement pod to become ready, the failover cleanup polls less often. */
 const FAST_POLLS_MAX = 300
 const PENDING_POLL_MS = 3_000
 const IDLE_MS = 30_000

@@ -26,7 +26,7 @@ export interface Failover {
  * attempts often fail because etcd is electing a leader, which takes 5 to 10 s in k3s.
  */
 const RETRY_MS = 200
-/** The maximum number of fast retries, which cover an etcd election. Later retries are slower and raise a warning. */
+/** How many times a failover is retried quickly, to outlast an etcd election. Later retries are slower and warn. */
 const FAST_RETRIES_MAX = 20
 /**
  * How often a failed machine is marked as failed in Kubernetes again. Since the last time, new pods may have been

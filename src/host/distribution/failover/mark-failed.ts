@@ -78,7 +78,7 @@ async function failOverPods(
     Promise.allSettled([marking]).then(() =>
       all(slices.map((slice) => disableEndpoints(api, slice, name, last))),
     ),
-    // Taint the Node first, or replacement pods could be scheduled on the failed machine.
+    // Replace the failed machine's pods only after tainting its Node, or the new pods could be scheduled there too.
     Promise.allSettled([marking, tainting]).then(() =>
       all(pods.filter(mayMove).map((pod) => replacePod(api, pod, isLast(pod)))),
     ),

@@ -54,7 +54,8 @@ export async function resolveReleasedPods(api: Requests, isBack: (node: string) 
 async function reattachPod(api: Requests, pod: Pod): Promise<void> {
   const { namespace, labels, annotations } = pod.metadata
   const owner = pathOf('/apis/apps/v1', 'replicasets', { namespace, name: annotations[RELEASED] ?? '' })
-  // If the ReplicaSet was deleted in the meantime, nothing else would ever delete this pod.
+  // Delete the detached pod if its former ReplicaSet is gone. The pod has no owner, so Kubernetes would never delete
+  // it.
   if ((await readObject(api, owner, z.unknown())) === null) return await deletePod(api, pod.metadata)
   await patchObject(api, podPath(pod.metadata), pod, {
     metadata: {

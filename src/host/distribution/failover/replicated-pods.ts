@@ -20,8 +20,8 @@ export async function moveReplicatedPods(
   if (candidates.length === 0) return
   const elsewhere = (await readVolumes(api)).filter(({ good }) => good.some((name) => name !== machine))
   const claims = new Set(elsewhere.map(({ claim }) => claim))
-  // Delete the pods with a grace period of 1 s instead of 0. Longhorn releases a volume when it sees the pod
-  // terminating, and with 0 the pod would disappear too soon for that.
+  // Use a grace period of 1 s instead of 0, because Longhorn releases a pod's volume only if it sees the pod in the
+  // Terminating state.
   for (const pod of candidates.filter((one) => claimsOf(one).every((claim) => claims.has(claim))))
     await deletePod(api, pod.metadata, { gracePeriodSeconds: 1 })
 }

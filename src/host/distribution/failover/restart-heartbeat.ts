@@ -40,8 +40,8 @@ export class RestartHeartbeat {
   readonly #options: RestartHeartbeatOptions
   #loop: ControllerLoop | null = null
   /**
-   * The resourceVersion of the kubelet's Lease when k3s last exited, and the time at which muster stops sending Node
-   * heartbeats in the kubelet's place.
+   * While k3s restarts, muster sends the Node's heartbeats, at most until the time `until`. `lease` is the
+   * resourceVersion of the kubelet's Lease when k3s exited, which is used to detect that the kubelet has run since.
    */
   #last: { readonly lease: string; readonly until: number } | null = null
 

@@ -9,7 +9,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 
 const SYSCTL_PATH = '/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent'
-/** The kernel's default timeout. Any other value was set by an operator, and is left unchanged. */
+/** The kernel's default conntrack timeout for SYN_SENT. muster leaves any other value alone, as an operator set it. */
 const KERNEL_SECONDS = '120'
 const SECONDS = '5'
 /** How often to check the conntrack timeout sysctl, which appears only after kube-proxy loads the kernel module. */
@@ -22,8 +22,8 @@ export const shortenConntrackTimeout = (isWanted: () => boolean, sysctlPath = SY
         await writeFile(sysctlPath, SECONDS)
       return POLL_MS
     },
-    // Ignore errors, such as a read-only /proc/sys in a container. With the kernel's default conntrack timeout,
-    // failover still works, but a few more client requests are sent to the failed machine.
+    // Ignore a failure to lower the conntrack timeout, for example if /proc/sys is read-only in a container. The lower
+    // timeout is only an optimisation that reduces failed requests during a failover.
     onError: () => POLL_MS,
     isCoalesced: true,
   })

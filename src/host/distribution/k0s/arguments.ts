@@ -40,8 +40,8 @@ export function k0sClusterConfig(
         type: 'etcd',
         etcd: {
           peerAddress: self.address,
-          // k0s connects to etcd on loopback. muster on other servers uses the node's address for health checks. Only
-          // servers have the necessary client certificates.
+          // Make etcd listen on the node's address as well as loopback, so that other servers can check its health.
+          // Access requires a client certificate, which only servers have.
           extraArgs: {
             name: self.name,
             'listen-client-urls': clients,

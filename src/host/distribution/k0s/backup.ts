@@ -55,7 +55,7 @@ export async function makeBackup(
 ): Promise<string> {
   const result = await runProgram(binary, ['backup', '--save-path', directory, '--data-dir', paths.data], {
     timeoutMs: SNAPSHOT_MS,
-    // k0s collects everything in TMPDIR first, images too, and /tmp may be small or a tmpfs.
+    // Set TMPDIR, because `k0s backup` stages all data there, including container images, and /tmp may be too small.
     env: { PATH: path, TMPDIR: directory },
     isEnvWhole: true,
   })

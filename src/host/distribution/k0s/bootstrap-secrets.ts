@@ -14,8 +14,8 @@ const secretSchema = z.object({ metadata: metadataSchema, data: stringMap })
 
 export async function ensureBootstrapSecrets(order: KubernetesOrder, api: KubernetesApi): Promise<void> {
   const { secret, agentSecret, made, renews } = order
-  // Leave the join token Secrets alone while this server is waiting for its rollout step (`renews` is false). It may
-  // still have the old tokens, and would undo a token rotation that another server has made.
+  // Do not write the join token Secrets until a running rollout has reached this server (`renews`). Before that, the
+  // server may have old tokens, and would overwrite the new tokens that another server has written.
   if (!renews || secret === null || agentSecret === null) return
   const wanted = [
     bootstrapSecret('server', bootstrapToken('server', secret, made)),

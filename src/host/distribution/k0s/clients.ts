@@ -84,7 +84,7 @@ export class K0sClients {
       observeEtcd(order, etcd, (member) => member),
     ])
     if (etcd !== null) await correctPeerUrl(order, etcd, datastore)
-    // Discard the Nodes' versions, because they lack k0s' release number: v1.36.1+k0s instead of v1.36.1+k0s.0.
+    // Ignore the kubelet version of each Node, because it is incomplete: v1.36.1+k0s for the k0s release v1.36.1+k0s.0.
     const all = nodes?.map((node) => ({ ...node, version: null })) ?? []
     const apiReady = isReady && isJoinable
     if (apiReady && api !== null) await ensureBootstrapSecrets(order, api)

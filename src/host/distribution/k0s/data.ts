@@ -34,8 +34,8 @@ const asideName = ({ data }: K0sPaths): string => join(data, 'server')
 export const asideIn = (paths: K0sPaths): string[] => [asideName(paths), paths.etcd].flatMap(asideOf)
 
 /**
- * Moves k0s' cluster data into a new directory. The marker file moves last, so that an interrupted move can resume.
- * `before` is called with the new path before anything is moved.
+ * Moves k0s' cluster data into a new backup directory, after calling `before` with that directory's path. muster.json,
+ * which identifies the data's cluster, moves last, so that an interrupted move can resume.
  */
 export async function setAside(
   paths: K0sPaths,
@@ -63,7 +63,7 @@ export async function takeBack(paths: K0sPaths, aside: string): Promise<void> {
   }
 }
 
-/** Moves the kubelet's credentials aside. They stop working if the CA changes or their server is gone. */
+/** Moves the kubelet's kubeconfig and certificates to a backup directory, so that k0s requests new credentials. */
 export async function setKubeletAside(paths: K0sPaths, given: string | null = null): Promise<void> {
   const { kubeletConfig, kubeletPki } = paths
   if (![kubeletConfig, kubeletPki].some(existsSync)) return

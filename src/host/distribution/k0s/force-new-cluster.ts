@@ -64,8 +64,8 @@ function loopbackArguments(name: string, { etcd, pki }: K0sPaths): string[] {
 }
 
 /**
- * Whether etcd passes its health check, ignoring the NOSPACE alarm. Because this etcd cannot reach any peer, passing
- * proves that it has become the only member.
+ * Whether etcd is healthy after `--force-new-cluster`, ignoring the NOSPACE alarm. etcd runs cut off from its peers at
+ * this point, so it can have a quorum only if it has become a single-member cluster.
  */
 async function hasQuorumAlone(): Promise<boolean> {
   try {

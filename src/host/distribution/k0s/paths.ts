@@ -14,7 +14,7 @@ export interface K0sPaths extends KubernetesPaths {
   readonly kubeletConfig: string
   readonly kubeletPki: string
   readonly joinToken: string
-  /** The copy of the CA certificate that was downloaded from another machine. */
+  /** The path at which a joining node saves the cluster's CA certificate after downloading it from another machine. */
   readonly authority: string
   readonly backups: string
 }

@@ -57,8 +57,8 @@ async function isOutdated(
   if (text === null || !text.startsWith(HEADER)) return false
   const [has, wanted] = [parse(text), k0sClusterConfig(order, context)].map((one) => {
     const { network } = networkSchema.parse(one).spec
-    // Leave the MTU out of the comparison, so that a change of the mesh's MTU does not cause a warning about outdated
-    // settings. k0s gets the new MTU at its next start.
+    // Ignore the MTU when comparing k0s.yaml with the desired network settings. A changed MTU does not deserve a
+    // warning, and takes effect at k0s' next start.
     return JSON.stringify(network, (key, value: unknown) => (/^(mtu|autoMTU)$/.test(key) ? undefined : value))
   })
   return has !== wanted

@@ -27,7 +27,7 @@ export interface K3sConfigInput {
   readonly version: string | null
   /** The URL of an external datastore. It may contain a password. */
   readonly endpoint: string | null
-  /** Whether muster runs under a root directory other than `/`, so that k3s must not write to the real /etc. */
+  /** Whether muster's file paths are prefixed with a test directory. k3s must then not write to the host's /etc. */
   readonly isRooted: boolean
 }
 
@@ -124,7 +124,9 @@ export const k3sEnvironment = (order: KubernetesOrder, path: string): Readonly<R
   ...environmentOf(order.settings, order.role),
 })
 
-/** Configuration keys that change with the server list or the LAN address. Changing them does not restart k3s. */
+/**
+ * The keys of k3s' config.yaml that muster updates without restarting k3s, because they only follow address changes.
+ */
 const KEYS_WITHOUT_RESTART: ReadonlySet<string> = new Set(['server', 'tls-san', 'node-external-ip'])
 
 export function restartFingerprint(

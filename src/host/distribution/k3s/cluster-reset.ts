@@ -57,7 +57,7 @@ export async function resetDatastore(
   loop.throwIfSuperseded(order)
   await rm(join(server, 'db/reset-flag'), { force: true })
   const how = snapshot === null ? [] : [`--cluster-reset-restore-path=${snapshot}`]
-  // muster needs the output on stderr, even if the user's flags send the log to a file.
+  // Pass --alsologtostderr even if the user logs to a file, because muster reads stderr to see if the reset succeeded.
   const flags = ['--cluster-reset', '--alsologtostderr', ...how]
   const result = await runProgram(binary, k3sArguments(order, paths, flags), {
     timeoutMs: RESET_MS,

@@ -49,7 +49,8 @@ async function writeTokens(order: KubernetesOrder, paths: K3sPaths): Promise<voi
   }
   if (agentSecret === null) return
   const password = agentPassword(agentSecret, made)
-  // A server needs only the agents' password. An agent also needs the CA's hash, to verify the server.
+  // On an agent, the token includes the CA's hash to verify the server. A server needs only the password, to check
+  // agents.
   const text = role === 'agent' && clusterId !== null ? pinnedToken(clusterId, 'node', password) : password
   await writeIfChanged(paths.agentToken, `${text}\n`)
 }

@@ -36,13 +36,13 @@ export async function ensureNodePassword({ nodePassword }: K3sPaths): Promise<vo
   await writeDurably(nodePassword, `${randomBytes(16).toString('hex')}\n`)
 }
 
-/** Matches k3s' credential files, and the file `name` with the etcd member name, which is also safe to regenerate. */
+/** Matches the files that k3s can regenerate if they are corrupt: its credentials and its etcd member `name` file. */
 const CREDENTIAL = /\.(?:crt|key|kubeconfig|json|psk)$|\/(?:passwd|name)$/
 
 async function credentialFiles({ server, agent, etcd }: K3sPaths): Promise<string[]> {
   const found = await Promise.all([
     filesIn(join(server, 'tls'), { recursive: true }),
-    // Include containerd's directory, because it contains the private key of k3s' embedded registry.
+    // Also search containerd's directory for credentials, because k3s keeps its embedded registry's private key there.
     ...[join(server, 'cred'), etcd, agent, join(agent, 'containerd')].map((directory) => filesIn(directory)),
   ])
   return found.flat().filter((path) => CREDENTIAL.test(path))
@@ -61,7 +61,7 @@ const SERVING_CERTIFICATE = 'dynamic-cert.json'
  * certificate.
  */
 const RELATED_FILES: Readonly<Record<string, readonly string[]>> = {
-  // k3s rewrites a kubeconfig only when it reissues the certificate that the kubeconfig refers to.
+  // To make k3s regenerate a corrupt kubeconfig, muster must discard the client certificate that the kubeconfig uses.
   'client-admin.crt': ['cred/admin.kubeconfig'],
   'client-supervisor.crt': ['cred/supervisor.kubeconfig'],
   'client-controller.crt': ['cred/controller.kubeconfig'],
@@ -73,11 +73,13 @@ const RELATED_FILES: Readonly<Record<string, readonly string[]>> = {
   [SERVING_CERTIFICATE]: ['tls/server-ca.crt', 'tls/server-ca.key'],
 }
 
-/** Whether an intact file must be discarded, because a related file is corrupt or its private key does not match. */
+/**
+ * Whether a readable certificate must be reissued, because its key does not match or its kubeconfig or CA is corrupt.
+ */
 function isStale(path: string, intact: ReadonlyMap<string, string>, { server }: K3sPaths): boolean {
   if (RELATED_FILES[basename(path)]?.some((other) => !intact.has(join(server, other)))) return true
   if (!path.endsWith('.crt') || path.endsWith('-ca.crt')) return false
-  // A renewal writes the key before the certificate, so a power cut can leave a mismatched pair.
+  // Check that the certificate matches its private key. A power cut during a renewal can leave only the key renewed.
   const key = path.replace(/crt$/, 'key')
   return intact.has(key) && !isPair(intact.get(path), intact.get(key))
 }

@@ -28,8 +28,8 @@ const CAUSES: CausePatterns = [
   [/too many learner members/, 'learner-waits'],
   [/address already in use/, 'port-taken'],
   ...DISK_CAUSES,
-  // This pattern must precede the pattern for a missing network interface. When the Node has an outdated IP, some k3s
-  // releases log an error that matches both patterns.
+  // k3s logs this error if its Node has an outdated IP. Keep this pattern above `interface-missing`, because the first
+  // match wins and some k3s releases word the error so that both patterns match.
   [/unable to initialize network policy controller: .*(?:\bip\b|address)/i, 'former-address'],
   [
     /cannot assign requested address|no such network interface|unable to find .*interface|failed to find interface/i,
@@ -47,8 +47,8 @@ const CAUSES: CausePatterns = [
 ]
 
 /**
- * Log patterns that indicate an incomplete bootstrap. They are matched only against the output of k3s' latest start,
- * because earlier output may refer to data that has since been moved aside.
+ * Matches the errors that k3s logs if the creation of its datastore was interrupted. Apply these patterns only to the
+ * log of the latest start, because the datastore may have been replaced since an earlier start.
  */
 const INCOMPLETE_BOOTSTRAP: CausePatterns = [
   [
@@ -63,8 +63,8 @@ export function k3sExitReason(output: string): ExitReason {
   if (began.cause === 'never-began') return began
   const reason = findExitReason(CAUSES, output)
   if (reason.cause === 'other-settings') return { ...reason, text: mismatched(last) ?? reason.text }
-  // If the cause is unknown or is a network error, quote k3s' fatal log line instead of the line that matched. A
-  // disconnected machine logs many network errors that do not make k3s exit.
+  // If the log shows no known cause for the exit, or only a network error, report k3s' fatal message. A disconnected
+  // machine logs many network errors that are not why k3s exited.
   const isVague = reason.cause === 'other' || reason.cause === 'unreachable'
   return isVague ? { ...reason, text: reasonIn(last) ?? reason.text } : reason
 }
@@ -82,7 +82,7 @@ function reasonIn(last: string): string | null {
   if (line === undefined) return null
   const { text } = findExitReason([], line)
   if (!line.includes(SHUTDOWN)) return text
-  // The shutdown reason is quoted, and truncation may have removed the closing quote.
+  // Extract REASON from `Shutdown request received: "REASON"`. The closing quote is missing if the line was truncated.
   return /: "(.+?)"?$/.exec(text)?.[1]?.replaceAll('\\"', '"') ?? null
 }
 

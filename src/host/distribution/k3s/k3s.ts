@@ -94,8 +94,8 @@ export function k3sDistro(options: K3sOptions): Distro {
     paths,
     readData: () => readData(paths),
     setAside: (epoch) => moveAside(paths.server, epoch),
-    // An interrupted k3s restore does not have to be undone. Its data is not yet marked as restored, so muster treats
-    // the data as obsolete and moves it aside.
+    // k3s needs no rollback after an interrupted restore, because muster recognises the partly restored data as
+    // obsolete and moves it to a backup directory.
     undoRestore: async () => false,
     aside: () => asideOf(paths.server),
     repair: () => repair(paths),
@@ -117,7 +117,7 @@ export function k3sDistro(options: K3sOptions): Distro {
     reset: (order, context, by) => resetDatastore(order, configure(order, context), context, paths, by),
     podNetworkState: (order, machine) => flannelState(order.settings, machine.interface, paths.data),
     async warnings(order, { version, machine }) {
-      // Check the setting first, because flannel's configuration file remains after a switch to another CNI plugin.
+      // Ignore flannel's configuration file if flannel is disabled, because the file survives a switch to another CNI.
       const backend = order.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
       podNetwork.check(backend, machine.interface, performance.now())
       const warnings = await k3sWarnings(order, paths, version)
@@ -127,7 +127,7 @@ export function k3sDistro(options: K3sOptions): Distro {
       return needsManualRestart ? [...warnings, podsCutOff(K3S.services.server)] : warnings
     },
     isPodNetworkLost: () => podNetwork.isLost,
-    // No files need to be shared, because k3s serves its CA certificate without authentication.
+    // Unlike with k0s, muster need not distribute the CA certificate, because joining nodes download it from k3s.
     sharedFiles: () => [],
     isReachable: (address) => answersPing(serverUrl(address)),
     async observe(order) {
@@ -138,8 +138,8 @@ export function k3sDistro(options: K3sOptions): Distro {
       // Ignore a failure to update the pods' DNS servers, because the next poll retries.
       await nameServers.follow(order.self.name, api).catch(() => undefined)
       if (!isRestoreUnfinished(paths, order)) return observed
-      // Do not report the cluster ID during a restore, because other nodes start to join once it is reported. Until
-      // `renewToken` has run, k3s may accept only the join token from the backup.
+      // Report no cluster ID until the restore is complete, because a reported ID tells the other nodes to join. k3s
+      // may still expect the old join token from the backup, and would reject them.
       return { ...observed, clusterId: null, hasQuorum: observed.hasQuorum && observed.apiReady }
     },
     hasNode: ({ role, settings }) => role === 'agent' || !isFlagSet(settings.server.args, 'disable-agent'),
@@ -168,8 +168,8 @@ export function k3sDistro(options: K3sOptions): Distro {
       const token = await readIfExists(paths.serverToken)
       const keys = await etcdCredentials(paths)
       if (token === null || keys === null) throw nothingToSave()
-      // Back up only if this server has the newest token. During a token rotation, the CA keys in the datastore may
-      // already be encrypted with a newer token than the one that the backup would store.
+      // Refuse to back up if this server's k3s token may be outdated by a rotation. The backup stores the token, and a
+      // restore could not decrypt the datastore's CA keys with an outdated token.
       const isNewest =
         order.renews &&
         order.secret !== null &&

@@ -22,8 +22,8 @@ const DEVICE = 'flannel.1'
  */
 const TIMEOUT_MS = 45_000
 /**
- * How long to wait for flannel's device or routes before reporting the pod network as lost, if k3s was started before
- * this daemon. The wait is long, because k3s may still be starting after a boot.
+ * How long flannel's device or routes may be missing before muster reports a broken pod network. This longer timeout
+ * applies if the daemon found k3s already running, because k3s may not have finished starting.
  */
 const ADOPTED_TIMEOUT_MS = 120_000
 
@@ -45,7 +45,7 @@ export function readFlannelBackend(agentDirectory: string): FlannelBackend {
   }
 }
 
-/** Lists what flannel sets up on a machine. `through` names the interface that has the routes of `host-gw`. */
+/** Lists the network state that flannel creates, for cleanup. `through` is the interface used to reach other nodes. */
 export function flannelState(
   { flannel, server }: KubernetesSettings,
   through: string | null,
@@ -77,7 +77,9 @@ export class PodNetwork {
     this.isLost = false
   }
 
-  /** Updates `isLost` from the current state of flannel's device or routes. `through` names the mesh interface. */
+  /**
+   * Sets `isLost` if flannel's VXLAN device or routes have been missing for too long. `through` is the mesh interface.
+   */
   check(
     backend: FlannelBackend,
     through: string | null,
@@ -85,22 +87,23 @@ export class PodNetwork {
     index = interfaceAttribute(through ?? '', 'ifindex'),
     isSeen = isOn(backend, through),
   ): void {
-    // Without a flannel backend, as while k3s is still starting, there is no pod network to check.
+    // Skip the pod network check if flannel is disabled, or if k3s is still starting and has not configured flannel
+    // yet.
     if (backend === null) {
       this.#index = index
       this.#goneAt = null
       this.isLost = false
       return
     }
-    // flannel's `host-gw` backend creates no routes in a single-node cluster. Missing routes therefore count as lost
-    // only if the mesh interface was recreated (its ifindex changed), which deletes its routes.
+    // With flannel's `host-gw` backend, having no pod routes is normal in a single-node cluster. Treat missing routes
+    // as a failure only if the mesh interface was recreated (it has a new ifindex), because that deletes its routes.
     const isThere = isSeen || (backend === 'host-gw' && index === this.#index)
     if (isSeen) this.#index = index
     if (isThere && through !== null) this.#isMade = true
     this.#goneAt = isThere || through === null ? null : (this.#goneAt ?? now)
     const timeoutMs = this.#isMade === null ? ADOPTED_TIMEOUT_MS : TIMEOUT_MS
-    // The pod network counts as lost only if it existed before. That is unknown if k3s started before this daemon.
-    // Assume that it existed with VXLAN, but not with `host-gw`, which creates no routes in a single-node cluster.
+    // Report flannel's device or routes as lost only if they once existed. If that is unknown, assume so for VXLAN,
+    // which always creates a device, but not for `host-gw`, which creates no routes in a single-node cluster.
     const isMade = this.#isMade ?? backend === 'vxlan'
     this.isLost = isMade && this.#goneAt !== null && now - this.#goneAt >= timeoutMs
   }

@@ -24,11 +24,11 @@ import { passwordOf, serverPassword } from './tokens.ts'
 
 const formerSchema = z.strictObject({
   version: z.literal(1),
-  /** The epoch (generation number) of the restored datastore. This record is ignored in any other epoch. */
+  /** The datastore's generation number, which each restore increments. It tells which restore this file belongs to. */
   epoch: z.number().int().min(1),
   /**
-   * The k3s server password from the restored backup. Null if a local k3s snapshot was restored, because such a
-   * snapshot uses the cluster's current password.
+   * The password part of the k3s server token that was saved in the restored backup. It is null after restoring a local
+   * etcd snapshot, which needs no token other than the current one.
    */
   password: z.string().nullable(),
   /** Whether to start k3s with the server password from the restored backup instead of the cluster's current one. */
@@ -55,8 +55,8 @@ export async function noteRestore(
 }
 
 /**
- * Throws a DatastoreError if the backup's token differs from the current token and k3s is too old to rotate tokens. No
- * other server could join after such a restore.
+ * Rejects a backup that was made with a different k3s server token, if k3s is too old for `k3s token rotate`. The
+ * restored cluster would be stuck with the backup's token, so the other servers could not join.
  */
 export function checkTokenCanChange(paths: K3sPaths, password: string): void {
   const version = readStarted(paths.state)?.k3s ?? null

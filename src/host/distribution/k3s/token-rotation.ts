@@ -23,7 +23,7 @@ export async function ensureNewToken(
   return false
 }
 
-/** Whether k3s accepts the server password. With an external datastore, HTTP 400 also means that it was accepted. */
+/** Tests a server token's password against k3s. With an external datastore, k3s answers a valid one with HTTP 400. */
 export async function acceptsPassword(
   api: Pick<KubernetesApi, 'request'>,
   password: string,

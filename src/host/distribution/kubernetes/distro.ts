@@ -25,7 +25,7 @@ export interface KubernetesData extends DataState {
 
 export interface StartContext {
   readonly machine: MachineNetwork
-  /** The address of the server that this node joins or connects through. */
+  /** The address of the control plane server that this node uses to join the cluster. */
   readonly target: string | null
   readonly version: string | null
 }
@@ -72,7 +72,7 @@ export interface Distro {
   sharedFiles(order: KubernetesOrder): readonly { readonly sha256: string; readonly path: string }[]
 
   // --- Monitoring and membership ---
-  /** Whether the last `warnings` call found that pods cannot reach other machines, which only a restart fixes. */
+  /** Whether the last check found that local pods cannot reach pods on other machines. Restarting k3s repairs that. */
   isPodNetworkLost(): boolean
   /** Whether a server responds at the address. This does not check which cluster the server belongs to. */
   isReachable(address: string, role: KubernetesOrder['role']): Promise<boolean>
@@ -80,9 +80,7 @@ export interface Distro {
   observe(order: KubernetesOrder): Promise<ClusterObservation>
   /** Whether this machine runs a kubelet, and therefore has a Node. */
   hasNode(order: KubernetesOrder): boolean
-  /**
-   * Whether the datastore was restored from a backup and still uses the backup's token instead of the current token.
-   */
+  /** Whether k3s was restored from a backup and still expects the join token from the time of that backup. */
   hasFormerToken(order: KubernetesOrder | null): boolean
   /** Rotates the datastore to the plan's current token. Returns false if k3s or k0s must restart to use it. */
   renewToken(order: KubernetesOrder): Promise<boolean>

@@ -63,7 +63,7 @@ export interface KubernetesOptions {
   /** The binary's path from `distribution.bin`. If it is null, muster searches the usual install locations. */
   readonly binary: string | null
   readonly hooks: Hooks
-  /** The content store for downloads. If it is null, only files already on this machine are used. */
+  /** Downloads and caches binaries and images. If null, only files that are already on this machine are used. */
   readonly content: ArtefactStore | null
   readonly serviceManager: ServiceManager | null
   readonly drainTimeoutMs: number
@@ -75,7 +75,7 @@ export interface KubernetesOptions {
   readonly releases?: SupplyOptions
   /** Whether all other servers are at a different site than this machine. */
   isAway?(): boolean
-  /** Saves a regular datastore backup before a rollout, in addition to the etcd snapshot `snapshot`. Never throws. */
+  /** Makes a full cluster backup before a rollout. `snapshot` names the rollout's etcd snapshot. Never throws. */
   backUp?(snapshot: string): Promise<void>
   readonly log: WriteLog
   count(counter: string): void
@@ -110,7 +110,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   #prepared: number | null = null
   /** Whether the service has been enabled for boot since it was last started. */
   #isEnabled = false
-  /** Whether muster has verified, since k3s or k0s last started, that no token rotation is pending on this node. */
+  /** Whether the running k3s or k0s is known to use the cluster's current join token. It is reset at each start. */
   #isRenewed = false
   /** Whether the keys and certificates that k3s or k0s wrote at its last start have been flushed to disk. */
   #isSynced = false
@@ -118,8 +118,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   /** The error message with which k3s or k0s first exited in the current crash loop. */
   #firstExit: string | null = null
   /**
-   * When the node was last seen ready, or -Infinity if it has not been ready since muster started k3s or k0s. The
-   * initial value is the current time, because a k3s or k0s that predates this daemon is assumed to have been ready.
+   * When the node was last seen ready, or -Infinity if it has not been ready since k3s or k0s started. When the daemon
+   * starts, it assumes that an already running k3s or k0s was ready until then.
    */
   #readyAt = performance.now()
   /**
@@ -181,8 +181,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     if (own?.kind === 'k3s' && own.role === 'server')
       this.#heartbeat.onExit(reason, own.self.name, own.servers)
     if (isTokenError(reason) && !this.#distro.hasFormerToken(own)) this.#tokens.switchToken()
-    // Remember the first error of a crash loop, which may show the root cause. While the cluster is bootstrapped, each
-    // retry resets `failures`, so a count of 1 does not mean that a new crash loop has begun.
+    // Remember the first error of a crash loop, which may show the root cause. `failures === 1` marks a new crash loop,
+    // except during cluster bootstrap (`initialise`), where every retry resets the counter.
     const isFirst = failures === 1 && own?.action !== 'initialise'
     const first = isFirst ? reason.text : (this.#firstExit ?? reason.text)
     this.#firstExit = first
@@ -341,8 +341,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     if (!isRestoring(order)) return observed
     const api = observed.apiReady ? this.#distro.currentApi() : null
     const isAnnotated = api !== null && (await this.#restoredNodes.annotate(order, api, performance.now()))
-    // A restore counts as finished once this server reports its cluster ID. Withhold the ID until the Nodes from the
-    // backup have been annotated for later cleanup.
+    // Reporting a cluster ID tells the other machines that the restore has finished. Report none until the restored
+    // Nodes have the annotation that muster later uses to find and delete obsolete Nodes.
     return isAnnotated ? observed : { ...observed, clusterId: null }
   }
 
@@ -395,7 +395,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       return 'it has renewed its certificate, but still serves the expired certificate'
     const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, order)
     const { loop } = this.#reconciler
-    // Report only a warning: the node may still manage to join, and an error would fail its rollout step.
+    // k3s or k0s is still running and may recover, so report its logged error as a warning, which fails no rollout.
     if (problem !== null) loop.addProblem({ ...problem, severity: 'warning' })
     // Keep reporting why k3s or k0s last exited, so that a crash loop halts a rollout. The report ends when the node is
     // ready or, during a join, when the local etcd responds.
@@ -558,8 +558,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   async #stopPods(order: KubernetesOrder, { machine }: StartContext): Promise<void> {
-    // Do not stop containers if muster runs with a root directory other than `/`, as in tests. The host's containers
-    // and network interfaces then belong to someone else.
+    // Tests run muster with a root directory other than `/`. Do nothing in that case, so that a test never stops the
+    // host's real containers or deletes its network interfaces.
     if (this.#options.root !== '/' || !this.#distro.hasNode(order)) return
     this.#reconciler.loop.throwIfSuperseded(order)
     const pods = await stopContainers('k8s.io', CONTAINER_GRACE_MS)
@@ -592,7 +592,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return clearManifests({ kind: this.kind, path: this.#paths.manifests })
   }
 
-  /** Builds the command for starts at boot, which must never bootstrap a new datastore. */
+  /** Builds the command with which the service starts k3s or k0s after a reboot. It never creates a new cluster. */
   async #nextLaunch(
     order: KubernetesOrder,
     wanted: DesiredStart,

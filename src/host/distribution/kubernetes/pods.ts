@@ -43,7 +43,7 @@ export async function evictPod(
   const post = (apiVersion: string): Promise<string> =>
     api.request('POST', `${podPath(body.metadata)}/eviction`, { apiVersion, ...body })
   try {
-    // Kubernetes before 1.22 rejects policy/v1.
+    // Fall back to the policy/v1beta1 Eviction API, because Kubernetes before 1.22 rejects policy/v1 with HTTP 400.
     if ((await nullOnStatus(400, post('policy/v1'))) === null) await post('policy/v1beta1')
     return null
   } catch (error) {

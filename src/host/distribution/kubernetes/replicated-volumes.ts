@@ -9,7 +9,7 @@ export interface ReplicatedVolume {
   /** Whether the volume is attached to a node. Longhorn rebuilds replicas only for attached volumes. */
   readonly isInUse: boolean
   readonly isHealthy: boolean
-  /** The names of the machines with a healthy replica. `rebuilding` and `failed` also list machine names. */
+  /** The names of the machines that have a healthy replica of this volume. */
   readonly good: readonly string[]
   readonly rebuilding: readonly string[]
   readonly failed: readonly string[]

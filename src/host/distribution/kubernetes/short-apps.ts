@@ -41,8 +41,8 @@ export const shortApps = (
 export async function lackingIn(api: Requests, readVolumes: ReadReplicatedVolumes): Promise<Lacking> {
   const [apps, volumes] = await Promise.all([degradedAppsIn(api), readVolumes(api)])
   const degraded = volumes.filter(({ isInUse, isHealthy }) => isInUse && !isHealthy)
-  // A rollout waits for apps and volumes that became degraded after it began. List each failed replica as well as its
-  // volume, so that a new failure shows even on a volume that is always degraded (three replicas on two machines).
+  // List each failed replica as well as its volume. A rollout waits only for entries that are new since it began, so it
+  // would otherwise miss a replica that fails on a volume that was already degraded.
   const short = degraded.flatMap(({ claim, failed }) =>
     ['', ...failed.map((machine) => ` on ${machine}`)].map((where) => `the volume ${claim}${where}`),
   )

@@ -13,7 +13,9 @@ import { type ManifestDirectory, WITHDRAW_SCRIPT } from './files.ts'
 export interface ManifestGuard {
   readonly isRunning: boolean
   renew(): void
-  /** Makes the watchdog withdraw all manifests immediately and exit. */
+  /**
+   * Makes the watchdog process disable muster's manifest files now, so that k3s or k0s stops applying them, and exit.
+   */
   release(): void
 }
 

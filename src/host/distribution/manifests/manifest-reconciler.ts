@@ -27,8 +27,8 @@ import { type ManifestGuard, startManifestGuard } from './guard.ts'
 
 export interface ManifestReconcilerOptions {
   /**
-   * The distribution (such as k3s or k0s) to assume until the plan is known. At startup, muster disables the app
-   * manifests that it left in that distribution's manifest directory, because they may be outdated.
+   * Whether to assume k3s or k0s until the plan is known. muster needs this at startup to find and disable the possibly
+   * outdated Kubernetes manifests that it wrote during its previous run.
    */
   readonly expected: DistributionKind
   readonly dataDirectory: string | null
@@ -126,7 +126,9 @@ export class ManifestReconciler {
     if (placed.size > 0) this.#keepGuard(directory)
   }
 
-  /** Whether `order` is still the latest desired state, and this server's lease to apply manifests has not expired. */
+  /**
+   * Whether this server may still apply the manifests in `order`: no newer list has arrived, and its lease is valid.
+   */
   #holds(order: ManifestsOrder): boolean {
     return order === this.#order && order.until !== null && performance.now() < order.until
   }

@@ -44,9 +44,9 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
    * Whether the etcd data was left by a cluster bootstrap that never completed. No other server relies on such data.
    */
   isUnfinished?(order: Order): boolean
-  /** Whether the etcd cluster has removed this member, even if the process did not exit with that error. */
+  /** Whether there is evidence, other than the process's exit message, that this machine was removed from etcd. */
   wasRemoved?(): boolean
-  /** Explains why the data has no marker file, if the reason is known, such as a k3s installed without muster. */
+  /** Returns a specific error for cluster data that muster did not create, such as that of a manually installed k3s. */
   explainForeign?(): DatastoreError | null
   /** Rolls back an interrupted restore, and returns whether there was one. */
   undoRestore?(order: Order): Promise<boolean>
@@ -71,7 +71,7 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
    * be started again, so that the caller leaves it running.
    */
   whyRestart(order: Order, desired: Desired): Promise<string | null>
-  /** Prepares a start and returns the command to run, or null if the reconcile pass must be repeated. */
+  /** Prepares to start etcd, k3s or k0s, and returns the command to run. Null means that the caller must try again. */
   start(order: Order, desired: Desired): Promise<Launch | null>
 
   // --- Monitoring and membership ---
@@ -79,7 +79,10 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   wrongCluster(order: Order, found: string, recorded: string): DatastoreError
   /** Tries to promote the local etcd learner, and returns whether it is now a voting member. */
   promote(order: Order, desired: Desired, observed: ClusterObservation): Promise<boolean>
-  /** Returns why the running process must be stopped, or null. It also reports the problems that it finds. */
+  /**
+   * Checks the running etcd, k3s or k0s and reports its problems. Returns a reason to stop it, or null if there is
+   * none.
+   */
   whyEnd(order: Order, desired: Desired, observed: ClusterObservation): Promise<string | null>
   /** Whether this node has fully joined the cluster. The periodic tasks in `maintain` run only after that. */
   isJoined(order: Order, observed: ClusterObservation): boolean

@@ -42,7 +42,8 @@ export async function ensureOwnData(
   const wanted: Marker = { genesis, epoch }
   const { isPresent, marker } = data.read()
   const isOurs = isMember && sameDatastore(marker, wanted)
-  // The data is obsolete if this server is now an agent, the datastore was rebuilt, or the first start was interrupted.
+  // Local etcd data is obsolete if this machine became an agent, etcd was rebuilt since, or its first start never
+  // finished.
   const isAbandoned = marker?.genesis === genesis && (!isMember || marker.epoch < epoch || isIncomplete)
   if (isPresent && !isOurs && !(isAbandoned && (!isMember || action !== 'run'))) {
     await data.end('its data belongs to another datastore')
@@ -51,8 +52,8 @@ export async function ensureOwnData(
   }
   const wasRemoved = isMember && data.wasRemoved()
   if (wasRemoved && action !== 'join') {
-    // etcd has removed this member, and the plan does not tell it to rejoin. Stop the service, or k3s would move its
-    // data away and rejoin etcd without muster's approval.
+    // This machine was removed from the etcd cluster and is not meant to rejoin. Stop the service, because k3s would
+    // otherwise rejoin by itself.
     await data.end('the datastore has removed its member')
     throw memberRemoved(data.path)
   }

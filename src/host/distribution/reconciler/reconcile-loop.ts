@@ -87,8 +87,7 @@ export class ReconcileLoop {
   }
 
   async #begin(): Promise<Controller> {
-    // This method is called while the reconciler is being constructed. Wait one microtask, so that the reconciler is
-    // fully initialised before it is called back.
+    // The constructor calls this method. Yield once, so that construction finishes before any callback runs.
     await Promise.resolve()
     await this.#driver.begin().catch((error: unknown) => this.#fail(error))
     return { reconcile: () => this.#pass() }

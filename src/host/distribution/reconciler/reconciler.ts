@@ -42,7 +42,7 @@ import { ReconcileLoop } from './reconcile-loop.ts'
 import { factsFromDisk, factsOf, ReportedFacts } from './reported-facts.ts'
 
 export interface ReconcilerOptions {
-  /** muster's state directory for this distribution. */
+  /** The directory in which muster keeps its own state about etcd, k3s or k0s. */
   readonly directory: string
   readonly pollFastMs: number
   onFacts(facts: DistributionFacts): void
@@ -135,8 +135,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   async #pass(order: DistributionOrder | null): Promise<number> {
     this.#observed = NOTHING_OBSERVED
     if (await this.#backend.service.checkExit(performance.now())) this.#backend.onExit()
-    // Nothing has to run yet. Poll more often if old cluster data is on disk: that data prevents this machine from
-    // forming a cluster, so muster should notice quickly when an operator moves the data away.
+    // There is no desired state yet. Leftover etcd data on disk prevents this machine from forming a cluster, so poll
+    // more often in that case, to notice quickly when an operator removes the data.
     if (order === null) return this.#backend.readData().isPresent ? POLL_BLOCKED_MS : POLL_IDLE_MS
     const own = this.#isOwn(order) ? order : null
     const isPrepared = own === null || this.#backend.prepare(own)
@@ -189,9 +189,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
       wasRemoved: () =>
         service.wasRemoved ||
         backend.wasRemoved?.() === true ||
-        // Also treat this etcd member as removed if its data is corrupt and the plan tells it to rejoin. Normally the
-        // local etcd reports its own removal, but it cannot start with corrupt data. Rejoining loses no data, because
-        // the other members have a copy.
+        // An etcd with corrupt data cannot start, so it never learns that it was removed from the cluster. Assume that
+        // it was removed if the plan tells it to join again. The other members still have the data.
         (order.action === 'join' && service.failure?.code === DATA_DAMAGED),
       end: (why: string) => this.#end(why),
       undoRestore: async () => (await backend.undoRestore?.(order)) === true,
@@ -219,8 +218,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     const backend = this.#backend
     if (backend.isBootstrapBroken?.(order) === true)
       return performance.now() >= this.#bootstrapRetries.notBefore
-    // Start an unfinished cluster bootstrap from scratch only if the datastore is not running and this daemon has not
-    // started it yet. Each fresh start keeps a copy of the old data, so a crash loop would otherwise fill the disk.
+    // Discard the data of an interrupted cluster bootstrap only before this daemon first starts the datastore, and
+    // never while it runs. Discarded data is kept on disk, so discarding it after every crash would fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
     if (backend.isUnfinished?.(order) === true) return true
     return order.action === 'initialise' && isLogBlank(backend.data.etcd)
@@ -277,8 +276,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     if (ready && !before.ready) this.#backend.service.forgetFailures()
     if (healthy !== before.healthy)
       this.#note(healthy ? 'datastore.healthy' : 'datastore.unhealthy', { members: members.length })
-    // Log readiness changes only for k3s and k0s. Standalone etcd is ready whenever it is healthy, which is logged
-    // above.
+    // Log readiness changes only for k3s and k0s. For standalone etcd, they would duplicate the health log entries.
     const { kind } = this.#backend
     if (isKubernetes(kind) && ready !== before.ready)
       this.#note(`${kind}.${ready ? 'ready' : 'not-ready'}`, {})

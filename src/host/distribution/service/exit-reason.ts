@@ -34,7 +34,7 @@ export type ExitCause =
 
 export interface ExitReason {
   readonly cause: ExitCause
-  /** The relevant log line, truncated to 300 characters. */
+  /** The log line that best explains why the process exited, truncated to 300 characters. */
   readonly text: string
   /** The error from the first exit in a crash loop, if it differs from the latest. It may show the root cause. */
   readonly first?: string
@@ -95,12 +95,14 @@ export function findExitReason(causes: CausePatterns, output: string): ExitReaso
   return { cause: 'other', text: shortened(last?.text ?? 'nothing') }
 }
 
-/** How many of the most recent log lines are searched if no error line matches. */
+/**
+ * How many of a program's last log lines are searched for the cause of a failure, if no error-level line explains it.
+ */
 const LINES_READ = 20
 
 /**
- * Finds a running program's current error in its latest log lines. Two permanent errors are searched for in the whole
- * output: that the etcd member was removed, and that etcd has stopped.
+ * Finds out from its latest log lines why a running k3s or k0s does not work. Older lines count only if they show a
+ * permanent failure: that its etcd member was removed, or that its etcd has stopped.
  */
 export function reasonWhileRunning(
   { exitReason, withoutEtcd }: Pick<ProgramInfo, 'exitReason' | 'withoutEtcd'>,
@@ -122,7 +124,7 @@ const zapSchema = z.object({ level: z.string(), msg: z.string(), error: z.string
 function parseLine(line: string): Line | null {
   const text = line.trim()
   if (text === '') return null
-  // k0s logs other fields, such as the component, between `msg` and `error`.
+  // Parse a logrus line, `level=… msg=… error=…`. Allow other fields between `msg` and `error`, as k0s logs them there.
   const logrus =
     /\blevel=(\w+) msg=("(?:[^"\\]|\\.)*"|\S+)(?:(?: \w+=(?:"(?:[^"\\]|\\.)*"|[^"\s]\S*))*? error=("(?:[^"\\]|\\.)*"|\S+))?/.exec(
       text,

@@ -46,8 +46,8 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
       offset = log.size()
       inPause = null
       await mkdir(dirname(paths.log), { recursive: true, mode: 0o700 })
-      // Do not start the service again if OpenRC is already starting it. The service was only waiting for the `may-run`
-      // file, which muster has now created.
+      // After a boot, the OpenRC service stays in the state "starting" until muster permits k3s or k0s to run. It then
+      // continues by itself, so it needs no second start command.
       if ((await statusOf(services[role])) === STARTING) return
       await tool(kind, 'rc-service', services[role], 'start')
     },
@@ -64,7 +64,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
     async endedRun() {
       const output = inPause ?? log.tail(offset)
       inPause = null
-      // supervise-daemon reports the exit code only to syslog.
+      // The exit code is unknown (`how: null`), because OpenRC's supervise-daemon reports it only to syslog.
       return { how: null, output }
     },
     rotate: () => log.rotate(),

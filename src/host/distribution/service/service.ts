@@ -11,7 +11,9 @@ export interface Launch {
   readonly binary: string
   /** The arguments that are passed at every start. */
   readonly args: readonly string[]
-  /** Arguments for this start only, such as `--cluster-init`. They must not survive a reboot. */
+  /**
+   * Arguments for this start only. Repeating one such as `--cluster-init` after a reboot could create a second cluster.
+   */
   readonly extra: readonly string[]
   readonly environment: Readonly<Record<string, string>>
 }

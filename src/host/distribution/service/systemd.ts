@@ -24,8 +24,8 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   const environmentPath = (role: NodeRole): string =>
     environmentFilePath(directory, program.services[role], '.service.env')
   const unit = (role: NodeRole): string => `${program.services[role]}.service`
-  // The time from which the unit's journal is read, in Unix seconds. Older lines could report errors about a data
-  // directory that muster has since replaced.
+  // Journal entries before this Unix time (in seconds) are ignored, so that errors from earlier runs of the service are
+  // not reported as current.
   let sinceS = nowS()
   const dropIn = (role: NodeRole): string => join(root, DROP_INS, `${unit(role)}.d`, LAST_NAME)
   const placed = (launch: Launch): UnitSettings => unitSettings(paths, launch, environmentPath(launch.role))
@@ -90,8 +90,8 @@ export function endedRunIn(journal: string, unit: string): EndedRun {
   const run = runs.findLast((each) => end.test(each)) ?? journal
   const line = end.exec(run)?.[0] ?? ''
   const [, code, status, name] = /code=(\w+), status=(\d+)\/(\S+)/.exec(line) ?? []
-  // systemd does not log an exit status of 0, so infer it from the result. The result `protocol` means that the process
-  // exited with 0 before it signalled readiness.
+  // systemd logs no exit status if it is 0, so infer that case from the wording of the journal line. "Failed with
+  // result 'protocol'" means that the process exited with 0 before it signalled readiness.
   const clean = /successfully|Succeeded|'protocol'/.test(line) ? 'code 0' : null
   const how = code === undefined ? clean : code === 'exited' ? `code ${status}` : `signal SIG${name}`
   // Drop systemd's own lines, except for "Failed at step", which explains why the binary could not be executed.

@@ -26,7 +26,7 @@ export const unitSettings = (
   environmentFile: string,
 ): UnitSettings => ({ program, role, binary, args, environmentFile, run, log })
 
-/** Returns the path of the file that the unit waits for before it starts k3s or k0s. */
+/** Returns the path of the flag file with which muster permits the systemd or OpenRC service to start k3s or k0s. */
 export const permitPath = (run: string): string => join(run, 'may-run')
 /** Returns the path of the file that passes one-time arguments in `MUSTER_K3S_START` or `MUSTER_K0S_START`. */
 export const startPath = (run: string): string => join(run, 'start.env')

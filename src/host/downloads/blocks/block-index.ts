@@ -7,13 +7,17 @@ import { type FileHandle, open } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
 import { BLOCK_BYTES, blocksOf, ID_BYTES, ID_OF_ZEROS, idOf, PieceWithGaps, STEP_BLOCKS } from './blocks.ts'
 
-/** The hash table has a fixed size of 32 MiB and indexes up to 12 GiB of distinct blocks. The rest are ignored. */
+/**
+ * The size of the hash table of local OS image blocks. It takes 32 MiB, and indexes at most 12 GiB of distinct blocks.
+ */
 const BUCKETS = 2 ** 22
 const ENTRIES_MAX = 0.75 * BUCKETS
-/** The maximum number of blocks per file. A block's position is `fileNumber * FILE_BLOCKS + blockNumber`. */
+/** The maximum number of blocks per OS image file. A block's location is encoded as `file * FILE_BLOCKS + block`. */
 const FILE_BLOCKS = 2 ** 28
 
-/** A sequence of consecutive blocks of the new image that can be copied from a local file in a single read. */
+/**
+ * Consecutive blocks of an OS image download that already exist in a local file, and can be copied in a single read.
+ */
 interface Run {
   readonly first: number
   readonly place: number
@@ -23,7 +27,7 @@ interface Run {
 export class BlockIndex {
   readonly #paths: readonly string[]
   readonly #sums = new Uint32Array(BUCKETS)
-  /** The block position stored in each bucket. File numbers start at 1, so 0 marks an empty bucket. */
+  /** The hash table's values: the location (file and block number) of each OS image block, or 0 for an empty bucket. */
   readonly #places = new Uint32Array(BUCKETS)
   #entries = 0
 
@@ -46,7 +50,10 @@ export class BlockIndex {
     return index
   }
 
-  /** Assembles a piece of the new image from local blocks. Returns null if the ID count does not match `length`. */
+  /**
+   * Builds a chunk of an OS image from the blocks that exist locally, leaving gaps for the blocks to download. `ids`
+   * has one hash per block. Returns null if the number of hashes does not match `length`.
+   */
   async pieceOf(ids: Buffer, length: number): Promise<PieceWithGaps | null> {
     if (length <= 0 || ids.length !== Math.ceil(length / BLOCK_BYTES) * ID_BYTES) return null
     const bytes = Buffer.alloc(length)

@@ -9,7 +9,7 @@ import { ProtocolViolation } from '../../net/p2p/streams/typed-stream.ts'
 import type { BlockIndex } from './block-index.ts'
 import { BLOCK_BYTES, idsOf, lackingIn, type PieceWithGaps } from './blocks.ts'
 
-/** The size of the pieces in which an image is compared. Each piece costs one network round trip. */
+/** A delta transfer processes an OS image in chunks of this size. Each chunk costs one network round trip. */
 export const PIECE_BYTES = 1024 * BLOCK_BYTES
 /** Missing blocks are compressed in batches of this size. A dropped connection loses at most one batch. */
 const BATCH_BYTES = 64 * BLOCK_BYTES

@@ -55,7 +55,7 @@ export class PieceWithGaps {
   readonly #gaps: number[]
   #taken = 0
 
-  /** @param gaps the indexes of the missing blocks, in ascending order */
+  /** @param gaps the indexes of the blocks in `bytes` that must still be downloaded, in ascending order */
   constructor(bytes: Buffer, gaps: number[]) {
     this.#bytes = bytes
     this.#gaps = gaps
@@ -67,7 +67,9 @@ export class PieceWithGaps {
     return this.#gaps.length === 0
   }
 
-  /** Inserts received blocks at the next missing positions of this image chunk. Returns false if they do not fit. */
+  /**
+   * Fills the next gaps of this OS image chunk with downloaded blocks. Returns false if their size or number is wrong.
+   */
   fill(lacking: Uint8Array): boolean {
     for (const block of blocksOf(lacking)) {
       const at = (this.#gaps.shift() ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES
@@ -77,7 +79,7 @@ export class PieceWithGaps {
     return lacking.length > 0
   }
 
-  /** Yields the assembled data that has not been read yet, stopping at the first block that is still missing. */
+  /** Yields this OS image chunk's data from where the last call stopped, up to the first block not yet downloaded. */
   *take(): Generator<Buffer> {
     const end = Math.min(this.#bytes.length, (this.#gaps[0] ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES)
     while (this.#taken < end) {

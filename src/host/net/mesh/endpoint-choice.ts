@@ -22,13 +22,13 @@ export interface EndpointSearch {
   readonly stampS: number | null
   readonly handshakeAt: number
   /**
-   * WireGuard's received-bytes counter at the moment the TCP tunnel to the peer broke. Null once more data has arrived.
-   * While this is set, a recent handshake does not prove a direct path, because it may have passed through the tunnel.
+   * WireGuard's received-bytes counter when the TCP tunnel to the peer broke, or null once more data has arrived. It
+   * prevents a handshake that went through the tunnel from being mistaken for a working direct connection.
    */
   readonly cutBytes: number | null
   /** When the first packet from the peer was seen. It is tracked only until a WireGuard handshake completes. */
   readonly heardAt: number | null
-  /** Whether the handshake was already restarted because both sides initiated one simultaneously. */
+  /** Whether muster has already restarted the WireGuard handshake after both peers initiated one at the same time. */
   readonly isRepeated: boolean
   readonly at: number
 }
@@ -105,8 +105,8 @@ export function chooseEndpoint(
       heardAt,
       isRepeated: path === 'none' && (shouldRestart || before?.isRepeated === true),
       at: now,
-      // Record which of the peer's endpoints is being tried, and since when. A working endpoint gets the start time
-      // -Infinity, so that if it fails later, the next endpoint is tried without waiting for a timeout.
+      // Record which endpoint WireGuard is trying for the peer, and since when. For a working endpoint, use -Infinity:
+      // its trial period then counts as over, so that muster tries the next endpoint as soon as this one fails.
       ...(endpoint !== null
         ? { tried: endpoint, triedAt: now }
         : path !== 'none'
@@ -134,8 +134,8 @@ function handshakeOf(before: EndpointSearch | null, seen: WireguardPeer | null, 
   const stampS = seen?.handshakeS ?? null
   if (stampS === null) return { stampS, handshakeAt: 0 }
   if (before !== null && before.stampS === stampS) return { stampS, handshakeAt: before.handshakeAt }
-  // WireGuard timestamps handshakes with the wall clock, which can jump. This handshake was not there at the previous
-  // poll, so cap its computed age at the time since that poll.
+  // A WireGuard handshake that is new since the last poll cannot be older than that poll. Cap its age accordingly,
+  // because its timestamp comes from the wall clock, which can jump.
   const oldest = before === null ? Number.POSITIVE_INFINITY : now - before.at
   return { stampS, handshakeAt: now - Math.min(Math.max(wallMs - stampS * 1_000, 0), oldest) }
 }
@@ -155,8 +155,8 @@ function withdrawnOf(
 ): WithdrawnEndpoint | null {
   if (used === null || candidates.includes(used)) return null
   if (isWithdrawn(before, candidates, used)) return { endpoint: used, bytes }
-  // WireGuard still uses an endpoint that the peer no longer advertises. Treat the endpoint as withdrawn only until
-  // more bytes arrive, which proves that it works. A peer behind a symmetric NAT cannot advertise its real endpoint.
+  // WireGuard uses an endpoint that the peer no longer advertises. Stop treating the endpoint as stale once data
+  // arrives from it, because a peer behind a symmetric NAT can be reachable at an endpoint that it does not know.
   const known = before?.withdrawn ?? null
   return known?.endpoint === used && known.bytes === bytes ? known : null
 }

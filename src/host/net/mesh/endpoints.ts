@@ -37,7 +37,7 @@ export function addressesEvent(
   const ips = ipsOf(ordered)
   const ofLan = ordered.filter((address) => rank(address) === 0)
   const all = endpointsAt(ordered, meshPort)
-  // Limit the LAN endpoints, so that accumulated temporary IPv6 addresses leave room for the public endpoints.
+  // Hole punching tries only the first few endpoints. Limit the LAN endpoints, so that the public ones are among those.
   const near = endpointsAt(ofLan, meshPort).slice(0, Math.max(PUNCHED_ENDPOINTS_MAX - outside.length, 0))
   return {
     kind: 'addresses',

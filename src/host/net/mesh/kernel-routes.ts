@@ -40,7 +40,7 @@ interface KernelRoutesOptions {
 export class KernelRoutes {
   readonly #ports: KernelRoutesOptions
   #nextAt = Number.NEGATIVE_INFINITY
-  /** The number of consecutive repairs after which a route was still missing. */
+  /** How many consecutive attempts to restore a missing kernel route for the mesh have failed. */
   #failedRepairs = 0
   /** Whether the kernel supports multiple routing tables (policy routing), or null until that has been checked. */
   #hasTables: boolean | null = null
@@ -70,8 +70,8 @@ export class KernelRoutes {
 
   async #repair({ cidr, address }: MeshOrder): Promise<void> {
     const { interfaceName, services, podsBypassMesh, log } = this.#ports
-    // Add the routes to the mesh and Service ranges, then ask which interface mesh traffic would use. The kernel
-    // creates the mesh route when the interface gets its address, but another program may have deleted that route.
+    // Re-add the routes to the mesh and Service CIDRs, which another program may have deleted. Then use `route get` to
+    // verify that mesh traffic leaves through the mesh interface.
     const text = [
       `route add ${networkOf(cidr)} dev ${interfaceName} scope link src ${address} protocol kernel\n`,
       serviceRoutes(interfaceName, services()),
@@ -136,9 +136,8 @@ export async function routedDevice(lookup: Promise<Pick<ProgramOutcome, 'stdout'
     const [route] = routeGetSchema.parse(JSON.parse((await lookup).stdout.trim().split('\n').at(-1) ?? ''))
     return route?.type === 'local' ? null : (route?.dev ?? null)
   } catch (error) {
-    // `ip route get` fails with "Permission denied" if a `prohibit` route covers the mesh range, as with some VPNs
-    // while they are disconnected. Return `prohibit` in that case, and null (unknown) for other errors such as a
-    // timeout.
+    // A "Permission denied" from `ip route get` means that a route of type `prohibit` blocks the destination. Some VPNs
+    // add such routes while disconnected. After any other error, the route is unknown (null).
     return problemOf(error).code === 'mesh.not-permitted' ? 'prohibit' : null
   }
 }

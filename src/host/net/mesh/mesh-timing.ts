@@ -26,7 +26,7 @@ export const PRESENCE_MS = 1_000
 export const PRESENCE_QUIET_MS = 3_000
 /** How often WireGuard is polled right after a configuration change, when an operator may be waiting for the mesh. */
 export const POLL_FAST_MS = 250
-/** How long fast polling lasts: enough for a handshake attempt and WireGuard's first retry. */
+/** How long WireGuard is polled more often after a configuration change. It covers a handshake and its first retry. */
 export const FAST_PHASE_MS = 6_000
 export const POLL_MISSING_MS = 2_000
 /** After this time an unreachable peer is assumed to be off, and WireGuard is polled less often to save CPU time. */

@@ -59,7 +59,7 @@ import {
 export interface Mesh {
   apply(order: MeshOrder): void
   facts(): MeshFacts
-  /** Attaches the libp2p network, which enables tunnelled and relayed paths. */
+  /** Gives the mesh access to libp2p, over which it tunnels WireGuard traffic to peers that direct UDP cannot reach. */
   join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void>
   /** Calls the listener with the mesh address now and on each change, or with null while it is not assigned. */
   watchAddress(listener: AddressListener): void
@@ -68,8 +68,8 @@ export interface Mesh {
   /** Returns the source endpoint of each peer's WireGuard packets, as this machine observes it. */
   endpoints(): Promise<ReadonlyMap<NodeId, string>>
   /**
-   * Sends WireGuard handshakes for a dummy key to `endpoint`, so that the receiver can observe this machine's public
-   * UDP port. A null endpoint stops the handshakes.
+   * Makes WireGuard send handshakes to `endpoint` by adding a dummy peer. The receiver can then report this machine's
+   * public UDP port, like a STUN server. A null endpoint stops the handshakes.
    */
   beacon(publicKey: string, endpoint: string | null): Promise<void>
   /** Whether the mesh is disabled with `vpn: {mode: none}`. */
@@ -85,10 +85,10 @@ export interface MeshOptions {
   readonly listenPort: number
   /** The WireGuard private key. It is passed to `wg` only on standard input. */
   readonly privateKey: Uint8Array
-  /** Identifies cluster-internal addresses. Using one as an endpoint would route the mesh through itself. */
+  /** Tests whether an IP is cluster-internal. Using such an IP as a WireGuard endpoint would create a routing loop. */
   readonly isInside: IsClusterInternal
   services(): readonly string[]
-  /** Whether pods reach other machines without the mesh, as with k0s. */
+  /** Whether pod traffic to other machines is routed outside the WireGuard interface, as it can be with k0s. */
   podsBypassMesh(): boolean
   onFacts(facts: MeshFacts): void
   readonly log: WriteLog
@@ -287,8 +287,8 @@ class MeshReconciler implements Mesh {
   }
 
   /**
-   * Whether the mesh interface's packet counters suggest that a peer has stopped answering. Always false until libp2p
-   * has started, because the remedy for a dead path is a tunnel over libp2p.
+   * Whether the mesh interface's packet counters suggest that a peer has stopped answering. Returns false until libp2p
+   * has started, because muster could not yet fall back to tunnelling the traffic over libp2p.
    */
   #mayHaveDeadPath(now: number): boolean {
     return this.#paths.network !== null && this.#activity.isDue(readPacketCounters(this.#name), now)
@@ -315,8 +315,7 @@ class MeshReconciler implements Mesh {
 
   /** If the mesh is disabled, removes the interface that an earlier configuration or daemon run left behind. */
   async #tearDown(order: MeshOrder): Promise<void> {
-    // Do nothing if the mesh interface has already been removed. While the mesh is disabled, this method runs on every
-    // membership change.
+    // Skip the teardown if the mesh was already disabled. Otherwise it would be repeated on every membership change.
     if (this.#applied?.mode === 'none') return
     this.#paths.allowTunnels(false)
     this.#paths.admit([], order)

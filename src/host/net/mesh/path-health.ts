@@ -15,7 +15,7 @@ const UNANSWERED_MS = 2 * POLL_BUSY_MS
  * timeout, up to this many times.
  */
 const DOUBLINGS_MAX = 3
-/** A direct path's failure count is reset after this many consecutive polls with received data. */
+/** A direct WireGuard connection counts as recovered once this many consecutive polls show data from the peer. */
 const HEALTHY_POLLS = 2
 
 export interface PathHealth {
@@ -50,7 +50,7 @@ export function nextPathHealth(
   // have been sent just now, so cap the estimate. Otherwise a healthy path could look dead.
   const waitedMs = hasSent ? Math.min(now - before.at, POLL_BUSY_MS) : 0
   const answered = isAnswered ? before.answered + 1 : 0
-  // Reset the hole punching backoff after an address change, or once the direct path works again.
+  // Reset the retry backoff of NAT hole punching if an IP address has changed, or the peer is directly reachable again.
   const isFresh = hasMoved || (path === 'direct' && answered >= HEALTHY_POLLS)
   return {
     path,
@@ -68,7 +68,7 @@ export function nextPathHealth(
 export const isUnresponsive = ({ path, unansweredMs, failures }: PathHealth): boolean =>
   path === 'direct' && unansweredMs >= UNANSWERED_MS * 2 ** Math.min(failures, DOUBLINGS_MAX)
 
-/** Whether a relayed path has just exceeded the timeout for unanswered data, so its connection may be dead. */
+/** Whether a peer that is reached through a relay has just timed out: data was sent to it, but nothing came back. */
 export const becameUnresponsive = (before: PathHealth | null, { path, unansweredMs }: PathHealth): boolean =>
   path === 'relayed' && unansweredMs >= UNANSWERED_MS && (before?.unansweredMs ?? 0) < UNANSWERED_MS
 

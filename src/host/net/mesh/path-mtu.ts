@@ -43,7 +43,9 @@ export class PathMtu {
   readonly #ports: PathMtuOptions
   /** The network path (next hop and local uplinks) whose MTU was last probed, or null if a new probe is needed. */
   #tried: string | null = null
-  /** The peer's pod ranges whose routes have a reduced MTU, or null if the peer's MTU is not reduced. */
+  /**
+   * The peer's pod CIDRs for which muster has lowered the route MTU. Null if traffic to the peer uses the normal MTU.
+   */
   #lowMtuRanges: string | null = null
   #sentBytes = 0
   /** The time and WireGuard's sent-bytes counter at the last successful full-size probe of a direct path. */
@@ -97,8 +99,8 @@ export class PathMtu {
     this.#passed = null
     const [address, name] = [this.#address, this.#ports.interfaceName]
     if (hasRoute(readKernelRoutes(), name, address)) {
-      // A route with a reduced MTU to this peer already exists. If this is the first probe, an earlier daemon run added
-      // the route, so keep it and skip the probe.
+      // A host route that lowers the MTU for this peer already exists. If this daemon has not measured the path MTU
+      // yet, the route is the result from before a daemon restart, so keep it instead of measuring again.
       if (isFirst) {
         this.#lowMtuRanges = ''
         return
@@ -115,8 +117,8 @@ export class PathMtu {
         else this.#passed = { at: performance.now(), sentBytes: this.#sentBytes }
         return
       }
-      // The full-size probe was lost. Send a small probe to tell an MTU limit from an outage, and reduce the MTU only
-      // if the small probe is answered.
+      // A packet of the full MTU got no reply. If a small packet does get a reply, the path drops large packets, so
+      // lower the MTU. Otherwise the peer is simply unreachable.
       if (await isReachable()) return await this.#reduceMtu(pathKey)
     }
     this.#retry(pathKey, UNREACHABLE_RETRY_MS)

@@ -44,7 +44,7 @@ export interface DatagramRoute {
   readonly endpoint: string | null
   readonly via: RelayFacts['via']
   readonly why: string
-  /** What prevents a direct path, or null if no cause is known. */
+  /** Why WireGuard cannot reach the peer directly, such as blocked UDP. Null if no cause is known. */
   readonly obstacle: RelayFacts['obstacle']
 }
 
@@ -76,7 +76,7 @@ export interface PeerPathOptions extends PathMtuOptions {
 }
 
 export interface SharedPathState {
-  /** The network on which to open tunnels, or null until WireGuard has bound its port. */
+  /** The libp2p network over which WireGuard traffic can be tunnelled. Null until WireGuard has bound its UDP port. */
   readonly tunnelNetwork: TunnelNetwork | null
   readonly network: TunnelNetwork | null
   readonly natOf: NatTypeOf
@@ -99,8 +99,8 @@ export class PeerPath {
   #punching: HolePunching | null = null
   #whyRelayed: RelayFacts['obstacle'] = null
   /**
-   * The object under which this peer's round-trip times are cached. When the path changes, for example from relayed to
-   * direct, a new object is created so that the old path's samples no longer apply.
+   * The cache key for this peer's round-trip times, compared by object identity. Replacing the object discards the old
+   * measurements, for example when the connection changes from relayed to direct.
    */
   #rttKey: { readonly address: string }
   #session: string | null
@@ -200,8 +200,8 @@ export class PeerPath {
         rttMs: via === null ? rttMs : this.#shared.roundTrips.of(this.#rttKey, performance.now()),
       }
     const udp = this.#tcpTunnel?.isByUdp ?? false
-    // To explain why the peer is relayed, check our WireGuard path to the relaying machine. If that path is not direct
-    // either, assume that a firewall on our side blocks WireGuard's UDP port.
+    // Diagnose why traffic to the peer needs a relay. If WireGuard cannot reach the relaying machine directly either,
+    // the likely cause is a local firewall that blocks WireGuard's UDP port.
     const between = via === null || via === RENDEZVOUS ? null : this.#shared.kindOf(via)
     const isOpen = udp && (between === null || between === 'direct')
     const obstacle = this.#whyRelayed === 'blocked' ? blockedBy(via, isOpen) : this.#whyRelayed

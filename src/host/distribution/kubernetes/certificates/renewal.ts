@@ -18,7 +18,7 @@ import { isOutsideValidity, readCertificate } from './expiry.ts'
 
 const HOUR_MS = 60 * 60_000
 const DAY_MS = 24 * HOUR_MS
-/** How long before expiry the restart happens. Operators are warned earlier (expiry.ts), so they can pick a time. */
+/** How long before its certificates expire k3s or k0s is restarted to renew them. Operators get a warning earlier. */
 const RENEW_BEFORE_MS = 45 * DAY_MS
 /**
  * If its certificates expire within this period, a server restarts to renew them even if etcd briefly loses its quorum,
@@ -39,7 +39,9 @@ export interface RenewalOptions {
 
 export class CertificateRenewal {
   readonly #options: RenewalOptions
-  /** The expiring certificate that caused the last restart. muster does not restart twice for the same certificate. */
+  /**
+   * The certificate that muster last tried to renew by restarting k3s or k0s. Remembering it prevents a restart loop.
+   */
   #before: string | null = null
 
   constructor(options: RenewalOptions) {
@@ -60,7 +62,7 @@ export class CertificateRenewal {
   async reconcile(now = Date.now()): Promise<void> {
     const { manager, dataOf, log, run = runRestart } = this.#options
     const order = this.#options.order()
-    // Without a service manager there is no service to restart: k3s or k0s restarts together with muster.
+    // Certificate renewal restarts a systemd or OpenRC service, so skip it if muster runs k3s or k0s directly.
     if (order === null || manager === 'own') return
     if ((order.kind !== 'k3s' && order.kind !== 'k0s') || order.action !== 'run') return
     const { kind, role } = order

@@ -17,7 +17,9 @@ type Program = Pick<KubernetesOrder, 'kind' | 'role'>
 
 export class InvalidCertificateWatch {
   readonly #data: string
-  /** The certificate that was already invalid when k3s or k0s last started. It does not trigger another restart. */
+  /**
+   * A certificate that was already invalid when k3s or k0s started. It is ignored, as another restart would not fix it.
+   */
   #invalidAtStart: string | null = null
   #restartedAt = Number.NEGATIVE_INFINITY
 

@@ -14,7 +14,7 @@ export function findExistingCluster(
 ): DatastoreError | null {
   const services = Object.values(program.services).filter((name) => isForeign(program, name, root))
   const hasData = isPresent && marker === null
-  // Ignore a unit that came with the OS image but has never run.
+  // A k3s or k0s service without a data directory has never run, so it does not count as an existing installation.
   if (!hasData && (services.length === 0 || !existsSync(data))) return null
   return existingInstallation(program.kind, services, hasData ? server : null)
 }

@@ -18,8 +18,8 @@ export interface MachineNetwork {
   /** The machine's IPv4 address on the LAN. It is null if there is none, or if it is already the Node's internal IP. */
   readonly lanAddress: string | null
   /**
-   * The node's external IP, which is normally its LAN address. It is null if the LAN address is private and all other
-   * servers are at other sites.
+   * The Node's ExternalIP, which is normally its LAN address. It is null if that address is private and all other
+   * servers are on other LANs, where the address may belong to an unrelated host.
    */
   readonly outsideAddress: string | null
   /** The network interface that has `lanAddress`, or else the one that has the node's address. */
@@ -52,7 +52,8 @@ export function machineNetworkOf(
     .flatMap(({ name, infos }) =>
       infos
         .filter((info) => info.family === 'IPv4' && !info.internal && !info.address.startsWith('169.254.'))
-        // Sort /32 addresses last, because they may be kube-vip's floating address.
+        // Avoid choosing a /32 as this machine's LAN address, because it may be a virtual IP that kube-vip moves
+        // around.
         .sort((a, b) => Number(hasHostPrefix(a)) - Number(hasHostPrefix(b)))
         .map((info) => ({ name, address: info.address })),
     )[0]

@@ -28,7 +28,7 @@ export class DepartedNodes {
   readonly #orphans = new OrphanedMembers()
   /** The names of removed nodes whose related objects, such as the node password, have already been deleted. */
   readonly #forgotten = new Set<string>()
-  /** The Nodes that have been deleted but still exist, because their finalizers have not finished. */
+  /** The Node objects whose deletion is waiting for finalizers, by name. */
   readonly #leaving = new Map<string, { readonly since: number; readonly attempts: number }>()
 
   constructor(delays: RemovalDelays) {
@@ -41,8 +41,8 @@ export class DepartedNodes {
     clients: ClusterClients,
     now: number,
   ): Promise<RemovedNode[]> {
-    // Do not delete a removed machine's Node if a current etcd member has the same name. Check `order.members` and not
-    // `order.servers`, because the latter lists a removed server until its cleanup is complete.
+    // Do not delete a removed machine's Node if a current etcd member has reused its name. `order.servers` cannot be
+    // used for this check, because it still includes removed servers.
     const present = new Set([order.self, ...order.members].map(({ name }) => name))
     const gone = order.gone.filter((name) => !present.has(name))
     for (const names of [this.#forgotten, this.#leaving])

@@ -26,7 +26,7 @@ export async function syncLabelsAndTaints(
 ): Promise<string[]> {
   const changed: string[] = []
   for (const node of nodes) {
-    // Also check the plan's list of servers, because a new Node has no role label yet.
+    // A newly registered Node has no control-plane label yet, so also look for its name among the plan's servers.
     const isServer = node.isServer || order.servers.some(({ name }) => name === node.name)
     const role = isServer ? 'server' : 'agent'
     const patch = labelPatch(node, labelsAndTaintsFor(order.settings.rules, node.name, role))
@@ -78,8 +78,8 @@ export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): objec
  */
 function hasFormerAddress({ annotations }: KubernetesNode): boolean {
   const nodeArgs = annotations[ARGUMENTS] ?? ''
-  // k3s lists its flags in a Node annotation, so a missing --node-external-ip means that no external IP is configured.
-  // Trust that list only if it contains --node-ip, which shows that it includes the flags from muster's config.yaml.
+  // `nodeArgs` is the Node annotation in which k3s lists its flags. muster sets --node-ip, so a list without that flag
+  // is incomplete and cannot prove that --node-external-ip is unset.
   return (
     EXTERNAL_IP in annotations && nodeArgs.includes('--node-ip') && !nodeArgs.includes('--node-external-ip')
   )

@@ -63,7 +63,7 @@ export function kubernetesExitProblem(
     case 'interface-missing':
       return interfaceMissing(kind, text)
     case 'former-address':
-      // Report an outdated Node IP only after repeated exits, because muster normally corrects it for the next start.
+      // k3s exited because its Node has an outdated IP. muster normally corrects the IP, so report only repeated exits.
       return failures < FAILURES_SHOWN ? null : formerAddress(kind, name, text)
     case 'no-cgroups':
       return noCgroups(kind, text)

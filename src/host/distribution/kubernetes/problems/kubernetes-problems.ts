@@ -382,7 +382,7 @@ export const newerFiles = (kind: KubernetesKind, output: string, cluster: Server
   const listed = `move these files away, so that ${kind} uses the datastore’s copies: ${files.join(' ')}${keep}`
   const unlisted = `move away the files that ${kind} names in its log${keep}`
   const remotely = `. If you cannot log in there, ${howToRejoin(cluster) ?? RESTORE_HINT}`
-  // Hints are truncated to SHARED_TEXT_MAX when sent to other machines, so pick the most detailed variant that fits.
+  // Pick the most detailed wording of the hint that fits the length limit for status text sent to other machines.
   const hint = [listed + remotely, listed, unlisted + remotely].find(
     ({ length }) => length <= SHARED_TEXT_MAX,
   )

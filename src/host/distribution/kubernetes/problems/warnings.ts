@@ -52,8 +52,8 @@ export const certificatesExpiring = (
 
 export const podsCutOff = (service: string): HostProblem => ({
   code: 'k3s.pods-cut-off',
-  // A problem with the severity `error` would halt a settings rollout. This problem must not, because the rollout
-  // restarts k3s, which repairs the pod network.
+  // Use `warning`, because an `error` would halt rollouts, and a rollout's restart of k3s is what repairs the pod
+  // network.
   severity: 'warning',
   message:
     'pods on this machine cannot reach pods on other machines: the pod network was lost when the mesh interface was recreated',

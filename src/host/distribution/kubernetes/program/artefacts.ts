@@ -4,9 +4,9 @@ import type { LastStart } from '../start/last-start.ts'
 import { ownArchitecture } from './elf.ts'
 
 export interface NamedArtefacts {
-  /** The SHA-256 of the k3s or k0s binary for this machine's architecture. */
+  /** The expected SHA-256 of the k3s or k0s binary for this CPU architecture, or null if the settings list none. */
   readonly own: string | null
-  /** The SHA-256 of every binary and image archive in the settings, including other architectures. */
+  /** The SHA-256 of every k3s or k0s binary and image archive that the cluster settings list, for all architectures. */
   readonly all: readonly string[]
 }
 
@@ -31,8 +31,8 @@ export function keptArtefacts(named: readonly KubernetesSettings[], started: Las
 }
 
 /**
- * Returns the checksums of the binaries and images to record when k3s or k0s starts. `supplied` is the checksum of a
- * k3s binary that muster obtained automatically because the settings list none.
+ * Returns the checksums of the binaries and images that k3s or k0s starts with, and those of the previous version, so
+ * that both sets stay on disk. `supplied` is the checksum of an automatically downloaded k3s binary.
  */
 export function artefactsToNote(
   settings: KubernetesSettings,

@@ -24,7 +24,7 @@ export type ProgramOffer = z.infer<typeof programOfferSchema>
 
 export type AskServers = (request: ProgramRequest, signal: AbortSignal) => Promise<ProgramOffer | null>
 
-/** The maximum number of servers to ask, leader first. During an upgrade, only some may have the new version. */
+/** How many servers are asked for a k3s or k0s binary at most. During an upgrade, only some have the new version. */
 const ASKED_MAX = 7
 
 /** The peer RPC that asks a server to share its k3s or k0s binary. The response is empty if it lacks the binary. */

@@ -47,7 +47,7 @@ export interface SupplyOptions {
 
 /** How long to wait for other machines to report their k3s version. Reachable machines need only seconds. */
 const RESPONSE_WAIT_MS = 30_000
-/** How long to wait for the background download of k3s before checking the other sources of the binary again. */
+/** How long to wait for a running k3s download before checking again whether a server or the local disk has k3s. */
 const ATTEMPT_MS = 2_000
 /** How long the local k3s version is cached. Many machines may ask at once, and each check runs the binary. */
 const VERSION_CACHE_MS = 2_000
@@ -58,7 +58,7 @@ type PinnedVersion = string | null
 interface Search {
   /** The k3s version that is being downloaded, or null if no download has started. */
   version: string | null
-  /** When the wait for other machines began, in monotonic milliseconds. It is null if there is no wait. */
+  /** When this machine began waiting for others to report their k3s versions (monotonic ms), or null if not waiting. */
   waitsSince: number | null
 }
 
@@ -111,7 +111,7 @@ export class K3sSupply {
     if (named === null && order.clusterId !== null) await writeDefaultVersion(paths.state, version)
     if (sha256 !== null) {
       this.#found.set(named, { version, sha256 })
-      // Share the binary with machines that have no internet access. If sharing fails, those machines report it.
+      // Let machines without internet access download k3s from this one. Ignore errors, as the local k3s is unaffected.
       void store.offer(sha256, program.path).catch(() => undefined)
     }
     this.#endDownload(search, arch)
@@ -120,8 +120,8 @@ export class K3sSupply {
   }
 
   /**
-   * Whether the k3s version must be chosen again, because this machine chose it before the cluster was bootstrapped and
-   * the servers may run another version. Returns true only once.
+   * Returns true once, when the cluster has formed, if this machine picked its k3s version before then. The caller must
+   * pick again, so that the version matches what the servers actually run.
    */
   mustChooseAgain({ clusterId }: KubernetesOrder): boolean {
     if (!this.#choseEarly || clusterId === null) return false
@@ -156,7 +156,7 @@ export class K3sSupply {
       const sha256 = this.#downloads.peek(file)?.sha256 ?? bundled
       return { ...EMPTY_VERSION_REPORT, has: isHere ? version : null, sha256 }
     }
-    // Download on behalf of another machine only if it requests a k3s version that this cluster uses.
+    // A peer may ask this server to download k3s for it. Allow that only for k3s versions that this cluster uses.
     const isOfCluster = [...named, unpinned, chose].includes(version) && k3sVersion(version) !== null
     const helps = isOfCluster && (isStuck || this.#downloads.peek(file) !== null)
     return { ...EMPTY_VERSION_REPORT, sha256: helps ? this.#downloads.want(file, bundled).sha256 : bundled }
@@ -178,8 +178,8 @@ export class K3sSupply {
     const { state } = this.#sources.paths
     const noted = readDefaultVersion(state)
     if (noted !== null) return noted
-    // If no default k3s version is saved on disk, reuse the version that last ran on this machine. That avoids asking
-    // the other machines, which may be down.
+    // No k3s version is configured or saved as the default, so reuse the version that last ran on this machine. That
+    // avoids asking the other machines, which may be down.
     const ran = order.action === 'run' && order.version === null ? readStarted(state)?.k3s : undefined
     if (ran !== undefined && (await fetchedEarlier(ran, this.#sources)) !== null) return ran
     const isBootstrapping = order.clusterId === null && order.role === 'server'
@@ -199,7 +199,9 @@ export class K3sSupply {
     return firstReported(servers, 'has') ?? unpinned ?? this.#testedVersion(others, search)
   }
 
-  /** Chooses muster's tested k3s release for a new cluster in which no server has reported a k3s. */
+  /**
+   * Falls back to the k3s version that muster was tested with, for a new cluster whose servers have no k3s installed.
+   */
   #testedVersion(others: readonly VersionResponse[], search: Search): string | null {
     const { version } = this.#options.source.tested
     // Fail instead of using muster's default k3s version if an agent has another version installed. The operator
@@ -214,8 +216,8 @@ export class K3sSupply {
   #unpinnedVersion(order: KubernetesOrder | null, own: string | null): string | null {
     const { state } = this.#sources.paths
     const ran = readStarted(state)?.k3s ?? null
-    // Prefer the k3s version that last started (`ran`) to that of the installed binary (`own`). The binary may have
-    // been replaced since, which takes effect only when k3s restarts.
+    // Report the k3s version that is running (`ran`) rather than the version on disk (`own`). They differ if the binary
+    // was replaced and k3s has not restarted yet.
     if (own !== null) return order?.version === null ? (ran ?? own) : own
     return readDefaultVersion(state) ?? ran ?? this.#options.bundled()[0]?.version ?? null
   }

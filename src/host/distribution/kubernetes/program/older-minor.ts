@@ -19,8 +19,8 @@ export function unlessOlderMinor(
   last: LastStart | null,
 ): PreparedProgram {
   const { program } = prepared
-  // This function prevents a Kubernetes downgrade when changed settings no longer pin a version. Skip the check if the
-  // settings are unchanged: an older binary then comes from an older OS image, which FallbackGuard handles.
+  // Check for a Kubernetes downgrade only if the cluster settings have changed and now specify no version.
+  // FallbackGuard handles the other cause of downgrades, which is booting an older OS image.
   if (program === null || settings.version !== null || last === null || last.revision === revision)
     return prepared
   if (!isStepBack(last.k3s, program.version)) return prepared
@@ -34,14 +34,13 @@ export function unlessOlderMinor(
 
 /**
  * Prevents a Kubernetes downgrade when the machine unexpectedly boots an earlier OS image with an older k3s or k0s. The
- * machine runs the newer version if it can obtain it, and otherwise does not start Kubernetes.
- *
- * The rollback of a failed OS upgrade may normally downgrade Kubernetes. A version that was rejected once is recorded
- * in a file, so that it stays rejected even if such a rollback later returns to the same image.
+ * machine runs the newer version if it can obtain it, and otherwise does not start Kubernetes. A deliberate OS rollback
+ * may downgrade Kubernetes, except to a version that this class has rejected before.
  */
 export class FallbackGuard {
   /**
-   * Whether the OS image's k3s or k0s was rejected as a downgrade. muster must then fetch the version that ran last.
+   * Whether the k3s or k0s in the booted OS image is too old to use, so that muster must download the version that this
+   * machine ran before.
    */
   hasRefused = false
   readonly #kind: KubernetesKind
@@ -55,8 +54,8 @@ export class FallbackGuard {
   }
 
   /**
-   * Returns null unless the OS image's k3s or k0s binary (`own`) is rejected as a downgrade. In that case, returns the
-   * newer binary that ran before (`ran`), or a problem if that binary is unavailable.
+   * Chooses a replacement if the k3s or k0s binary in the OS image (`own`) would downgrade Kubernetes. Returns the
+   * previously used binary (`ran`), an error if that binary is unavailable, or null if no replacement is needed.
    */
   inPlaceOf(own: PreparedProgram, ran: PreparedProgram | undefined, last: LastStart): PreparedProgram | null {
     const { program } = own
@@ -64,7 +63,7 @@ export class FallbackGuard {
     const kind = this.#kind
     const note = join(this.#state, `refused-${program.version.replaceAll('/', '-')}`)
     if (!this.#isStandIn && !existsSync(note)) return null
-    // Ignore a failure to record the rejected version, because the downgrade is still prevented during this boot.
+    // Record on disk that this older version must not run. If the write fails, it is still blocked until the next boot.
     if (!this.hasRefused) void writeDurably(note, '').catch(() => undefined)
     this.hasRefused = true
     if (ran?.program != null) return ran

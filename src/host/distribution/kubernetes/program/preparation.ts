@@ -20,7 +20,7 @@ const NOTHING: PreparedProgram = { program: null, problem: null }
 
 interface Task {
   readonly abort: AbortController
-  /** When the last attempt ended, in monotonic milliseconds. It is null while an attempt is running. */
+  /** When this attempt to download the k3s or k0s files ended, in monotonic milliseconds. Null while it is running. */
   endedAt: number | null
   result: PreparedProgram
 }
@@ -31,7 +31,10 @@ export class Preparations {
   readonly #onNotOffered: (error: unknown) => void
   readonly #tasks = new Map<string, Task>()
 
-  /** `onEnd` is called when the files are ready, and when a download problem appears or clears. */
+  /**
+   * `onEnd` is called when the k3s or k0s binary and images are downloaded, and when a download error appears or
+   * clears.
+   */
   constructor(sources: ProgramSources, onEnd: () => void, onNotOffered: (error: unknown) => void) {
     this.#sources = sources
     this.#onEnd = onEnd
@@ -70,7 +73,8 @@ export class Preparations {
   }
 
   #begin(key: string, settings: KubernetesSettings, before: PreparedProgram): void {
-    // Start with the previous download attempt's result, so that its error stays in the status during the retry.
+    // A retried download starts with the previous attempt's result, so that `muster status` keeps showing the last
+    // error.
     const task: Task = { abort: new AbortController(), endedAt: null, result: before }
     this.#tasks.set(key, task)
     const { signal } = task.abort

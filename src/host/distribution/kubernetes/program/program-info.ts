@@ -16,7 +16,7 @@ export interface ProgramInfo {
   environment(paths: KubernetesPaths): Readonly<Record<string, string>>
   releaseName(architecture: string): string
   exitReason(output: string): ExitReason
-  /** Matches the log of a process that keeps running after its etcd has stopped. Null if the process exits instead. */
+  /** Matches the log output of a k3s that keeps running after its embedded etcd has stopped. Null for k0s. */
   readonly withoutEtcd: RegExp | null
 }
 

@@ -52,7 +52,7 @@ export interface ProgramSources {
   readonly checksums: ChecksumCache
   readonly path: string
   readonly ask?: AskServers | undefined
-  /** Obtains a binary if the local binary is missing or unsuitable, and the settings specify no download. */
+  /** Obtains k3s automatically if no usable k3s is installed and the cluster settings list no binary to download. */
   readonly supply?:
     | ((
         version: string | null,
@@ -97,7 +97,7 @@ export const ownProgram = async (
   sources: ProgramSources,
 ): Promise<InstalledProgram> => verified(await localProgram(sources), version, sources)
 
-/** Copies the file that `fetch` returns into muster's binary directory, unless it is already there, and verifies it. */
+/** Installs and verifies the k3s or k0s binary with this checksum. Calls `fetch` only if it is not installed yet. */
 export async function placeProgram(
   sha256: string,
   fetch: () => Promise<string>,
@@ -166,8 +166,8 @@ async function sourceOf(
   if (local !== null) {
     const found = await checksums.sha256(local)
     if (found === sha256) return local
-    // If the local binary has the wrong checksum and there is no download URL, prepare an error but do not throw it
-    // yet. Another machine may still supply the right binary.
+    // The installed binary has the wrong checksum, and there is no URL to download the right one from. Save the error
+    // for later, because another machine may still supply the right binary.
     if (found !== null && url === null) other = wrongChecksum(kind, local, found, sha256)
   }
   const name = `${kind} ${version ?? sha256.slice(0, 12)}`

@@ -19,7 +19,7 @@ const RETRY_MS = 30_000
 
 export interface ReleaseDownload {
   sha256: string | null
-  /** The binary's path in the content store, once the download is complete and verified. */
+  /** The path of the downloaded k3s binary, or null until the download is complete and verified. */
   path: string | null
   failure: ContentError | null
   /** Resolves when the download has succeeded or failed. It never rejects. */
@@ -46,7 +46,7 @@ export class ReleaseDownloads {
     this.#store = store
   }
 
-  /** Starts or continues a download. `knownSha256` comes from a server or a bundle, for machines without internet. */
+  /** Starts or continues downloading a k3s release. Passing `knownSha256` avoids looking up the checksum online. */
   want(file: ReleaseFile, knownSha256: string | null): Readonly<ReleaseDownload> {
     const sha256 = pinnedChecksum(this.#source, file.version, file.arch) ?? knownSha256
     const task = this.#tasks.get(keyOf(file))
@@ -104,8 +104,9 @@ export class ReleaseDownloads {
       signal,
       progress: ({ problem }) => {
         download.failure = problem
-        // If a download on behalf of a machine with another architecture fails, cancel it instead of retrying. Only two
-        // downloads run at a time, so the retries could hold up files that this machine needs.
+        // A k3s binary for another CPU architecture is downloaded only to help a peer. Cancel that download on an
+        // error, because concurrent downloads are limited and its retries could delay the files that this machine
+        // needs.
         if (problem !== null && file.arch !== ownArchitecture()) abort.abort(problem)
       },
     })

@@ -16,12 +16,12 @@ export class SharedFiles {
   keep(sha256s: readonly string[]): void {
     if (this.#store === null || sha256s.join() === this.#kept?.join()) return
     this.#kept = sha256s
-    // Forget deleted files, so that they are shared again if they are needed later.
+    // Unmark the files that are about to be deleted as shared, so that a later `offer` call does not skip them.
     for (const sha256 of this.#offered) if (!sha256s.includes(sha256)) this.#offered.delete(sha256)
     void this.#store.keep(sha256s).catch(() => this.#count('content.not-cleared'))
   }
 
-  /** Shares local files that initially exist only on servers, such as k0s' CA certificate. */
+  /** Makes local files, such as k0s' CA certificate on a server, available for other machines to download. */
   async offer(files: readonly { readonly sha256: string; readonly path: string }[]): Promise<void> {
     if (this.#store === null) return
     for (const { sha256, path } of files) {

@@ -58,8 +58,8 @@ export async function removeTornVersions(data: string): Promise<string[]> {
       await writeDurably(join(path, CHECKED), '')
       continue
     }
-    // Also remove the `current` symlink if it points to the corrupt version. Otherwise k3s would rename that symlink to
-    // `previous` when it extracts itself again, and overwrite the symlink to the real previous version.
+    // Remove k3s' `data/current` symlink if it points to the corrupt directory. Otherwise k3s would rename it to
+    // `data/previous` at its next start, and so lose the link to the last good version.
     if (isCurrent) await rm(current)
     await removeVersion(directory, name)
     torn.push(path)
@@ -81,7 +81,7 @@ async function isIntact(bin: string): Promise<boolean> {
   return sums.size > 0
 }
 
-/** Whether the links in `cni` are complete. k3s creates them after finishing the extraction; old releases have none. */
+/** Whether k3s has created the symlinks for all of its CNI plugins. True for old releases without a `cni` directory. */
 async function hasCniLinks(bin: string, cni: string): Promise<boolean> {
   if (!existsSync(cni)) return true
   const plugins = (await pairsIn(bin, '.links')).filter(([, target]) => target === 'cni')

@@ -8,19 +8,17 @@ import { programOfferSchema, programRequestSchema } from './from-servers.ts'
 
 const versionQuerySchema = z.object({
   arch: programRequestSchema.shape.arch,
-  /** The k3s version that the requester needs. Null asks for the version that the responder runs by default. */
+  /** The k3s version that the sender is looking for, or null to ask which version the receiver runs by default. */
   version: programRequestSchema.shape.version,
-  /**
-   * Whether the requester cannot download k3s. A server of another architecture then downloads it for the requester.
-   */
+  /** Whether the sender cannot download k3s itself, and asks the receiving server to download the binary for it. */
   isStuck: z.boolean(),
 })
 export type VersionQuery = z.infer<typeof versionQuerySchema>
 
 const versionReportSchema = z.object({
   /**
-   * The k3s version that the responding machine has. If the request specifies a version, the machine reports that
-   * version only if it has the binary for the requested architecture.
+   * The k3s version that is available on the responding machine, or null. If the query named a version, this is null
+   * unless the machine has that version for the requested CPU architecture.
    */
   has: z.string().max(128).nullable(),
   /** The k3s release that this server has chosen for a new cluster in which no machine has k3s. */
@@ -36,13 +34,13 @@ export interface VersionResponse {
   readonly id: string
   readonly name: string
   readonly isServer: boolean
-  /** The machine's response, or null if it did not respond. */
+  /** The machine's report of which k3s version it has, or null if the machine did not respond. */
   readonly versionReport: VersionReport | null
 }
 
 /**
- * Asks the servers which k3s version they have. If `whom` is `members`, the reachable agents are asked too. The
- * leader's response comes first.
+ * Asks other machines which k3s version they have: only the servers, or with `members` also the reachable agents. The
+ * leader's response is first in the result.
  */
 export type QueryVersions = (
   request: VersionQuery,

@@ -104,7 +104,7 @@ async function setAnnotation(
   await nullOnStatus(404, api.request('PATCH', `${nodePath(name)}/status`, patch))
 }
 
-/** Whether all servers have joined, and all machines that run a kubelet can take pods. */
+/** Whether the cluster is complete again after a restore: all servers have joined, and all kubelets can accept pods. */
 function areAllReady(
   { machines = [], servers, members }: KubernetesOrder,
   nodes: readonly KubernetesNode[],

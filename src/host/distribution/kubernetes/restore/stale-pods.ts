@@ -9,17 +9,15 @@ import { readMarker, sameDatastore, writeMarker } from '../../marker.ts'
 import { readStarted } from '../start/last-start.ts'
 
 /**
- * Whether this machine is an agent that is waiting for the servers to restore or rebuild the datastore. The agent does
- * not restart its pods until then, because the rebuild may still fail.
+ * Whether this machine is an agent whose servers are still restoring or rebuilding etcd. The agent must restart its
+ * pods after a restore, but waits for the restore to succeed first.
  */
 export const awaitsRebuild = ({ role, members, epoch, made }: KubernetesOrder): boolean =>
   role === 'agent' && epoch > made && members.length === 0
 
 export class StalePods {
   readonly #state: string
-  /**
-   * The file that records the datastore generation in which this machine's pods started. A restore begins a new one.
-   */
+  /** The path of pods.json, which muster uses to tell whether the local pods started before the last etcd restore. */
   readonly #path: string
 
   constructor(state: string) {
@@ -28,15 +26,15 @@ export class StalePods {
   }
 
   /**
-   * Creates pods.json, which records the datastore generation in which the pods started, if an older muster release
-   * left none. Otherwise, after an update of muster, the pods would seem to predate the last restore and be restarted.
+   * Records in pods.json that the running pods started after the last etcd restore. Older muster releases did not write
+   * this file, so without this step an update of muster would needlessly restart the pods.
    */
   async adopt(order: KubernetesOrder): Promise<void> {
     const { role, action, genesis, epoch, made } = order
     if (action !== 'run') return
     const recorded = readMarker(this.#path)
-    // Keep an existing pods.json, unless this is a running server and the file predates the last datastore restore.
-    // That happens only if the restore was run by an older muster release, which does not update the file.
+    // pods.json records the last etcd restore after which the pods were restarted. Write the file if it is missing, or
+    // if it is outdated on a server, which happens when an older muster release ran the restore.
     if (role === 'server' ? sameDatastore(recorded, order) : recorded !== null) return
     await writeMarker(this.#path, { genesis, epoch: awaitsRebuild(order) ? made : epoch })
   }

@@ -8,7 +8,7 @@ import { readTextOrNull } from '../../../base/files/read.ts'
 import { findProcesses } from '../../../base/processes.ts'
 import { commandLineOf, endProcess, processStat, startTimeOf } from '../../service/detached.ts'
 
-/** The wait after SIGKILL. A process that hangs in the kernel for longer will never run its own code again. */
+/** How long to wait for a container process to exit after SIGKILL. One that is stuck in the kernel is then ignored. */
 const KILL_MS = 5_000
 
 /** Stops all containers of a containerd namespace, with SIGKILL after `graceMs`. Returns the number of pods. */

@@ -18,12 +18,13 @@ const startedSchema = z.object({
   revision: z.number().int().min(0),
   /** The SHA-256 of all settings that require a restart of k3s or k0s when they change. */
   digest: z.string().regex(/^[0-9a-f]{64}$/),
-  /** The version that the binary reported. Despite its name, this field is also used for k0s. */
+  /** The version of k3s or k0s that was started. Despite its name, this field is used for both. */
   k3s: z.string().max(128),
-  /** The address of the server that the node joined or connected through. */
+  /** The address of the control plane server that k3s or k0s was told to join at its last start. */
   target: z.string().max(64).nullable(),
-  /** The checksums of the binaries and images that were last started. `before` is the previous set, for rollbacks. */
+  /** The checksums of the binaries and image archives with which k3s or k0s was last started. */
   artefacts: z.array(z.string()).default([]),
+  /** The checksums of the previously used binaries and image archives, which are kept for a rollback. */
   before: z.array(z.string()).default([]),
 })
 const withoutVersion = startedSchema.transform(({ version: _, ...started }) => started)
@@ -62,7 +63,7 @@ const pathIn = (state: string): string => join(state, 'started.json')
 
 const snapshotSchema = z.strictObject({ version: z.literal(1), name: z.string(), file: z.string() })
 
-/** Returns the name of the last snapshot that the plan requested, if its file still exists. */
+/** Returns the name of the last etcd snapshot taken before a rollout, or null if its file no longer exists. */
 export function readSnapshot(state: string): string | null {
   const snapshot = readJsonFile(join(state, 'snapshot.json'), snapshotSchema)
   return snapshot !== null && existsSync(snapshot.file) ? snapshot.name : null

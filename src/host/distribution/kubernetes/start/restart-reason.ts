@@ -8,8 +8,8 @@ import type { LastStart } from './last-start.ts'
 export interface DesiredStart extends StartContext {
   readonly started: Omit<LastStart, 'k3s' | 'artefacts' | 'before'>
   /**
-   * Other hashes that count as unchanged settings: those of the same settings with and without a pinned version. They
-   * prevent a restart when the user pins or unpins the k3s or k0s version that is already running.
+   * Hashes of settings that differ from the desired settings only in whether the running version is pinned. k3s or k0s
+   * needs no restart if it was started with any of these settings.
    */
   readonly alike: readonly string[]
 }
@@ -18,7 +18,7 @@ interface Found {
   readonly started: LastStart | null
   readonly authority: string | null
   readonly hasLog: boolean
-  /** The time since the node was last ready, or Infinity if it has not been ready since it started. */
+  /** The time since the node was last ready, or Infinity if it has not been ready since k3s or k0s started. */
   readonly sinceReadyMs: number
   readonly isCutOff: boolean
   readonly hasStalePods: boolean

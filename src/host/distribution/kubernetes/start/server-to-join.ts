@@ -4,7 +4,7 @@ import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { TARGET_MS } from '../../timing.ts'
 import { noAnswer, noTarget } from '../problems/kubernetes-problems.ts'
 
-/** The probe interval while this node is not ready and at least one server is unreachable. */
+/** How often a node that is not ready checks which servers it can reach, while at least one server is unreachable. */
 const FAST_PROBE_MS = 5_000
 
 export type ServerProbe = (address: string, role: KubernetesOrder['role']) => Promise<boolean>

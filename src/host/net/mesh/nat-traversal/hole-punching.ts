@@ -24,13 +24,15 @@ import {
 import type { TunnelMessage } from './tunnel-frames.ts'
 
 /**
- * The maximum number of turns in one hole punching attempt, in which the two machines alternate in sending probes. The
- * last turn only acknowledges a probe.
+ * In NAT hole punching, two machines take turns sending probe packets. An attempt ends after this many turns, of which
+ * the last only reports the result.
  */
 const TURNS_MAX = 6
 
 export interface EndpointControl {
-  /** Sends a packet to each endpoint, then restores the peer's endpoint to `back`. */
+  /**
+   * Makes WireGuard send a hole punching packet to each of `endpoints`, and then sets the peer's endpoint to `back`.
+   */
   probe(endpoints: readonly string[], back: string): Promise<void>
   answer(): Promise<void>
   endpoint(): Promise<string | null>
@@ -40,7 +42,7 @@ export interface PunchingTunnel {
   readonly endpoint: string
   readonly isOpen: boolean
   send(message: TunnelMessage): void
-  /** Buffers incoming datagrams until {@link release} is called. */
+  /** Buffers the WireGuard datagrams that arrive through the TCP tunnel until {@link release} is called. */
   hold(): void
   release(deliver: boolean): void
 }
@@ -93,8 +95,8 @@ export class HolePunching {
   /** Handles a hole punching message. Repeated messages are ignored, so the peer cannot cause unbounded work. */
   take(message: Extract<TunnelMessage, { kind: 'turn' | 'over' }>): void {
     const turn = message.kind === 'turn' ? message.turn : Number.POSITIVE_INFINITY
-    // Accept a new hole punching attempt after half the minimum interval, because network jitter can make two attempts
-    // arrive closer together than they were sent.
+    // Rate-limit the hole punching attempts that the peer starts. Enforce only half of the interval that the peer keeps
+    // between attempts, because network jitter can make them arrive closer together.
     const isTimely =
       turn === 1 ? this.#mayBegin(PUNCH_INTERVAL_MIN_MS / 2) : this.isUnderWay && turn > this.#lastTurn
     if (!isTimely) return
@@ -124,8 +126,8 @@ export class HolePunching {
   }
 
   async #turn(turn: number, wasHeard: boolean): Promise<void> {
-    // Check whether a hole punching probe from the peer has arrived, which shows as a direct endpoint in WireGuard.
-    // Skip the check in the first turn, when such an endpoint can only be left over from earlier.
+    // If the peer's hole punching packet got through, WireGuard now shows the peer's real address as its endpoint. Do
+    // not check in the first step of the exchange, because the peer has not sent a packet yet.
     const hears = turn > 1 && (await this.#receivedDirectly(wasHeard ? PUNCH_LISTENS : 1))
     if (!this.isUnderWay) return
     this.#heard ||= hears || wasHeard
@@ -161,7 +163,8 @@ export class HolePunching {
     const heard = this.#heard
     this.#heard = false
     if (direct) {
-      // Discard datagrams still in the tunnel, because they would make WireGuard roam back to the tunnel.
+      // The direct path works. Briefly drop datagrams from the TCP tunnel, or WireGuard would switch back to the
+      // tunnel.
       this.#isSettling = true
       this.#timer = setTimeout(() => this.stop(), PUNCH_SETTLE_MS)
     } else {

@@ -29,10 +29,7 @@ const CHANGES_PER_SECOND = 1 / 300
 const CHANGES_AT_ONCE = 3
 /** How long the peers' WireGuard endpoints are cached, because many peers may ask at once and a refresh runs `wg`. */
 const CACHE_MS = 1_000
-/**
- * A peer can ask at which endpoint this machine sees it. If the cached `wg show` output has no endpoint for that peer,
- * the cache is refreshed once it is this old.
- */
+/** The shorter lifetime of the cached `wg show` output that applies when a lookup finds no endpoint for a peer. */
 const CACHE_MISS_MS = 200
 const FIRST_PATH_MS = 200
 
@@ -167,9 +164,8 @@ export function watchObservedAddress(
 
   return {
     moved: (own) => {
-      // Remember this machine's previous local endpoints. After an address change, peers still report seeing us there.
-      // A reported endpoint that is not local is taken for our NAT's public endpoint, and advertising a dead endpoint
-      // as public would break the mesh for three minutes.
+      // Remember the previous local addresses, because peers keep reporting for a while that they see us there. muster
+      // would otherwise mistake such an address for our NAT's public address, and advertise an endpoint that is dead.
       for (const endpoint of endpointsAt(addresses, meshPort))
         former.set(endpoint, performance.now() + KEPT_MS)
       for (const endpoint of endpointsAt(own, meshPort)) former.delete(endpoint)

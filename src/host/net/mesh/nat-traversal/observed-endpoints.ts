@@ -6,7 +6,7 @@ import { setBounded } from '../../../../core/base/bounded-map.ts'
 export interface ObservedEndpoint {
   /** The `ip:port` from which the other machine receives our WireGuard packets, or null if it has received none. */
   readonly endpoint: string | null
-  /** The IP address at which the other machine successfully connected to this machine. */
+  /** The destination IP that a peer used when it opened a connection to this machine, or null if it opened none. */
   readonly dialled: string | null
 }
 
@@ -14,7 +14,9 @@ export interface ObservedEndpoint {
 export type NatType = 'steady' | 'symmetric'
 
 export interface PublicEndpoints {
-  /** The public endpoints, excluding those on this machine's own interfaces. */
+  /**
+   * The `ip:port` pairs at which this machine's WireGuard port appears outside its NAT. Local addresses are excluded.
+   */
   readonly endpoints: readonly string[]
   /** The NAT type, or null if there is no NAT or there are too few observations. */
   readonly nat: NatType | null
@@ -68,9 +70,9 @@ class LatestByObserver {
     const before = this.#seen.get(peer) ?? null
     const former = before === null || before.place === place ? (before?.former ?? null) : before.place
     this.#seen.delete(peer)
-    // If this peer now sees us at a new public endpoint, forget that other peers saw us at the old one (`former`). One
-    // peer could lie, so wait until a second peer has seen the change. Do not wait if only one other peer saw the old
-    // endpoint, because that peer may be offline for hours.
+    // Peers report our public `ip:port`. When it changes, drop the reports of the old value (`former`) once a second
+    // peer confirms the change, because one peer could lie. A single old report is dropped without confirmation,
+    // because its sender may be offline for hours.
     const isConfirmed = former !== null && [...this.#seen.values()].some((seen) => seen.former === former)
     const past = [...this.#seen].filter(([, seen]) => seen.place === former && seen.at < now)
     if (isConfirmed || past.length === 1) for (const [other] of past) this.#seen.delete(other)

@@ -63,8 +63,8 @@ export class Observers {
   }
 
   /**
-   * Picks peers to ask for this machine's public endpoint: those with a direct mesh path that have not reported it yet.
-   * Such a path may come up long after the queries at startup, for example if a machine awaited approval to join.
+   * Picks directly connected peers that have not yet told this machine its public `ip:port`, so that they can be asked.
+   * This covers peers that connect long after the initial queries at startup.
    */
   #late(direct: readonly NodeId[]): readonly NodeId[] {
     const triesOf = (peer: NodeId): number => this.#tries.get(peer) ?? 0

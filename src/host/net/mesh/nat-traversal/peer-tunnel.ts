@@ -12,7 +12,9 @@ import { TcpTunnel } from './tcp-tunnel.ts'
 import type { TunnelMessage } from './tunnel-frames.ts'
 
 export const TUNNEL_PROTOCOL = '/muster/path/1'
-/** Allows one active tunnel stream per connection, plus streams that are being replaced. */
+/**
+ * The limit of WireGuard tunnel streams per libp2p connection. One is in use, but replaced ones may still be closing.
+ */
 export const TUNNEL_STREAMS_MAX = 4
 
 export type TunnelNetwork = Pick<
@@ -117,7 +119,8 @@ export class PeerTunnel {
     try {
       const tunnel = await this.#made
       const stream = await network.streams.open(this.#peer, TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, signal)
-      // If both sides open a stream simultaneously, both keep the one from the machine with the smaller ID.
+      // If two peers open a tunnel to each other at once, both keep the one opened by the peer with the smaller node
+      // ID.
       if (this.#isOver || (tunnel.isOpen && !this.isLeading)) {
         stream.abort(new Error('there is another tunnel'))
         return

@@ -32,7 +32,9 @@ const LOOPBACK = '127.0.0.1'
 interface TcpTunnelPorts {
   readonly wireguardPort: number
   onControlMessage(message: TunnelMessage): void
-  /** Called when the current stream closes. `wasUsed` is false if nothing arrived, as when the peer refused it. */
+  /**
+   * Called when the tunnel's libp2p stream closes. `wasUsed` is false if the peer never sent anything on the stream.
+   */
   onLost(wasUsed: boolean): void
   onUdp(): void
   count(counter: string): void
@@ -72,7 +74,7 @@ export class TcpTunnel {
     return this.#stream !== null
   }
 
-  /** Whether WireGuard may use the tunnel. This includes a grace period in which a lost stream is replaced. */
+  /** Whether the TCP tunnel is open, or broke so recently that WireGuard should keep using it while it reconnects. */
   isUsable(now: number): boolean {
     return this.isOpen || now - this.#lostAt < TUNNEL_GRACE_MS
   }
@@ -106,9 +108,8 @@ export class TcpTunnel {
         stream.abort(error as Error)
       }
     })
-    // When the connection can take data again, wait two microtasks before sending the queued datagrams. Other streams
-    // on the connection then write first, so mesh traffic cannot starve them. libp2p also needs the delay to update
-    // this stream's writable flag.
+    // When backpressure ends, delay sending the queued datagrams by two microtasks. That gives libp2p time to mark the
+    // stream as writable, and lets other streams on the connection write first, so that they are not starved.
     stream.addEventListener('drain', () => queueMicrotask(() => queueMicrotask(this.#flush)))
     stream.addEventListener('remoteCloseWrite', () => stream.abort(new Error('the peer ended the stream')))
     stream.addEventListener('close', lost)
@@ -186,7 +187,7 @@ export class TcpTunnel {
       this.#isFlushing = false
       this.#flush()
     }
-    // Under load, delay the flush so that several datagrams share one write.
+    // Leave WRITE_BATCH_MS between writes to the TCP tunnel, so that under load several datagrams share one write.
     const delayMs = this.#flushedAt + WRITE_BATCH_MS - performance.now()
     if (delayMs > 0) setTimeout(flush, delayMs)
     else setImmediate(flush)

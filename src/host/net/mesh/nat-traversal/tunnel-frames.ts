@@ -10,7 +10,9 @@ const LENGTH_BYTES = 2
 const DATAGRAM_MIN = 32
 
 export type TunnelMessage =
-  /** Asks the peer to start hole punching. Of two machines, only the one with the smaller node ID may start it. */
+  /**
+   * Asks the peer to start NAT hole punching. To avoid collisions, only the machine with the smaller node ID starts it.
+   */
   | { readonly kind: 'please' }
   | { readonly kind: 'turn'; readonly turn: number; readonly heard: boolean }
   | { readonly kind: 'over'; readonly direct: boolean }

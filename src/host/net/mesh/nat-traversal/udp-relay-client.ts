@@ -26,8 +26,8 @@ import type { RelayTicket } from './udp-relay-tickets.ts'
 
 interface UdpRelayClientPorts {
   /**
-   * Requests an access ticket for the UDP relay. Returns null if the connection to the peer is not relayed, and throws
-   * if the relay does not support UDP.
+   * Asks the machine that relays our connection to the peer for a credential to relay UDP traffic too. Returns null if
+   * the connection is direct. Throws if the relaying machine does not support UDP.
    */
   ticket(): Promise<RelayTicket | null>
   /** Called when an attempt to use the UDP relay starts, so that the peer can be told to start pinging too. */
@@ -41,7 +41,7 @@ export class UdpRelayClient {
   readonly #ports: UdpRelayClientPorts
   readonly #ending = new AbortController()
   #waking = new AbortController()
-  /** The socket to the relay, or null while the peer does not answer pings. */
+  /** The UDP socket to the relay server. It is null unless the peer answers the pings sent through that relay. */
   #socket: Socket | null = null
   #isUsed = false
 
@@ -74,8 +74,8 @@ export class UdpRelayClient {
   async #run(): Promise<void> {
     for (let failures = 0; !this.#ending.signal.aborted; failures += 1) {
       const openMs = await this.#try().catch(() => 0)
-      // Null means that the connection to the peer uses no relay, so there is no UDP relay to try. Check again later,
-      // because the peer may reconnect through a relay.
+      // `openMs` is null if the peer is not connected through a relay server, so there is none to send UDP through.
+      // Check again later, because the peer may reconnect through a relay server.
       if (openMs === null) await coalescedSleep(UDP_RELAY_MS, this.#ending.signal)
       if (openMs === null || openMs > UDP_STABLE_MS) failures = 0
       await this.#sleep(UDP_RETRY_MIN_MS, this.#ending.signal)
@@ -119,7 +119,7 @@ export class UdpRelayClient {
       this.#socket = socket
       this.#ports.onChange()
     })
-    // A socket error usually means that the relay's daemon has stopped or the network is down.
+    // Stop using the UDP relay after a socket error, which usually means that the relay or the network is down.
     socket.on('error', (error) => {
       this.#ports.count('mesh.lane.unsent')
       // EMSGSIZE only reports a smaller path MTU. The kernel fragments subsequent datagrams.

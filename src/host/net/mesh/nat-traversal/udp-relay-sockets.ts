@@ -68,7 +68,7 @@ export async function openUdpRelaySockets(
         sockets.set(name, socket)
         serve(socket, name, sockets, options)
       } catch (error) {
-        // Record only port conflicts, because the TCP listener already reports other errors, such as missing IPv6.
+        // Report a failed UDP bind only if the port is in use. The TCP listener on this address reports other errors.
         if (errorCode(error) === 'EADDRINUSE') refused.add(local.port)
       }
     }

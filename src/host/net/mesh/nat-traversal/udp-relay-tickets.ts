@@ -39,7 +39,10 @@ export async function requestTicket(name: string, through: Connection): Promise<
   return { ...relayAddress(through, port), ticket: Buffer.from(ticket, 'hex') }
 }
 
-/** Returns the relay's UDP address. Prefers the port that we dialled, as port forwarding may change the number. */
+/**
+ * Returns a relay's UDP address. If we dialled the relay, use that TCP port number instead of the port that the relay
+ * reports, because the relay may be behind a router that forwards a different external port.
+ */
 function relayAddress({ direction, remoteAddr }: Connection, reported: number): Omit<RelayTicket, 'ticket'> {
   const [host, tcp] = remoteAddr.getComponents()
   if (host?.value === undefined) throw new Error('the relay has no address')

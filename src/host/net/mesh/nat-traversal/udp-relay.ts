@@ -7,7 +7,9 @@ import { RELAYED_MAX, type RelayBudget, type RelayShare } from '../../p2p/relay/
 import { TICKET_BYTES } from './udp-relay-pings.ts'
 
 const CLIENTS_MAX = 2 * RELAYED_MAX
-/** A client expires after this long without a ping, because its address may then belong to another machine. */
+/**
+ * The UDP relay stops forwarding to a client after this long without a ping, as its address may have been reassigned.
+ */
 const CLIENT_TIMEOUT_MS = 60_000
 /** The ping interval of an idle UDP relay client. It is below the 30 s after which many NATs drop a mapping. */
 export const UDP_QUIET_MS = 15_000
@@ -18,7 +20,7 @@ export interface UdpAddress {
 }
 
 export interface RelayClientAddress extends UdpAddress {
-  /** The name of the relay socket that the client sent to. The client accepts replies only from that socket. */
+  /** Which of the UDP relay's sockets received this client's packets. Replies must be sent from the same socket. */
   readonly socket: string
 }
 
@@ -26,7 +28,7 @@ interface RelayClient {
   readonly owner: string
   readonly ticket: string
   readonly share: RelayShare
-  /** The map key of the client at the other end of the relayed path. */
+  /** The lookup key of the client to which the UDP relay forwards this client's datagrams. */
   readonly other: string
   place: RelayClientAddress | null
   heardAt: number
