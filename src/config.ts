@@ -190,8 +190,8 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
       withPasteHint(error, texts),
     ),
     manifests: localManifests,
-    // List the settings that the files leave unset. The manifest list also counts as unset if a manifest failed to
-    // load. Otherwise muster would compare the incomplete list with the cluster's list, and report a false difference.
+    // The settings that the configuration files leave unset are not compared with the cluster's settings. Treat the
+    // manifest list as unset if a manifest failed to load, or muster would report a false difference.
     unsaid: [
       ...unsetSettings(muster, kairos),
       ...(bootstrapErrors.some(isManifestError) ? ['k3s.manifests'] : []),

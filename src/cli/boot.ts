@@ -69,8 +69,8 @@ async function up({ print }: Context): Promise<void> {
   const warn = (what: string) => (error: unknown) => print(`${what}: ${errorText(error)}`)
   const standIn = readStandIn('/')
   if (standIn !== null) print(standIn.message)
-  // `cameUp()` returns true if the recovery system should reboot to try the normal OS image again. If `cameUp()` fails,
-  // do not reboot: the retry may not have been recorded on disk, so the machine could reboot forever.
+  // Record this boot in the boot loader. In the recovery OS, the result says whether to reboot and retry the normal OS.
+  // After an error, do not reboot: a retry that was not recorded on disk could repeat forever.
   const isAgain = await slots()
     .then((engine) => engine.cameUp())
     .catch(warn('cannot mark this boot as successful in the boot loader'))

@@ -44,10 +44,7 @@ Examples:
   muster doctor
   muster doctor --config new.yaml && muster up --config new.yaml`
 
-/**
- * Whether the WireGuard interface exists. The interface outlives the daemon, so its port may be in use without a
- * daemon.
- */
+/** Whether muster's WireGuard interface exists. It keeps its UDP port open even while the daemon is stopped. */
 const hasMesh = ({ interfaceName }: NodeConfig): boolean => existsSync(join('/sys/class/net', interfaceName))
 
 export function addDoctor(program: Command, context: Context): void {

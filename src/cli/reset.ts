@@ -79,8 +79,8 @@ async function resetNode(options: Options, context: Context): Promise<string> {
   if (state !== undefined) return resetOffline(pathsOf(resolve(state), options, context), options, context)
   const client = context.connect(options)
   const status = await client.status().catch((error: unknown) => {
-    // If no daemon is running, return null so that the state directory from the configuration is reset directly. With
-    // --socket, fail instead, because that directory may belong to a different daemon than the user named.
+    // A machine can be reset without a running daemon, using the state directory from its configuration. With --socket
+    // that is unsafe, because the configuration may describe a different daemon than the user meant.
     if (error instanceof NoDaemonError && socket === undefined) return null
     throw error
   })
@@ -103,7 +103,7 @@ function configuredPaths({ config }: Options, { io }: Context): DaemonPaths {
   }
 }
 
-/** Returns the configured paths if the configuration uses this state directory, and otherwise the defaults. */
+/** Returns the daemon's configured file paths, or the defaults if `directory` is not its configured state directory. */
 function pathsOf(directory: string, { config }: Options, { io }: Context): DaemonPaths {
   try {
     const configured = readConfig({ files: config ?? [], env: io.env, flags: {}, mayBeMember: true })
@@ -114,7 +114,7 @@ function pathsOf(directory: string, { config }: Options, { io }: Context): Daemo
   return { ...DEFAULT_PATHS, stateDirectory: directory }
 }
 
-/** The paths to assume when no configuration matches the state directory. */
+/** The paths that `muster reset --state DIR` assumes if DIR is not the configured state directory. */
 const DEFAULT_PATHS: Omit<DaemonPaths, 'stateDirectory'> = {
   socketPath: DEFAULTS.socket,
   interfaceName: DEFAULTS.vpn.interface,
@@ -135,8 +135,8 @@ async function resetByDaemon(
 ): Promise<string> {
   const { self, cluster } = status
   if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
-  // Show the warnings that apply if this machine leaves the cluster, for example about encrypted disks that it unlocks.
-  // Pass this machine's ID only if it is an agent, because resetting a server does not remove it from the member list.
+  // Warn about the consequences of the reset, for example for encrypted disks that this machine unlocks. Only an agent
+  // is passed as leaving the cluster, because a server stays in the member list after a reset.
   for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : []))
     context.printNote(line)
   // Skip the volume check if this machine has not joined yet. Volumes are looked up by machine name, so the check could

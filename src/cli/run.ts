@@ -274,10 +274,7 @@ async function ifDaemonAnswers<T>(ask: () => Promise<T>): Promise<T | null> {
   }
 }
 
-/**
- * Waits until the plan shows that this node holds the disruption lock. Returns the number that identifies this
- * acquisition of the lock, or null on timeout.
- */
+/** Waits until this node holds the disruption lock. Returns the lock's ID, or null on timeout. */
 async function lockOfThisNode(
   { client, self, stop }: LockRequest,
   over: AbortSignal,

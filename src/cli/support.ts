@@ -78,8 +78,8 @@ async function support(
     all.set('this-machine', await collected(localFiles(inputs, context.build, leaving)))
   } else {
     const client = context.connect(options)
-    // For a remote cluster, a connection error affects only one machine's diagnostics, because each request opens a new
-    // connection. Locally, the same error means that the daemon is gone, so the whole command fails.
+    // With a remote cluster, continue with the other machines after a connection error. With the local daemon, a
+    // connection error means that the daemon has stopped, so no more diagnostics can be collected.
     const isRemote = context.cluster() !== null
     const members = status.nodes.filter(({ role, path }) => role !== 'pending' || path === 'self')
     const ask = async (node: StatusNode): Promise<void> => {

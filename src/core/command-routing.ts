@@ -132,15 +132,14 @@ function levelError(state: NodeState, plan: Plan, command: Command): CommandAnsw
   return found && no(found.refused, found.hint)
 }
 
-/** The maximum length of a shell command in a history entry. This leaves room for the operator's reason. */
+/** How many characters of a `muster run --all` command go into the cluster history, leaving room for the --why text. */
 const COMMAND_SHOWN = 160
 const shortened = (text: string): string =>
   text.length <= COMMAND_SHOWN ? text : `${text.slice(0, COMMAND_SHOWN - 1)}…`
 
 function historyReason(command: Command, why: string | null): string | null {
   const changed = command.verb === 'config' ? Object.keys(command.settings) : []
-  // A history entry should name the changed settings once. Check whether the CLI has already listed them in the
-  // command's reason text (`why`).
+  // The CLI may already have listed the changed settings in the text for the cluster history. Do not list them twice.
   const isListed = why?.startsWith('changed: ') === true
   const unlisted = isListed ? [] : changed.filter((key) => why?.includes(key) !== true)
   const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []
@@ -154,7 +153,7 @@ function historyReason(command: Command, why: string | null): string | null {
   return content.length === 0 ? null : content.join('; ').slice(0, 256)
 }
 
-/** Returns the data that is hashed into a command's ID. An idempotency key gives the same ID on every node. */
+/** Returns the data that is hashed into a command's ID. Retries with the same idempotency key get the same ID. */
 function idStatement(
   { id, session, commands }: NodeState,
   { era }: Plan,
@@ -211,7 +210,7 @@ function answerHere(step: Step, request: string, content: CommandAnswer): void {
   step.effects.push({ kind: 'answer', request, ...content })
 }
 
-// --- the leader ------------------------------------------------------------------------------------------
+// --- handling operator commands on the leader ------------------------------------------------------------
 
 export function handleCommand(step: Step, from: NodeId, message: MessageOf<'command'>): void {
   const { state } = step

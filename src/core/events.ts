@@ -156,8 +156,8 @@ export type LogFields = Readonly<Record<string, string | number | boolean | null
 export type Effect =
   | { readonly kind: 'persist'; readonly durable: Durable }
   /**
-   * Saves the format level that each initial member supports. The levels are written before the node's main state, so
-   * that a crash cannot leave a newly formed cluster on disk without them.
+   * Saves the highest format level that each member of a new cluster supports. This is written before the node's state
+   * file, so that the first leader can still choose the cluster's level after a crash.
    */
   | { readonly kind: 'bootstrap-levels'; readonly levels: BootstrapLevels }
   | { readonly kind: 'send'; readonly to: NodeId; readonly message: Message }

@@ -33,14 +33,14 @@ export interface FilePeer {
   readonly wants: boolean
   /** Whether the member is downloading from the file's origin URL. */
   readonly asks: boolean
-  /** Whether the member is downloading from another member. */
+  /** Whether this peer is currently downloading the file from another peer. */
   readonly follows: boolean
   readonly failed: boolean
-  /** How many nodes started downloading from this member before the local node did. */
+  /** How many nodes are downloading the file from this peer, counting only those that started before the local node. */
   readonly followers: number
   /** Whether the member is at another site. */
   readonly isFar: boolean
-  /** Whether transfers from the member are abnormally slow. */
+  /** Whether downloads from this peer are abnormally slow, in which case other peers are preferred. */
   readonly isSlow: boolean
   readonly movedAt: Millis
 }
@@ -53,7 +53,7 @@ export interface SourceView {
   readonly size: number | null
   readonly source: NodeId | 'origin' | null
   readonly idleSince: Millis
-  /** Whether this node would still rather wait for an idle peer than download from a peer that is already uploading. */
+  /** Whether this node may still delay its download, to wait for a peer that is not busy uploading to others. */
   readonly isPatient: boolean
   /** The earliest time to download the file from its URL again after a failure. Null if the file has no URL. */
   readonly originAt: Millis | null
@@ -63,7 +63,7 @@ export interface SourceView {
 }
 
 export type FileSource =
-  /** Download from this member, unless it is already serving more than `others` nodes. */
+  /** Download the file from the peer `id`, unless the number of nodes downloading from that peer exceeds `others`. */
   | { readonly kind: 'member'; readonly id: NodeId; readonly others: number }
   | { readonly kind: 'origin' }
   | { readonly kind: 'none'; readonly why: string }
@@ -74,7 +74,10 @@ export type FileSource =
  */
 export const FOLLOWERS_MAX = 2
 
-/** Orders nodes per file by rendezvous hashing (Thaler and Ravishankar, 1998). All nodes get the same order. */
+/**
+ * Returns the order in which nodes try to download a file. Every node computes the same order, by rendezvous hashing
+ * (Thaler and Ravishankar, 1998).
+ */
 export function originOrder(artefact: string, nodes: readonly NodeId[]): NodeId[] {
   const score = (id: NodeId): string => bytesToHex(sha256(utf8ToBytes(`muster origin ${artefact} ${id}`)))
   return nodes
@@ -91,8 +94,8 @@ export function chooseSource(view: SourceView): FileSource {
   const { now, bytes, source, others, idleSince, originAt } = view
   const isStalled = ({ movedAt }: FilePeer): boolean => now - movedAt >= CONTENT_STALL_MS
   const none = (why: string): FileSource => ({ kind: 'none', why })
-  // Find the peers that have more of the file than this node. Also include the peer that this node is downloading from,
-  // unless that peer has stopped making progress.
+  // List the peers to download from: those that have more of the file than this node, and the current source as long as
+  // its own download is making progress.
   const ahead = others.filter(
     (other) => other.isWhole || other.bytes > bytes || (other.id === source && !isStalled(other)),
   )
@@ -104,8 +107,8 @@ export function chooseSource(view: SourceView): FileSource {
   if (best !== undefined) {
     if (best.followers > 0 && expectsIdleSource(view))
       return none('an idle machine will soon have more of the file')
-    // If the file must come from another site, the machines at this site start one after another. The later ones can
-    // then download from the first, so the file crosses the link between the sites only once.
+    // If only a remote site has the file, stagger the downloads of the local machines. The first machine then fetches
+    // the file over the WAN, and the others copy it from that machine.
     const rivals = isHere || best.id === source ? [] : level.filter(({ isFar }) => !isFar)
     if (!mayStartNow(view, rivals)) return none('another machine at this site gets it first')
     return { kind: 'member', id: best.id, others: Math.min(best.followers, FOLLOWERS_MAX - 1) }
@@ -117,7 +120,7 @@ export function chooseSource(view: SourceView): FileSource {
   if (originAt > now) return none('the download from the origin failed')
   if (!view.isComplete && now - idleSince < CONTENT_SETTLE_MS)
     return none('the others have not reported yet what they have')
-  // If a peer with the same progress is already downloading from the file's URL, wait and get the data from that peer.
+  // Avoid downloading the file from its URL twice. If a peer is already doing so, wait and copy the data from it.
   if (level.some((other) => other.asks && !isStalled(other)))
     return none('another machine is asking the origin')
   const rivals = level.filter(({ asks }) => !asks)
@@ -144,7 +147,7 @@ function bestOf(holders: readonly FilePeer[], { self, sha256, source }: SourceVi
   const equals = free.filter((holder) => rank(holder) === least)
   const kept = equals.find(({ id }) => id === source)
   if (kept !== undefined || equals.length < 2) return kept ?? equals[0]
-  // Break ties differently on each node, so that the nodes do not all pick the same source.
+  // Several peers are equally good download sources. Choose by a hash of this node's ID, to spread the load.
   const [first] = originOrder(
     `${sha256} ${self}`,
     equals.map(({ id }) => id),

@@ -25,7 +25,7 @@ export function blockIfForeign(step: Step, given: NodeStart): void {
   const { state } = step
   const known = state.durable.fingerprint
   if (given.standIn?.code === 'boot.recovery') {
-    // The recovery OS works on an in-memory copy of the node's state, so it must not vote, even with `allow_ephemeral`.
+    // A machine that booted its recovery OS must never vote, because it would forget its votes at the next reboot.
     state.blocked = { ...given.standIn, code: 'boot.recovery' }
   } else if (given.damaged !== null) {
     // The state file is damaged, so the node has forgotten its earlier votes and must never vote again (rule 2 of
@@ -68,7 +68,7 @@ function saveHardwareIds({ state, effects }: Step, signs: HardwareIds): void {
 const isHardwareInState = ({ hardware, certified }: Durable): boolean =>
   hardware !== undefined || has(certified?.plan, 'state.hardware')
 
-/** Stores the current hardware IDs in the state file, once the format level allows that. */
+/** Saves this machine's hardware IDs, which reveal a moved disk, unless the format level has no field for them. */
 export function storeHardware(step: Step): void {
   const { knownSigns, durable } = step.state
   if (knownSigns !== null && knownSigns !== durable.hardware && isHardwareInState(durable))

@@ -27,7 +27,7 @@ export function isAboutRecovery(step: Step, from: NodeId, message: Message): boo
     handleSharedProblem(step, from, message)
     return true
   }
-  // A recovery OS sends only problem reports, so this message shows that the peer has booted its normal OS again.
+  // If the sender was running its recovery OS, clear that warning. Only the normal OS sends this kind of message.
   if (isInRecovery(state, from, now)) state.sharedProblems.others.delete(from)
   return false
 }

@@ -363,8 +363,8 @@ function finish(step: Step): Effect[] {
   if (certifiedOf(step.state) !== null) tickHeartbeats(step, OWN_FACTS)
   proposeChanges(step)
   askForMissing(step)
-  // In a one-server cluster, the calls above may already have started an update of this machine. Re-evaluate which
-  // health checks are due, so that the pre-update checks run first.
+  // Schedule the pod and network checks again. A single server commits plan changes immediately, so it may just have
+  // begun its own update, and those checks must run before the update does.
   tickServingOrder(step)
   giveHostOrders(step)
   tickManifests(step)
@@ -390,22 +390,20 @@ function takePart(step: Step): void {
   tickBootstrap(step)
   enterCluster(step)
   tickGenerations(step)
-  // A voter joins consensus only after it has checked that its disk is not a stale copy.
+  // Start Raft once this server has finished checking that its disk was not restored from an old copy.
   if (tickRecall(step)) beginReplication(step, false)
 }
 
 function keepLock(step: Step): void {
   tickServingOrder(step)
-  // Evaluate the machine's health first, because the following calls use it to decide whether to release the lock.
+  // Update the machine's health first, because the next calls use it to decide whether to release the disruption lock.
   tickOsRolloutStep(step)
   tickHeldLock(step)
   tickDecline(step)
   tickGuardedCommand(step)
 }
 
-/**
- * Lets the leader propose changes to the cluster state. `tickPriorities` runs last, as it defers to pending changes.
- */
+/** Lets the leader propose plan changes. Rollouts come last, because they wait while another change is pending. */
 function proposeChanges(step: Step): void {
   tickMembership(step)
   tickCommands(step)
@@ -451,8 +449,8 @@ function enterCluster(step: Step): void {
   const leads = genesis.genesis.voters.includes(founding.candidate ?? state.id)
     ? isOwn
     : genesis.genesis.voters[0] === state.id
-  // If this daemon process did not help to form the cluster, its disk could be an old copy that lacks later votes.
-  // Check for that by asking the peers what this node has signed.
+  // Before voting, check with the peers that this node's disk was not restored from an old copy. That is unnecessary if
+  // this daemon process has just helped to form the cluster.
   if (!hasAccepted) beginRecall(step)
   beginReplication(step, leads)
 }

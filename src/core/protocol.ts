@@ -132,7 +132,7 @@ const factsSchema = z.object({
    * the cluster history records the reboot.
    */
   unguarded: countSchema.nullable(),
-  /** The round-trip times from this node to distant servers. */
+  /** The round-trip times from this node to high-latency servers, which determine etcd's heartbeat interval. */
   far: z
     .array(z.object({ id: nodeIdSchema, ms: countSchema }))
     .max(8)
@@ -147,7 +147,7 @@ const viewSchema = z.object({
   whole: z.boolean(),
   nodes: z.array(aliveSchema).max(RECORDS_MAX),
   datastore: datastoreViewSchema.nullable(),
-  /** What an OS image rollout is waiting for, as text for the status. */
+  /** The more urgent operation that is delaying an OS rollout, as text for the status. */
   ahead: z.string().max(160).optional(),
   /** The apps that must be ready again before a rollout continues with the next machine, as text for the status. */
   apps: z.string().max(400).optional(),
@@ -337,7 +337,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   // The shared address lease, if the cluster has a shared address (shared-address/lease.ts)
   z.object({
     kind: z.literal('address.ask'),
-    /** A truncated hash of the voter set that the sender knows. */
+    /** A hash of the sender's list of servers. The virtual IP is granted only if the receiver has the same list. */
     voters: z.string().length(16),
     /** Identifies the sender's daemon process. The reply echoes this field and `asked`, to match it to the request. */
     run: z.string().length(16),
@@ -362,9 +362,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('address.release'),
     run: z.string().length(16),
-    /**
-     * The timestamp of the sender's last request for the virtual IP. That request and all earlier ones are cancelled.
-     */
+    /** The sender gives up every lease on the virtual IP that it requested up to this timestamp. */
     asked: countSchema,
   }),
   // Failure detection (failover/lost-machines.ts)
@@ -396,7 +394,9 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('recalled'),
     era: digestSchema,
-    /** The latest log entry that the restarting server has signed, according to the peer that answers. */
+    /**
+     * The last Raft log entry that the receiver is known to have signed. If its disk lacks it, the disk is outdated.
+     */
     entry: z
       .object({
         before: z.array(nodeIdSchema).max(16),

@@ -54,7 +54,7 @@ export const durableSchema = z.strictObject({
   version: z.literal(1),
   /** The hashed unique ID of the machine that created this state. */
   fingerprint: digestSchema.nullable(),
-  /** The hardware IDs of the machine that owns this state. Format level 15 stores them in a separate file. */
+  /** This machine's hardware IDs, which reveal a moved or copied disk. Format level 15 keeps them in another file. */
   hardware: hardwareIdsSchema.optional(),
   /** The highest sequence number reserved for this node's gossip records. */
   seq: countSchema,
@@ -102,8 +102,8 @@ export const durableSchema = z.strictObject({
    */
   declined: z.strictObject({ era: digestSchema, attempt: countSchema }).nullable(),
   /**
-   * The ID of the last boot. If the machine rebooted without the disruption lock, `unguarded` is the index of the
-   * cluster state at that time, and is cleared once the cluster history records the reboot.
+   * The kernel's boot ID, used to detect reboots. After a reboot without the disruption lock, `unguarded` holds the
+   * plan version at that time, until the cluster history has recorded the reboot.
    */
   boot: z
     .strictObject({ id: z.string().min(1).max(64), unguarded: countSchema.nullable() })
@@ -209,11 +209,11 @@ export interface NodeState extends StateOfGeneration {
   /** The xorshift32 state for timer jitter. It is predictable, so never use it for secrets. */
   jitter: number
   claim: Claim
-  /** The configured server preference. The advertised one in `claim` also takes latency into account. */
+  /** Whether this machine is configured to prefer or avoid the server role, before any adjustment for high latency. */
   readonly preference: Claim['serverPreference']
   addresses: readonly string[]
   endpoints: readonly string[]
-  /** All addresses and endpoints joined into one string, to detect changes cheaply. */
+  /** This node's libp2p addresses and WireGuard endpoints joined into one string, to detect changes cheaply. */
   places: string
   durable: Durable
   genesisId: Digest | null
@@ -259,7 +259,7 @@ export interface NodeState extends StateOfGeneration {
   /** Whether the initial mesh setup has finished. After that, an unreachable peer is reported as a problem. */
   meshed: boolean
   startedAt: Millis
-  /** The desired state last sent to the host layer, with its inputs, so that only changes are sent. */
+  /** The configuration last requested for the mesh, Kubernetes and the OS. It is kept so that only changes are sent. */
   lastOrders: {
     meshBasis: readonly unknown[]
     mesh: string
@@ -270,7 +270,7 @@ export interface NodeState extends StateOfGeneration {
     shown: readonly unknown[]
     /** The comma-separated IDs of the revoked nodes that the host layer blocks. */
     shunned: string
-    /** Identifies the rotated token secret that was last sent to the host layer, so that it is not sent again. */
+    /** Identifies the last network token rotation that this daemon applied, so that it is not applied twice. */
     network: string
   }
   problemsAt: Millis

@@ -60,7 +60,7 @@ interface ChangeTexts {
   readonly unchanged?: string
   /** The manifests to upload with the change. */
   readonly manifests?: readonly LocalManifest[]
-  /** Runs after the user has confirmed and before the change is sent. */
+  /** A hook that runs after the user confirms the new settings, and before they are sent to the cluster. */
   readonly prepare?: () => Promise<void>
 }
 

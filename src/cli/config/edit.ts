@@ -46,7 +46,7 @@ async function edit(options: ChangeOptions, context: Context): Promise<void> {
   // Only the owner may read the file, because k3s arguments and environment variables may contain secrets.
   await writeFile(file, HEAD + clusterText(settings), { mode: 0o600 })
   await openEditor(file, context)
-  // If parsing fails, the file is kept so that the user's edits are not lost.
+  // Parse the edited file before the `try` block that deletes it, so that a typo does not lose the user's edits.
   const wanted = readClusterText(await readFile(file, 'utf8'), file, settings)
   warningAdvice(wanted.advice, context)
   try {

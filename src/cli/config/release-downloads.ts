@@ -31,10 +31,11 @@ export async function downloadsOfRelease(
   const isEdited = (section: string): boolean => edits.some(({ key }) => `${key}.`.startsWith(`${section}.`))
   if (k3s === null || wanted?.kind !== 'set' || isEdited('distribution.download')) return NOTHING
   const [before, version] = [k3s.version, wanted.value.trim()]
-  // An invalid version is rejected later, when the settings are validated.
+  // Leave the download settings alone if the Kubernetes version is unchanged or invalid. An invalid version is reported
+  // later, when the settings are validated.
   if (version === before || k3sVersion(version)?.kind !== distribution) return NOTHING
   if (distribution === 'k3s' && k3s.artefacts.every(({ url }) => url === null)) {
-    // Unset the configured checksums, because they belong to the previous version's binaries.
+    // The k3s version is changing, so remove any configured checksums. They would not match the new binaries.
     const edits = k3s.artefacts.length === 0 ? [] : [{ kind: 'unset' as const, key: 'distribution.download' }]
     return {
       edits,

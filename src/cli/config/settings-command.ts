@@ -8,8 +8,8 @@ import type { Context } from '../framework/context.ts'
 import type { ChangeOptions } from './change-settings.ts'
 
 /**
- * Builds the command that changes the cluster settings. A cluster at the first format level needs the old settings
- * layout. The daemon cannot convert the layout itself, because that would invalidate the command's signature.
+ * Builds the command that changes the cluster settings, in the format that the cluster's format level requires. The CLI
+ * must choose the format, because the daemon cannot modify a signed command.
  */
 export async function settingsCommand(
   current: ClusterSettings,

@@ -1,6 +1,6 @@
 /** Preprocesses the command line before commander parses it. */
 
-/** Skips leading `--cluster NAME` options. No other option may precede the command name. */
+/** Returns the command-line arguments without any leading `--cluster NAME` options. */
 export function fromSubcommandOn(argv: readonly string[]): readonly string[] {
   const [first, , ...rest] = argv
   if (first === '--cluster') return fromSubcommandOn(rest)

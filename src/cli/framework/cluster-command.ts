@@ -132,7 +132,7 @@ async function missingLevel(command: Command, client: DaemonClient): Promise<num
   return needed > FIRST_LEVEL && needed > levelOf((await client.status()).cluster) ? needed : null
 }
 
-/** Verifies with the leader that the format level can be raised. Returns the warnings for the prompt. */
+/** Asks the leader whether the format level can be raised. Returns the warnings to show before the user confirms. */
 export async function checkRaise(
   level: number,
   options: CommandOptions,
@@ -184,7 +184,7 @@ async function requireKnownMachines(
     'node' in command ? [command.node] : command.verb === 'replace' ? [command.old, command.new] : []
   const unknown = words.filter((word) => machinesNamed(word, nodes).length === 0)
   if (unknown.length === 0) return
-  // The status lists only current machines. Search the history too, because a user may want to revoke a former member.
+  // Look for the unknown machine names in the cluster history, because a user can also revoke a removed machine.
   const past = await client.history()
   const word = unknown.find(
     (each) =>

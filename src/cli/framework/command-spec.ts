@@ -26,7 +26,7 @@ export interface CommandSpec {
   readonly flags: Readonly<Record<string, string>>
   /** Returns the confirmation prompt. It is null for commands that need no confirmation. */
   readonly question: ((...names: readonly string[]) => string) | null
-  /** Returns a warning for the user to confirm. The prompt is skipped with --yes or without a terminal. */
+  /** Returns a warning that the user must confirm before the command runs, except with --yes or without a terminal. */
   readonly warning?: (status: StatusDocument, ...names: readonly string[]) => string | null
   /**
    * How the command's target machine leaves the cluster, if it does. The CLI uses this to warn about affected volumes.
@@ -36,7 +36,7 @@ export interface CommandSpec {
   readonly waits?: true
   command(names: readonly string[], flags: ReadonlySet<string>): Command
   readonly help?: string
-  /** An optional handler that runs in place of the command. It returns false if the command should be sent as usual. */
+  /** Lets the CLI handle the command itself. If this hook returns false, the command is sent to the cluster. */
   readonly runInstead?: (
     flags: ReadonlySet<string>,
     options: CommandOptions,

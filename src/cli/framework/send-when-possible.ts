@@ -30,10 +30,8 @@ export async function sendWhenPossible(
 
 /**
  * Replaces the machine names in a command with node IDs, so that a retry cannot affect a new machine with the same
- * name.
- *
- * `promote NAME` keeps the name if NAME is already a server. A server needs no promotion, so the user must mean a new
- * machine that is about to take over that name.
+ * name. The exception is `muster node promote` with the name of an existing server. A server needs no promotion, so the
+ * user must mean a replacement machine that is about to get that name.
  */
 const pinned = (command: Command, nodes: readonly StatusNode[]): Command =>
   withMachines(command, (word) => {

@@ -47,8 +47,8 @@ async function make(system: string, file: string, options: DiskOptions, context:
       'build the image with `muster image build`, or remove `disk_encryption` from the cloud-config',
     )
   const run = new DiskRun(disk, options, context)
-  // Assume that a login is possible if muster cannot parse `users`. The image may be Kairos, which accepts more forms
-  // of `users` entries, such as SSH keys from GitHub.
+  // Do not warn that nobody can log in if muster merely failed to parse the cloud-config's `users`. A Kairos image
+  // accepts entries that muster does not, such as SSH keys from GitHub.
   const mayHaveLogin = disk.machineErrors.some(({ key }) => key?.startsWith('users'))
   run.warn(lockedOut(disk.config, disk.hasLogin || mayHaveLogin))
   await run.toItsEnd(() => run.makeDisk(system, { text: disk.text, arch: run.arch, replaces: false }))

@@ -10,7 +10,7 @@ import { plain } from '../terminal/plain.ts'
 
 export interface ConfigChanges {
   readonly machines: readonly string[]
-  /** Whether the machines reported their current cloud-config. If they did not, `changes` lists the whole new file. */
+  /** False if the machines' current cloud-config is unknown, in which case all new settings are listed as changes. */
   readonly isKnown: boolean
   readonly changes: readonly string[]
 }

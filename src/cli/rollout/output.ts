@@ -102,6 +102,6 @@ function linesOf(machine: MachineOutput, { terminal }: Context): string[] {
   ]
 }
 
-/** Sanitizes an output line. It preserves whitespace for tables, and keeps only the last state of a progress bar. */
+/** Removes escape sequences from a line of command output, and any text that a carriage return overwrote. */
 const shown = (line: string): string =>
   (stripVTControlCharacters(line).replace(/\r+$/, '').split('\r').at(-1) ?? '').replace(/[^ \t]+/g, plain)

@@ -154,8 +154,8 @@ function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
     case 'paused':
       return false
     case 'aborted': {
-      // An aborted rollout is over once no machine is still upgrading. Machines that have long been
-      // unreachable are ignored.
+      // Aborting a rollout does not interrupt the machines that are already upgrading. Keep watching until each of them
+      // has finished or has been unreachable for a long time.
       const holders = [act, ...turns].map((one) => one?.node)
       const isLost = (lastSeenMs: number | null): boolean =>
         lastSeenMs === null || lastSeenMs > OS_ROLLOUT_STEP_MS

@@ -5,7 +5,7 @@ import { type ChangeOptions, changeSettings } from '../config/change-settings.ts
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 
-/** The command options for a settings rollback. A rollback may downgrade Kubernetes without --allow-downgrade. */
+/** The options for restoring the previous cluster settings, which may name an older Kubernetes version. */
 export const ROLLBACK = { allowDowngrade: true, isRollback: true } as const
 
 export interface SettingsRollback {

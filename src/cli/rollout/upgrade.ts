@@ -311,8 +311,7 @@ export async function resolveTarget(
     )
     const answer = await client.image({ ...wanted, source: sent })
     if (!answer.ok) {
-      // The daemon stores the upload under its checksum. In the error message, replace that path with the user's file
-      // name.
+      // The daemon's error names its own copy of the uploaded image. Show the user's file name instead.
       const message = answer.message.replace(/\S*\/content\/[0-9a-f]{64}/, () => file.name)
       throw new CliError('MUSTER_E_REFUSED', message, answer.hint)
     }

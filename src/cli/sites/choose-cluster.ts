@@ -80,9 +80,8 @@ export async function chooseCluster(
       )
     )
   }
-  // Fail if the cluster's contexts.yaml entry lists no trusted machines, as is the case right after
-  // `muster image build`. The exception is an entry with a `site` ID, with which the CLI can look up the cluster's
-  // servers at a rendezvous.
+  // The CLI connects only to machines that it trusts. Fail if contexts.yaml lists none for this cluster, and they
+  // cannot be looked up at a rendezvous server either.
   if (Object.keys(site.members).length === 0 && !(site.site && site.rendezvous?.length)) {
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
     if (site.rendezvous?.length)

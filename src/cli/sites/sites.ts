@@ -96,7 +96,7 @@ export async function summarizeSites(path: string, leaving: AbortSignal): Promis
       try {
         const key = keys.get(site.key) ?? readKeyOf(site)
         keys.set(site.key, key)
-        // The null path stops this client from writing contexts.yaml. The file is saved once, after all queries.
+        // Pass null as the path of contexts.yaml, so that the file is not rewritten for each queried cluster.
         const remote = remoteClusterOf(name, site, null, key)
         seen.push(ofStatus(name, await remote.client.status(signal), remote.learnt()))
         learnt.set(name, remote.learnt())

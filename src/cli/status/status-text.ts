@@ -252,10 +252,10 @@ function datastoreWords({ cluster, distribution, nodes }: StatusDocument, termin
   const { kind, version, healthy, members } = distribution
   if (kind === 'none') return 'none, mesh only'
   if (!healthy && members.length === 0) {
-    // If any machine is ready, the Kubernetes datastore must exist, even though the queried daemon cannot reach it.
+    // This machine cannot reach etcd. If another machine is ready, etcd must nevertheless have been created.
     const isFormedElsewhere = nodes.some(({ stage }) => stage === 'ready')
-    // A reachable machine whose startup stage is unknown might be running the datastore. In that case the status must
-    // not claim that the datastore is "not formed yet".
+    // Do not report etcd as "not formed yet" while the state of a reachable machine is unknown, because that machine
+    // may be running etcd.
     const isStageUnknown = cluster.id !== null && nodes.some(({ alive, stage }) => alive && stage === null)
     if (isFormedElsewhere || isStageUnknown) return `${kind}, not reachable from this machine yet`
     return distribution.silent === true ? `${kind}, formed, but not answering yet` : `${kind}, not formed yet`

@@ -92,8 +92,8 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
 
 async function genesisOfDaemon(options: Options, token: Token, context: Context): Promise<string> {
   const { cluster } = await context.connect(options).status()
-  // Check that the token belongs to the daemon's network. A token can also be restricted to one cluster ID (`pin`).
-  // Ignore that restriction here, because the caller checks it and reports a more specific error.
+  // Check that the token belongs to the daemon's network. Ignore which cluster ID the token is pinned to, because the
+  // caller checks that and reports a more specific error.
   const foreign = foreignCluster({ token: { ...token, pin: null }, formerTokens: [] }, cluster)
   if (foreign !== null) {
     throw new CliError(

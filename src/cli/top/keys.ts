@@ -82,7 +82,7 @@ export function stateAfterKey(state: TopState, key: KeyName, around: ScrollRange
   if (state.view === 'cluster' && key === '/') return { ...state, isTyping: true }
   if (BACK.includes(key)) return back(state)
   const view = VIEWS[key]
-  // Pressing the key of the current view returns to the overview.
+  // Ignore a key that opens no view. Pressing a view's key a second time closes that view again.
   if (view === undefined) return state
   const next = { ...state, view: view === state.view ? 'cluster' : view, scroll: 0 }
   if (state.view !== 'cluster') return next

@@ -57,7 +57,7 @@ function footer({ daemonError }: TopData, state: TopState, terminal: Terminal): 
   )
 }
 
-/** The maximum and minimum height of the history section, including its title. */
+/** The maximum number of terminal rows for the cluster history in `muster top`, including the heading. */
 const HISTORY_ROWS = 6
 const HISTORY_ROWS_LEAST = 3
 /** The rows that are reserved for the machine table, including its header. */

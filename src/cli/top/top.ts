@@ -140,7 +140,7 @@ class Top {
         }
         last = counted
       }
-      // A dumb terminal prints each frame below the last, so redraw only after a change.
+      // With TERM=dumb, each redraw appends a full screen of text, so redraw only if the data has changed.
       const { status: latest, daemonError, log } = this.#seen
       const news = this.#isDumb ? JSON.stringify([withoutAges(latest), daemonError, log.at(-1)]) : null
       if (news !== drawnFor) this.#show()

@@ -95,8 +95,8 @@ const FLAG_WITHOUT_VALUE = /^--?[A-Za-z][A-Za-z0-9-]*$/
 function reserved(kind: KubernetesKind, argument: string, next: string | undefined): ReservedWord | null {
   const words = argument === '--kubelet-extra-args' ? [argument, next ?? ''] : [argument]
   const [flag] = parseFlags([argument], RESERVED[kind].letters)
-  // Reject the kubelet flags that muster sets itself. They are rejected when the configuration is read but not when
-  // Kubernetes starts, so that clusters that already use such a flag keep working.
+  // Reject the kubelet flags that muster sets itself. This check is not repeated when k3s starts, so that existing
+  // clusters with such a flag keep working.
   if (kind === 'k3s' && flag?.name === 'kubelet-arg') return reservedOfKubelet(flag.value ?? next ?? '')
   const why = flag === undefined ? null : reservedReason(kind, flag.name)
   return flag !== undefined && why !== null ? { name: flag.name, why } : reservedFlag(kind, words)

@@ -60,10 +60,10 @@ export function readClusterText(text: string, file: string | null, before: Clust
   const old = previous.errors.map(({ key, message }) => `${key} ${message}`)
   const { cluster, manifests, errors, advice } = read(text, before)
   const fresh = errors.filter(({ key, message }) => !old.includes(`${key} ${message}`))
-  // Accept the edit if it adds no errors and the k3s settings could still be parsed.
+  // Accept the edited settings if they have no new errors. The Kubernetes section must not appear or disappear.
   if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0)
     return {
-      // A removed key is reset to its default.
+      // If the user deleted a setting while editing, reset that setting to its default.
       settings: withDefaults(
         cluster,
         PLAIN_SETTINGS.filter((name) => name in before),

@@ -16,7 +16,7 @@ export const clusterKeys = (cluster: ClusterSettings, show: Show): Readonly<Reco
   },
 })
 
-/** Returns the cluster-wide keys that are directly under `muster:`. */
+/** Converts cluster settings to the top-level keys of the `muster:` configuration block, such as `servers`. */
 export const membershipKeys = (cluster: ClusterSettings): object => plainKeys(cluster, '')
 
 export const vpnKeys = (cluster: ClusterSettings): object => plainKeys(cluster, 'vpn.')
@@ -50,8 +50,8 @@ export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, sh
     rules,
     ...others
   } = k3s
-  // Make the compilation fail if someone adds a k3s setting that this function does not handle: `unprinted` must be
-  // empty. `external` is left out on purpose, because an external datastore is configured on each server.
+  // Cause a compile error if a new k3s setting is not handled by this function. The two fields that are discarded here
+  // have no cluster-wide configuration key.
   const { external: _, etcdHeartbeatMs: __, ...unprinted } = others
   unprinted satisfies Record<string, never>
   return {

@@ -40,7 +40,7 @@ export interface KubernetesInputs {
   readonly advice: HostProblem[]
   /** Collects the manifests that are inline in the configuration or in local files. */
   readonly localManifests: LocalManifest[]
-  /** If set, manifests with absolute paths are read from this map instead of the local file system. */
+  /** When a disk image is built: the contents of the manifest files inside the OS image, by absolute path. */
   readonly inImage?: ReadonlyMap<string, Uint8Array> | undefined
 }
 
@@ -130,8 +130,8 @@ function configKeyOf(path: readonly PropertyKey[]): string {
 }
 
 /**
- * Validates the assembled k3s or k0s settings.
- * @param before the length of `errors` before these settings were read
+ * Validates the k3s or k0s settings from the configuration files.
+ * @param before how many errors had already been found in other parts of the configuration
  */
 export function checkedKubernetes(
   { muster, errors, bootstrapErrors }: KubernetesInputs,
@@ -184,8 +184,8 @@ const releaseError = (version: string, kind: KubernetesKind): IssueText | null =
       }
 
 /**
- * Returns an error if the k3s or k0s version is too old for muster. Existing members still start despite this error,
- * because the cluster may have been upgraded since their configuration file was written.
+ * Returns an error if the configured k3s or k0s version is too old for muster. The error does not stop an existing
+ * member, which runs the version in the plan instead of the version in its configuration file.
  */
 function ageError(version: string): IssueText | null {
   const releases = releasesWith('settings', version)
@@ -280,8 +280,8 @@ function readKubevip(
   vpnCidr: string,
 ): KubernetesSettings['kubevip'] {
   const given = muster.values.distribution?.kubevip
-  // Deploy kube-vip only if `muster.distribution.kubevip` is set. If there is only a Kairos `kubevip:` block, muster
-  // assigns the virtual IP from that block itself, without kube-vip.
+  // Deploy kube-vip only if `muster.distribution.kubevip` is set. A Kairos `kubevip:` block alone does not deploy it,
+  // because muster can provide the virtual IP itself.
   if (given === undefined) return null
   const fromKairos = kairos.draft.k3s.kubevip
   const eip = given.eip ?? (fromKairos.enabled === false ? null : fromKairos.eip)

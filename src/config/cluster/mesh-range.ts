@@ -6,7 +6,7 @@ type Prefix = readonly [address: ipaddr.IPv4, bits: number]
 
 const SUGGESTED_RANGE = '10.86.0.0/16'
 
-/** The mesh range must be between a /8, the largest private range, and a /24. */
+/** The shortest prefix length of the mesh's IPv4 range. No private range is larger than a /8. */
 const BITS_MIN = 8
 const BITS_MAX = 24
 

@@ -53,8 +53,8 @@ export function readSharedAddress(
   const { eip, enabled } = kairos.draft.k3s.kubevip
   const fromKairos = enabled === false || values.distribution?.kubevip !== undefined ? null : eip
   const address = values.address ?? fromKairos
-  // Do not use a virtual IP in a recovery drill (a test restore on other machines). The drill has a copy of the
-  // production cluster's configuration, so both clusters would claim the same IP address.
+  // `backups.drill` marks a test cluster for rehearsing a restore. That cluster has a copy of the production
+  // configuration, so ignore its virtual IP, which the production cluster is still using.
   if (address === null || values.backups?.drill) return {}
   const place = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
   const hint = 'use a free address on the network through which clients reach the servers'

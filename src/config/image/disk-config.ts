@@ -27,7 +27,7 @@ interface DiskConfig {
   readonly hasLogin: boolean
   /** The files that the configuration refers to and that must exist on each machine. */
   readonly files: readonly string[]
-  /** The entries of `files` that are manifests. */
+  /** The paths of the Kubernetes manifest files that must exist on each machine. */
   readonly manifests: readonly string[]
   /** Validates the manifests read from the OS image. Throws on errors, and returns new warnings. */
   checkManifests(inImage: ReadonlyMap<string, Uint8Array>): NodeConfig['advice']
@@ -45,8 +45,8 @@ export function readDiskConfig(
   const source = readConfigFile(path, false, errors)
   const document = source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
   const named = filesIn(document?.block('muster', errors), ['muster'])
-  // Parses the configuration without requiring the files that it refers to. Those files may be inside the OS image, so
-  // they are checked later, when the image has been unpacked.
+  // Parses the configuration even if files that it refers to, such as manifests, are missing on the build host. Those
+  // files may be inside the OS image, so they are checked once the image is unpacked.
   const readWith = (inImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
     readConfig({ files: [path], env: proxiesIn(env), flags: {}, isForOthers: true, inImage })
   const config = readWith(new Map())

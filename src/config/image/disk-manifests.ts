@@ -16,7 +16,7 @@ interface WithManifests {
   readonly text: string
   /** The contents of the manifests, by path relative to /oem. */
   readonly files: ReadonlyMap<string, string>
-  /** The indexes of the rewritten entries in `distribution.manifests`. */
+  /** The positions in the `distribution.manifests` list of the files that are copied into the disk image. */
   readonly taken: readonly number[]
 }
 

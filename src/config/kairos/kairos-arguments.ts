@@ -20,13 +20,13 @@ import type { KairosArguments, KairosEntry, KairosK3s, Warn } from './kairos.ts'
 const isScalar = (value: unknown): value is string | number | boolean =>
   typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean'
 
-/** Splits each item into shell words, because Kairos joins the items into one command line. */
+/** Splits a Kairos `args` list into shell words. One item can hold several, because Kairos joins items with spaces. */
 const allWords = (value: readonly unknown[]): string[] | null => {
   const words = value.map((item) => splitShellWords(String(item)))
   return words.every((each) => each !== null) ? words.flat() : null
 }
 
-/** Selects the server or agent arguments. Returns null if Kairos would ignore them. */
+/** Picks the k3s server's or the k3s agent's arguments from a Kairos configuration. Returns null if they are unused. */
 type Role = (k3s: KairosK3s) => KairosArguments | null
 
 export const argumentsEntry = (key: string, becomes: string, role: Role): KairosEntry => ({

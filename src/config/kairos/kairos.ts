@@ -21,7 +21,7 @@ export interface KairosArguments {
 
 export interface KairosK3s {
   readonly server: KairosArguments
-  /** The agent arguments, which Kairos ignores unless `enabled` is true. */
+  /** The `k3s-agent:` block of a Kairos configuration. Its arguments apply only if `enabled` is true. */
   readonly agent: KairosArguments & { enabled: boolean }
   registry: boolean | null
   externalDb: string | null
@@ -92,7 +92,7 @@ export interface KairosEntry {
   readonly key: string
   /** The equivalent key under `muster:`, which takes precedence over this Kairos key. */
   readonly becomes: string | null
-  /** Whether Kairos would ignore this key, given the settings read so far. */
+  /** Whether this Kairos key has no effect, as with `k3s-agent.args` while `k3s-agent.enabled` is false. */
   isIdle?(draft: KairosDraft): boolean
   validate(value: unknown): string | null
   /** Translates the Kairos key's value to muster settings in `draft`. `value` is undefined if the key is not set. */
@@ -303,8 +303,8 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   }),
   ignored('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
   ...ENABLED.map(([block, kind]) =>
-    // The Kairos keys such as `k3s.enabled` select the distribution, and are skipped if `muster.distribution.kind` is
-    // set. `k3s-agent.enabled` is always read, because it also decides whether `k3s-agent.args` applies.
+    // `muster.distribution.kind` overrides the Kairos keys that select k3s or k0s, such as `k3s.enabled`. Read
+    // `k3s-agent.enabled` regardless, because it also decides whether `k3s-agent.args` applies.
     flag(`${block}.enabled`, block === 'k3s-agent' ? null : 'distribution.kind', (value, draft) => {
       if (value !== true) return
       draft.kind ??= kind

@@ -17,11 +17,14 @@ import { absolutePath, checked, duration, text, trueOrFalse, whole } from '../re
 export interface BackupSettings {
   /** The backup schedule, or null if none is configured. */
   readonly schedule: BackupSchedule | null
-  /** True if `every` is unset, so the cluster's default schedule applies (features/backups/default-schedule.ts). */
+  /** True if `backups.every` is not configured, so that the default backup schedule applies. */
   readonly usesDefault: boolean
   /** The number of backups to retain. Scheduled and manual backups are counted separately. */
   readonly keep: number
-  /** True in a test cluster that rehearses disaster recovery, and so must not write to the off-site backups. */
+  /**
+   * True in a temporary cluster that tests restoring the production cluster's backups. It writes nothing to the backup
+   * directory or S3 bucket, because those belong to the production cluster.
+   */
   readonly isDrill: boolean
   /** A directory that receives a copy of each backup, such as a network mount. */
   readonly folder: string | null

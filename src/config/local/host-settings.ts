@@ -80,7 +80,7 @@ export const originOptionsOf = ({ origin }: HostSettings) => ({
 
 /** The machine-local k3s settings, which are never shared with the cluster. */
 export interface LocalK3s {
-  /** The path of the binary. If null, muster uses the binary in PATH or the cluster's release. */
+  /** The path of a preinstalled k3s or k0s binary. If null, muster searches directories such as /usr/local/bin. */
   readonly bin: string | null
   /** The directory for downloaded binaries, or null for the state directory. */
   readonly binDirectory: string | null
@@ -180,8 +180,8 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
       listen: remote?.listen ?? DEFAULTS.remote.listen,
       rendezvous: (remote?.rendezvous ?? []).flatMap((text) => parseRelayAddress(text) ?? []),
     },
-    // The etcd release archives. An entry may have a checksum but no URL, because muster can look archives up by
-    // checksum.
+    // The etcd release archives, for a cluster that runs etcd without Kubernetes. An archive needs no URL if muster can
+    // find the file by its checksum.
     etcd: distribution?.kind === 'etcd' ? readArtefacts(inputs, (arch) => `etcd-${arch}.tar.gz`) : [],
     k3s: {
       bin: distribution?.bin ?? null,

@@ -26,7 +26,7 @@ function readMirror(text: string, errors: ConfigIssue[]): string | null {
   return null
 }
 
-/** Parses MUSTER_K3S_TESTED, which describes a custom k3s build: `v1.36.3+k3s1 amd64=SHA256 arm64=SHA256`. */
+/** Parses MUSTER_K3S_TESTED, which overrides the default k3s release: `v1.36.3+k3s1 amd64=SHA256 arm64=SHA256`. */
 function readTested(text: string, errors: ConfigIssue[]): ReleaseSource['tested'] {
   const [version = '', ...words] = text.split(/\s+/)
   const pins = words.map((word) => /^(amd64|arm64|arm)=([0-9a-f]{64})$/.exec(word))

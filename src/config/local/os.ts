@@ -22,7 +22,7 @@ export interface OsSettings extends SlotsSettings {
   readonly drainTimeoutMs: number
   /** Whether an upgrade may reboot a server even if that makes the cluster unavailable. */
   readonly acceptDowntime: boolean
-  /** Disables other programs that would reboot this machine. */
+  /** Whether muster turns off automatic reboots by other programs, which would bypass the disruption lock. */
   readonly onlyMusterReboots: boolean
   /** Whether a Rollout resource in Kubernetes can start an upgrade. */
   readonly kubernetes: boolean

@@ -16,8 +16,8 @@ import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } f
 import { passwordOf } from './password.ts'
 
 /**
- * The path of a copy of the login and network settings, which is used if the cloud-config becomes invalid. The boot
- * script also saves this copy on the recovery partition.
+ * Where the login and network settings are backed up, so that a broken cloud-config does not lock users out. The boot
+ * script also saves this file on the recovery partition.
  */
 const LOGIN_COPY = 'run/muster-cloud-config/cloud-config.yaml'
 const LOGIN_KEYS = [
@@ -71,9 +71,8 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
 }
 
 /**
- * Reads `disk_encryption` from the cloud-config in /oem, and ignores any new value from an OS upgrade that is still in
- * progress. Otherwise the upgrade could switch the disk to new Tang unlock servers, and the disk might not unlock if
- * the upgrade is rolled back.
+ * Reads the `disk_encryption` setting from the machine's cloud-config. A new value from an unfinished OS upgrade is
+ * ignored, because a disk that was switched to new unlock servers might not unlock after a rollback.
  */
 export const encryptionOf = (root: string) =>
   (appliesCloudConfig(root) ? readMachineFile(join(root, CLOUD_CONFIG), []).config.disk_encryption : null) ??
@@ -91,7 +90,10 @@ export function updateUnencryptedCopy(root: string): void {
     if (readPart(join(clear, file), 0).toString() !== text) writeDurablySync(join(clear, file), text)
 }
 
-/** Returns the login settings without clear-text passwords, which a disk thief could use on other machines. */
+/**
+ * Returns the login settings to store outside the encrypted partition. Clear-text passwords are left out, because
+ * anyone who steals the disk could read them.
+ */
 function unencryptedPart({ config: { users, chpasswd }, written }: MachinePart): object {
   const accounts = users?.map(({ passwd, hashed_passwd, plain_text_passwd, ...user }) => ({
     ...user,

@@ -34,10 +34,7 @@ const ACTIVE = 'run/initramfs/cos-state/cOS/active.img'
 const BLOCK_BYTES = 4096
 const FOOTER_BYTES = 32
 const FOOTER = /^muster cloud-config 1 (\d{10})$/
-/**
- * The byte offset of the file system UUID in an OS image. The UUID identifies the image, because an upgrade derives it
- * from the image's checksum.
- */
+/** The byte offset of the file system UUID in an OS image. muster uses that UUID to tell OS images apart. */
 const UUID_AT = 1_128
 
 export const keysText = (keys: object): string =>
@@ -90,8 +87,8 @@ export function unpackCarried(root: string): void {
 }
 
 /**
- * A valid cloud-config without settings. An empty file would not work: it counts as invalid, which makes the machine
- * keep the accounts of its previous boot.
+ * A cloud-config that sets nothing. An empty file cannot be used for this, because muster treats it as broken and falls
+ * back to the user accounts of the previous boot.
  */
 const NO_KEYS = 'users: []\n'
 
@@ -131,8 +128,8 @@ export const machineFileOf = (root: string): string =>
 export const machineOutline = (root: string) => outlineOf(readMachineFile(machineFileOf(root), []).config)
 
 /**
- * Detects that an upgrade's new network settings have disconnected this machine from all other members (`others`). The
- * usual health check cannot detect this in a single-server cluster, because that server stays healthy on its own.
+ * Returns an error if an OS upgrade changed the network settings and this machine now reaches no other member. The
+ * normal health check misses this on a cluster's only server, which stays healthy without a network.
  */
 export function carriedError(root: string, others: readonly { readonly alive: boolean }[]): string | null {
   if (others.length === 0 || others.some(({ alive }) => alive) || !stateOf(root).isPending) return null
@@ -167,7 +164,7 @@ export function undoCarried(root: string): void {
 
 /**
  * Splits the cloud-config into its OS settings (`machine`), which an upgrade may replace, and all other keys (`rest`).
- * Throws if the file cannot be parsed. Otherwise the caller would rewrite the file without the network token.
+ * Throws if the file is invalid, because rewriting it from a partial result could lose the network token.
  */
 function partsOf(root: string): { machine: string; rest: string } {
   const errors: ConfigIssue[] = []

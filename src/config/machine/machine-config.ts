@@ -75,9 +75,7 @@ const accounts = listOf(z.preprocess(normalizeUser, account.nullable())).transfo
   all.filter((one) => one !== null),
 )
 
-/**
- * Matches the machine ID template at the end of Kairos host names. muster strips it, and appends that suffix itself.
- */
+/** Matches the template that makes a Kairos host name unique. It is removed, because muster adds its own suffix. */
 const KAIROS_SUFFIX = /-?\{\{ *trunc 4 \.MachineID *\}\}$/
 
 const hostName = matching(
@@ -147,7 +145,7 @@ export type MachineConfig = z.output<typeof machineSchema>
 
 export interface MachinePart {
   readonly config: MachineConfig
-  /** The same keys as in `config`, with their original, unparsed values. */
+  /** The cloud-config's OS settings as the user wrote them, before parsing. */
   readonly written: Readonly<Record<string, unknown>>
 }
 

@@ -1,7 +1,6 @@
 /**
- * Parses the `network:` block, which is in netplan format. netplan does most of the validation (judges.ts). muster
- * reads only the fields that decide which interface definitions apply to which machine, and detects mistakes that
- * netplan accepts.
+ * Parses the `network:` block of a cloud-config, which is in netplan format. muster reads only enough to tell which
+ * interfaces belong to which machine, and to catch mistakes that netplan overlooks. netplan validates the rest.
  */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'

@@ -35,7 +35,7 @@ export function readDocuments(
   const explicit = named.length > 0 ? named : fromVariable
   const before = errors.length
   const places = explicit.length > 0 ? explicitSources(explicit) : defaultSources(root)
-  // A manifest in the configuration directory has a higher size limit than a configuration file.
+  // Read the configuration files. Users may keep Kubernetes manifests among them, so allow those a larger size.
   const sources = places.flatMap(
     ({ file, isFound }) =>
       readConfigFile(file, isFound, errors, NOWHERE, holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined) ??

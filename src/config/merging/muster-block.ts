@@ -63,12 +63,12 @@ export function readMusterBlock(document: ConfigDocument, errors: ConfigIssue[])
   }
 }
 
-/** Filters out the redundant length error that zod adds when it gets a string instead of a list. */
+/** False for the "too long" error that zod adds to a type error, as when a string is given instead of a list. */
 const isDistinctIssue = (issue: z.core.$ZodIssue, _: number, all: readonly z.core.$ZodIssue[]): boolean =>
   issue.code !== 'too_big' ||
   !all.some(({ code, path }) => code === 'invalid_type' && path.join('.') === issue.path.join('.'))
 
-/** Returns the key paths to drop for an error. One invalid item invalidates its whole list. */
+/** Returns the configuration keys that a validation error makes unusable. One bad item invalidates its whole list. */
 function pathsOf(issue: z.core.$ZodIssue): string[][] {
   const item = issue.path.findIndex((part) => typeof part === 'number')
   const path = (item === -1 ? issue.path : issue.path.slice(0, item)).map(String)

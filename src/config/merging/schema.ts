@@ -105,7 +105,7 @@ function isEd25519(value: string): boolean {
   try {
     return peerIdFromString(value).type === 'Ed25519'
   } catch {
-    // Discard the parser's error, because it is about base encodings and would not help the user.
+    // The value is not a libp2p peer ID. Ignore libp2p's error message, which would not help the user.
     return false
   }
 }

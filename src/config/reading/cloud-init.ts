@@ -9,7 +9,7 @@ export const isTemplate = (text: string): boolean => /^## *template: *jinja/i.te
 
 const OWN_FILE = 'let cloud-init write muster’s part into /etc/muster/muster.yaml, with write_files'
 
-/** Explains why a file is not valid YAML, if it is a MIME message or a Jinja template. */
+/** Returns an error if a configuration file is a MIME message or a Jinja template, which only cloud-init can read. */
 export function otherForm(text: string): Cause | null {
   if (/^Content-Type: *multipart\//im.test(text.split('\n\n', 1)[0] ?? ''))
     return [

@@ -79,15 +79,14 @@ export class ConfigDocument {
     const lines = new LineCounter()
     let document: Document
     try {
-      // Allow duplicate keys here, because `block()` rejects them later in the blocks that muster reads.
+      // Allow duplicate YAML keys for now. They are rejected later, but only in the sections that muster reads.
       document = parseDocument(text, {
         lineCounter: lines,
         prettyErrors: false,
         uniqueKeys: false,
         // Enable merge keys (`<<: *name`), because Kairos supports them.
         merge: true,
-        // Use `error` instead of `silent`, which would also suppress the parser's error for a file with several YAML
-        // documents.
+        // With the log level `silent`, the YAML parser would not report a file that contains several documents.
         logLevel: 'error',
       })
     } catch {
@@ -195,8 +194,8 @@ export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
 export const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').replace(CODE_FENCE, '')
 
 /**
- * Whether the YAML documents that follow a file's first document can be ignored safely. They can if they are empty, or
- * if `ours` (the keys that muster reads) is given and they contain none of those keys.
+ * Whether the extra YAML documents (after `---`) in a configuration file can be ignored. That is safe if they are
+ * empty, or contain none of the keys that muster reads (`ours`). If `ours` is null, they must be empty.
  */
 const isIgnorable = (documents: string, ours: readonly string[] | null): boolean =>
   documents.split('\n').every((line) => /^\s*(---\s*)?(#.*)?$/.test(line)) ||

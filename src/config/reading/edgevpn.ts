@@ -23,7 +23,7 @@ const tokenSchema = z.looseObject({
 const PARTS = ['otp', 'room', 'rendezvous', 'mdns', 'max_message_size'] as const
 
 export interface EdgevpnToken {
-  /** The token's secret strings, in a fixed order. */
+  /** The keys and other secret fields of the EdgeVPN token, from which muster derives its own secret. */
   readonly material: readonly string[]
   /** Whether the secret is too short or comes from a published example. */
   readonly isWeak: boolean
@@ -37,7 +37,7 @@ export function readEdgevpnToken(text: string): EdgevpnToken | null {
   if (parts === null) return null
   const { otp, room, rendezvous, mdns } = parts
   const material = [otp?.dht?.key, otp?.crypto?.key, room, rendezvous, mdns].map((part) => part ?? '')
-  // EdgeVPN requires a DHT key or a rendezvous string.
+  // The text is not a valid EdgeVPN token if it has neither `otp.dht.key` nor `rendezvous`.
   if (material[0] === '' && rendezvous === undefined) return null
   const all = material.join('')
   return {

@@ -19,7 +19,7 @@ export function suggestion(path: readonly string[], known: readonly string[], bl
   const prefix = path.length > 1 ? `${path.slice(0, -1).join('.')}.` : ''
   const elsewhere = known.find((key) => key.split('.').at(-1) === name)
   if (elsewhere !== undefined) return meant(elsewhere)
-  // The unknown key may be a known section that is nested at the wrong level, such as `p2p.ha` for `p2p.auto.ha`.
+  // Check whether the user put a valid section under the wrong parent, such as `p2p.ha` instead of `p2p.auto.ha`.
   const within = known.find((key) => key.split('.').slice(0, -1).includes(name))
   if (within !== undefined) {
     const steps = within.split('.')

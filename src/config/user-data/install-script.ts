@@ -4,7 +4,7 @@ import { shellQuoted } from '../../core/base/shell-quoted.ts'
 export interface PackageSource {
   readonly url: string
   readonly sha256: string
-  /** How long the script retries the download and apt, in total. */
+  /** How long the install script keeps retrying to download and install muster's Debian package. */
   readonly retrySeconds: number
 }
 

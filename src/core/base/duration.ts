@@ -3,7 +3,7 @@
 const UNITS: readonly (readonly [name: RegExp, ms: number])[] = [
   [/^ms$/i, 1],
   [/^(s|secs?|seconds?)$/i, 1_000],
-  // This pattern is case-sensitive, because some programs read a capital M as months.
+  // Accept only a lower-case `m` for minutes, because a user who writes `1M` may mean one month.
   [/^m$/, 60_000],
   [/^(mins?|minutes?)$/i, 60_000],
   [/^(h|hrs?|hours?)$/i, 3_600_000],

@@ -40,8 +40,7 @@ export const SINCE = {
   'message.beat.facts.os.levels': 16,
   'message.beat.answer.view.nodes.os.levels': 16,
   'message.lead.view.nodes.os.levels': 16,
-  // The following message keys were added to format level 16 after muster 0.3.0 was released. A 0.3.0 node ignores
-  // them, although it supports level 16.
+  // These message fields were added after muster 0.3.0. They need no new format level, because 0.3.0 ignores them.
   'message.beat.facts.serving': 16,
   'message.beat.answer.view.nodes.serving': 16,
   'message.lead.view.nodes.serving': 16,

@@ -5,9 +5,8 @@ import type { KubernetesKind } from './settings.ts'
 export type ProblemRow = keyof typeof PROBLEMS
 
 /**
- * Converts a key of problem-table.ts, which may contain a placeholder, to a type that matches its problem codes. `KIND`
- * becomes k3s or k0s, and `NAME` and `PART` become any string. The placeholder `CODE` is not expanded, because the
- * resulting type would accept every string that contains a dot.
+ * Expands the placeholders in a problem code at the type level: `KIND.x` becomes `k3s.x` or `k0s.x`, and a final `NAME`
+ * or `PART` becomes any string. `CODE` is not expanded, because the type would then accept any dotted string.
  */
 type CodesOf<Row> = Row extends `KIND.${infer Rest}`
   ? `${KubernetesKind}.${Rest}`

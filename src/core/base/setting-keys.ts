@@ -25,17 +25,17 @@ interface SettingRow {
   /** The setting cannot be changed after the cluster has formed. */
   readonly isFixed?: true
   /**
-   * What `muster config apply` does if the file omits this setting. By default, the setting is reset. `stays` keeps the
-   * value. `program` marks settings that select the k3s or k0s binary, which are reset only if the operator allows it.
+   * `muster config apply` normally resets a setting that the file omits. With `stays`, the setting keeps its value.
+   * With `program`, the reset needs the operator's consent, because it would change the k3s or k0s binary.
    */
   readonly leftOut?: 'stays' | 'program'
-  /** Each machine has its own value, which `config set` cannot change. The cluster only records whether one is set. */
+  /** Marks a setting that is configured on each machine. The plan records only whether it is set, not its value. */
   readonly isOfMachine?: true
-  /** The parsed configuration value is copied into the settings automatically, without conversion. */
+  /** Marks a setting whose value is copied unchanged from the parsed configuration file to the cluster settings. */
   readonly isAsRead?: true
   /** Converts the stored value to configuration syntax, if the two differ. */
   readonly written?: (cluster: ClusterSettings) => unknown
-  /** Returns the default for new clusters and for `config unset`. Older clusters leave the setting undefined. */
+  /** Returns the setting's default for new clusters. Clusters that predate the setting do not get it automatically. */
   readonly ofNewCluster?: (cluster: ClusterSettings) => unknown
 }
 
@@ -69,7 +69,8 @@ const PLAIN: Readonly<Record<PlainSetting, SettingRow>> = {
     written: ({ volumeBackupsMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
     ofNewCluster: ({ k3s }) => (k3s === null ? undefined : VOLUME_BACKUPS_MS),
   },
-  // These are immutable, because addresses are already assigned and the datastore is specific to the distribution.
+  // The VPN mode cannot change in a running cluster, because the machines' addresses depend on it. The same holds for
+  // the VPN range. The distribution cannot change either, because its datastore would be unusable.
   vpnMode: { keys: ['vpn.mode'], isFixed: true, leftOut: 'stays' },
   vpnCidr: { keys: ['vpn.cidr'], isFixed: true, leftOut: 'stays' },
   distribution: { keys: ['distribution.kind'], isFixed: true },

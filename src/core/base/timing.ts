@@ -18,7 +18,7 @@ export const RECORDS_PER_MESSAGE = 64
 
 /** Clusters with at least this many members broadcast less, because traffic would grow quadratically. */
 export const LARGE_CLUSTER_FROM = 32
-/** In clusters of at least this size, only some nodes gossip with a new node, so that it is not flooded. */
+/** From this cluster size on, only some of the nodes contact a new node, so that it is not flooded with gossip. */
 export const SHARED_WORK_FROM = 8
 /** The number of hash buckets for comparing gossip records. A full store has about 64 records per bucket. */
 export const RECORD_BUCKETS = 64
@@ -88,12 +88,12 @@ export const TERM_JUMP_MAX = 1_000
  * delay the detection of a crashed process, because its connections close.
  */
 export const LEADER_HEARTBEAT_MS = 2_000
-/** The minimum election timeout when no leader is known. It is well above a round trip (Raft §9.3). */
+/** How long a server without a leader waits before it starts an election, not counting random jitter (Raft §9.3). */
 export const LEADERLESS_ELECTION_MIN_MS = 2_500
 export const LEADERLESS_ELECTION_JITTER_MS = 1_500
 /** The election timeout after the leader's last heartbeat. It tolerates one lost heartbeat. */
 export const ELECTION_TIMEOUT_MS = 4_500
-/** The minimum election timeout after the connection to the leader has closed. */
+/** The election timeout, before jitter, once the leader's connection closes. It is short, because a crash is likely. */
 export const ELECTION_BROKEN_MIN_MS = 250
 export const ELECTION_BROKEN_JITTER_MS = 500
 /** A leader steps down if no majority has responded for this long (check-quorum, Raft §6.2). */
@@ -109,7 +109,10 @@ export const SECOND_VOTER_MS = 5_000
 export const GENERATION_RETRY_MS = 2_000
 /** How long a peer may remain unaware of the last `muster recover` before that is reported as a conflict. */
 export const GENERATION_BEHIND_MS = 10_000
-/** How long the status still reports a split after `muster recover` once the peer on the other side disconnects. */
+/**
+ * `muster status` warns about a peer that disagrees with this node about the last `muster recover`. The warning remains
+ * for this long after that peer disconnects.
+ */
 export const GENERATION_SHOWN_MS = 30_000
 /** How long `muster recover` waits for peers: enough for a round trip, a state transfer and a slow disk write. */
 export const SURVEY_MS = 3_000
@@ -122,8 +125,8 @@ export const VOTER_CHANGES_MAX = 250
 export const CAUSES_MAX = 64
 
 /**
- * How often the server that holds the virtual IP renews its lease. The lease outlasts two lost renewals, and the other
- * servers wait one more second as a margin for clock drift. The IP therefore moves 4 to 5 s after a power loss.
+ * How often the server that holds the virtual IP renews its lease. If that server loses power, another takes over after
+ * 4 to 5 s: the rest of the lease, plus one second as a margin for clock drift.
  */
 export const ADDRESS_RENEW_MS = 1_000
 export const ADDRESS_LEASE_MS = 4_000
@@ -135,13 +138,13 @@ export const ADDRESS_PROMISE_MS = 5_000
  */
 export const MANIFEST_LEASE_MS = 6_000
 /**
- * A server must receive leader heartbeats for this long before it applies manifests again, because a short burst of
- * delayed heartbeats would not prove that the server's manifests are current.
+ * A server applies manifests only after it has received the leader's heartbeats for this long. A brief burst of
+ * heartbeats could be old messages from a stalled connection, and the server's manifests could be outdated.
  */
 export const MANIFEST_STEADY_MS = 3_000
 /**
- * The longest time that a disconnected server may keep applying old manifests, even if it still gets heartbeats from a
- * deposed leader.
+ * How long a server waits before it applies a changed manifest that not all servers have received. By then, a
+ * disconnected server has stopped applying the old version, and so cannot undo the change.
  */
 export const MANIFEST_HANDOVER_MS = LEADER_QUORUM_MS + LEADER_HEARTBEAT_MS + MANIFEST_LEASE_MS + 1_000
 
@@ -149,7 +152,7 @@ export const MANIFEST_HANDOVER_MS = LEADER_QUORUM_MS + LEADER_HEARTBEAT_MS + MAN
 export const PROBE_MS = 2_000
 /** How often the leader requests kubelet probes. This allows one probe and a slow round trip. */
 export const PROBE_ROUND_MS = 3_000
-/** How long the result of a kubelet probe stays valid, which is until the next probe's result is due. */
+/** How long a failed probe of a machine's kubelet counts as evidence that the machine is down. */
 export const PROBE_VALID_MS = 2 * PROBE_ROUND_MS + TIMER_SLACK_MS
 /** The maximum number of machines that are probed in one round. */
 export const PROBED_MAX = 64
@@ -161,9 +164,8 @@ export const FAILOVER_RELAYED_MS = 60_000
 /** muster stops marking a machine as failed after this long, because Kubernetes has moved its pods by then. */
 export const FAILOVER_END_MS = 8 * 60_000
 /**
- * A machine that has been unreachable for this long is left out when the leader checks that half of the machines
- * respond, which is required for a failover. Otherwise long-dead machines could prevent every failover. The value must
- * exceed FAILOVER_END_MS.
+ * Pods fail over only while half of the machines respond. Machines that have been unreachable for this long are not
+ * counted, or they could block failover forever. The value must exceed FAILOVER_END_MS.
  */
 export const FAILOVER_FORGET_MS = 10 * 60_000
 
@@ -172,8 +174,8 @@ export const APPS_POLL_MS = 2_000
 /** How long a rollout waits for the result of an app readiness query. This exceeds the query's own timeouts. */
 export const APPS_ANSWER_MS = 30_000
 /**
- * A rollout that waits longer than this for apps reports a problem. The rollout also stops waiting then if it is an OS
- * rollback, or if the leader does not know which apps were healthy before the rollout.
+ * How long a rollout waits for apps to become ready before it warns the operator. It then keeps waiting, except in an
+ * OS rollback, or if the leader does not know which apps were ready before the rollout.
  */
 export const APPS_OVERDUE_MS = 5 * 60_000
 
@@ -247,7 +249,7 @@ export const DECLINE_MS = 60_000
 export const INITIALISE_DEADLINE_MS = 60_000
 /** A server joining the datastore goes to the end of the queue if it is unreachable or failing for this long. */
 export const JOIN_DEADLINE_MS = 120_000
-/** The startup deadline for k3s on a reachable machine. A slow SD card needs a minute, or more with images. */
+/** How long k3s may take to start. On a slow SD card it needs a minute, plus the time to import container images. */
 export const K3S_DEADLINE_MS = 10 * 60_000
 /** A rollout halts if an updated node is not healthy within this time. */
 export const UPGRADE_DEADLINE_MS = 10 * 60_000
@@ -271,8 +273,8 @@ export const ISOLATED_MS = 90_000
  */
 export const ISOLATED_GAP_MS = 10_000
 /**
- * A local etcd member that reported having no leader is assumed to still have none for this long if it stops answering.
- * Such gaps are normal, because k3s exits and etcd answers slowly while there is no quorum.
+ * If the local etcd reports that it has no leader and then stops responding, that report stays valid for this long.
+ * Without a quorum, etcd is often unresponsive, because it answers slowly and k3s keeps exiting.
  */
 export const DATASTORE_GAP_MAX_MS = 30_000
 /** How long `muster run` waits for approval before the daemon reports which servers have not approved. */
@@ -299,15 +301,18 @@ export const MEMBERSHIP_MS = 500
 export const DOWNTIME_GAP_MAX_MS = 10 * 60_000
 /** How often the counters of peer downtime are saved to disk. A restart loses at most this much. */
 export const DOWNTIME_SAVE_MS = 60_000
-/** A server's removal is cancelled if it would have broken the quorum for this long, which outlasts a reboot. */
+/**
+ * A server's removal pauses while the quorum needs that server, and is cancelled if the pause lasts this long. The time
+ * is enough for another server to finish a reboot.
+ */
 export const REMOVAL_UNSAFE_MS = 120_000
 /** The wait before an unreachable server is replaced grows by this factor whenever a replaced server comes back. */
 export const REPLACE_BACKOFF_FACTOR = 4
 /** The longest delay to which backoff can extend the replacement of an unreachable server. It covers a weekend. */
 export const REPLACE_BACKOFF_MAX_MS = 72 * 60 * 60_000
 /**
- * After promoting an agent to server, the leader delays removals and rollouts for up to this long, so that a second
- * promotion can first make the number of servers odd again.
+ * Agents are promoted to servers in pairs, to keep the number of servers odd. Removals and rollouts wait up to this
+ * long for the second promotion.
  */
 export const NEXT_PROMOTION_MS = 5_000
 /** How long a command waits for the leader's answer: enough for an election and a few commits. */

@@ -188,7 +188,7 @@ export const backupKey = ({ secret }: Token, salt: Uint8Array): Secret<Uint8Arra
 export const rendezvousKey = ({ secret, network }: Token, day: number): Uint8Array =>
   hkdf(sha256, secret.reveal(), utf8ToBytes(network), utf8ToBytes(`muster rendezvous ${day}`), 32)
 
-/** Derives an opaque name for this network at the rendezvous server, or for one node if `seat` has a node ID. */
+/** Derives the opaque name under which the network, or the node with the ID `seat`, is known at a rendezvous server. */
 export const tableName = ({ secret, network }: Token, seat: NodeId | null): string =>
   bytesToHex(
     hkdf(

@@ -140,11 +140,11 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
   // because this machine may still discover an existing cluster.
   const complete = eligible.length >= settings.expect && settings.expect > 1
   founding.readySince ??= now
-  // The wait for late machines is limited, because anyone with the token can keep creating new identities.
+  // Each newly found machine delays bootstrap. Limit the total delay, so that fake nodes cannot block it forever.
   const latestAt = founding.readySince + SETTLE_TIMES * settings.settleMs
   const settledAt = complete ? now : Math.min(state.gossip.newcomerAt + settings.settleMs, latestAt)
-  // If another node is trying to form the cluster, wait for that attempt to time out. Each node then adds a different
-  // delay, or all nodes would start their own attempts at the same moment.
+  // If another node is trying to form the cluster, wait for its attempt to time out. The nodes then start at staggered
+  // times, so that their attempts do not collide.
   const rivalUntil = founding.othersAt === null ? 0 : founding.othersAt + CANDIDATE_TIMEOUT_MS
   const rankedAt =
     Math.max(founding.readySince, complete ? 0 : settledAt, rivalUntil) + rank * CANDIDATE_RANK_WAIT_MS
@@ -152,8 +152,8 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
 }
 
 /**
- * Whether this node may propose a cluster. A node that must never be a server may only repeat a proposal that it has
- * already accepted, because a proposal of its own might contain no server.
+ * Whether this node may propose a new cluster. An agent-only node may only repeat another node's proposal that it has
+ * accepted, because a cluster of its own choosing might have no server.
  */
 const mayPropose = ({ claim, durable }: NodeState): boolean =>
   claim.serverPreference !== 'never' || durable.founding.accepted !== null
@@ -206,8 +206,8 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
 }
 
 /**
- * Returns the deadline for the Paxos promises that have not arrived yet. A newly connected peer gets extra time,
- * because it measures its latency to the other machines before it answers.
+ * Returns until when the proposer of a new cluster waits for the peers that have not answered. A newly connected peer
+ * gets extra time, because it measures network latencies before it answers.
  */
 const awaitedUntil = ({ links }: NodeState, quorumAt: Millis, missing: readonly NodeId[]): number =>
   Math.max(
@@ -227,7 +227,7 @@ function backOff(step: Step): void {
   founding.backoffMs = Math.min(founding.backoffMs * 2, BOOTSTRAP_BACKOFF_MAX_MS)
 }
 
-// --- promising -----------------------------------------------------------------------------------------
+// --- Paxos phase 1: prepare requests and promises ------------------------------------------------------
 
 /** Signs a Paxos promise. The promised term is persisted before the promise is sent. */
 function makePromise(step: Step, promised: Term, candidate: NodeId): BootstrapPromise {
@@ -257,7 +257,7 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
     sendRefusal(step, from, message.term, refusal)
     return
   }
-  // A retransmitted Paxos prepare request is answered again, unless a proposal was already accepted in that term.
+  // Recognise a retransmitted Paxos prepare request, so that it is not rejected for reusing the current term.
   const repeated = message.term === founding.term && founding.candidate === from
   if (message.term <= founding.term && !repeated) {
     sendRefusal(step, from, message.term, 'term')
@@ -280,9 +280,8 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
 }
 
 /**
- * Whether to delay the reply to a node that proposes a new cluster, because latencies are still being measured. The
- * reply says whether this machine is near enough to be a server. The delay ends at most LATENCY_MEASURED_MS after the
- * proposer connected.
+ * Whether this node is still measuring its latency to its peers, and so delays its answer to a bootstrap request. The
+ * latency decides whether the node should become a server. LATENCY_MEASURED_MS limits the delay.
  */
 const isMeasuring = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
   now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASURED_MS)
@@ -319,8 +318,8 @@ export function handleRefused(step: Step, from: NodeId, message: MessageOf<'foun
     const blockingTerm = termToExceed(founders, candidacy.refusals, state.settings.expect)
     if (blockingTerm !== null) yieldToTerm(step, candidacy, blockingTerm)
   } else if (message.reason === 'term-jump') {
-    // The peer rejected this Paxos term for being more than TERM_JUMP_MAX above its own. Send it an intermediate term,
-    // so that it catches up in several steps.
+    // A peer raises its Paxos term by at most TERM_JUMP_MAX per message, and this peer is further behind than that.
+    // Send it the highest term that it accepts, so that it catches up in steps.
     const reachable = term(Math.min(candidacy.term, message.promised + TERM_JUMP_MAX))
     send(step, from, { kind: 'prepare', term: reachable, expect: state.settings.expect })
   }
@@ -371,7 +370,7 @@ function collectPromise(
   log(step, 'debug', 'founding.promise', { from: promise.node, term: promise.term })
 }
 
-// --- proposing -----------------------------------------------------------------------------------------
+// --- Paxos phase 2: proposing the new cluster ----------------------------------------------------------
 
 function propose(step: Step, candidacy: Candidacy): void {
   const { state, crypto } = step
@@ -401,7 +400,7 @@ function propose(step: Step, candidacy: Candidacy): void {
   collectAcceptance(step, candidacy, state.id, signAcceptance(step, candidacy.term, id))
 }
 
-// --- accepting -----------------------------------------------------------------------------------------
+// --- Paxos phase 2: accepting a proposed cluster -------------------------------------------------------
 
 export function handlePropose(step: Step, from: NodeId, message: MessageOf<'propose'>): void {
   const { state } = step

@@ -22,7 +22,7 @@ export interface JoiningState {
   /** Maps the ID of each unverified cluster that a peer advertises to the time when bootstrap stops waiting for it. */
   readonly claimed: Map<Digest, Millis>
   trusted: number
-  /** When this node first saw a machine that has datastore files but belongs to no cluster. */
+  /** When this node first saw a peer with leftover etcd data. Bootstrap then waits, in case a cluster exists. */
   dataShownAt: Millis | null
 }
 
@@ -38,7 +38,10 @@ export const startJoining = (now: Millis): JoiningState => ({
 /** How many other clusters are remembered. The limit is low, because one token should have only one cluster. */
 const PROVEN_MAX = 4
 const CLAIMED_MAX = 64
-/** Only this many unverified clusters may delay bootstrap, so that false claims cannot block it forever. */
+/**
+ * Bootstrap pauses when a peer claims that a cluster already exists. Only this many unproven claims are honoured, so
+ * that false claims cannot block bootstrap forever.
+ */
 const TRUSTED_MAX = 3
 
 export function isSeen({ genesisId, joining }: NodeState, id: Digest, now: Millis): boolean {
@@ -67,8 +70,8 @@ export function considerGenesis(step: Step, from: NodeId, shown: Digest | null):
   if (shown === null || shown === genesisId) return
   const isProven = joining.proven.has(shown)
   if (!isProven) noteClaim(step, shown)
-  // A node that has no cluster yet may request the peer's genesis again after rejecting it, because the reason for the
-  // rejection may have been fixed.
+  // A node without a cluster fetches the genesis of the peer's cluster even if it refused to join that cluster before,
+  // because the reason may have been fixed since.
   const mayJoin = genesisId === null && state.blocked === null
   if ((isProven && !mayJoin) || now < joining.askAt) return
   if (genesisId === null && settings.pin !== null && settings.pin !== shown) return
@@ -102,8 +105,8 @@ export function handleGenesisShare(
   const named = genesisIdOf(crypto, certified.genesis)
   if (named === state.genesisId) return
   const mayJoin = state.genesisId === null && state.blocked === null
-  // Verifying a genesis can mean checking hundreds of signatures. Do so only if this node may join that cluster, or
-  // needs to confirm a peer's claim that the cluster exists.
+  // Skip the costly verification of the received genesis, which can have hundreds of signatures, unless this node could
+  // join that cluster or a peer has advertised it.
   if (!mayJoin && !joining.claimed.has(named)) return
   const id = verifyCertifiedGenesis(crypto, state.settings.networkId, certified)
   if (id === null) {

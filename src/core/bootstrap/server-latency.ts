@@ -38,12 +38,10 @@ const isFarFromMost = (state: NodeState, servers: readonly NodeId[]): boolean =>
   !servers.includes(state.id) && isMajorityOf(servers.filter((id) => isFar(state, id)).length, servers.length)
 
 /**
- * Whether this machine should avoid becoming a server of a new cluster, because too few machines have a low latency to
- * it. If two locations may both have enough machines, the servers go to the location of the machine that is first in
- * line to propose the cluster.
+ * Whether this machine's latency to the others is too high for it to be a server of a new cluster. If two sites each
+ * have enough machines, the servers are placed at the site of the machine that proposes the cluster first.
  *
- * Only connected machines count as near. Otherwise a remote machine that has connected to one of three peers would
- * assume that the other two are near, and could become a server far from all three.
+ * A peer that is not connected yet never counts as near, because its latency is unknown.
  */
 function isFarFromFounders(state: NodeState, now: Millis): boolean {
   const founders = eligibleFounders(state, now)

@@ -100,8 +100,8 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   const soon = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
   if (soon < replication.electionAt) replication.electionAt = soon
   if (replication.role !== 'idle') return
-  // This agent has lost its connection to the leader. Set its leader timeout to expire in LEADER_RECONNECT_MS.
-  // Otherwise the timeout, which counts from the leader's last message, could expire before the agent can reconnect.
+  // Give this agent LEADER_RECONNECT_MS from now to reconnect before it considers the leader lost. That timeout counts
+  // from the leader's last message, so adjust the recorded time of that message.
   const timeoutMs = leaderTimeoutMs(state)
   if (timeoutMs > LEADER_RECONNECT_MS) replication.heardLeader = after(step, LEADER_RECONNECT_MS - timeoutMs)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
@@ -133,8 +133,8 @@ function askForVotes(step: Step, pre: boolean): void {
 }
 
 /**
- * Advances the election once a majority has granted its votes. A lost election simply times out: counting rejections
- * would have shortened only one of 210 simulated elections, by at most 0.6 s.
+ * With a majority of pre-votes, starts the real Raft election. With a majority of votes, makes this node the leader.
+ * Rejections are not counted, because that would have shortened only one of 210 simulated elections.
  */
 function countVotes(step: Step): void {
   const { state } = step

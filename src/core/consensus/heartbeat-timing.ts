@@ -26,7 +26,7 @@ export function memberHeartbeatMs(state: NodeState): number {
 const isOnTrial = ({ os: { facts } }: NodeState): boolean => facts?.trial != null
 
 export function agentHeartbeatMs(state: NodeState): number {
-  // Use the shorter heartbeat interval if this agent is being promoted to server and already takes part in elections.
+  // An agent that is being promoted to server already has a Raft role, and sends heartbeats more often.
   const mayStand = state.replication.role !== 'idle'
   return mayStand || isOnTrial(state)
     ? MEMBER_HEARTBEAT_MS

@@ -59,9 +59,7 @@ export interface HeartbeatState {
   sentFactsAt: Millis
   /** The content and time of the last heartbeat sent. An agent sends fewer heartbeats while nothing changes. */
   told: { readonly facts: string; readonly planIndex: number; readonly at: Millis }
-  /**
-   * The last sent values of the status fields that the leader needs urgently. A change triggers a heartbeat at once.
-   */
+  /** The urgent part of this node's status, as last sent to the leader. If it changes, a heartbeat is sent at once. */
   sentNews: string
   askNext: number
   /** Voters only: the last heartbeat received from the leader. */
@@ -131,8 +129,8 @@ function hasStaleFacts(state: NodeState, id: NodeId): boolean {
 }
 
 /**
- * Returns a node's lifecycle stage. A connected node that sends no heartbeats is shown as `blocked`, but only after a
- * delay, because the node may just have resumed from suspend.
+ * Returns a node's state for `muster status`, such as `ready`. A connected node that sends no heartbeats is shown as
+ * `blocked`, but only after a delay, because it may just have resumed from suspend.
  */
 function stageIn(state: NodeState, id: NodeId): NodeStage {
   const told = state.heartbeats.facts.get(id)
@@ -151,7 +149,7 @@ export function voterConnected({ state, now }: Step, id: NodeId): void {
   if (leadership !== null && votersOf(state).includes(id)) leadership.heartbeatAt = now
 }
 
-/** Gives a live node a grace period to reconnect. Call this before removing the node from `links`. */
+/** Gives a peer time to reconnect before it counts as down. Call this while `state.links` still lists the peer. */
 export function nodeDisconnected(step: Step, id: NodeId): void {
   const { state, now } = step
   if (isLeader(state) && hearsFrom(state, id, now)) state.heartbeats.backBy.set(id, after(step, RECONNECT_MS))
@@ -159,8 +157,8 @@ export function nodeDisconnected(step: Step, id: NodeId): void {
 }
 
 /**
- * Builds this node's status. `whole` is the full status for a heartbeat. `news` is its urgent part, and a change in
- * that part triggers a heartbeat immediately.
+ * The functions that build this node's status for the leader. `whole` returns the full status. `news` returns only the
+ * fields whose changes must be sent at once, without waiting for the next heartbeat.
  */
 export interface OwnFacts {
   readonly whole: (step: Step) => NodeFacts
@@ -240,7 +238,7 @@ function refreshView(step: Step, own: NodeFacts): void {
   if (changed) view.version = version
 }
 
-/** The leader truncates each node's OS error to this length before forwarding it to the other members. */
+/** The maximum length of a node's OS upgrade error in the status that the leader sends to all members. */
 const PROBLEM_LENGTH_MAX = 160
 
 function osSummary(told: OsReport | null): OsSeen | null {
@@ -466,8 +464,8 @@ export function handleHeartbeatAnswer(step: Step, from: NodeId, message: Message
   const { state } = step
   const { leader, leaderTerm, role } = state.replication
   if (message.leader !== 'me') {
-    // The reply comes from a server that is not the leader. If it names a leader, contact that node, but do not follow
-    // it until it answers, because it may have failed.
+    // This node sent its heartbeat to a server that is not the leader. If the reply says who the leader is, contact
+    // that node, but wait for its answer before accepting it as leader, because it may have failed.
     const mayHelp = isOwnGeneration(state, message.era) && leader === null && role === 'idle'
     if (mayHelp && message.leader !== null && message.term >= leaderTerm) askNamedLeader(step, message.leader)
     return
@@ -494,7 +492,7 @@ function askNamedLeader(step: Step, leader: NodeId): void {
 function applyView(state: NodeState, fromTerm: Term, told: LeaderView | null): void {
   const { heartbeats } = state
   if (told === null) return
-  // Ignore incremental updates until this term's leader has sent its complete summary of the members.
+  // The leader sends the members' status once in full and then as diffs. Ignore diffs that precede the full copy.
   const isSameTerm = heartbeats.view.term === fromTerm
   if (!told.whole && !isSameTerm) return
   // Ignore an update that arrives out of order, because it would overwrite newer data that the leader will not resend.

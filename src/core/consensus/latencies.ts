@@ -11,7 +11,7 @@ export interface LatencyBetween {
   readonly ms: number
 }
 
-/** Returns the time until which cluster formation waits for pending latency measurements between machines. */
+/** Returns until when bootstrap waits for the latency to newly connected peers to be measured. */
 export const latencyKnownAt = ({ latencies, links }: NodeState): number =>
   Math.max(
     0,

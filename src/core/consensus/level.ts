@@ -34,7 +34,7 @@ export function storeBootstrapLevels({ state, effects }: Step): void {
   if ((certified?.index ?? 0) > 0 || state.blocked !== null) return
   const mayLead = genesis === null ? founding.term > 0 : genesis.genesis.voters.includes(state.id)
   if (!mayLead) return
-  // Before the genesis is agreed, the initial members are unknown, so save the format level of every known machine.
+  // Save the format level that each initial member supports. Until the members are chosen, include every known node.
   const founders =
     genesis?.genesis.members.map(({ id }) => id) ??
     [...new Set([...state.bootstrapLevels.keys(), ...state.gossip.records.keys()])].slice(0, FOUNDERS_MAX)
@@ -63,8 +63,8 @@ export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Pla
   leadership.isFirst = false
   const level = Math.min(LEVEL, ...levels.map((known) => known ?? FIRST_LEVEL))
   if (level <= FIRST_LEVEL) return
-  // The genesis always uses the oldest format level. Collect the configured settings that it could not store, so that
-  // the first log entry can add them.
+  // The genesis is always written at the oldest format level, which lacks the newer settings. Take those settings from
+  // this node's configuration, to add them to the plan together with the new level.
   const later = Object.entries(upToLevel(level, 'settings', toOldSettings(state.settings.cluster))).filter(
     ([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > FIRST_LEVEL,
   )

@@ -34,7 +34,7 @@ export function pullNewer(step: Step, from: NodeId, index: number): boolean {
   return true
 }
 
-/** Sends the plan to a peer. In large clusters, agents get a patch against index `known`, unless that is 0. */
+/** Sends the plan to a peer. In large clusters, an agent gets only a diff against the version that it has (`known`). */
 export function sharePlan(step: Step, to: NodeId, known: number): void {
   const { state, crypto } = step
   const certified = certifiedOf(state)
@@ -80,9 +80,8 @@ function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): voi
   }
   checkForgottenEntry(step, certified)
   if (isOldCopy(state)) {
-    // This node's disk was restored from an old copy, so the node must not act on the received plan. Still record the
-    // plan's signatures: a restarting server asks its peers what it has signed, to check whether its own disk is
-    // outdated.
+    // This node must not use the received plan, because its disk was restored from an old copy. Still record who signed
+    // the plan, because other servers rely on such records to detect that their own disks are outdated.
     keepSignatures(step, certified)
     return
   }
@@ -94,8 +93,8 @@ function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): voi
     return
   }
   adoptCertified(step, certified)
-  // Peers normally learn of a new plan from the leader. Also announce the plan by gossip if it came from another node,
-  // since the leader may be unreachable, or if the cluster is so large that heartbeats are infrequent.
+  // Tell a few peers about the new plan, in case they do not hear of it from the leader soon. That is likely if this
+  // node did not get it from the leader either, or if the cluster is so large that heartbeats are infrequent.
   if (from !== state.replication.leader || memberHeartbeatMs(state) > IDLE_MEMBER_HEARTBEAT_MS)
     announce(step, GOSSIP_FANOUT)
 }
@@ -147,15 +146,14 @@ export function adoptCertified(step: Step, certified: CertifiedPlan): void {
   const { leadership } = replication
   // Drop the leader's pending entry, because it is based on the cluster state that has just been superseded.
   if (leadership !== null) leadership.pending = null
-  // A new voter checks whether its disk is a stale copy that lacks signatures it made earlier.
+  // This node has just become a voter. Before it votes, check that its disk was not restored from an old copy.
   if (!wasVoter && isVoter(state)) beginRecall(step)
   if (replication.role !== 'idle' && !isVoter(state)) becomeIdle(step, 'no longer a voter')
 }
 
 /**
- * Rebases this voter's uncommitted entry onto a newly committed cluster state. For example, if the entry has changes A
- * and B, and A has been committed, the result has only B. Returns null if the committed state supersedes the entry, and
- * 'lost' if the two conflict.
+ * Removes the changes that have just been committed from this server's uncommitted Raft log entry. Returns null if the
+ * committed plan supersedes the whole entry, and 'lost' if it conflicts with the entry.
  */
 function rebaseEntry(
   step: Step,

@@ -17,14 +17,14 @@ import type { Blocked, Durable, NodeState } from '../state.ts'
 import { type LeaderRecord, voteStatement } from './leader-record.ts'
 import { type EntryPosition, generationOf, isAfter, isOldCopy, isVoter, lastEntry, planOf } from './voters.ts'
 
-/** A voter's signature on a plan entry, as remembered by other nodes. */
+/** Proof that a server signed a Raft log entry. Peers keep it, so that the server can detect data loss on its disk. */
 export type SignedEntry = NonNullable<MessageOf<'recalled'>['entry']>
 export type SignedVote = NonNullable<MessageOf<'recalled'>['vote']>
 
 export interface RecallState {
   /**
-   * The last vote and log entry on disk at startup. If a peer has a newer signature from this node, the disk is an old
-   * copy. Null once this daemon process has signed anything.
+   * This server's last Raft vote and log position, as read from disk at startup. If a peer proves that the server
+   * signed something newer, the disk was restored from an old copy. Null once this process has signed anything.
    */
   remembered: { readonly last: EntryPosition; readonly voting: Durable['voting'] } | null
   /** Whether this server has started to check that its disk was not restored from an old copy. */
@@ -58,7 +58,7 @@ export const OLD_COPY: Blocked = {
   hint: 'run `muster reset` here: the machine joins again as a new node. If most servers were restored from a backup, first compare `muster history` on all of them',
 }
 
-// --- the starting voter --------------------------------------------------------------------------------
+// --- asking peers at startup what this server has signed -----------------------------------------------
 
 export const isRecalling = (state: NodeState): boolean => state.recall.until !== null
 
@@ -140,7 +140,7 @@ const isForgotten = (
   { term, candidate }: { readonly term: number; readonly candidate: NodeId },
 ): boolean => term > voting.term || (term === voting.term && voting.vote !== candidate)
 
-// --- answering a starting voter ------------------------------------------------------------------------
+// --- telling a restarted server what it has signed -----------------------------------------------------
 
 export function handleRecall(step: Step, from: NodeId, message: MessageOf<'recall'>): void {
   const { recall } = step.state

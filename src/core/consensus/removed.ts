@@ -22,8 +22,8 @@ export function blockIfRemoved(step: Step): void {
   }
   if (left === undefined || state.blocked?.code === 'node.revoked') return
   if (state.blocked?.code === 'node.removed' && left.why !== 'revoked') return
-  // Check whether this node was already removed when the last `muster recover` took effect. Such a node must not rejoin
-  // automatically. Neither may a node with another problem that keeps it out, such as a cloned disk.
+  // A server that was removed for being unreachable normally rejoins automatically. It must not if its removal dates
+  // from the last `muster recover` or earlier, or if it has another fatal problem, such as a cloned disk.
   const wasDropped = root !== null && departedOf(root.first.plan, state.id) !== undefined
   admission.returns = state.blocked === null && !wasDropped && plan !== null && mayComeBack(plan, state.id)
   state.blocked = blockedAs(state, left)

@@ -130,9 +130,9 @@ function appendNext(step: Step): void {
     // Give each change of the voters its own log entry, because two such changes in one entry are unsafe.
     if (isVoterChange && causes.length > 0) break
     leadership.queue.shift()
-    // Check the quorum again, because a removal that was safe when it was queued may no longer be safe.
+    // Find the server that this queued change removes, if any, to check that the others still form a quorum.
     const goes = changed === null ? null : leavingWith(plan, changed)
-    // Refuse to change the voters once VOTER_CHANGES_MAX is reached, except to finish a removal that has begun.
+    // The set of servers may change only VOTER_CHANGES_MAX times. After that, only a removal in progress may finish.
     const isOverLimit = isChainFull(certified) && (isVoterChange || goes !== null) && what.kind !== 'left'
     if (changed === null || isOverLimit || (goes !== null && lackOfVoters(state, plan, goes, now) !== null)) {
       log(step, 'debug', 'plan.cause-dropped', { cause: what.kind })
@@ -274,8 +274,8 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
     refuse(step, from, 'offer', 'it changes the voters twice')
     return
   }
-  // If this node is an agent, the log entry promotes it to a voter. Agents skip the usual Raft term check, so do it
-  // before signing: reject an older term, or advance to a newer one.
+  // An agent gets this far only if the log entry promotes it to server. It must then apply the Raft term rules before
+  // it signs: reject an older term, or advance to a newer one.
   if (state.replication.role === 'idle' && !catchUpTerm(step, from, message)) return
   const entry: PlanEntry = held ?? { ...position, base: message.base, plan, causes: message.causes }
   const signature = acceptEntry(step, entry)
@@ -389,7 +389,7 @@ export function replicationDeadlines(state: NodeState): Deadline[] {
   if (state.blocked !== null) return []
   const { leadership } = state.replication
   if (leadership === null) return electionDeadlines(state)
-  // The leader's quorum check needs no timer of its own, because it runs with each heartbeat.
+  // Raft's check-quorum is missing from these timers on purpose: it runs whenever the leader sends a heartbeat.
   return [
     { at: leadership.heartbeatAt, why: 'heartbeat' },
     { at: leadership.publishAt, why: 'leader record' },

@@ -32,7 +32,7 @@ export interface PendingEntry {
   readonly config: JointConfig
   readonly signatures: Map<NodeId, Uint8Array>
   retryAt: Millis
-  /** If the entry promotes a second server, the deadline for that server's signature. Otherwise null. */
+  /** If this log entry adds a second server: when the leader cancels the entry unless that server has signed it. */
   readonly withdrawAt: Millis | null
 }
 
@@ -42,8 +42,8 @@ export interface Leadership {
   queue: Cause['what'][]
   pending: PendingEntry | null
   /**
-   * The index of the last log entry that the leader proposed and then cancelled. A peer may already have signed that
-   * entry, so the index must not be reused for a different one.
+   * The index of the last Raft log entry that this leader cancelled. The index is never reused, because a peer may
+   * already have signed the cancelled entry.
    */
   withdrawnIndex: number
   /** The signed history of voter changes, which proves who was entitled to elect this leader. */
@@ -167,8 +167,8 @@ export function becomeLeader(step: Step, certified: CertifiedPlan): void {
   }
   become(step, { role: 'leader', leader: state.id, leaderTerm, leadership })
   replication.acked.clear()
-  // Count the nodes that voted for this leader as alive, for the quorum checks before removals and reboots (rule 6 of
-  // docs/protocol.md).
+  // Treat each vote as a heartbeat reply, so that the new leader knows at once which servers are alive. It needs that
+  // to allow removals and reboots (rule 6 of docs/protocol.md).
   for (const id of replication.votes.keys()) replication.acked.set(id, now)
   log(step, 'info', 'leader.elected', { leader: state.id, term: leaderTerm })
 }
@@ -184,10 +184,10 @@ export function enterTerm(step: Step, entered: Term): void {
   const { replication } = state
   persist(step, { voting: { ...state.durable.voting, term: entered, vote: null } })
   if (replication.leadership !== null) stepDown(step, 'a higher term')
-  // An agent (role `idle`) only records the new term, and keeps following its current leader.
+  // Agents have the Raft role `idle`. Unlike servers, they keep their current leader when the term changes.
   if (replication.role === 'idle') return
-  // Forget the leader only if it was elected in an earlier term. A server that has just started may already know the
-  // leader of the term that it is entering.
+  // Become a follower in the new Raft term, and forget a leader from an earlier term. Keep a leader of the new term,
+  // which a server that has just started may already know.
   const { leader, leaderTerm, electionAt } = replication
   becomeFollower(step, { leader: leaderTerm < entered ? null : leader, leaderTerm }, electionAt)
 }

@@ -44,8 +44,8 @@ export function checkTerm(step: Step, from: NodeId, message: Message): boolean {
   const { role, leaderTerm } = state.replication
   const isAsked = message.kind === 'poll' || message.kind === 'poll.answer'
   if (isAsked || role !== 'idle') return catchUpTerm(step, from, message)
-  // On an agent, compare the message's Raft term with the term of the last known leader. The agent's own term may be
-  // higher if it voted for a candidate that lost, and using that term would reject the real leader's messages.
+  // An agent accepts messages from the Raft term of its last known leader onwards. It does not compare with its own
+  // term, which is higher than the leader's if the agent voted in an election that failed.
   return message.term >= leaderTerm && message.term <= leaderTerm + TERM_JUMP_MAX
 }
 
@@ -59,7 +59,7 @@ export function catchUpTerm(step: Step, from: NodeId, message: TermMessage): boo
     if (message.kind !== 'poll.answer') refuseVote(step, from, message.kind === 'poll' && message.pre)
     return false
   }
-  // Do not advance the term for a pre-vote, or for a candidate that cannot win because the leader is alive.
+  // A vote request does not raise this node's Raft term if it is only a pre-vote, or if the current leader is alive.
   const keepsTerm = message.kind === 'poll' && (message.pre || hearsLeader(step, from))
   if (claimed === own || keepsTerm) return true
   enterTerm(step, cappedTerm(own, claimed))
@@ -89,18 +89,18 @@ function mayClaim(step: Step, from: NodeId, message: TermMessage): boolean {
   switch (message.kind) {
     case 'poll':
       if (!isVoter) refuse(step, from, 'poll', 'not a voter')
-      // Even an agent answers a vote request (Raft §4.1). The candidate may hold an uncommitted entry that promotes
-      // this agent to a voter, and may then need its vote for a majority.
+      // Answer a server's vote request even if this node is an agent (Raft §4.1). This node may have been promoted to
+      // server without knowing it yet, in which case the election may need its vote.
       return isVoter && state.blocked === null && !isRecalling(state)
     case 'poll.answer': {
-      // Also accept the reply of a node whose promotion to voter is not committed yet. The reply may carry a higher
-      // Raft term, in which case this leader must step down.
+      // Accept vote replies from servers, and from an agent that is being promoted to server. That agent may report a
+      // higher Raft term, in which case this leader must step down.
       const pending = state.replication.leadership?.pending
       return isVoter || (pending != null && everyVoter(pending.config).includes(from))
     }
     default:
-      // Request the sender's plan if it is newer. The sender may be a new server that this node's plan does not list
-      // yet, and whose messages would otherwise keep being rejected.
+      // Fetch the sender's plan if it is newer, even if its message is rejected below. The leader may be a new server
+      // that this node does not know yet.
       if (message.kind !== 'offer') pullNewer(step, from, message.planIndex)
       if (state.blocked !== null) return false
       if (!isVoter) refuse(step, from, 'lead', 'not a voter')

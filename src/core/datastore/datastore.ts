@@ -33,8 +33,8 @@ function proposeRebuild(step: Step, [best]: readonly NodeId[]): boolean {
 }
 
 /**
- * Proposes the next server to join the datastore. A server that became an etcd voter although its join was aborted goes
- * first, because the quorum may need it. Next are servers that never failed, then those that failed longest ago.
+ * Proposes the next server to join etcd. A server that etcd already lists as a voter goes first, because etcd's quorum
+ * may need it. Servers whose earlier joins failed go last, with the most recent failure at the end.
  */
 export function proposeJoiner(step: Step, plan: Plan): string | null {
   if (plan.datastore.clusterId === null) return null

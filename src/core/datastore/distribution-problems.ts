@@ -16,7 +16,7 @@ import { asksForDowntime, revisionFor } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
 import { awaitedName, isDistributed } from './distribution.ts'
 
-/** @param quorumlessMs how long the datastore has lacked a quorum, according to {@link missingForQuorum} */
+/** Reports the problems of etcd and Kubernetes. `quorumlessMs` is how long etcd has been without a quorum. */
 export function distributionProblems(state: NodeState, now: Millis, quorumlessMs: number): HostProblem[] {
   const plan = planOf(state)
   if (plan === null || plan.settings.distribution === 'none') return []
@@ -34,7 +34,7 @@ export function missingForQuorum(state: NodeState, plan: Plan, now: Millis): Nod
   const isEmbedded = plan.settings.k3s?.external !== true
   if (clusterId === null || !isEmbedded || now - state.startedAt < LEADERLESS_MS) return []
   const health = datastoreHealth(state, plan)
-  // If etcd reports that it is healthy, it has a quorum. Do not count the plan's members then, which may be outdated.
+  // A healthy etcd has a quorum, even if the plan's list of etcd members is outdated and suggests otherwise.
   if (health?.healthy === true) return []
   const down = members.filter((id) => {
     const reported = health?.members.find(({ name }) => name === nameOf(plan, id))
@@ -52,8 +52,8 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
   // election before reporting a lost quorum.
   const mayElect = members.filter((id) => isAlive(state, id, now)).length >= needed
   if (down.length === 0 || (mayElect && lastedMs < ELECTING_MS)) return []
-  // Without a quorum, even a running etcd member reports as unhealthy. Do not name this machine among the failed ones
-  // if its own member responds.
+  // Without a quorum, every etcd member reports as unhealthy. If the local member is running, leave it out of the error
+  // message's list of members that are down.
   const others = down.filter((id) => id !== state.id || !state.distribution.voter)
   const names = (others.length > 0 ? others : down).map((id) => nameOf(plan, id))
   const are = names.length === 1 ? 'does' : 'do'

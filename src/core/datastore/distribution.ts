@@ -80,8 +80,8 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const isBefore = settingsUnderWay(plan)?.rotates === true && revision.revision !== target.revision
   const [secret, otherSecret] = activeSecretFirst(secrets, isBefore)
   const [agentSecret, otherAgentSecret] = activeSecretFirst(agentSecretsOf(step, plan), isBefore)
-  // While the datastore is being rebuilt, it has no cluster ID. Use its previous ID, because agents would stop
-  // Kubernetes without one.
+  // An agent stops Kubernetes if the datastore has no cluster ID. The ID is cleared while etcd is being rebuilt, so use
+  // the previous ID meanwhile.
   const clusterId = plan.datastore.clusterId ?? plan.datastore.remains?.clusterId ?? null
   const mayRun =
     member !== undefined && clusterId !== null && agentSecret !== null && awaitedName(state, plan) === null
@@ -118,16 +118,16 @@ export function distributionOrder(step: Step): DistributionOrder | null {
 }
 
 /**
- * Returns the name that this agent is about to get, if its first start of Kubernetes must wait for the rename. Starting
- * earlier would register a Node under a temporary name. The holder of the disruption lock does not wait, because no
- * machine is renamed until the lock is released.
+ * Returns this agent's future name if it must be renamed before it first starts Kubernetes, and null otherwise. Waiting
+ * avoids a Node with a temporary name. An agent that holds the disruption lock does not wait, because the lock blocks
+ * the rename.
  */
 export function awaitedName(state: NodeState, plan: Plan): string | null {
   const isFirstStart = isKubernetes(plan.settings.distribution) && state.distribution.revision === null
   return isFirstStart && plan.act?.node !== state.id ? pendingName(plan, state.id) : null
 }
 
-/** Returns the secret to use, then the fallback. The old secret comes first until a rotation reaches this node. */
+/** Orders the old and new secret of a token rotation as [preferred, fallback]. `isBefore` prefers the old secret. */
 function activeSecretFirst(
   secrets: { readonly current: Uint8Array | null; readonly former: Uint8Array | null } | null,
   isBefore: boolean,
@@ -153,8 +153,8 @@ function ownRevision(state: NodeState, plan: Plan): Revision | null {
  */
 function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null {
   const { voter, dataBegun, revision } = state.distribution
-  // Return null if this server has already joined etcd. `voter` is briefly false during a restart, so a server that has
-  // etcd data and runs the newest settings also counts as joined.
+  // Return null if this server has already joined etcd. A restarting etcd cannot confirm that, so also assume it if the
+  // server has etcd data and runs the newest settings.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
   return joinSettingsOf(plan, (id) => isAlive(state, id, now))
 }
@@ -176,7 +176,7 @@ function actionOf(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' |
   return act.kind === 'upgrade' ? 'run' : act.kind
 }
 
-/** Returns the servers that failed to join the datastore, and may have left an etcd learner behind. */
+/** Returns the names of the servers whose etcd join was aborted. etcd may still list them as non-voting members. */
 function failedJoinerNames(plan: Plan): string[] {
   const { act, datastore, members } = plan
   const isOthers = (id: NodeId, name: string): boolean =>
@@ -187,8 +187,8 @@ function failedJoinerNames(plan: Plan): string[] {
 }
 
 /**
- * Returns the names to delete from etcd and Kubernetes. Only the leader may use this list, because a follower may not
- * know yet that a name was reassigned to another machine.
+ * Returns the names of the removed machines whose etcd members and Kubernetes Nodes must be deleted. Only the leader
+ * may delete them, because another node may not know yet that a name now belongs to a new machine.
  */
 function namesToDelete(state: NodeState, plan: Plan): string[] {
   const { act } = plan
@@ -196,7 +196,7 @@ function namesToDelete(state: NodeState, plan: Plan): string[] {
     act?.kind === 'remove' && act.attempt === removalUnderWay(state) ? nameOf(plan, act.node) : null
   const hasAgents = isKubernetes(plan.settings.distribution)
   const left = plan.departed.filter(({ server }) => server || hasAgents)
-  // Also delete the previous Node names of machines that were renamed to replace another machine.
+  // A replacement machine takes over its predecessor's name. Delete the Node that it had under its own former name.
   const freed = hasAgents ? plan.departed.flatMap((one) => one.freed ?? []) : []
   const names = [...left.map(({ name }) => name), ...freed]
   const unused = names.filter((name) => !plan.members.some((member) => member.name === name))
@@ -228,7 +228,7 @@ export function rolloutFacts(state: NodeState): NodeFacts['distribution'] {
   const plan = planOf(state)
   if (plan === null || !isKubernetes(plan.settings.distribution)) return null
   const { version, revision, prepared, ready, problems } = state.distribution
-  // Ignore etcd's NOSPACE alarm. New settings did not cause it, and it must not halt a rollout that raises the quota.
+  // Find an error that should halt a settings rollout. A full etcd does not, as the rollout may raise etcd's quota.
   const error = problems.find((problem) => problem.severity === 'error' && !isSpaceAlarm(problem))
   const problem = error?.message.slice(0, 400) ?? overdueServingFailure(state)
   return { version, revision, prepared, ready: ready && servingFailure(state) === null, problem }

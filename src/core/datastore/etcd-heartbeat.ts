@@ -54,6 +54,6 @@ function isPossible(
   return plan.voters.every((id) => acceptsEtcdArguments(state, id)) && change(crypto, plan, cause) !== null
 }
 
-/** Whether the server's etcd heartbeat can be configured. Old k3s releases do not accept etcd arguments. */
+/** Whether the server's k3s release has `--etcd-arg`, which muster needs to change etcd's heartbeat interval. */
 const acceptsEtcdArguments = (state: NodeState, id: Plan['voters'][number]): boolean =>
   releasesWith('etcd-arguments', factsOf(state, id)?.distribution?.version ?? null) === null

@@ -25,7 +25,7 @@ interface Lease {
   /** Since when this server has continuously held the lease that allows it to apply manifests. */
   readonly since: Millis
   renewedAt: Millis
-  /** The manifests to apply, each with the time and plan index at which this server first saw it under this lease. */
+  /** The Kubernetes manifests to apply, each with the time and plan version at which this server first saw it. */
   seen: readonly (Manifest & { readonly at: Millis; readonly index: number; isDue: boolean })[]
   /** The plan's manifest list when it was last processed. It is kept to detect changes. */
   planned: readonly Manifest[] | undefined
@@ -33,7 +33,7 @@ interface Lease {
 
 export interface ManifestState {
   lease: Lease | null
-  /** The inputs of the last manifest update sent to the host layer, kept to detect changes. */
+  /** The state that was last sent to the manifest reconciler. It is kept so that only changes are sent. */
   ordered: readonly unknown[]
   orderedUntil: Millis
 }
@@ -45,8 +45,8 @@ export const startManifests = (now: Millis): ManifestState => ({
 })
 
 /**
- * The minimum interval at which the manifest reconciler is told that its lease was extended. The leader extends its own
- * lease on every input event, which would otherwise cause as many updates.
+ * A server may apply manifests only while it has a lease. Renewals are passed to the manifest reconciler at most this
+ * often, because the leader renews its own lease on every event.
  */
 const RENEWAL_MIN_MS = 1_000
 
@@ -58,8 +58,8 @@ export function tickManifests(step: Step): void {
   if (!isKubernetes(kind)) return
   const { manifests: own } = state
   own.lease = renewed(step, certified)
-  // Apply manifests only after the leader's heartbeats have arrived for MANIFEST_STEADY_MS. A stalled connection can
-  // deliver a burst of old heartbeats, which would make outdated manifests look current.
+  // Apply manifests only after being in contact with the leader for MANIFEST_STEADY_MS. A shorter contact could be a
+  // burst of old heartbeats from a stalled connection, and this server's manifests could be outdated.
   const lease =
     own.lease !== null && own.lease.renewedAt - own.lease.since >= MANIFEST_STEADY_MS ? own.lease : null
   const due = lease === null ? [] : dueNames(step, lease)
@@ -109,8 +109,8 @@ const mayApply = (state: NodeState, plan: Plan): boolean =>
   !isOldCopy(state)
 
 /**
- * Returns when the leader last confirmed that this node's cluster state is current, or null. A new leader's
- * confirmation counts only after it has committed an entry in its own term.
+ * Returns when the leader last confirmed that this node has the latest plan, or null. As in Raft, a new leader can
+ * confirm that only after its first commit.
  */
 function confirmedAt(state: NodeState, { term, index }: CertifiedPlan, now: Millis): Millis | null {
   if (isLeader(state)) return term === state.replication.leaderTerm ? now : null

@@ -41,8 +41,8 @@ interface Suspect {
 
 export interface FailoverState {
   /**
-   * The previous leader. This node received its heartbeats, and so can count its downtime from before the election. For
-   * other machines, a new leader starts counting at the election.
+   * The previous leader. A new leader counts that machine's downtime from its last heartbeat. The downtime of other
+   * machines counts from the election, because they sent no heartbeats to this node before.
    */
   formerLeader: NodeId | null
   /** For each peer, when the mesh lost its direct (not relayed) WireGuard connection to that peer. */
@@ -63,7 +63,7 @@ export const startFailover = (): FailoverState => ({
   lost: [],
 })
 
-/** Returns the failover delay, or 0 if failover is disabled or this node is not the active leader. */
+/** Returns how long a machine must be unreachable before its pods are moved, or 0 if this node starts no failovers. */
 function waitMs(state: NodeState): number {
   if (!isLeader(state) || state.blocked !== null || state.shutdown !== null) return 0
   return failoverAfterMs(planOf(state))
@@ -83,7 +83,7 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
     order(step, [])
     return
   }
-  // Process queued messages first, because they may show that a machine is alive.
+  // Do not look for failed machines while received messages are unprocessed, because their senders would look dead.
   if (now < own.checkAt || step.isBehind === true) return
   const hasNew = findSuspects(step, plan)
   if (own.suspects.size > 0 && now >= (own.askedAt ?? Number.NEGATIVE_INFINITY) + PROBE_ROUND_MS) {
@@ -133,15 +133,15 @@ function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
   const since = id === formerLeader ? heard : Math.max(heard, leadsSince)
   const dueAt = since + Math.max(waitMs(state), peerTimeoutMs(state, id))
   if (now < dueAt) return dueAt
-  // Wait longer if the machine's VPN traffic is relayed. Relayed traffic passes through the muster daemon, so a mere
-  // restart of the daemon makes the machine look dead.
+  // Delay the failover of a machine that had no direct WireGuard connection. Its traffic is relayed through the muster
+  // daemon, so a mere restart of that daemon makes the machine look dead.
   const wasDirect =
     state.mesh.peers.some((peer) => peer.id === id && peer.path === 'direct') ||
     (directUntil.get(id) ?? Number.NEGATIVE_INFINITY) >= heard
   return wasDirect ? dueAt : Math.max(dueAt, since + FAILOVER_RELAYED_MS)
 }
 
-/** Records when mesh paths stop being direct. Call this before storing the new mesh report in the state. */
+/** Records when each peer lost its direct WireGuard connection. Call this before `state.mesh` is updated. */
 export function noteDirectPaths({ state, now }: Step, facts: MeshFacts): void {
   const { directUntil } = state.failover
   const paths = new Map(facts.peers.map(({ id, path }) => [id, path]))

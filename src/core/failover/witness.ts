@@ -24,8 +24,8 @@ export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'
   if (plan === null || memberOf(plan, from) === undefined) return
   const { run, asked, nodes } = request
   const machines = nodes.flatMap((id) => (id === state.id ? [] : (memberOf(plan, id) ?? [])))
-  // Answer without probing if the request is only a ping or is not from the leader to a voter. Do the same if this
-  // node's mesh is down, because every machine would then look unreachable.
+  // Only servers probe machines for failure, and only at the leader's request. Send an empty answer in all other cases,
+  // and also if this node's mesh is down, because every machine would then look unreachable.
   if (machines.length === 0 || from !== state.replication.leader || !isVoter(state) || !state.mesh.up) {
     send(step, from, { kind: 'probe.answer', run, asked, unreachable: null })
     return
@@ -44,7 +44,7 @@ export function takeProbed(step: Step, { at, unanswered }: Extract<Event, { kind
   const { probing } = state
   if (probing?.at !== at) return
   state.probing = null
-  // Discard an overdue probe result. This daemon was probably frozen, so machines that did reply may look unreachable.
+  // Discard the kubelet probe's result if this daemon stalled or its mesh is down, as healthy machines would look dead.
   if (now >= at + PROBE_ROUND_MS || !state.mesh.up) return
   const { run, asked } = probing.request
   const unreachable = unanswered.filter((id) => !isHeardSince(state, id, at))

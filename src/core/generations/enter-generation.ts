@@ -107,8 +107,8 @@ export function giveConsent(step: Step, era: ClusterGeneration): void {
 function saveConsent(step: Step, era: ClusterGeneration): void {
   persist(step, { consent: era })
   const { state } = step
-  // Stop taking part in the cluster until the recovery completes. If the node is already stopped by a problem that the
-  // recovery does not fix, such as a moved disk, keep reporting that problem.
+  // Stop voting until `muster recover` completes. If the node is already stopped for an unrelated reason, such as a
+  // disk from another machine, keep reporting that reason.
   if (state.blocked === null || ENDS_WITH_GENERATION.has(state.blocked.code))
     state.blocked = leavingBlock(state)
 }
@@ -120,8 +120,8 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
   const left = generationOf(state)
   becomeIdle(step, 'a new era')
   const { voting, agentSecret } = durable
-  // `muster recover` may go back to a plan from before the last token rotation. Discard the secret of that rotation,
-  // because the next rotation reuses its number and this node would then not fetch the new secret.
+  // If `muster recover` undid a token rotation, discard the secret from that rotation. Otherwise this node would
+  // mistake it for the secret of the next rotation, which gets the same sequence number.
   const isLost = agentSecret !== null && agentSecret.generation > begun.first.plan.agentGeneration
   persist(step, {
     eras: [...durable.eras, era],
@@ -133,8 +133,8 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
     voting: { term: term(Math.max(voting.term, begun.first.term) + 1), vote: null, accepted: null },
   })
   Object.assign(state, startOfGeneration(now, begun))
-  // Clear the blocking problems that `muster recover` resolves. That includes this node's removal from the cluster,
-  // because the recovered plan may predate the removal.
+  // Let the node take part in the cluster again if `muster recover` has fixed what stopped it. That includes a removed
+  // node, because the recovered plan may still list it as a member.
   if (blocked !== null && (ENDS_WITH_GENERATION.has(blocked.code) || blocked.code === 'node.removed'))
     state.blocked = null
   blockIfRemoved(step)
@@ -144,8 +144,8 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
     index: begun.first.index,
     voters: begun.first.plan.voters.length,
   })
-  // Ask the peers whether this node has already voted in the recovered cluster. If it has, its disk was restored from
-  // an old copy and it must not vote again.
+  // Before voting after `muster recover`, ask the peers whether they hold votes that this node has forgotten. That
+  // would mean that its disk was restored from an old copy.
   beginRecall(step)
   beginReplication(step, begun.first.plan.voters[0] === state.id)
   renewRecord(step)

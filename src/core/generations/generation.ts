@@ -148,7 +148,7 @@ function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: Generati
   }
 }
 
-/** Releases the disruption lock for `muster recover`, unless a surviving server holds it to create the datastore. */
+/** Clears the disruption lock during disaster recovery, unless a surviving server holds it to initialise etcd. */
 function withoutLock(plan: Plan, survivors: readonly NodeId[], { remains }: Plan['datastore']): Plan {
   const { act } = plan
   if (act?.kind === 'initialise' && remains === null && survivors.includes(act.node)) return plan

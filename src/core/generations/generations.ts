@@ -21,9 +21,7 @@ export interface NextGeneration {
 }
 
 export interface GenerationsState {
-  /**
-   * The recoveries (new cluster generations) that peers have announced, and that an operator must confirm on this node.
-   */
+  /** The disaster recoveries that peers have announced, and that wait for `muster recover` on this node. */
   readonly next: Map<Digest, NextGeneration>
   /** The peers in other cluster generations, with the times when each was first and last seen there. */
   readonly others: Map<NodeId, { readonly era: Digest; readonly since: Millis; readonly at: Millis }>

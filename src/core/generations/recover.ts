@@ -54,9 +54,7 @@ interface SurveyRequest {
 interface Draft {
   readonly era: ClusterGeneration
   readonly root: GenerationRoot
-  /**
-   * True if `muster recover` was run because no leader can be elected. A successful election then cancels the recovery.
-   */
+  /** True if this disaster recovery is needed because muster has no leader. It is cancelled if a leader is elected. */
   readonly isForPlan: boolean
 }
 
@@ -189,7 +187,7 @@ const nodeOf = (
  */
 function existingProposal(state: NodeState): GenerationProposal | null {
   const known = certifiedOf(state)?.index ?? 0
-  // Ignore unconfirmed proposals that are based on an older plan than this node's.
+  // Skip a proposed disaster recovery that starts from an outdated plan, unless it is already fully authorised.
   const all = [...state.eras.next.values()].filter(
     ({ era, proof }) => proof !== 'proposed' || era.start.base.index >= known,
   )
@@ -264,7 +262,7 @@ function propose(
     // List the servers whose data can rebuild the datastore, starting with the chosen one. If an operator aborts its
     // rebuild, the next server in the list takes over.
     sources: source === undefined ? [] : [source, ...sources.filter((id) => id !== source)],
-    // Skip every VPN address that any server has seen assigned. Agents are not consulted, because they are not trusted.
+    // Continue allocating mesh addresses after the highest one that any server knows of, so that none is reused.
     nextAddress: Math.max(...plan.voters.map((id) => replies.get(id)?.nextAddress ?? plan.nextAddress)),
     by,
     at: wallNow(step),
@@ -280,12 +278,12 @@ function propose(
   return proposalOf(root.id, era, 'new', uncommittedWarnings(plan, certified, replies))
 }
 
-/** The problems that stop a server from voting, but still let it take part in `muster recover`. */
+/** The problem codes that do not exclude a server from `muster recover`, although they keep it from voting. */
 const RECOVERABLE: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
 
 /**
- * Whether the datastore works with only the survivors. Uses etcd's own voter list, because etcd may have members that
- * the plan does not list.
+ * Whether etcd still works with only the servers that survive `muster recover`. This checks etcd's own member list,
+ * because the plan's list may be incomplete.
  */
 function datastoreSurvives(
   plan: Plan,
@@ -330,8 +328,8 @@ function recoverError(
       message: `this cluster has already been recovered ${GENERATIONS_MAX} times, which is the maximum`,
       hint: 'start a new cluster: `muster reset` on all machines',
     }
-  // Refuse if another server has a newer cluster state, because that server would reject a recovery from an older
-  // state. The claim comes without proof, so it is believed only from servers.
+  // Refuse to recover from this node's plan if another server has a newer one, because that server would reject the
+  // recovery. Agents are ignored, because the reported version cannot be verified.
   const ahead = [...replies].find(
     ([id, reply]) => maySurvive(plan, id) && isAfter(reply.plan, { term, index }),
   )
@@ -352,8 +350,7 @@ function recoverError(
       hint: 'run `muster status` to see which servers are unreachable; remove lost servers with `muster node remove`',
     }
   }
-  // Count a server in the `recalling` state as able to vote. That state is a brief startup check that the server's disk
-  // is not an old copy.
+  // A server that has just started (`recalling`) will be able to vote within seconds, so count it towards the quorum.
   const isAble = ({ blocked: why }: SurveyAnswer): boolean => why === null || why === 'recalling'
   const able = new Set([...replies].filter(([, reply]) => isAble(reply)).map(([id]) => id))
   if (voteOutcome(simpleConfig(plan.voters), able) !== 'won') return null
@@ -426,7 +423,7 @@ function proposalOf(
   }
 }
 
-// --- the confirmation ------------------------------------------------------------------------------------
+// --- handling the operator's confirmation of `muster recover` --------------------------------------------
 
 export function takeRecover(step: Step, given: Extract<Event, { kind: 'recover' }>): void {
   step.effects.push({ kind: 'answer', request: given.request, ...recover(step, given) })

@@ -16,7 +16,7 @@ export interface CloneState {
   provenAt: Millis | null
   /** Other nodes that appear to be running on two machines. */
   readonly others: Map<NodeId, OlderSession>
-  /** The addresses that an earlier daemon process with this node's key advertised, and when they were received. */
+  /** The addresses that this node advertised before it restarted. They are dialled to detect a cloned machine. */
   earlier: { readonly addresses: readonly string[]; readonly at: Millis } | null
 }
 
@@ -90,7 +90,8 @@ export function watchOtherRun(step: Step, { record }: SignedRecord, newer: Signe
   setBounded(others, record.id, rival, OTHERS_MAX)
   if (times < PROOF_RECORDS) return
   if (times === PROOF_RECORDS) log(step, 'warn', 'record.clone', { id: record.id, name: record.claim.name })
-  // Two machines share this ID. Send the newer one's gossip record to the older one, so that it can find its clone.
+  // Two machines use the same node key. Tell the one that started first the other's addresses, so that it can verify
+  // that it was cloned.
   send(step, record.id, { kind: 'records', records: [newer] })
 }
 

@@ -53,8 +53,8 @@ export interface GossipState extends RecordStore {
   /** Counts the restarts and endpoint changes of members, so that callers can tell when to reconfigure WireGuard. */
   moves: number
   /**
-   * The session ID of another daemon process that published a newer gossip record with this node's key. Once, that can
-   * be a leftover from before a restart. A second time proves that a clone of this node is running.
+   * The ID of another daemon process that has gossiped with this node's key. A single message may date from before a
+   * restart, but a second update from that process proves that this machine was cloned.
    */
   outbid: string | null
   /** When a new node was last discovered. Bootstrap waits `settleMs` from this time for further nodes. */
@@ -148,8 +148,8 @@ function renewalPeriod(step: Step): number {
 }
 
 /**
- * Returns the cluster size divided by `members`, rounded up. Intervals are multiplied by this factor, so that the total
- * gossip traffic stays bounded in large clusters.
+ * Returns the factor by which gossip is slowed down in a large cluster: the cluster size divided by `members`, rounded
+ * up.
  */
 export const workShare = ({ durable }: NodeState, members: number): number =>
   Math.max(1, Math.ceil((durable.certified?.plan.members.length ?? 0) / members))
@@ -169,15 +169,14 @@ export function handleConnected(step: Step, peer: NodeId): void {
   const { gossip, id, recall } = step.state
   const own = gossip.records.get(id)
   if (own !== undefined) {
-    // A starting server first asks the peer for the gossip record that this server published before its restart,
-    // because the new record will overwrite it. The server dials the addresses in the old record to detect a machine
-    // with the same node key.
+    // A restarted server asks the peer which addresses it had before, and only then announces its new addresses. If a
+    // machine with the same node key still answers at the old addresses, this server is a clone.
     if (recall.until !== null)
       send(step, peer, { kind: 'inventory', seqs: [], parts: [bucketOf(own.rank)], pull: false })
     send(step, peer, { kind: 'records', records: [own.signed] })
   }
-  // Compare gossip records with the newly connected peer. In larger networks only the side with the lower ID starts
-  // this, because the records nearly always differ and would otherwise be exchanged twice.
+  // Start a gossip exchange with the newly connected peer. In larger clusters only the node with the lower ID starts
+  // it, so that the same data is not exchanged twice.
   if (gossip.records.size < SHARED_WORK_FROM || id < peer) sendDigest(step, peer, true)
 }
 
@@ -303,7 +302,7 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
       log(step, 'info', 'node.found', { id, name: signed.record.claim.name })
     }
   }
-  // When a machine without a cluster appears, advertise this cluster promptly so that it does not form a second one.
+  // Announce this cluster promptly to a new or returning machine, before that machine forms a cluster of its own.
   const isBack = before === undefined || !isFresh(step.state, before, step.now)
   if (isBack && step.state.genesisId !== null && signed.record.genesis === null) {
     const share = workShare(step.state, SHARED_WORK_FROM)
@@ -318,8 +317,7 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   const known = before?.signed.record
   const isNewRun = known?.session !== signed.record.session
   const hasMoved = isNewRun || !sameItems(known.endpoints, signed.record.endpoints)
-  // If a member has restarted or changed its endpoints, increment `gossip.moves`, which triggers an update of the
-  // WireGuard configuration. Non-members are not WireGuard peers, so ignore them.
+  // Trigger an update of the WireGuard configuration if a cluster member has restarted or changed its endpoints.
   const plan = durable.certified?.plan
   if (hasMoved && plan !== undefined && memberOf(plan, id) !== undefined) gossip.moves += 1
   addToBucket(gossip, rank, signed)
@@ -328,8 +326,8 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
 }
 
 /**
- * Gossips with a peer whose key is now used by a new daemon process. If that process is a clone rather than a restart,
- * the original learns of the clone from this exchange.
+ * Checks whether a peer that seems to have restarted was in fact cloned, by gossiping with it. If the original machine
+ * is still running, it learns of its clone from this exchange.
  */
 function checkForClone(step: Step, id: NodeId): void {
   const { state } = step

@@ -8,7 +8,7 @@ import type { NodeState } from '../state.ts'
 
 export interface KnownRecord {
   readonly signed: SignedRecord
-  /** When this node first saw this sequence number, by its own clock. */
+  /** When this node first received this version of the peer's gossip record. */
   readonly advancedAt: Millis
   /** The hash that determines the order in which nodes propose a new cluster. It is cached for speed. */
   readonly rank: string

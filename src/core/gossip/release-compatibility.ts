@@ -18,8 +18,8 @@ const DISCOVERY_MESSAGES: ReadonlySet<Message['kind']> = new Set([
   'records',
   'genesis.pull',
   'genesis.share',
-  // `muster recover` sends `survey` to find the surviving servers. Answer it even if the sender's release is
-  // incompatible, or the recovery would treat this machine as lost.
+  // Answer the queries of `muster recover` even from an incompatible muster release. Otherwise the recovery would treat
+  // this machine as lost.
   'survey',
 ])
 

@@ -54,8 +54,8 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
     return
   }
   const decided = guardedCommandDecision(state, plan, act.attempt)
-  // A `muster run` process repeats its request to start if the daemon crashed after approving it but before replying.
-  // Give that process the same approval.
+  // If this `muster run` process was already allowed to start its command, allow it again. It repeats the request if
+  // the daemon crashed before replying.
   if (decided?.began === true && decided.process === asked.process) {
     answer(
       step,
@@ -179,7 +179,7 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
     return begun
   }
   if (asking !== null && now < asking.until) return null
-  // Release the disruption lock if the servers withhold their approval for too long, so that other operations can run.
+  // If the servers do not approve the `muster run` command in time, release the disruption lock for other operations.
   const isKeptWaiting = asking !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
   if (asking !== null)
     answerPending(
@@ -229,7 +229,7 @@ function signResult(step: Step, plan: Plan, { attempt, began }: GuardedCommandDe
   log(step, 'info', 'errand.over', { attempt, began })
 }
 
-// --- commands of `muster run --all` ------------------------------------------------------------------------
+// --- this machine's rollout step in `muster run --all` -----------------------------------------------------
 
 export function guardedCommandOrder(state: NodeState): GuardedCommandOrder | null {
   const plan = planOf(state)

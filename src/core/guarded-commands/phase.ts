@@ -14,7 +14,7 @@ export interface GuardedCommandState {
   wanted: { readonly attempt: number; readonly at: Millis } | null
   waitsSince: { readonly attempt: number; readonly at: Millis } | null
   over: number | null
-  /** When the command exited. Set only while a reboot that the command should have triggered is still pending. */
+  /** When the `muster run` command exited, if it should reboot the machine and the reboot has not happened yet. */
   ended: { readonly attempt: number; readonly at: Millis } | null
   wellSince: Millis | null
   verdict: { readonly attempt: number; readonly fault: string | null } | null
@@ -42,8 +42,8 @@ export function guardedCommandDecision(
 }
 
 /**
- * Whether to ask the servers to approve a waiting command. The request waits while a new OS image is selected for the
- * next boot, because a command that reboots would boot that image.
+ * Whether to ask the servers for permission to start a `muster run` command. False while a new OS image is selected for
+ * the next boot, because a command that reboots would then upgrade the OS by accident.
  */
 export const wantsGuardedCommandPermit = ({ errand, os }: NodeState, { attempt }: OwnLock): boolean =>
   errand.asking?.attempt === attempt && (os.facts?.armed ?? null) === null

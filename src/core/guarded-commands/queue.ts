@@ -50,8 +50,8 @@ function forgetStale({ lockQueue }: NodeState, now: Millis): void {
 }
 
 /**
- * Returns why a node's `muster run` command cannot start now, or null. This does not check whether another command is
- * queued ahead of it, or whether the node is the leader.
+ * Returns why a node's `muster run` command cannot start now, or null. The caller must also check that the command is
+ * first in the queue, and that the node is not the leader.
  */
 function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandError | null {
   const { state, now } = step
@@ -90,8 +90,8 @@ function queueError({ lockQueue }: NodeState, plan: Plan, node: NodeId): Guarded
 }
 
 /**
- * Describes the first queued command if it is waiting only for agents to finish their updates. The leader then starts
- * no further agent updates, so that a rollout cannot starve the command.
+ * Describes the next queued `muster run` command if nothing but running agent updates delays it. The leader then starts
+ * no further updates, so that a long rollout cannot starve the command.
  */
 export function guardedCommandDue(step: Step, plan: Plan): string | null {
   const { state, now } = step

@@ -64,6 +64,6 @@ export function withHeartbeat(
   return { ...settings, k3s: { ...k3s, ...stored } }
 }
 
-/** Returns the settings as the user wrote them, without the automatically chosen heartbeat interval. */
+/** Returns the cluster settings without etcd's heartbeat interval, which muster chooses automatically. */
 export const withoutHeartbeat = (settings: ClusterSettings): ClusterSettings =>
   withHeartbeat(settings, undefined)

@@ -4,7 +4,7 @@ import type { KubernetesSettings } from './settings.ts'
 export type ReleaseArchitecture = KubernetesSettings['artefacts'][number]['arch']
 
 export interface ReleaseSource {
-  /** The base URL, to which `VERSION/FILE` is appended. Null if the user has disabled these downloads. */
+  /** The URL from which k3s releases are downloaded, as `URL/VERSION/FILE`. Null if the user has disabled downloads. */
   readonly address: string | null
   readonly tested: {
     readonly version: string

@@ -16,11 +16,9 @@ const SINCE = {
   'etcd-arguments': { kind: 'k3s', minors: { 21: 7, 22: 4 } },
   /** The k3s releases whose `--embedded-registry` flag can mirror every registry (`"*"`). */
   registry: { kind: 'k3s', minors: { 26: 15, 27: 12, 28: 8, 29: 3 } },
-  /** Support for the k0s options that muster always sets: `spec.network.nodeLocalLoadBalancing` and etcd arguments. */
+  /** The oldest k0s release that muster supports. Older ones lack `nodeLocalLoadBalancing` or etcd arguments. */
   settings: { kind: 'k0s', minors: { 26: 0 } },
-  /**
-   * The k0s releases that accept arguments for kube-router, which by default assumes that all machines are on one LAN.
-   */
+  /** The k0s releases that let muster configure kube-router to send pod traffic over the mesh instead of the LAN. */
   'pods-on-mesh': { kind: 'k0s', minors: { 29: 1 } },
   /** The k0s releases that can use Traefik as the workers' load balancer. The default, Envoy, has no ARMv7 build. */
   'balancer-on-arm': { kind: 'k0s', minors: { 36: 1 } },
@@ -48,13 +46,11 @@ export function releasesWith(feature: ReleaseFeature, version: string | null): s
 }
 
 interface OwnEtcd {
-  /**
-   * For each Kubernetes minor version, the first release with etcd 3.5.26 or later, which can be upgraded to etcd 3.6.
-   */
+  /** For each minor version, the first k3s or k0s release whose etcd (3.5.26 or later) can be upgraded to etcd 3.6. */
   readonly fixed: Readonly<Record<number, readonly [patch: number, release: number]>>
-  /** The first release that may have etcd 3.6. All later minor versions have etcd 3.6. */
+  /** The first k3s or k0s release that may bundle etcd 3.6. All later minor versions bundle it. */
   readonly newer: readonly [minor: number, patch: number]
-  /** The release to install before upgrading to one with etcd 3.6. It bundles the last etcd 3.5. */
+  /** The k3s or k0s release to recommend as an intermediate step when upgrading from an old etcd 3.5 to etcd 3.6. */
   readonly between: string
 }
 

@@ -47,7 +47,7 @@ interface ReservedNames {
    */
   readonly flags: Reasons
   readonly variables: Reasons
-  /** Flags that users cannot pass through muster's configuration, mostly because a configuration key replaces them. */
+  /** The k3s or k0s flags that are rejected in configuration files, mostly because muster has a setting for them. */
   readonly keys: Reasons
 }
 
@@ -102,7 +102,7 @@ export const RESERVED: Readonly<Record<KubernetesKind, ReservedNames>> = {
     },
   },
   k0s: {
-    // The short flags are defined in pkg/config/cli.go of k0s.
+    // Maps the one-letter flags of k0s to their long names, as defined in its pkg/config/cli.go.
     letters: { c: 'config', l: 'logging', d: 'debug', v: 'verbose' },
     flags: {
       config: CONFIG('k0s'),
@@ -148,7 +148,7 @@ export interface ReservedWord {
   readonly why: string
 }
 
-/** Returns the flag's name, and `name=value` for each list item, such as `disable-components=control-api`. */
+/** Expands `--flag=a,b` to `flag`, `flag=a` and `flag=b`, so that a single value of a flag can be forbidden. */
 const withValues = ({ name, value }: Flag): { readonly name: string }[] => [
   { name },
   ...(value?.split(',') ?? []).map((one) => ({ name: `${name}=${one}` })),

@@ -117,7 +117,7 @@ const compared = new WeakMap<
 >()
 
 /**
- * Lists the local settings that differ from the cluster's. Values are omitted for brevity, except the version.
+ * Lists the Kubernetes settings in which this machine's configuration differs from the plan.
  * @param keyOf returns the configuration key of a setting such as `server.args`, or null to omit the setting
  */
 export function k3sDifferences(
@@ -174,7 +174,7 @@ export function withManifests(
   return manifests.length === 0 ? settings : { ...settings, manifests: [...manifests] }
 }
 
-/** Returns `settings` with the manifests of `source`. Manifests are cluster-wide, and change without a rollout. */
+/** Returns a copy of `settings` whose list of Kubernetes manifests is taken from `source`. */
 export const withSharedOf = (
   settings: KubernetesSettings,
   source: KubernetesSettings | null,

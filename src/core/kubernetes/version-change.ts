@@ -11,9 +11,9 @@ export interface Downgrade {
 }
 
 /**
- * Returns an error if the new settings may downgrade k3s or k0s. Removing the version from the settings can be a
- * downgrade too, because machines then return to their preinstalled binary.
- * @param running the versions that machines run, or may run
+ * Returns an error if the new settings may downgrade k3s or k0s. Unsetting the version counts too, because machines
+ * then return to their preinstalled binary, which may be older.
+ * @param running the k3s or k0s versions that the machines may currently be running
  */
 export function downgradeIn(current: Program, wanted: Program, running: readonly string[]): Downgrade | null {
   const { version, artefacts } = wanted

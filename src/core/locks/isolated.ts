@@ -36,8 +36,8 @@ export function tickIsolated({ state, now }: Step): void {
   const plan = planOf(state)
   if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_MS) os.selfRollbackAt = null
   const isOnTrial = plan !== null && os.facts?.trial != null
-  // While a new OS image is being test-booted, track how long this node has had no leader. A single server is always
-  // its own leader, so it never counts as cut off.
+  // During the trial boot of a new OS image, track how long this node has been without a leader. A long time suggests
+  // that the image has broken the network.
   os.leaderless = isOnTrial ? lasting(os.leaderless, replication.leader === null, now, ISOLATED_GAP_MS) : null
   if (isOnTrial) watchDatastoreLeader(state, plan, now)
   else os.datastoreLeaderless = null
@@ -54,8 +54,8 @@ export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis):
 }
 
 /**
- * Tracks how long a condition has been true. The timer resets if the condition is unknown (null) for longer than
- * `breakMs`.
+ * Tracks how long a condition has been continuously true. `isTrue` is null if the condition could not be checked. The
+ * time starts again from zero if two observations are more than `breakMs` apart.
  */
 function lasting(
   before: LastingCondition | null,
@@ -90,8 +90,8 @@ export const isIsolated = (state: NodeState, plan: Plan): boolean =>
 export function isDatastoreUnaffected(state: NodeState, plan: Plan): boolean {
   if (!isDatastoreInternal(plan) || isDowntimeAccepted(plan)) return true
   if (state.distribution.healthy) return canDatastoreSpare(state, plan, state.id)
-  // Require that the local etcd member has had no leader for a long time, and is known to have none right now. The
-  // elapsed time alone is not enough, because it keeps growing while etcd does not respond.
+  // Rebooting cannot harm etcd if the local member has long been without a leader. Also check its current state,
+  // because the recorded time includes periods in which etcd did not respond.
   return hasLasted(state.os.datastoreLeaderless) && isMemberLeaderless(state, plan) === true
 }
 

@@ -177,7 +177,7 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   const act = ownLock(state)
   const plan = planOf(state)
   const { asking } = state.acts
-  // Ignore an approval unless its disruption lock number (`attempt`) matches this node's pending request.
+  // Ignore a server's approval unless it is for the disruption lock that this node is currently asking to use.
   if (act === null || plan === null || asking?.attempt !== message.attempt) return
   // Silently ignore an approval that answers an earlier request or arrives too late.
   if (message.nonce !== asking.nonce || step.now >= asking.until) return

@@ -18,7 +18,7 @@ import type { NodeState } from '../state.ts'
 interface Downtime {
   /** When the member became unreachable (monotonic clock), shifted to exclude time that was not observed. */
   readonly since: Millis
-  /** The sequence number of the member's gossip record. A live node increments it every few minutes. */
+  /** The version of the unreachable member's gossip record. A higher version shows that it has been running since. */
   readonly seq: number
 }
 
@@ -67,8 +67,8 @@ export function trackDowntime(step: Step, plan: Plan): void {
     }
     const known = members.get(id)
     const seq = recordOf(state, id)?.seq ?? 0
-    // Restart a member's downtime from zero if it has sent anything since it became unreachable. The member may have
-    // been up briefly without being seen as alive, for example while this daemon was frozen.
+    // Reset the member's downtime if it has sent any message since it became unreachable. It was then up at least
+    // briefly, even if this node never listed it as alive.
     const isBroken = known === undefined || seq > known.seq || (heard.get(id) ?? known.since) > known.since
     if (isBroken) members.set(id, { since: now, seq })
   }

@@ -4,8 +4,8 @@ import { fromOldPlan } from '../old-formats/plan.ts'
 import { departedOf, type Plan } from '../plan/plan.ts'
 
 /**
- * A placeholder for a factory reset's ID, used if it is no longer known whether a node was removed for a factory reset.
- * Format level 15 records that only in the plan's history, which drops old entries.
+ * Means that it is unknown whether a machine was removed for a factory reset. At format level 15 only the cluster
+ * history records that, and old history entries are deleted.
  */
 export const MARK_FORGOTTEN = 'forgotten'
 

@@ -40,7 +40,7 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
 
 /**
  * Refuses to raise the format level while a new OS image is installed but not yet booted, because the muster release in
- * that image was checked only against the current level.
+ * that image may not support the new level.
  */
 function stagedError(state: NodeState, { os, members }: Plan): CommandAnswer | null {
   if (os === null || os.isBack || os.state === 'aborted') return null

@@ -109,8 +109,8 @@ function networkSecretOf(step: Step, plan: Plan): Uint8Array | null {
 }
 
 /**
- * Passes the rotated token's secret to the host layer. This also runs on a node that is blocked from the cluster, which
- * would otherwise keep accepting connections with the old token.
+ * Makes the daemon switch to the new network token after a token rotation. This also runs on a node that has stopped
+ * taking part in the cluster, which would otherwise keep accepting the old token.
  */
 export function passNetworkSecret(step: Step): void {
   const { state } = step

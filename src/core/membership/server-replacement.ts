@@ -41,7 +41,7 @@ import { downtimeMs, trackDowntime } from './downtime.ts'
 import { sealServerSecret } from './secrets.ts'
 
 export interface MembershipState {
-  /** The leader term that this state belongs to. The state is reset when the term changes. */
+  /** The Raft term in which the leader collected this membership state. The state is discarded in a new term. */
   term: Term
   checkAt: Millis
   /**
@@ -92,7 +92,7 @@ export function tickMembership(step: Step): void {
   const { plan } = certified
   watchDamaged(step, plan)
   watchDropped(step, plan)
-  // Wait until this leader has committed an entry in its own term, because only then does it know all earlier changes.
+  // A new Raft leader changes the membership only after its first commit, which proves that its plan is current.
   if (certified.term !== membership.term || isProposed(state, ({ kind }) => kind !== 'admit')) return
   if (handsOver(step, plan)) return
   if (plan.act === null) {
@@ -104,8 +104,8 @@ export function tickMembership(step: Step): void {
 }
 
 /**
- * Transfers leadership to a datastore member if etcd still lists servers that `muster recover` dropped. Only a leader
- * that is itself a datastore member can remove them.
+ * Transfers muster's leadership if this leader is not an etcd member, and etcd still lists servers that were lost
+ * before `muster recover`. The leader must be an etcd member to remove them.
  */
 function handsOver(step: Step, plan: Plan): boolean {
   const { state, now } = step
@@ -200,8 +200,8 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
 }
 
 /**
- * Returns the plan change for a server that the plan lists as an etcd member, but etcd does not. Returns `wait` at
- * first, because the member list that etcd reported may be outdated.
+ * Corrects the plan if it lists a server as an etcd member although etcd has removed that server. Returns `wait` until
+ * the mismatch has lasted long enough to rule out an outdated report from etcd.
  */
 function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | null {
   const [first] = state.membership.droppedSince
@@ -247,7 +247,7 @@ const servers = (plan: Plan): Member[] => plan.members.filter(({ role }) => role
 const target = (plan: Plan): number => serverTarget(plan.settings.servers, plan.members.length)
 const isMoreThanWanted = (plan: Plan): boolean => servers(plan).length > target(plan)
 
-/** Whether to promote another agent. To keep the server count odd, promotion starts only with two spare agents. */
+/** Whether to promote an agent to server. An odd number of servers grows only if two agents can be promoted. */
 function wantsAnother(plan: Plan, spares: number): boolean {
   const count = servers(plan).length
   return count < target(plan) && spares >= (count % 2 === 1 ? 2 : 1)
@@ -315,9 +315,9 @@ const isReady = (state: NodeState, id: NodeId, now: Millis): boolean =>
 // --- quorum checks ---------------------------------------------------------------------------------------
 
 /**
- * Returns why no agent can be promoted now, or null. The live voters must be a majority even after the promotion, in
- * case the new server fails immediately. A single server is exempt, because it commits a promotion only after the new
- * server has signed it.
+ * Returns why no agent can be promoted to server now, or null. The cluster must keep its quorum even if the new server
+ * fails immediately. A single-server cluster cannot meet that condition, so it instead commits the promotion only after
+ * the new server has signed it.
  */
 export function promotionError(state: NodeState, plan: Plan, now: Millis): string | null {
   const { length } = plan.voters
@@ -334,7 +334,7 @@ export const LEARNER_PENDING = 'another server is still joining the datastore'
 export function removalError(state: NodeState, plan: Plan, id: NodeId, now: Millis): string | null {
   if (plan.voters.every((voter) => voter === id)) return 'it is the only server'
   const few = lackOfVoters(state, plan, id, now)
-  // Check the quorum a second time using heartbeats, which reveal an unreachable server seconds earlier than Raft does.
+  // Also check that enough servers are still sending heartbeats, which reveals a failure seconds earlier than Raft.
   const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
   const shortfall = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
   if (shortfall !== null) return `without it only ${shortfall.well} of ${shortfall.all} servers answer`
@@ -386,8 +386,8 @@ function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
       propose(step, { kind: 'left', node: act.node, attempt: act.attempt })
     return
   }
-  // A server that is missing from etcd's member list may not have been removed: the list may be from before it joined.
-  // Trust the list only if it included the server earlier, or if enough time has passed for a fresh list to arrive.
+  // Confirm that etcd has removed the server. Its absence from etcd's member list proves that only if an earlier list
+  // included it, or if the list has had time to refresh. An old list may predate the server's join.
   const isKnown = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
   const isGone = state.heartbeats.view.datastore?.healthy === true && !isListed(state, nameOf(plan, act.node))
   if (isKnown && isGone) propose(step, { kind: 'datastore-left', node: act.node, attempt: act.attempt })
@@ -406,8 +406,8 @@ function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: Remov
 }
 
 /**
- * Whether to cancel the removal of a healthy server because the quorum now needs it (rule 6 of docs/protocol.md). This
- * happens if another server fails meanwhile, and the stuck removal would otherwise block that server's replacement.
+ * Whether to cancel the removal of a healthy server, because another server has failed and the quorum now needs it
+ * (rule 6 of docs/protocol.md). A removal that stayed pending would block the replacement of the failed server.
  */
 function shouldCancel(state: NodeState, plan: Plan, act: RemoveLock, removal: Removal, now: Millis): boolean {
   const { unsafeSince } = removal

@@ -18,7 +18,7 @@ export interface Disruption {
 export interface Veto {
   readonly message: string
   readonly hint: string
-  /** Set if it is unknown whether data would be lost. Only such a veto can be overridden, with `--allow-unchecked`. */
+  /** Set if muster could not check whether data would be lost. `--allow-unchecked` overrides only such a refusal. */
   readonly isUnknown?: true
 }
 

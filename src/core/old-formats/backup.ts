@@ -1,6 +1,6 @@
 /**
- * Reads and writes the settings in a backup of format level 15, chunk by chunk. The settings are stored in the gzip
- * comment: zero-terminated bytes after the header (RFC 1952, 2.3.1), which decompressors skip.
+ * Reads and writes the comment field of a gzip stream (RFC 1952, 2.3.1). Backups of format level 15 store the cluster
+ * settings in that field.
  */
 
 const HEADER_BYTES = 10
@@ -24,7 +24,7 @@ export function commentWriter(comment: Uint8Array): (chunk: Uint8Array) => Uint8
   }
 }
 
-/** Collects the gzip comment, if there is one, in `pieces`, and passes the stream through unchanged. */
+/** Returns a pass-through filter for a gzip stream, which copies the header's comment field into `pieces`. */
 export function commentReader(pieces: Uint8Array[], bytesMax: number): (chunk: Uint8Array) => Uint8Array[] {
   let isOver = false
   let at = 0

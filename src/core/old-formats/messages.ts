@@ -1,6 +1,6 @@
 /**
- * Converts messages to and from the format of 0.2.0, which rejects unknown keys. That release signals a recovery boot
- * with a problem code, and a damaged datastore with an otherwise impossible single non-voting member. @until 15
+ * Converts messages to and from the format of muster 0.2.0. That release has no fields for "running the recovery OS"
+ * and "etcd data is damaged", and encodes both as special values of other fields. @until 15
  */
 import { FIRST_LEVEL, upToLevel } from '../base/levels.ts'
 import type { Message } from '../protocol.ts'

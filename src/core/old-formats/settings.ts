@@ -84,8 +84,8 @@ export function toOldSettings({ readers, ...settings }: ClusterSettings): Cluste
 }
 
 /**
- * Returns the k3s settings with the `failover_after` value copied from `source`. Format level 15 stores that value in a
- * k3s environment variable, so differing values would look like a k3s change and cause a needless restart.
+ * Copies the `failover_after` setting from `source`, so that a change to it does not restart k3s. This is needed at
+ * format level 15, which stores the setting among the environment variables of k3s.
  */
 export const withOldFailoverOf = (k3s: KubernetesSettings, source: KubernetesSettings): KubernetesSettings =>
   failoverIn(k3s) === failoverIn(source) ? k3s : withVariable(k3s, FAILOVER, failoverIn(source))
@@ -99,8 +99,8 @@ export function withOldHeartbeat(settings: ClusterSettings, ms: number | undefin
 }
 
 /**
- * Returns the environment variables for k3s. They include an unused variable that 0.2.0 set, because a changed
- * environment would restart k3s on the servers.
+ * Returns the environment variables for k3s. MUSTER_ETCD_HEARTBEAT has no effect, but muster 0.2.0 set it, and removing
+ * it would restart k3s when muster is upgraded.
  */
 export const environmentOf = (k3s: KubernetesSettings, role: 'server' | 'agent'): Record<string, string> =>
   withVariable(k3s, HEARTBEAT, k3s.etcdHeartbeatMs)[role].env

@@ -31,13 +31,13 @@ import type { NodeState } from '../state.ts'
 import { healthError } from './machine-health.ts'
 
 export interface OsState {
-  /** Null if the machine has no A/B slots, or if the host layer has not reported them yet. */
+  /** The state of this machine's A/B OS slots. Null if it has none, or if they have not been read yet. */
   facts: OsFacts | null
   /** True once the host layer has confirmed that the machine has no A/B slots. */
   slotless: boolean
   trialSince: Millis | null
   wellSince: Millis | null
-  /** When this machine was last told to reboot during its maintenance window, and for which rollout step. */
+  /** When muster last requested this machine's reboot for an OS upgrade, and the ID of that rollout step. */
   goesDown: { readonly attempt: number; readonly at: Millis } | null
   /** How long this node has been without a leader. It is tracked only while a new OS image is being test-booted. */
   leaderless: LastingCondition | null
@@ -75,7 +75,7 @@ export type OsPhase =
    * The new image failed its trial boot. A server now needs the other servers' approval to reboot into the old image.
    */
   | 'failed'
-  /** The running OS image was rejected after its rollout was aborted. The next boot uses the previous image. */
+  /** The machine runs the OS image of an aborted rollout, and returns to its previous image at the next boot. */
   | 'disowned'
   | 'fallen'
   /** The machine runs the desired image, but has not been healthy for long enough yet. */
@@ -144,8 +144,8 @@ const hasServed = (state: NodeState): boolean =>
   state.os.facts?.trial == null || servingFailure(state) === null
 
 /**
- * Whether this machine's OS upgrade is cancelled, because the maintenance window has closed or the rollout was aborted.
- * The upgrade cannot be cancelled just after the machine was told to reboot.
+ * Whether to cancel this machine's OS upgrade, because the maintenance window has closed or the rollout was aborted.
+ * Returns false if a reboot was just requested, because the machine may already be shutting down.
  */
 function isCalledOff(
   { os: { goesDown } }: NodeState,
@@ -154,8 +154,8 @@ function isCalledOff(
   attempt: number,
   now: Millis,
 ): boolean {
-  // `isOpen` is false just after the daemon starts, even without a maintenance window. Ignore it if no window is
-  // configured, or a daemon restart would cancel the upgrade.
+  // Check the maintenance window only if one is configured. A daemon that has just started always reports the window as
+  // closed, which would otherwise cancel the upgrade.
   const isOutOfHours = policy.window !== null && !isOpen
   if (!isOutOfHours && state !== 'aborted') return false
   return goesDown?.attempt !== attempt || now - goesDown.at >= REBOOT_PERMIT_MS
@@ -183,8 +183,8 @@ function reachesMajority(state: NodeState): boolean {
 }
 
 /**
- * Returns why the OS image in its trial boot must be rolled back, or null. An image that is left over from a cancelled
- * upgrade gets no time to become healthy.
+ * Returns why the OS image that is being test-booted must be rolled back, or null. An unhealthy image normally gets a
+ * grace period, but not if it belongs to an earlier, cancelled upgrade.
  */
 export function trialError(state: NodeState, plan: Plan, now: Millis): string | null {
   const { facts, wellSince, trialSince } = state.os
@@ -219,8 +219,8 @@ export const isLeftover = (
 const isByPowerCut = ({ isOrdered }: OsFacts, { os }: Plan): boolean => os?.state === 'aborted' && !isOrdered
 
 /**
- * Whether the plan says that this node has completed an OS rollback, although it still runs the image that it should
- * have left. That image must not become the boot default, or the node could not return to the previous image.
+ * Whether this node still runs an OS image that the plan lists as rolled back on this node. That image must not become
+ * the boot default, or the node could not return to its previous image.
  */
 const isWithdrawn = ({ id }: NodeState, { os }: Plan, { booted }: OsFacts): boolean =>
   os?.isBack === true && os.moved.includes(id) && isImageOf(os.target, booted.digest)

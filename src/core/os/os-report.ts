@@ -21,8 +21,8 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
     fetched,
     open: isOpen,
     trial,
-    // Report the machine as unhealthy while it runs an OS image that it has rejected (`isLeaving`). Otherwise the
-    // leader would expect it to keep the image, and would not schedule the reboot into the previous one.
+    // Once a new OS image has failed its trial boot, always report the machine as unhealthy. The leader schedules the
+    // reboot into the previous image only for an unhealthy machine.
     healthy: isSteady(state, now) && !facts.isLeaving,
     fallback: fallback === null ? null : { ...fallback, reason: fallback.reason.slice(0, 400) },
     problem: problem?.slice(0, 400) ?? null,

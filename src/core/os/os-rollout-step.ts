@@ -25,8 +25,8 @@ import { orderUnplanned, trialEnd } from './os-unplanned.ts'
 export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
   const { os } = state
   const plan = planOf(state)
-  // If the daemon starts and finds an OS rollback in progress, assume that the machine is about to reboot. This keeps
-  // it from approving another server's reboot at the same time.
+  // If the daemon restarts in the middle of an OS rollback, this machine may reboot at any moment. Record that, so that
+  // it does not allow another server to reboot at the same time.
   if (
     os.facts === null &&
     facts?.isLeaving === true &&
@@ -81,7 +81,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
       if (!isGranted(state, 'reboot')) return { kind: 'wait' }
       if (facts.isOpen) state.os.goesDown = { attempt, at: now }
       return { kind: 'reboot', attempt }
-    // The OS upgrade is cancelled. Both `rest` and `stage` uncordon the node and keep the new image from booting.
+    // The OS upgrade was cancelled or postponed, so uncordon the node and keep the new image from booting.
     case 'called-off':
     case 'declined':
       return { kind: os.state === 'aborted' ? 'rest' : 'stage' }
@@ -141,8 +141,8 @@ function isGranted(state: NodeState, step: LockStep): boolean {
   if (state.shutdown === 'going') return false
   const act = ownLock(state)
   if (act?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
-  // Check that the servers have approved this disruption lock. There is no need to check which operation they approved
-  // (drain, reboot or rollback), because permits.ts discards an approval when the operation changes.
+  // A server needs the other servers' approval. A stored approval is always for the current operation (drain, reboot or
+  // rollback), because it is discarded when the operation changes.
   return state.acts.permitted === act.attempt
 }
 

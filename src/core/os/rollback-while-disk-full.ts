@@ -22,9 +22,9 @@ import { osPhase } from './os-phase.ts'
 import { takeOsFacts } from './os-rollout-step.ts'
 
 /**
- * Returns the instruction to roll back the OS image while the disk is full, or null if no rollback is due.
+ * Decides whether to roll back a new OS image because the disk is full. Returns the rollback instruction, or null.
  * @param since when the disk first rejected a write
- * @param waiting the queued events, from which the latest OS, datastore and mesh reports are applied immediately
+ * @param waiting the events that have queued up since, which contain the latest state of the OS, etcd and the mesh
  */
 export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readonly Event[]): OsOrder | null {
   const { state, now } = step
@@ -40,15 +40,15 @@ export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readon
   const trial = state.os.facts?.trial ?? null
   if (plan === null || plan.os === null || trial === null || !mayGiveHostOrders(state)) return null
   watchDatastoreLeader(state, plan, now)
-  // Treat the machine as unhealthy when deciding whether its new OS image has failed. A daemon with a full disk cannot
-  // take part in the cluster, whatever the last health check said.
+  // The disk is full, so this node cannot take part in the cluster. Evaluate the new OS image as if the machine were
+  // unhealthy, even if its last health check passed.
   const unwell = { ...state, os: { ...state.os, wellSince: null } }
   if (now - since < ISOLATED_MS || osPhase(unwell, plan, now) !== 'failed') return null
   if (isServer(plan, state.id) && !isDatastoreUnaffected(state, plan)) return null
   // Record that this server is about to reboot, so that it does not allow another server to reboot at the same time.
   state.os.selfRollbackAt = now
-  // The desired state of the OS slots is normally sent only if it differs from `lastOrders.os`. This rollback overrides
-  // that state, so clear the value to have the state sent again once the disk accepts writes.
+  // Clear the cached desired state of the OS slots, because this emergency rollback bypasses the cache. The normal
+  // desired state is then applied again once the disk accepts writes.
   state.lastOrders.os = ''
   const { number, isBack, target, policy } = plan.os
   const reason = 'its time on trial is over, and the disk with muster’s state refuses writes'

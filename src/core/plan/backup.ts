@@ -30,8 +30,8 @@ export const isSameSet = (a: readonly Manifest[], b: readonly Manifest[]): boole
   a.every(({ name, sha256 }) => b.some((one) => one.name === name && one.sha256 === sha256))
 
 /**
- * Returns the settings to use after a restore is cancelled. Manifests from the backup are dropped, because they may not
- * match the remaining data, and k3s or k0s would then delete objects.
+ * Returns the cluster settings without the manifests that came from a backup whose restore was cancelled. Applying
+ * those manifests to the current data could make k3s or k0s delete Kubernetes objects.
  */
 export const settingsAfterCancelledRestore = ({ settings, datastore }: Plan): Plan['settings'] =>
   datastore.hasBackupManifests && settings.k3s !== null
@@ -78,7 +78,7 @@ export function backupError(plan: Plan, node: NodeId): { message: string; hint: 
 /** Returns the servers that have datastore data. During a rebuild, `members` is empty and `remains` lists them. */
 const havingData = ({ datastore: { remains, members } }: Plan): readonly NodeId[] => remains?.nodes ?? members
 
-/** Whether a restore may take the disruption lock: the lock is free, or is held for a datastore rebuild or join. */
+/** Whether restoring a backup may take the disruption lock. It may interrupt only an etcd rebuild or an etcd join. */
 export const isReplaceable = ({ act }: Plan): boolean => act === null || ['reset', 'join'].includes(act.kind)
 
 /** Returns the plan changes that start a restore. The caller must check {@link backupError} first. */

@@ -49,7 +49,7 @@ export type GuardedCommandResult = z.infer<typeof ranSchema>
 
 const causeKinds = [
   z.strictObject({ kind: z.literal('lead') }),
-  /** Sets a new cluster's format level. Also adds the settings that are too new to be stored in the genesis. */
+  /** Sets a new cluster's format level, and adds the settings for which the genesis has no fields. */
   z.strictObject({ kind: z.literal('level'), level: levelSchema, settings: clusterSettingsSchema }),
   z.strictObject({ kind: z.literal('admit'), record: signedRecordSchema }),
   z.strictObject({ kind: z.literal('initialise'), node: nodeIdSchema }),
@@ -79,18 +79,15 @@ const causeKinds = [
     records: z.array(signedRecordSchema).max(2),
     /** For a promotion: the servers' secret, encrypted for the new server. */
     sealed: sealedSecretSchema.nullable(),
-    /** The Kubernetes version in the servers' current OS image. Used only by the upgrade command. */
+    /** For `muster upgrade`: the Kubernetes version in the servers' OS image before the upgrade. */
     before: z.string().max(64).nullable(),
     /** For a token rotation: the servers' new secret, encrypted for each server. */
     rotated: z.array(sealedSecretSchema).max(16),
-    /**
-     * Makes a configuration change apply its manifests immediately, without a rollout. It is absent in configuration
-     * changes from muster 0.1.0.
-     */
+    /** If set, changed manifests take effect immediately instead of in a rollout. muster 0.1.0 did not set this. */
     manifestsAtOnce: z.literal(true).optional(),
   }),
   z.strictObject({ kind: z.literal('abort'), node: nodeIdSchema, attempt: countSchema }),
-  // Changes the etcd heartbeat interval (changes/etcd-heartbeat.ts).
+  // Adapts etcd's heartbeat interval to the latency between the servers (changes/etcd-heartbeat.ts).
   z.strictObject({ kind: z.literal('pace'), heartbeatMs: countSchema }),
   // Settings rollouts (changes/settings-rollout.ts). A `turn` is an agent's rollout step.
   z.strictObject({ kind: z.literal('upgrade'), node: nodeIdSchema }),
@@ -122,7 +119,7 @@ const causeKinds = [
   }),
   // The result of a `muster run` command (changes/guarded-command.ts).
   z.strictObject({ kind: z.literal('ran'), ran: ranSchema }),
-  // Rollouts of `muster run --all` (changes/command-rollout.ts). `errand` runs the command on one node.
+  // Lets one node run the command of `muster run --all` (changes/command-rollout.ts).
   z.strictObject({ kind: z.literal('errand'), node: nodeIdSchema }),
   z.strictObject({
     kind: z.literal('errand-halt'),

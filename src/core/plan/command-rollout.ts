@@ -53,9 +53,7 @@ export interface GuardedCommandOrder {
   readonly words: readonly string[]
   readonly reboots: boolean
   readonly drains: boolean
-  /**
-   * Identifies the command's process, or is null before the command starts. It starts at most once per disruption lock.
-   */
+  /** Identifies the process that runs the `muster run --all` command. Null if the command has not started yet. */
   readonly process: string | null
   /** The machine has rebooted since the command started. */
   readonly hasBooted: boolean

@@ -129,7 +129,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
   z.strictObject({
     verb: z.literal('rollout'),
     to: z.enum(['pause', 'resume', 'abort', 'rollback', 'limit']),
-    /** Targets the OS image rollout, even if another rollout is also in progress. */
+    /** Set by `--os`, to apply the `muster rollout` command to the OS rollout if several rollouts are in progress. */
     kind: z.literal('os').optional(),
     limits: limitsSchema.optional(),
     /** Rolls back the OS but keeps the current datastore, although the older Kubernetes may be unable to read it. */
@@ -158,7 +158,7 @@ export const orderedCommandSchema = z.strictObject({
   command: commandSchema,
   /** The node on which the command was issued. */
   origin: nodeIdSchema,
-  /** The plan index at the time the command was issued. */
+  /** The version of the plan when the command was issued. The command expires a fixed number of versions later. */
   index: countSchema,
   who: z.string().max(64),
   why: z.string().max(256).nullable(),
@@ -169,7 +169,7 @@ export type OrderedCommand = z.infer<typeof orderedCommandSchema>
 /** A command retried with the same key runs only once, on any server. Save the key before the first attempt. */
 export interface IdempotencyKey {
   readonly name: string
-  /** The index of the cluster state when the command was first sent. Retries reuse it to get the same command ID. */
+  /** The plan version when the command was first sent. It is part of the command's ID, so retries must reuse it. */
   readonly index: number
 }
 

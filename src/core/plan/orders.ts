@@ -83,7 +83,7 @@ export type DistributionOrder =
       readonly self: DatastoreMember
       readonly members: readonly DatastoreMember[]
       readonly clusterId: string | null
-      /** The names of the etcd members to remove, including voting members. Only muster's leader removes members. */
+      /** The names of the machines to remove from etcd's member list. Only muster's leader removes them. */
       readonly gone: readonly string[]
       /** The names of etcd learners to remove, because their join was aborted. */
       readonly evict: readonly string[]
@@ -91,7 +91,9 @@ export type DistributionOrder =
       readonly secret: Uint8Array
       /** When restoring a backup (action `reset`): the digest of the decrypted backup file on this disk. */
       readonly backup?: Digest
-      /** A longer heartbeat interval for distant servers. It applies from etcd's next start. */
+      /**
+       * etcd's heartbeat interval, if high latency requires more than the default. It applies when etcd next starts.
+       */
       readonly heartbeatMs?: number
     }
   | KubernetesOrder<'k3s'>
@@ -100,10 +102,10 @@ export type DistributionOrder =
 export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly kind: Kind
   readonly role: 'server' | 'agent'
-  /** What to do with the datastore, as described in {@link DistributionOrder}. Agents get only `run` or `stop`. */
+  /** Whether this machine creates, joins, runs, rebuilds or stops the datastore. Agents get only `run` or `stop`. */
   readonly action: 'initialise' | 'join' | 'run' | 'reset' | 'stop'
   readonly epoch: number
-  /** The attempt number (`epoch`) at which the datastore was first created. Join tokens are derived from it. */
+  /** Attempts to create the datastore are numbered, and this one succeeded. Join tokens are derived from the number. */
   readonly made: number
   readonly genesis: Digest
   readonly self: DatastoreMember
@@ -113,7 +115,7 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly servers: readonly DatastoreMember[]
   /** The cluster's virtual IP, which the server certificates must also list. */
   readonly address?: string
-  /** The names of all machines. Only the leader gets them, and only once the datastore has been restored or rebuilt. */
+  /** The names of all current machines, which the leader compares with the Nodes in a restored or rebuilt etcd. */
   readonly machines?: readonly string[]
   /** The SHA-256 of the server CA from `/cacerts`, which join tokens pin. */
   readonly clusterId: string | null
@@ -124,7 +126,7 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly secret: Uint8Array | null
   /** The 32-byte secret from which the agent token is derived. Null until this node knows it. */
   readonly agentSecret: Uint8Array | null
-  /** The old or new server secret during a token rotation. It is the fallback if k3s rejects `secret`. */
+  /** During a token rotation, the second server secret to try if k3s rejects the token derived from `secret`. */
   readonly otherSecret: Uint8Array | null
   readonly otherAgentSecret: Uint8Array | null
   /** Whether this machine must rotate the k3s tokens, replacing those derived from the previous secrets. */
@@ -136,8 +138,8 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   /** The version to run, or null to run whichever binary is installed. */
   readonly version: string | null
   /**
-   * The upcoming settings, whose binary and images are downloaded and verified while the old version still runs. Files
-   * that the current settings need are downloaded first.
+   * The Kubernetes settings that this machine will get next. Their binary and container images are downloaded in
+   * advance, once the files for the current settings are complete.
    */
   readonly prepare: { readonly revision: number; readonly settings: KubernetesSettings }
   /** The name of a datastore snapshot that the host layer must take, unless it is already on this disk. */
@@ -175,7 +177,7 @@ export interface DistributionFacts {
   }[]
   /** The settings revision with which k3s last started, as recorded on disk. */
   readonly revision: number | null
-  /** The settings revision whose files are on disk and verified. */
+  /** The revision of the settings whose k3s or k0s binary and container images have been downloaded and verified. */
   readonly prepared: number | null
   readonly snapshot: string | null
   /** The last committed Raft index of this etcd member. It is reported only while etcd has no quorum. */
@@ -215,7 +217,9 @@ export interface AddressOrder {
 
 export interface AddressFacts {
   readonly address: string | null
-  /** This machine is in the shared address's subnet, and no other host answers for the address. */
+  /**
+   * Whether this machine can take the cluster's virtual IP: it is in the same subnet, and no other host uses the IP.
+   */
   readonly canHold: boolean
   readonly isSet: boolean
   /** The sequence number of the last request to remove the virtual IP that this machine has carried out. */
@@ -237,6 +241,8 @@ export interface FailoverOrder {
 export interface LostMachine {
   readonly name: string
   readonly address: string
-  /** The host name, which identifies the holder of a Kubernetes lease. Null if another server shares the name. */
+  /**
+   * The failed machine's host name, used to release its Kubernetes Leases. Null if another server has the same name.
+   */
   readonly hostName: string | null
 }

@@ -99,7 +99,7 @@ export const osSchema = z.strictObject({
   /** The agents whose rollout step is in progress. */
   under: z.array(attemptSchema).max(64),
   failed: z.array(attemptSchema.extend({ reason: z.string().max(512) })).max(FAILED_MAX),
-  /** The datastore snapshot from before the rollout. `node` stores it, and is null until it has been taken. */
+  /** The etcd snapshot for undoing this OS rollout. Its `node` is the server that took it, or null until then. */
   snapshot: z
     .strictObject({
       name: z.string().min(1).max(64),
@@ -109,8 +109,8 @@ export const osSchema = z.strictObject({
     })
     .nullable(),
   /**
-   * Set if an OS rollback also restores the datastore from the snapshot that was taken before the rollout. `isBegun`
-   * becomes true when the restore starts, and the servers stop using the current data.
+   * Set if an OS rollback also restores the etcd snapshot from before the upgrade. `isBegun` is true once the restore
+   * has started.
    */
   restore: z
     .strictObject({ name: z.string().min(1).max(64), node: nodeIdSchema, isBegun: z.boolean() })
@@ -124,11 +124,11 @@ export const isImageOf = ({ images }: OsRelease, digest: string | null): boolean
 /** Identifies the OS content that a machine installed from a source that can change, such as a mutable tag. */
 export interface ImageOrigin {
   /**
-   * Identifies the repositories and CPU architecture that an OS image was installed from. Machines are expected to have
-   * identical images only if this value is equal.
+   * Identifies the repositories from which a machine installed its OS, and its CPU architecture. Machines with the same
+   * value should have received the same OS content.
    */
   readonly repositories: string
-  /** A fingerprint of the content, which is equal on machines that received the same image. */
+  /** A fingerprint of the installed OS content. It reveals if the repositories changed during a rollout. */
   readonly offer: string
 }
 
@@ -138,8 +138,8 @@ export const versionFrom = (version: string, { repositories, offer }: ImageOrigi
   `${version}${ORIGIN}${repositories} ${offer}`
 
 /**
- * Parses where a machine's OS image came from, and its content fingerprint. A machine appends both to its reported OS
- * version if the image source can change, such as a mutable tag. Returns null if nothing is appended.
+ * Parses the suffix of a machine's reported OS version, which identifies the image's source and content. Returns null
+ * if there is no suffix. Machines add it only for sources that can change, such as a mutable tag.
  */
 export function originIn({ version }: OsRelease, reported: string | null): ImageOrigin | null {
   const start = `${version ?? ''}${ORIGIN}`
@@ -149,8 +149,8 @@ export function originIn({ version }: OsRelease, reported: string | null): Image
 }
 
 /**
- * Whether a machine runs the desired OS image. During a rollback, any image except the rolled-back image is accepted,
- * provided that the machine reports its boot slot.
+ * Whether a machine has booted the OS image that a rollout installs. For a rollback, returns whether the machine is
+ * known to have booted any other image.
  */
 export function bootsWantedImage(
   { target, isBack }: Pick<OsRollout, 'target' | 'isBack'>,
@@ -169,7 +169,7 @@ export const isToRollBack = (
 export const osLeft = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
   plan.members.filter(({ id }) => !os.moved.includes(id)).map(({ id }) => id)
 
-/** Returns a node's current image rollout step: the disruption lock for a server, an `under` entry for an agent. */
+/** Returns the ID of a node's OS upgrade that is in progress, or null if the node is not being upgraded. */
 export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: number } | null {
   if (plan.os === null) return null
   const { act } = plan
@@ -178,8 +178,9 @@ export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: n
 }
 
 /**
- * Aborts an OS rollback whose planned datastore restore has become impossible, because the previous image may be unable
- * to read the current data. A rollback whose restore has already begun is left unchanged.
+ * Aborts an OS rollback that was going to restore an etcd snapshot, for use when that restore is no longer possible.
+ * Without the snapshot, the older Kubernetes may be unable to read etcd's data. Does nothing once the restore has
+ * begun.
  */
 export const withoutRestore = (os: OsRollout | null, reason: string): OsRollout | null =>
   os?.restore?.isBegun === false ? { ...os, state: 'aborted', reason, restore: null } : os
@@ -213,7 +214,7 @@ export interface OsFacts {
     readonly digest: string | null
     readonly version: string | null
   }
-  /** The number of the rollout whose OS image this machine has written to its inactive slot, or is already running. */
+  /** The ID of the OS rollout whose image is installed in one of this machine's slots, or null. */
   readonly staged: number | null
   readonly isReversible: boolean
   /** The data format levels that the muster binaries in the inactive OS slots support. Absent if unknown. */
@@ -222,10 +223,7 @@ export interface OsFacts {
   readonly fetched: { readonly bytes: number; readonly size: number } | null
   /** Whether the maintenance window is open, by this machine's clock. */
   readonly isOpen: boolean
-  /**
-   * The ID of this machine's OS upgrade attempt, once the node is drained and the new image is selected for the next
-   * boot.
-   */
+  /** The ID of the OS upgrade for which this machine is drained and ready to reboot, or null. */
   readonly drained: number | null
   /** The ID of the OS upgrade attempt whose image is selected for the next boot, or null if there is none. */
   readonly armed: number | null
@@ -247,7 +245,7 @@ export interface OsFacts {
 export const rebootResultSchema = z.strictObject({
   node: nodeIdSchema,
   attempt: countSchema,
-  /** The number of the rollout. */
+  /** The ID of the OS rollout for which the machine rebooted. */
   number: countSchema,
   /** The digest of the OS image that the machine runs after the reboot. */
   digest: imageIdSchema.nullable(),
@@ -271,7 +269,7 @@ export const osFactsSchema = z.object({
   healthy: z.boolean(),
   fallback: z.object({ attempt: countSchema, reason: z.string().max(400) }).nullable(),
   problem: z.string().max(400).nullable(),
-  /** The lock holder's signed reboot result, which is repeated until the plan records it. */
+  /** A server's signed result of its OS upgrade. It is resent until the leader releases the disruption lock. */
   landing: rebootResultSchema.nullable(),
   levels: slotLevelsSchema.optional(),
 })
@@ -284,7 +282,7 @@ export interface OsOrder {
   readonly window: string | null
   readonly step:
     | { readonly kind: 'wait' }
-    /** Download and verify the image, and write it to the inactive slot. Any cordon or pending trial boot is undone. */
+    /** Download, verify and install the OS image in the inactive slot. Leave it unselected and the node uncordoned. */
     | { readonly kind: 'stage' }
     /** Install nothing, and undo any preparation for an OS upgrade: uncordon the node and deselect the new image. */
     | { readonly kind: 'rest' }

@@ -13,7 +13,7 @@ import { HISTORY_MAX, historySchema, type Plan, planHashOf, planSchema } from '.
 export const planPatchSchema = z.object({
   baseIndex: countSchema,
   base: digestSchema,
-  /** All plan fields except the members and the history. They are always sent in full. */
+  /** The plan fields that are sent in full instead of as a diff: all except the members and the history. */
   rest: planSchema.omit({ members: true, history: true }),
   members: z.array(memberSchema).max(4_096),
   gone: z.array(nodeIdSchema).max(4_096),

@@ -47,7 +47,7 @@ export const stageSchema = z.enum([
   'leaving',
 ])
 
-/** The operations that a node performs only with the disruption lock and the approval of a majority of servers. */
+/** The operations that need the disruption lock. `upgrade` applies new settings, and `reset` rebuilds etcd. */
 export const ownLockKindSchema = z.enum(['initialise', 'join', 'upgrade', 'reboot', 'run', 'reset'])
 
 /**
@@ -113,7 +113,7 @@ const departedSchema = z.strictObject({
   generation: countSchema,
   /** The node that takes over this node's name once the removal is complete. */
   successor: nodeIdSchema.nullable(),
-  /** If another machine took over this removed node's name, that machine's previous name. It stays reserved. */
+  /** The name that this removed machine's replacement had before it was renamed. No new machine may take that name. */
   freed: z.string().max(63).nullable(),
   /** Set if the node was removed for a factory reset. */
   reset: resetMarkSchema.optional(),
@@ -126,7 +126,7 @@ const datastoreSchema = z.strictObject({
   /** Counts the attempts to initialise or rebuild the datastore. 0 before the first attempt. */
   epoch: countSchema,
   initialiser: nodeIdSchema.nullable(),
-  /** The number (`epoch`) of the attempt that created the datastore, or 0. `muster recover` does not change it. */
+  /** Attempts to create the datastore are numbered. This is the one that succeeded, or 0. Rebuilds do not change it. */
   made: countSchema,
   /** The datastore's own cluster ID, which is fixed within a cluster generation. */
   clusterId: z.string().max(64).nullable(),
@@ -140,7 +140,7 @@ const datastoreSchema = z.strictObject({
     .nullable(),
   /** The digest of the backup that is being restored (backup.ts). Absent at other times. */
   backup: digestSchema.optional(),
-  /** Set during a restore if the cluster's manifests were replaced with those of the backup. */
+  /** Set while a backup is restored, if the plan's manifests came from it. Cancelling the restore then drops them. */
   hasBackupManifests: z.literal(true).optional(),
 })
 
@@ -159,11 +159,11 @@ export const historySchema = z.strictObject({
 })
 
 export const planSchema = z.strictObject({
-  /** An unused field that is always 1. */
+  /** Always 1. The field is unused, but remains because it is part of the signed plan format. */
   rules: z.number().int().min(1).max(1_000),
   /** The format level (base/levels.ts). Absent at the lowest level. */
   level: levelSchema.max(LEVEL).optional(),
-  /** The previous data format level. An inactive OS slot may have a muster that supports only this level. */
+  /** The format level before the last `muster level raise`. The muster in a fallback OS slot may still need it. */
   raisedFrom: levelSchema.optional(),
   /** The ID of the cluster generation. A manual recovery starts a new generation. */
   era: digestSchema,
@@ -301,7 +301,7 @@ export function firstPlan(crypto: Crypto, genesis: Genesis, era: Digest): Certif
 }
 
 const membersById = new WeakMap<Plan['members'], ReadonlyMap<NodeId, Member>>()
-/** The member count from which lookups use a Map. For shorter lists, a linear search is as fast. */
+/** Member lists of at least this length are indexed in a Map. For shorter lists, a linear search is as fast. */
 const INDEXED_FROM = 16
 
 export function memberOf({ members }: Plan, id: NodeId): Member | undefined {
@@ -316,8 +316,8 @@ export function memberOf({ members }: Plan, id: NodeId): Member | undefined {
 export const departedOf = (plan: Plan, id: NodeId): DepartedMember | undefined =>
   plan.departed.find((left) => left.id === id)
 /**
- * Returns the revoked nodes that still know valid secrets. In a cluster that runs only etcd, that includes every
- * revoked server, because the servers' secret is never rotated there.
+ * Returns the revoked nodes whose copies of the cluster's secrets have not been invalidated by a token rotation. In a
+ * cluster with etcd but no Kubernetes, revoked servers always count, because their secret cannot be rotated.
  */
 export const revokedWithSecrets = (plan: Plan): DepartedMember[] =>
   plan.departed.filter(

@@ -45,7 +45,7 @@ export function revisionFor(plan: Plan, node: NodeId): Revision | null {
   return rollout.left.find(({ nodes }) => nodes.includes(node)) ?? rollout.before
 }
 
-/** Whether a node is assigned the newest settings. False for a server that is still applying them. */
+/** Whether a settings rollout has reached this node. A server counts only once it has finished its update. */
 export function hasMoved(plan: Plan, node: NodeId): boolean {
   const rollout = settingsUnderWay(plan)
   if (rollout === null || rollout.moved.includes(node) || rollout.under.includes(node)) return true
@@ -71,8 +71,8 @@ export function asksForDowntime(plan: Plan): string | null {
 }
 
 export function restartError({ settings, datastore: { members } }: Plan): string | null {
-  // With an external datastore, the Kubernetes API stays up while one of two servers restarts, so the error message
-  // must not claim that the API goes down.
+  // Choose the wording of the error. With two servers and an external datastore, restarting one server does not take
+  // the Kubernetes API down.
   const isOneLeft = settings.k3s?.external === true && members.length > 1
   const cost = isOneLeft ? 'only one is left while the other restarts' : 'the API is down while one restarts'
   return tooFewServers(members.length, cost)
@@ -109,7 +109,7 @@ export function kubernetesChangeError(
 const olderLayers = (plan: Plan, { left }: SettingsRollout): number =>
   left.filter(({ revision }) => revision !== revisionOf(plan)).length
 
-/** Records that these nodes may be running the newest settings, so that later rollouts take that into account. */
+/** Records that these nodes may already run the new Kubernetes settings, although their update was interrupted. */
 export function withNewest(plan: Plan, rollout: SettingsRollout, nodes: readonly NodeId[]): SettingsRollout {
   const target = newestSettings(plan)
   if (target === null) return rollout
@@ -124,7 +124,7 @@ export function isNewestInUse(plan: Plan): boolean {
   if (rollout === null) return true
   if (rollout.moved.length > 0 || rollout.under.length > 0 || plan.act !== null) return true
   if (rollout.left.some(({ revision }) => revision === rollout.number)) return true
-  // A server whose attempt to join etcd was aborted may also have started Kubernetes with the newest settings.
+  // A joining server gets the newest Kubernetes settings, and may have started with them even if its join failed.
   return plan.datastore.aborted.some((id) => isServer(plan, id))
 }
 

@@ -17,8 +17,8 @@ const isToFollow = (plan: Plan, id: NodeId): boolean =>
   plan.os?.restore?.isBegun === true && isServer(plan, id) && !plan.os.moved.includes(id)
 
 /**
- * Whether this server may reboot only while the datastore is healthy. A server that has yet to roll back its OS after a
- * datastore restore is exempt, because it can join the restored datastore only after that reboot.
+ * Whether etcd must be healthy before this server may reboot. The exception is an OS rollback that has restored an etcd
+ * snapshot: a server can join the restored etcd only after it has rebooted into its previous image.
  */
 export const needsHealthyDatastore = (plan: Plan, node: NodeId): boolean =>
   isThereDatastore(plan) && !isLeftBehind(plan, node)
@@ -29,14 +29,14 @@ export function isDistributionHeldBack({ id, os: { facts } }: NodeState, plan: P
   if (os.restore.isBegun) return isLeftBehind(plan, id)
   if (os.restore.node !== id) return false
   const rolloutStep = osRolloutStepOf(plan, id)
-  // Keep Kubernetes stopped if this server has already booted the previous OS image. The list of rolled-back machines
-  // (`moved`) may not show that, because repeating the rollback command clears the list.
+  // The etcd snapshot is not restored yet, so keep Kubernetes stopped if this server has already rolled back its OS.
+  // Check the booted image, because repeating the rollback command resets the progress recorded in the plan.
   if (rolloutStep === null && !os.moved.includes(id))
     return facts !== null && bootsWantedImage(os, facts.booted)
-  // Keep Kubernetes stopped if the OS image is older or unknown, because an older Kubernetes may not read the data.
+  // Until the etcd snapshot is restored, run Kubernetes only on the newer OS image, which can read the current data.
   if (facts === null || !isImageOf(os.target, facts.booted.digest)) return true
-  // Disable Kubernetes just before rebooting into the previous OS image. Otherwise that image's older Kubernetes would
-  // start at boot, on data that the newer version wrote.
+  // Disable Kubernetes just before rebooting into the previous OS image. Otherwise the older Kubernetes in that image
+  // would start at boot, before the etcd snapshot that it needs has been restored.
   return rolloutStep !== null && (facts.drained === rolloutStep.attempt || facts.trial !== null)
 }
 

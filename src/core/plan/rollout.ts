@@ -9,7 +9,7 @@ export const ROLLOUT_KINDS: readonly RolloutKind[] = ['settings', 'image', 'comm
 
 interface RolloutStep {
   readonly node: NodeId
-  /** The number with which `muster lock break` ends this rollout step, or 0 if the step has no number. */
+  /** The ID of this rollout step, which an operator can pass to `muster lock break`. 0 if the step has no ID. */
   readonly attempt: number
 }
 
@@ -27,7 +27,7 @@ export interface Rollout {
   /** The machines that are not updated yet, including those whose rollout step is in progress. */
   readonly left: readonly NodeId[]
   readonly moved: readonly NodeId[]
-  /** The machine that holds the disruption lock for this rollout: a server, or any machine that runs a command. */
+  /** The machine that currently holds the disruption lock for this rollout. Agents need it only for `muster run`. */
   readonly holder: NodeId | null
   /** The agents whose rollout step is in progress. */
   readonly under: readonly RolloutStep[]

@@ -18,7 +18,7 @@ const sizeClass = (claim: Claim): number =>
 /** Returns floor(log2(value)), or -1 for 0. Math.log2 may round differently on another JavaScript engine. */
 const binaryMagnitude = (value: number): number => 31 - Math.clz32(value)
 
-/** Chooses the servers of a new cluster. At least one node is eligible, because only such a node proposes a cluster. */
+/** Chooses the servers of a new cluster. The result is never empty, because the proposing node is always eligible. */
 export function chooseServers(
   ranked: readonly { readonly node: NodeId; readonly claim: Claim }[],
   target: ServerTarget,

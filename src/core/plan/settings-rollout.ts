@@ -7,7 +7,7 @@ const nodesSchema = z.array(nodeIdSchema).max(4_096)
 const revisionSchema = z.strictObject({ revision: countSchema, settings: kubernetesSettingsSchema })
 export type Revision = z.infer<typeof revisionSchema>
 
-/** The maximum number of unfinished earlier rollouts whose settings some nodes may still run. */
+/** How many interrupted settings rollouts the plan can track. Each may leave nodes on a different settings revision. */
 export const LEFT_MAX = 4
 
 export const settingsRolloutSchema = z.strictObject({

@@ -11,13 +11,16 @@ import type { Revision } from './settings-rollout.ts'
 
 export interface JoinSettings {
   readonly revision: Revision
-  /** The datastore members that accept a joining server with these settings. */
+  /**
+   * The existing servers through which a new server can join, because their k3s settings are compatible with its own.
+   */
   readonly through: readonly NodeId[]
 }
 
 /**
- * Returns the k3s settings for a server that joins during a settings rollout. They are the newest settings that match
- * an existing server, preferably a reachable one. Returns null if the rollout's target settings match all servers.
+ * Chooses the settings for a server that joins during a settings rollout, because k3s rejects a server whose settings
+ * differ. Picks the newest that match an existing server, preferably a reachable one. Null if all servers match the
+ * target.
  */
 export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => boolean): JoinSettings | null {
   const target = newestSettings(plan)

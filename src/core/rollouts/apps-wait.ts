@@ -30,14 +30,11 @@ export interface Lacking {
 export interface AppsWait {
   readonly number: number
   /**
-   * The apps that the rollout does not wait for, because they were already unready. The value `next` means that the
-   * list will be taken from the next app readiness query. Null if a new leader did not get the list from the previous
-   * leader.
+   * The apps that the rollout does not wait for, because they were not ready when it began or was resumed. `next` means
+   * that they have not been queried yet, and null that the list was lost when the leader changed.
    */
   excused: readonly string[] | 'next' | null
-  /**
-   * The state of the wait for apps between two machines' updates. Null during an update, or if the rollout is stopped.
-   */
+  /** Set while a running rollout is between two machines, where it waits for the apps to become ready again. */
   gap: {
     readonly moved: number
     readonly since: Millis
@@ -67,8 +64,8 @@ export function tickAppsWait(step: Step): void {
     else follow(step, rollout, plan.act === null && rollout.under.length === 0)
   }
   const awaited = ROLLOUT_KINDS.find((kind) => state.appsWaits.get(kind)?.gap?.short?.length)
-  // A rollout does not wait for apps that were already unready when it began. Send that list to the other nodes, or a
-  // new leader would wait up to five minutes for those apps.
+  // Tell the other nodes which apps were already broken when each rollout began. Otherwise a new leader would delay the
+  // rollout by up to five minutes, waiting for those apps.
   const excused = [...state.appsWaits].flatMap(
     ([kind, { number, excused: apps }]) => excusedAppsSchema.safeParse({ kind, number, apps }).data ?? [],
   )

@@ -23,8 +23,8 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
     return due
   }
   if (state !== 'running') return null
-  // Ignore running OS upgrades when choosing the machine that runs the command next. The command still waits for them,
-  // but it is then reported as pending, which keeps further OS upgrades from starting ahead of it.
+  // Choose the next machine for `muster run --all` as if no OS upgrades were running. The command still waits for the
+  // running upgrades, but it then counts as pending, so that no new upgrade starts ahead of it.
   const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
   const node = nextOf(step, free, commandRolloutStrategy(step, free, rollout))
   if (node === undefined) return null
@@ -46,7 +46,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
     under: [],
     unasked: [],
     patienceMs: plan.errand?.timeoutMs ?? 0,
-    // The machine evaluates the command's result itself, and reports it in a signed message.
+    // The leader need not detect errors in `muster run --all`, because each machine reports its own result.
     errorOf: () => null,
     endOf: () => null,
   }
@@ -55,8 +55,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
 function lackOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
   if (!isAlive(view.state, id, view.now)) return 'is unreachable, and follows once it is back'
   if (!isReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
-  // Ignore the disruption lock when checking why this machine cannot run the command. rollout-steps.ts already reports
-  // when a machine is waiting for that lock.
+  // Check the other preconditions as if the disruption lock were free. Waiting for the lock is reported elsewhere.
   const free = { ...plan, act: null }
   return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.message ?? null
 }

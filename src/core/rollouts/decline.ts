@@ -60,8 +60,8 @@ type TakesDown = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
 
 function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): act is TakesDown {
   if (state.blocked !== null || isRecalling(state)) return false
-  // A server may postpone its settings update only if it has not applied the new settings yet. After postponing, the
-  // plan lists the server as running the old settings, which must be true.
+  // A server may postpone its rollout step only while it still runs the old Kubernetes settings, because the plan will
+  // then list it as not updated.
   if (act.kind === 'upgrade') return state.distribution.revision === revisionFor(plan, state.id)?.revision
   return act.kind === 'reboot' && isBeforeReboot(osPhase(state, plan, now))
 }
@@ -69,7 +69,7 @@ function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): a
 const worksAsBefore = (state: NodeState, { kind }: TakesDown): boolean =>
   kind === 'upgrade' ? isDistributed(state) : state.os.wellSince !== null
 
-/** Whether the lock holder is waiting for the other servers' approval, or for a stopped rollout to resume. */
+/** Whether this server holds the disruption lock but cannot restart: it lacks approval, or the rollout is stopped. */
 function isKeptWaiting(state: NodeState, plan: Plan, act: TakesDown): boolean {
   const { asking, permitted } = state.acts
   if (permitted === act.attempt) return false

@@ -16,8 +16,8 @@ export function downgradeError(
   const reported = plan.members.flatMap(({ id }) =>
     isAlive(state, id, now) ? (factsOf(state, id)?.distribution?.version ?? []) : [],
   )
-  // Collect the Kubernetes versions that machines may be running. Leave out a target version that no machine has
-  // started, so that correcting a mistyped version does not count as a downgrade.
+  // Collect the configured Kubernetes versions that machines may be running. Skip the newest if no machine has started
+  // it, so that correcting a mistyped version does not count as a downgrade.
   const named = revisionsInUse(plan)
     .filter(({ revision }) => revision !== revisionOf(plan) || isNewestInUse(plan))
     .flatMap(({ settings }) => settings.version ?? [])

@@ -33,8 +33,8 @@ export function tickHeldLock(step: Step): void {
     acts.permitted = null
     return
   }
-  // A server needs the other servers' approval to apply new settings, and forgets that approval if its daemon restarts.
-  // If it already runs the new settings, let it report the result without a new approval.
+  // If this server already runs the new settings, report success without asking the other servers for approval again.
+  // The original approval is lost if the daemon restarts during the update.
   const isChanged = act.kind === 'upgrade' && runsNewest(plan, state.distribution)
   if ((isChanged || acts.permitted === act.attempt) && act.kind !== 'reboot' && act.kind !== 'run') {
     report(step, plan, act, act.kind)

@@ -26,15 +26,13 @@ import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { isAwaited, isReady, type NodeReport, nodeReport, type StateAt, stageText } from './node-reports.ts'
 import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
-/**
- * Starts the OS upgrade of the next machine. Always returns null, which tells priorities.ts that nothing has to wait.
- */
+/** Starts the OS upgrade of the next machine. Always returns null, because no other operation has a lower priority. */
 export function nextImage(step: Step, plan: Plan): null {
   const { os } = plan
   const rollout = rolloutOf(plan, 'image')
   if (os === null || rollout?.state !== 'running') return null
   const strategy = imageStrategy(step, plan, rollout)
-  // A rollback halts only if none of the remaining machines can roll back.
+  // An error on any waiting machine halts an OS upgrade. An OS rollback continues while some machine has no error.
   const canGo = (id: NodeId): boolean => osReportOf(step, plan, id)?.problem === null
   if (!(os.isBack && rollout.left.some(canGo)) && haltForUnprepared(step, plan, strategy)) return null
   const first = firstToRollBack(os)
@@ -86,9 +84,9 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
   const { isCanaryPassed, left } = rollout
   const hasFallen = (id: NodeId): number => Number(osReportOf(view, plan, id)?.fallback != null)
   const lacks = lacksFor(view, plan, os)
-  // Agents are upgraded after the servers. Leave out servers that are powered off, or the agents would wait for them.
+  // List the servers that must be upgraded before the agents. Skip powered-off servers, which would block the rollout.
   const servers = left.filter((id) => isServer(plan, id) && isServerPending(view, plan, os, id))
-  // Prefer agents as canaries, even those still downloading the image, because a failed agent costs less than a server.
+  // Try a new OS image on agents first, even if they are still downloading it. A broken agent cannot cost the quorum.
   const isCanary = (id: NodeId): boolean =>
     !isServer(plan, id) && (lacks(id) === null || isCanaryPending(view, plan, id))
   const areAgentsNext = isCanaryPassed ? servers.length === 0 : left.some(isCanary)
@@ -96,16 +94,16 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
   return {
     rollout,
     next: areAgentsNext ? 'agents' : 'servers',
-    // Machines whose last upgrade failed go last, so that a machine that always fails does not block the others.
+    // Put machines whose previous OS upgrade failed at the end, so that they cannot keep blocking the others.
     order: [...waiting].sort((a, b) => hasFallen(a) - hasFallen(b)),
     servers: firstToRollBack(os) === null ? servers : [],
     lacks,
     under: os.under.map(({ node }) => node),
-    // Also check whether waiting machines already run the new image, as after a fresh installation or a manual upgrade.
+    // Machines that the rollout has not reached may already run the new OS image, for example after a reinstall.
     unasked: waiting.filter((id) => plan.act?.node !== id),
     patienceMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
-    // A machine has failed as soon as its status shows that it fell back to the old image. Do not wait for its final
-    // result, which it sends only once it is healthy again.
+    // Count a fallback to the previous OS image as an error immediately. The machine reports the result of its upgrade
+    // only once it is healthy again, which may never happen.
     errorOf: (id) => {
       const reported = osReportOf(view, plan, id)
       const fallback = reported?.fallback ?? null
@@ -149,15 +147,14 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
   return (id) => {
     const reported = osReportOf(view, plan, id)
     if (reported === null) return 'has not reported which image it runs'
-    // Require a ready node only for an upgrade. A rollback must proceed, because the current image may be what is
-    // broken.
+    // An OS upgrade waits until the node is ready. An OS rollback does not, because it may be what repairs the node.
     if (!isBack && reported.trial === null && !isReady(view, plan, id))
       return `is not ready: ${stageText(view, plan, id)}`
     if (!reported.open)
       return policy.window === null
         ? 'has just started'
         : `waits for its maintenance window, ${policy.window}`
-    // Do not reboot a machine that is healthy in a trial boot, because it is about to make that OS image permanent.
+    // Do not reboot a healthy machine that is test-booting an OS image. It is about to make that image its default.
     if (reported.trial !== null && reported.healthy) return 'keeps the image that it has on trial'
     if (reported.trial === null && (reported.staged !== number || (isBack && bootsWantedImage(os, reported))))
       return 'is not prepared yet'
@@ -166,8 +163,8 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
 }
 
 /**
- * Returns the name of a live server that has rolled back its OS, but has not yet joined the datastore that was restored
- * from a snapshot. Servers that already failed to join are ignored.
+ * After an OS rollback has restored an etcd snapshot, returns the name of a rolled-back server that still has to join
+ * etcd. Servers that are unreachable or have already failed to join are ignored.
  */
 const joinerOf = ({ state, now }: StateAt, plan: Plan): string | undefined =>
   plan.os?.restore?.isBegun === true

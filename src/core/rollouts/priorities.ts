@@ -23,21 +23,22 @@ import { nextSettings } from './settings-rollout.ts'
 import { watchRollout } from './strategies.ts'
 
 /**
- * The leader's operations, most urgent first. They are tried in order until one returns a description of pending work.
+ * The operations that the leader can start, most urgent first. Each function describes its pending work, or returns
+ * null to let the next one run.
  */
 const PRIORITIES: readonly ((step: Step, plan: Plan) => string | null)[] = [
   // Tune the etcd heartbeat first, because changing it after etcd has started requires a restart.
   adaptEtcdHeartbeat,
-  // Create the datastore before the operations below, because they wait for a healthy node, which needs a datastore.
+  // Create etcd before any maintenance operation. Those wait for healthy nodes, and no node is healthy without etcd.
   beginDatastore,
-  // Replace failed servers before the operations below, because until then no server can join etcd or safely restart.
+  // Replace failed servers before joins and rollouts, because until then no server can join etcd or safely restart.
   serversChange,
   // Add missing servers to the datastore before taking any server down.
   proposeJoiner,
   // `muster run` commands come before rollouts, because an operator is waiting for them.
   guardedCommandDue,
   nextGuardedCommand,
-  // Roll out settings before OS images, because a new image may change the Kubernetes version that the settings assume.
+  // Settings rollouts come before OS rollouts, because a new OS image may contain a different Kubernetes version.
   nextSettings,
   nextImage,
 ]

@@ -1,6 +1,6 @@
 /**
- * Checks whether an OS rollback is safe. If the settings name no version, Kubernetes is part of the image, and an older
- * minor version may be unable to read what a newer version wrote.
+ * Checks whether an OS rollback is safe. If Kubernetes is part of the OS image, a rollback may downgrade it, and an
+ * older minor version may be unable to read the data in etcd.
  */
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { savedText } from '../os/os-problems.ts'
@@ -22,8 +22,8 @@ export function rollbackError(view: StateAt, plan: Plan): { message: string; hin
   if (os === null || former === null) return null
   const errors = servingVersions(view, plan).map((version) => stepError(version, former))
   const [error = null] = errors
-  // Allow the OS rollback if any server still runs a Kubernetes version that is compatible with the previous image.
-  // That server shows that the previous image can read the current data.
+  // Allow the OS rollback if some server still runs a Kubernetes version compatible with the previous OS image. That
+  // proves that the older Kubernetes can read the current data in etcd.
   if (error === null || errors.includes(null)) return null
   return {
     message: `the previous image may not be able to read the datastore: ${error}`,

@@ -24,10 +24,10 @@ export interface RolloutStrategy {
   readonly next: 'servers' | 'agents'
   /** The machines that are waiting for their rollout step, in order of preference. */
   readonly order: readonly NodeId[]
-  /** The servers that must be updated before the leader. */
+  /** The servers that the rollout still has to update. The leader updates itself only after all the others. */
   readonly servers: readonly NodeId[]
   readonly lacks: (id: NodeId) => string | null
-  /** The agents that are being updated, and that the leader should now check for success or failure. */
+  /** The agents whose rollout step is in progress, and whose outcome the leader is watching. */
   readonly under: readonly NodeId[]
   /** The machines that the rollout has not reached yet. Any that turn out to be up to date are marked as done. */
   readonly unasked: readonly NodeId[]
@@ -91,7 +91,7 @@ export function watchRolloutSteps(step: Step, plan: Plan, strategy: RolloutStrat
   const { holder } = rollout
   const { since } = step.state.rollouts[rollout.kind]
   for (const id of since.keys()) if (id !== holder && !under.includes(id)) since.delete(id)
-  // For the machine that holds the disruption lock, only detect failure here. lock-result.ts handles its success.
+  // Halt the rollout if the holder of the disruption lock has failed. On success, the holder releases the lock itself.
   if (holder !== null && haltIfFailed(step, plan, strategy, holder)) return true
   for (const id of [...under, ...unasked]) {
     const end = endOf(id)
@@ -130,7 +130,7 @@ function unfinishedText(view: StateAt, plan: Plan, id: NodeId): string {
   return `the command is still running, or the machine ${reboot}is not healthy`
 }
 
-/** Halts the rollout if a machine that is still waiting has a persistent error, such as a failed download. */
+/** Halts the rollout if a machine that is not updated yet has a persistent error, such as a failed download. */
 export const haltForUnprepared = (step: Step, plan: Plan, strategy: RolloutStrategy): boolean =>
   strategy.rollout.left.some((id) => haltIfFaulty(step, plan, strategy, id))
 

@@ -10,9 +10,8 @@ import { isSameOrder, type ServingOrder } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 /**
- * The default options for a machine's pod and network checks. `baselineMs` is the time limit for the checks that run
- * before a change. It must be below DECLINE_MS, the time after which a waiting `muster run` releases its disruption
- * lock.
+ * The default options for the pod and network checks around a machine's update. `baselineMs` limits the checks before
+ * the update. Keep it below DECLINE_MS, or `muster run` would give up its disruption lock while they run.
  */
 const DEFAULTS = { isTrial: false, revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
 const IMAGE_BASELINE_MS = 120_000
@@ -29,8 +28,8 @@ export function tickServingOrder({ state, effects }: Step): void {
 }
 
 /**
- * Schedules the pod checks before and after an OS upgrade. For a rollback they run only before the drain, to detect
- * whether the machine is already broken.
+ * Schedules the checks that this machine can run pods, before and after an OS upgrade. For an OS rollback, the checks
+ * run only beforehand, to detect whether the machine is already broken.
  */
 function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | null {
   const { os } = plan
@@ -48,8 +47,8 @@ function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | 
 }
 
 /**
- * Schedules the pod and network checks before and after a `muster run` command. If a rollout retries the command,
- * results are compared with those from before the first run, so that damage from the first run is still detected.
+ * Schedules the pod and network checks before and after a `muster run` command. A retry in a rollout reuses the
+ * original "before" results, so that damage from the first attempt is not accepted as normal.
  */
 function forCommand(state: NodeState, plan: Plan): ServingOrder | null {
   const act = ownLock(state)

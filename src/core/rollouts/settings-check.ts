@@ -26,8 +26,8 @@ const DOWNGRADE_HINT =
   'an older minor version may not be able to read the current datastore. Finish the upgrade instead: fix the error that `muster rollout status` shows, then run `muster rollout resume`. You can also try another patch release of the newer version'
 
 /**
- * Returns the version of the preinstalled binary if the new settings would switch back to that binary. Returns null
- * otherwise, or if no machine reports that version.
+ * If the new settings would switch the machines back to their preinstalled k3s or k0s binary, returns its version.
+ * Returns null otherwise, or if the version is unknown.
  */
 function preinstalledVersion(
   { state }: StateAt,
@@ -43,7 +43,7 @@ function preinstalledVersion(
   return versions[0] ?? null
 }
 
-/** Checks an upgrade against the versions that the nodes report, because the settings may name no version. */
+/** Checks that every node can safely go from the Kubernetes version that it actually runs to the `wanted` version. */
 function versionError({ state, now }: StateAt, plan: Plan, wanted: string): SettingsIssue | null {
   for (const { id, name } of plan.members) {
     const isHere = isAlive(state, id, now)
@@ -55,7 +55,7 @@ function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Sett
         hint: isStepBack(version, wanted) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT,
       }
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
-    // For an unreachable server, check the version in its settings, which it will run when it comes back.
+    // An unreachable server reports no Kubernetes version, so use the version that the plan assigns to it.
     const last = version ?? revisionFor(plan, id)?.settings.version ?? null
     const etcd = last === null ? null : etcdError(last, wanted)
     if (etcd !== null) return { message: `${name}: ${etcd}`, hint: SKIPPED_VERSION_HINT }
@@ -64,9 +64,9 @@ function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Sett
 }
 
 /**
- * Rejects changes to flags that k3s accepts only at bootstrap. A new pod CIDR causes a crash loop, and enabling
- * encryption gives each server its own key, which makes Secrets unreadable. A flag may be reverted to a value that a
- * node still uses. If a server is unhealthy, a flag may also be reverted to its original value.
+ * Rejects changes to k3s flags that are fixed at bootstrap. For example, a new pod CIDR causes a crash loop, and
+ * enabling encryption makes Secrets unreadable. Undoing such a change is allowed: a flag may return to a value that a
+ * node still uses, or to its initial value if a server is unhealthy.
  */
 function bootstrapError(
   { state }: StateAt,

@@ -25,8 +25,8 @@ export function strategyOf(view: StateAt, plan: Plan, kind: RolloutKind): Rollou
 export function watchRollout(step: Step, plan: Plan, kind: RolloutKind): boolean {
   const strategy = strategyOf(step, plan, kind)
   if (strategy !== null) return watchRolloutSteps(step, plan, strategy)
-  // No rollout of this kind is active, so reset its timeout timers. Skip this while the disruption lock is held,
-  // because the same timers measure how long a server has been failing to join etcd.
+  // This rollout is not active, so clear its per-machine timers. Keep them while the disruption lock is held: the
+  // holder may be joining etcd, and the timeout for a failing join uses the same timers.
   if (plan.act === null) forgetRolloutSteps(step.state.rollouts[kind])
   return false
 }

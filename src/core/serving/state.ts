@@ -7,15 +7,15 @@ import * as z from 'zod'
 import type { NodeState } from '../state.ts'
 
 export interface ServingOrder {
-  /** Identifies the upgrade, settings change or command. The check results from before it are stored under this key. */
+  /** The ID of the upgrade, settings change or command before and after which the machine's pod checks run. */
   readonly change: string
   readonly phase: 'before' | 'after'
   /**
-   * True for an OS upgrade, which starts only after the machine's pre-upgrade check results are saved to disk. Other
-   * changes start even if saving fails, so that a full disk cannot block a repair.
+   * True for an OS upgrade, which must wait until the results of the pre-upgrade health checks are saved to disk. Other
+   * updates proceed even if saving fails, so that a full disk cannot block a repair.
    */
   readonly isTrial: boolean
-  /** The revision of the Kubernetes settings to check. Check results for another revision are ignored. */
+  /** The revision of the Kubernetes settings that the pod checks test. Results for other revisions are ignored. */
   readonly revision: number
   /**
    * The time limit for the health checks that run before a machine is changed. The change then proceeds anyway, because
@@ -38,7 +38,7 @@ export type ServingEvent =
   | { readonly kind: 'serving.baseline'; readonly change: string }
   | { readonly kind: 'serving.result'; readonly order: ServingOrder; readonly result: ServingResult }
   /**
-   * The result of the periodic check that the Ingress answers through this server. `failure` is null unless it failed.
+   * The result of periodically probing the Ingress on this server. `failure` is the error, or null if there is none.
    */
   | { readonly kind: 'serving.entry-point'; readonly failure: string | null }
 

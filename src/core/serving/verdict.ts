@@ -52,9 +52,8 @@ export const outcomeBefore = (baseline: Baseline | null, check: Check): Outcome 
   baseline?.outcomes[check] ?? unknown('no baseline was recorded')
 
 /**
- * Compares a machine's check results after a change with those from before it. A check that already failed before is
- * skipped. A check without an earlier result must pass.
- * @param optional the checks that are reported as unknown, not as failed, if they have no earlier result
+ * Compares a machine's pod and network checks before and after an update, and ignores checks that already failed
+ * before. A check that has no earlier result must pass, unless it is listed in `optional`.
  */
 export const compare = (
   baseline: Baseline | null,

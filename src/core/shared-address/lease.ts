@@ -39,7 +39,7 @@ const isMajority = (state: NodeState, ids: ReadonlySet<NodeId>): boolean =>
 
 /** The lowest priority for holding the virtual IP, for a server that is about to go down. */
 const GOES_DOWN = 0
-/** The medium priority for holding the virtual IP, for an unhealthy server whose apps may still respond. */
+/** The priority of a running but unhealthy server in the election for the virtual IP. Its apps may still respond. */
 const IS_UP = 1
 const IS_HEALTHY = 2
 type Fitness = MessageOf<'address.ask'>['fitness']
@@ -50,7 +50,7 @@ interface AddressPromise {
   readonly run: string
   readonly asked: number
   readonly fitness: Fitness
-  /** Since when the server that requests the virtual IP has reported the same health. */
+  /** When the server for which the virtual IP is reserved first reported its current health (`fitness`). */
   readonly since: Millis
 }
 
@@ -59,7 +59,7 @@ export interface AddressState {
   promise: AddressPromise | null
   voters: readonly string[]
   votersSince: Millis
-  /** For each server, when this node sent the latest virtual IP lease request that the server granted. */
+  /** The servers that granted this node the lease on the virtual IP, each with the time when it was last requested. */
   readonly granted: Map<NodeId, Millis>
   readonly taken: Set<NodeId>
   heldUntil: Millis | null
@@ -67,7 +67,7 @@ export interface AddressState {
   askedAt: Millis
   askedAs: Fitness
   void: Millis
-  /** The earliest time for the next request for the virtual IP's lease. Renewals are exempt. */
+  /** The earliest time at which this server may try again to acquire the virtual IP. It does not delay renewals. */
   askAt: Millis
   /**
    * The sequence number of the pending request to remove the virtual IP from this machine, or null if there is none.
@@ -187,8 +187,8 @@ const runOf = ({ session }: NodeState): string => session.slice(0, 16)
 /** Servers request the virtual IP one after another and this far apart, so that their requests rarely compete. */
 const STAGGER_MS = 200
 /**
- * The extra delay before requesting the virtual IP after its lease expires. Servers see the expiry at slightly
- * different times, and would refuse a request that comes too early.
+ * How long a server waits after another server's lease on the virtual IP expires, before it requests the IP. The lease
+ * expires at a slightly different time on each server, so an immediate request could be refused.
  */
 const SPREAD_MS = 50
 /** The delay before retrying a failed request for the virtual IP's lease. Up to the same amount of jitter is added. */
@@ -220,8 +220,8 @@ function ask(step: Step): void {
     // Only a minority granted the last request for the virtual IP, perhaps because another server asked at the same
     // time. Give those votes back, and retry after a random delay.
     if (own.granted.size > 0) {
-      // In the `as-is` state, the virtual IP may still be on the network interface from before a daemon restart. Remove
-      // the IP before letting another server take it.
+      // Just after a daemon restart, the virtual IP may still be on this machine's network interface. In that case,
+      // remove the IP before letting another server take it.
       if (own.order.hold === 'as-is') drop(step, 'too few servers answer')
       else release(step)
       own.askAt = after(step, RETRY_MS + jitter(state, RETRY_MS))
@@ -366,8 +366,8 @@ export function handleAddressRelease(
 ): void {
   const own = state.address
   const { promise } = own
-  // Ignore a release of the virtual IP unless it matches the current reservation. A delayed message could otherwise
-  // cancel a reservation that its sender made later.
+  // Ignore a message that releases the virtual IP unless it refers to the current lease. Otherwise a delayed message
+  // could cancel a newer lease of the same server.
   if (promise?.to !== from || promise.run !== run || promise.asked > asked || now >= promise.until) return
   own.promise = { ...promise, until: now }
   if (own.holder?.id === from) own.holder = null
@@ -380,13 +380,13 @@ function expire(step: Step): void {
     drop(step, 'the lease is over')
 }
 
-/** Detects by the wall clock that the lease expired during a suspend, which stops the monotonic clock. */
+/** Whether the lease on the virtual IP expired while the machine was suspended. Only the wall clock shows that. */
 const hasSlept = ({ address, wallOffsetMs }: NodeState, now: Millis): boolean =>
   address.heldUntil !== null && now + (wallOffsetMs - address.wallOffsetMs) >= address.heldUntil
 
 /**
- * For this long after a server held the virtual IP, a reply from that IP is not treated as an address conflict, because
- * the reply may come from that server.
+ * If some host already answers on the virtual IP, muster treats that as an address conflict. It does not for this long
+ * after one of its own servers held the IP, because that server may be the host that answers.
  */
 const RECENTLY_HELD_MS = 60_000
 
@@ -398,7 +398,7 @@ function giveOrder(step: Step, address: string | null): void {
   const { state, now } = step
   const own = state.address
   const { order } = own
-  // A single server holds the virtual IP without an expiry, so that the IP stays up while the daemon restarts.
+  // In a single-server cluster the virtual IP never expires, so that it stays up while the daemon restarts.
   const isAlone = votersOf(state).length === 1
   const held = own.heldUntil === null ? null : { until: isAlone ? NEVER : own.heldUntil }
   const isFresh =

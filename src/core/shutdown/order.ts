@@ -18,7 +18,9 @@ export const SHUTDOWN_MAX_MS = 3_600_000
 export const OVERDUE_MS = 60_000
 /** How long to wait for all machines after a shutdown. This allows for manual power-on and slow firmware. */
 export const RETURN_MS = 10 * 60_000
-/** How many shutdown requests can be merged. Each server's UPS client may send its own request. */
+/**
+ * The maximum number of request IDs stored for one cluster shutdown. In a power cut, each server may send a request.
+ */
 const IDS_MAX = 16
 
 export const stageSchema = z.enum(['announce', 'apps', 'agents', 'backup', 'servers', 'off'])
@@ -81,14 +83,14 @@ export function takeOrder(
   alive: readonly string[],
 ): ShutdownRecord | null {
   if (order.boot !== boot || now >= order.until) return record
-  // Adopt the sender's shutdown stage, but do not jump to the final stage (`off`). A server must first forward the
-  // shutdown request to the other machines, and only then power off.
+  // Catch up with the sender's progress in the cluster shutdown, but stop short of powering off. A server must first
+  // forward the shutdown request to the other machines.
   const stage = order.stage === 'off' ? 'servers' : order.stage
   const news = order.ids.filter((id) => record?.ids.includes(id) !== true)
   if (record?.phase !== 'going')
     return news.length === 0 ? record : { ...order, stage, phase: 'going', expected: alive, failure: null }
-  // Accept an earlier shutdown deadline only from a request that this machine has not seen yet. Servers forward
-  // requests to each other, and each hop loses a little time, so repeated copies would keep shortening the deadline.
+  // Only a new shutdown request may bring the power-off deadline forward. Each forwarded copy of a known request has a
+  // slightly earlier deadline, so accepting copies would keep shortening the time.
   const { until, timeoutMs } = news.length > 0 && order.until < record.until ? order : record
   return {
     ...record,
@@ -107,8 +109,8 @@ export function takeOrder(
 export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): ShutdownRecord {
   if (record.phase === 'over') return record
   if (record.boot !== boot) {
-    // A machine ignores shutdown requests whose IDs it has already seen. If a reboot interrupted the shutdown, forget
-    // those IDs, so that the machine still powers off when a server repeats the request.
+    // If the machine rebooted in the middle of a cluster shutdown, forget the IDs of the shutdown requests. Otherwise
+    // it would ignore a repeated request as a duplicate, and stay powered on.
     const ids = record.stage === 'off' ? record.ids : []
     return { ...record, ids, phase: 'returning', boot, until: now + RETURN_MS, failure: null }
   }

@@ -19,8 +19,8 @@ type RunAll = Extract<Command, { verb: 'run-all' }>
 
 export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): GuardedCommandError | null {
   const { errand, voters } = plan
-  // Only one `muster run --all` may be in progress. As an exception, repeating the same command restarts it on all
-  // machines, provided that no machine is executing it right now.
+  // Refuse a second `muster run --all` while one is unfinished. The user may restart the same command, though, as long
+  // as no machine is executing it.
   const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
   if (errand !== undefined && !isAgain)
     return {

@@ -75,8 +75,8 @@ export function applyCommand(
   proposed: Pick<Cause, 'by' | 'index'>,
   next: NextPlan,
 ): Plan | CommandRefusal {
-  // A command expires a fixed number of plan versions after it was issued. Use at least the version of the latest
-  // history entry as the current one, or a leader could replay an expired command by claiming an old version.
+  // Determine the current plan version, by which operator commands expire. Do not rely only on the version that the
+  // leader states, because a malicious leader could state an old one to replay an expired command.
   const at = Math.max(proposed.index, plan.history.at(-1)?.index ?? 0)
   const { ordered } = what
   const unauthorised = authorityError(crypto, plan, ordered)
@@ -403,8 +403,8 @@ function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal 
       'run `muster lock list` to see the current locks',
     )
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
-  // Breaking the disruption lock during a restore from backup normally cancels the restore. With k0s the restore stays
-  // planned and is retried, because older muster releases do that and all servers must compute the same plan.
+  // `muster lock break` cancels a running restore from backup, except with k0s, where the restore is retried. The
+  // exception matches older muster releases, because servers of all releases must compute the same plan.
   const isKept = plan.settings.distribution === 'k0s' && backupToTake(plan) !== null
   const isElsewhere = act.kind === 'reset' && snapshotToTake(plan) === null && !isKept
   const remains = isElsewhere ? otherSources(datastore.remains) : datastore.remains
@@ -416,7 +416,7 @@ function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal 
   return { changes, node: act.node, name: 'act-broken' }
 }
 
-/** Drops the failed server from the data sources for a datastore rebuild, unless it is the last source. */
+/** After a failed etcd rebuild, moves on to the next server that has a copy of the data, if there is one. */
 function otherSources(remains: Plan['datastore']['remains']): Plan['datastore']['remains'] {
   const others = remains?.nodes.slice(1) ?? []
   return remains === null || others.length === 0 ? remains : { ...remains, nodes: others }

@@ -64,7 +64,7 @@ export function restore(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   )
 }
 
-/** Abandons a snapshot restore, so that another server rebuilds the datastore from its own data. */
+/** Cancels the restore of an etcd snapshot. etcd is then rebuilt from another server's current data. */
 export function abandonSnapshot(plan: Plan): Pick<Plan, 'act' | 'datastore'> | null {
   const { datastore, act, os } = plan
   if (snapshotToTake(plan) === null || os === null || datastore.remains === null) return null

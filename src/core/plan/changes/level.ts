@@ -41,7 +41,7 @@ export function beginAtLevel(
   const isKnown = level > levelOf(plan) && level <= LEVEL && levelNeeded('settings', settings) <= level
   if (!isKnown || plan.level !== undefined || plan.commands.length > 0) return null
   const read = fromOldPlan(plan)
-  // The settings agreed at bootstrap take precedence over the leader's own configuration.
+  // Add only the settings that the plan lacks, so that the leader cannot override those agreed at bootstrap.
   return { ...read, level, settings: { ...settings, ...read.settings } }
 }
 

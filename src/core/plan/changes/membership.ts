@@ -77,8 +77,8 @@ const removalOf = (plan: Plan, node: NodeId, attempt: number): RemoveLock | null
 }
 
 /**
- * Records that a server was removed from etcd. If the removal was cancelled after etcd had applied it, it is still
- * recorded so that the server can rejoin, provided that no newer disruption lock has been granted.
+ * Records in the plan that etcd has removed a server. This is also accepted just after an operator cancelled the
+ * removal too late, because the server rejoins etcd only once the plan shows that it has left.
  */
 export function leaveDatastore(plan: Plan, node: NodeId, attempt: number, next: NextPlan): Plan | null {
   const { act, acts, datastore } = plan
@@ -135,8 +135,8 @@ export function removeMember(
   }
   const all = [...plan.departed, left]
   const spare = all.filter((one) => one.why !== 'revoked')
-  // Choose the former member to forget if the list is full. Avoid machines that were removed for a factory reset,
-  // because such a machine erases its data only after it finds itself in this list.
+  // If the list of removed machines is full, drop its oldest entry. Try to keep machines that were removed for a
+  // factory reset, because they erase their disks only after they see themselves in the list.
   const oldest = spare.find((one) => one.reset === undefined && one !== left) ?? spare[0]
   const forgotten = all.length > DEPARTED_MAX ? oldest : null
   if (forgotten === undefined) return null
@@ -149,7 +149,7 @@ export function removeMember(
     departed: all.filter((one) => one !== forgotten),
     secrets: plan.secrets.filter(({ node }) => node !== id),
     ...others,
-    // A removed server keeps running until it has left etcd, so the settings rollout must keep tracking it until then.
+    // Drop the removed machine from the settings rollout, unless it is still an etcd member and so keeps running.
     rollout: plan.datastore.members.includes(id) ? plan.rollout : others.rollout,
     os: after.os,
     ...(image !== null && storeRollout(after, resumedIfComplete(image))),
@@ -167,7 +167,7 @@ export const takenNames = (plan: Plan): Set<string> =>
     ...plan.departed.flatMap(({ freed }) => freed ?? []),
   ])
 
-/** Whether a member's name is a removed machine's name plus a suffix, which suggests that it is the same machine. */
+/** Whether a member has a name such as `pi-x7kq` only because the removed machine `left` was already called `pi`. */
 export const wantsNameOf = (
   { id, name }: Member,
   left: Pick<DepartedMember, 'name' | 'why' | 'successor'>,

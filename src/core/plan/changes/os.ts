@@ -89,8 +89,8 @@ export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout |
   const { target, before, snapshot, restore } = os
   const policy = { ...os.policy, canary: 0, snapshot: false }
   const back = { ...beginOs(plan, { target, policy }, before), isBack: true, before, snapshot }
-  // A repeated rollback must not restore the datastore again, because that would lose the writes since the first
-  // restore.
+  // If the operator repeats an OS rollback, do not restore the etcd snapshot again. That would lose all writes since
+  // the first restore.
   if (os.isBack && restore?.isBegun === true) return { ...back, restore }
   if (!withDatastore) return back
   if (snapshot?.node == null)
@@ -106,7 +106,7 @@ export function rebootServer(plan: Plan, node: NodeId, by: NodeId, next: NextPla
   const { os } = plan
   if (os?.state !== 'running' || plan.act !== null || settingsUnderWay(plan)?.state === 'running') return null
   if (!isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
-  // The leader must transfer leadership before it reboots (guarded-command.ts).
+  // The leader (`by`) may not reboot itself. It must first transfer leadership, unless it is the only server.
   if (node === by && plan.voters.length > 1) return null
   if (downtimeError(plan, os.policy) !== null) return null
   if (!os.isCanaryPassed && os.under.length > 0) return null

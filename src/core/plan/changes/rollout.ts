@@ -16,11 +16,12 @@ const REASON_MAX = 512
 /** Halts a rollout after a failure, even if the rollout is paused. Machines that are being updated still finish. */
 export function halted(rollout: Rollout, node: NodeId, why: string): Rollout {
   const { kind, state } = rollout
-  // A halted OS rollout keeps its first failure reason. Other rollouts overwrite the reason, as older releases do.
+  // Leave an aborted rollout unchanged. An OS rollout that is already halted keeps its first error, whereas other
+  // rollouts record the latest error, as in older muster releases.
   if (state === 'aborted' || (kind === 'image' && state === 'halted')) return rollout
   const reason = why.slice(0, REASON_MAX)
-  // Record the machine as failed, except in an OS rollout. An OS rollout's `failed` list is only for machines that fell
-  // back to their previous image.
+  // Record the machine as failed. OS rollouts skip this, because they list a machine as failed only after it has fallen
+  // back to its previous image.
   const failed = kind === 'image' ? rollout.failed : [{ node, attempt: 0, reason }]
   return { ...rollout, state: 'halted', reason, failed }
 }
@@ -32,7 +33,7 @@ export const paused = (rollout: Rollout): Rollout | null =>
 export function resumed(rollout: Rollout): Rollout | null {
   const { state, canary, moved } = rollout
   if (state !== 'paused' && state !== 'halted') return null
-  // If all canaries have been updated, resuming counts as approving them.
+  // A rollout pauses after its canary machines. Resuming it at that point lets it continue with all other machines.
   const isCanaryPassed = rollout.isCanaryPassed || moved.length >= canary
   return { ...rollout, state: 'running', reason: null, failed: [], isCanaryPassed }
 }
@@ -45,8 +46,8 @@ const withoutRolloutStep = (rollout: Rollout, node: NodeId): Rollout => ({
 
 export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
   const { kind, moved, left, failed } = rollout
-  // Deduplicate the list of updated machines only for OS rollouts. Older releases allow duplicates in settings
-  // rollouts, and all servers must compute the same state.
+  // In an OS rollout, do not list a machine as updated twice. Other rollouts must keep such duplicates, because older
+  // muster releases do, and all servers must compute the same plan.
   const isNamed = kind === 'image' && moved.includes(node)
   return afterCanaries(
     plan,
@@ -59,7 +60,7 @@ export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
   )
 }
 
-/** Resumes a halted OS rollout automatically if all machines are updated and none has failed. */
+/** Clears the `halted` state of an OS rollout once every machine has the new image and none is listed as failed. */
 export const resumedIfComplete = (rollout: Rollout): Rollout =>
   rollout.kind === 'image' &&
   rollout.state === 'halted' &&
@@ -102,7 +103,6 @@ export function haltRollout(plan: Plan, kind: RolloutKind, halt: Halt, next: Nex
   const { node, number, reason } = halt
   const rollout = rolloutOf(plan, kind)
   if (rollout?.number !== number || rollout.state !== 'running') return null
-  // Prefix the reason with the machine's name in OS rollouts. Other rollouts use the reason unchanged.
   const why = kind === 'image' ? `${nameOf(plan, node)}: ${reason}` : reason
   return next(storeRollout(plan, halted(rollout, node, why)), node)
 }
@@ -115,7 +115,7 @@ export function endRollout(plan: Plan, kind: RolloutKind, number: number, next: 
 
 // --- ending a rollout step without the lock holder's result ------------------------------------------------
 
-/** Halts the rollout, if any, whose disruption lock is being forcibly released. */
+/** Halts a rollout if one of its machines holds the disruption lock. Call this when the lock is forcibly released. */
 export function haltedWithoutLock(plan: Plan, why: string): ReturnType<typeof storeRollout> {
   const { act } = plan
   const rollout = ROLLOUT_KINDS.map((kind) => rolloutOf(plan, kind)).find(

@@ -51,7 +51,7 @@ function begin(plan: Plan, target: Revision, change: KubernetesChange, rotates: 
     snapshot: null,
   }
   const changed = { settings: { ...plan.settings, k3s: settings } }
-  // There is no datastore yet, so every node starts with these settings and needs no rollout step.
+  // The cluster's datastore has not been created yet, so the new Kubernetes settings need no rolling restart.
   if (plan.datastore.clusterId === null) return { ...changed, rollout }
   const held = plan.act?.kind === 'upgrade' ? plan.act : null
   const acts = held === null ? plan.acts : plan.acts + 1
@@ -95,7 +95,7 @@ export function movedBy(rollout: SettingsRollout | null, node: NodeId): Settings
   return { ...rollout, moved: [...rollout.moved, node] }
 }
 
-/** Marks the rollout's datastore snapshot as taken. The first server takes the snapshot before it is updated. */
+/** Records that the etcd snapshot that precedes a settings rollout has been taken. */
 export const withSnapshot = (rollout: SettingsRollout | null): SettingsRollout | null =>
   rollout === null || rollout.snapshot === null
     ? rollout

@@ -95,8 +95,8 @@ function abort(plan: Plan, rollout: Rollout): Partial<Plan> | CommandRefusal {
   if (rollout.state === 'aborted') return refuse('the rollout was already aborted')
   const aborted = { ...rollout, state: 'aborted', reason: null } as const
   if (rollout.kind !== 'image') return storeRollout(plan, aborted)
-  // Once an OS rollback has restored an etcd snapshot, it cannot be aborted until all servers have rolled back.
-  // It can be aborted while the snapshot is still being loaded, or a corrupt snapshot would block the cluster forever.
+  // Refuse to abort an OS rollback that has restored an etcd snapshot, until all servers have rolled back. Aborting
+  // during the restore itself is allowed, because a corrupt snapshot would otherwise block the cluster forever.
   const error = snapshotToTake(plan) === null ? restoreError(plan) : null
   if (error !== null) return refuse(error)
   const withoutRestore = { ...plan, os: plan.os && { ...plan.os, restore: null } }

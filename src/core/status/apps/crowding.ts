@@ -21,8 +21,8 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
   if (app.kind !== 'Deployment' || pods.some(({ isMovable }) => !isMovable)) return 'kept'
   const candidates = index.working.filter((node) => node.name !== machine && hasPlace(node, app))
   if (candidates.length === 0) return 'no-place'
-  // `came-back` means that muster evicted a pod to spread the app, but its replacement landed on the same machine. That
-  // failed attempt no longer counts if another suitable machine has become ready since.
+  // Check whether muster already evicted a pod to spread the app, and Kubernetes put it back on the same machine.
+  // Ignore that attempt if another suitable machine has become ready since.
   const isTried = pods.some(
     ({ notSpread, createdAt }) =>
       notSpread === 'came-back' && candidates.every(({ changedAt }) => changedAt <= createdAt),

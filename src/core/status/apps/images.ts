@@ -4,15 +4,15 @@ import type { AppPod, PodImage, Workload, WorkloadIndex } from './workloads.ts'
 
 /** A kubelet lists at most this many images in its Node status, largest first. */
 const LISTED_MAX = 50
-/** The maximum number of machines checked per app. This limits how many machines pre-pull the app's images. */
+/** How many other machines should have an app's container images in advance, so that they can take over the app. */
 const CANDIDATES_MAX = 5
 
 export interface MissingImage {
-  /** A pod that runs the image. */
+  /** A pod that uses the container image that `machine` lacks. */
   readonly pod: AppPod
   readonly image: PodImage
   readonly machine: string
-  /** False if the kubelet's image list may be truncated, so the machine may have the image after all. */
+  /** False if the machine may have the container image after all, because a kubelet reports only its largest images. */
   readonly isCertain: boolean
 }
 

@@ -22,7 +22,7 @@ const CONTROLLERS: readonly { readonly ofClass: RegExp; readonly ofImage: RegExp
 export interface Entrance {
   readonly className: string | null
   readonly ingresses: readonly AppIngress[]
-  /** Empty if no Ingress controller was found for the class. */
+  /** The Ingress controllers that serve this IngressClass. Empty if none was found. */
   readonly controllers: readonly Workload[]
   /** False if the IngressClass names a controller that muster does not recognise. */
   readonly isKnown: boolean
@@ -47,8 +47,8 @@ export function ingressGroupsOf(index: WorkloadIndex): Entrance[] {
   }
   return [...groupBy(ingresses, ({ className }) => [className ?? ''])].map(([name, own]) => {
     const matching = classesOf(name)
-    // If no IngressClass object matches, guess the controller from the class name. An empty name matches every
-    // controller.
+    // Find the Ingress controller from the IngressClass objects. If there are none, guess it from `ingressClassName`,
+    // and if that is unset too, accept any controller.
     const words = matching.length > 0 ? matching.map(({ controller }) => controller) : [name]
     const matchesClass = (ofClass: RegExp): boolean => words.some((word) => word === '' || ofClass.test(word))
     const backends = own.flatMap(({ namespace, routes }) =>

@@ -85,8 +85,8 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   const error = pod.machine === null ? null : machineError(pod.machine, index)
   if (error !== null) {
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
-    // A Deployment has already replaced a pod that is terminating on a failed machine. Give that pod the low-priority
-    // cause `left-behind`, so that the status shows why the replacement is not ready instead.
+    // A Deployment has already created a replacement for a terminating pod on a failed machine. Rank the old pod's
+    // problem low (`left-behind`), so that the status explains why the replacement is not ready.
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
   if (pod.isLeaving) return null
@@ -105,7 +105,7 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   return { cause: isYoung ? 'starting' : 'stuck', text: mount ?? 'it is starting' }
 }
 
-/** Describes what is wrong with a machine, as text that follows "which". Returns null for a working machine. */
+/** Returns a phrase such as "is unreachable" for a machine that cannot run pods, or null if the machine works. */
 function machineError(name: string, { unreachable, nodes }: WorkloadIndex): string | null {
   if (unreachable.has(name)) return 'is unreachable'
   const node = nodes.get(name)

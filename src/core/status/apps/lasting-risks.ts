@@ -12,14 +12,14 @@ import { fullName, groupBy, keyOf } from './workloads.ts'
 /** The delay before warning that all pods of an app are on one machine. It gives muster time to spread them. */
 const RISK_DELAY_MS = 10 * 60_000
 /**
- * The maximum number of warnings about apps that run on only one machine. They share a bounded list with real outages
- * and can stay open for years, so they may fill only half of that list.
+ * The maximum number of open warnings that an app runs on only one machine. These warnings are stored in the list of
+ * outages and can last for years, so they must leave room for real outages.
  */
 const RISKS_MAX = OUTAGES_MAX / 2
 
 export interface RiskState {
   readonly outages: readonly Outage[]
-  /** Since when each app has run on only one machine, for the apps that have not been reported yet. */
+  /** The apps that run on only one machine and have not caused a warning yet, with the time when each was noticed. */
   readonly untold: ReadonlyMap<string, number>
 }
 
@@ -31,8 +31,8 @@ export function watchRisks(
 ): RiskState {
   const at = new Date(wallMs).toISOString()
   const byKey = new Map(apps.map((app) => [keyOf(app), app]))
-  // The warning that an app runs on only one machine ends when the app is spread (`risk` is null), scaled to zero or
-  // deleted. An undefined `risk` means unknown, for example while the app is down, and keeps the warning.
+  // Whether to clear the warning that an app runs on only one machine: the app is now spread, scaled to zero or
+  // deleted. The warning stays while the app's placement is unknown, for example while the app is down.
   const isOver = (key: string): boolean => {
     const app = byKey.get(key)
     return app === undefined ? isWhole : app.risk === null || app.wanted === 0

@@ -21,8 +21,8 @@ import { fullName, keyOf } from './workloads.ts'
 /** How long an app must be down to count as an outage. This is longer than a failover or a pod restart. */
 export const DOWN_PATIENCE_MS = 60_000
 /**
- * The most downtime that is assumed, from pod timestamps, for an app that is first seen down. It is below the alert
- * delay (DOWN_PATIENCE_MS), so that a wrong clock on the pod's machine cannot trigger an alert immediately.
+ * When muster first sees that an app is down, it estimates the downtime so far from pod timestamps, up to this limit.
+ * The limit is below the alert delay, so that a wrong clock cannot trigger an alert immediately.
  */
 const UNSEEN_MAX_MS = 50_000
 /** How long an app must stay up to end its outage, because an app in a crash loop is briefly ready. */
@@ -47,24 +47,22 @@ export type Outage = z.infer<typeof outageSchema>
 export interface OutageState {
   readonly outages: readonly Outage[]
   /**
-   * The apps that are down but not reported yet. The alert delay counts from `unexcusedSince`, which is reset during
-   * app startup and maintenance.
+   * The apps that are down but have not caused an alert yet. `unexcusedSince` is when the downtime stopped being
+   * expected (app startup or maintenance), and starts the alert delay.
    */
   readonly suspects: ReadonlyMap<string, { readonly since: number; readonly unexcusedSince: number }>
   /** For each outage ID, the time since which all of its apps have been up. */
   readonly recovering: ReadonlyMap<string, number>
 }
 
-/**
- * Creates the state for outage tracking from known outages, with no app about to be reported as down or as recovered.
- */
+/** Creates the initial state for tracking app outages, from the outages that were already reported. */
 export const outageStateOf = (outages: readonly Outage[]): OutageState => ({
   outages,
   suspects: new Map(),
   recovering: new Map(),
 })
 
-/** Updates the list of outages. `isWhole` is false if healthy apps were omitted to shorten the app list. */
+/** Starts and ends outages based on the apps' current health. `isWhole` is false if `apps` omits some healthy apps. */
 export function watchApps(
   before: OutageState,
   { apps, isWhole }: { readonly apps: readonly AppHealth[]; readonly isWhole: boolean },
@@ -116,7 +114,7 @@ export function watchApps(
 }
 
 function downClusterEvent(apps: readonly AppHealth[], id: string, at: string): ClusterEvent {
-  // Choose the app whose error the event quotes. Prefer one whose own pods are down over one whose Ingress is down.
+  // One alert can cover several apps, but shows only one error. Prefer an app's pod failure to an Ingress failure.
   const cause = apps.find(({ isUnreachable }) => isUnreachable !== true) ?? apps[0]
   const whose = cause === undefined || apps.length === 1 ? ':' : `. ${fullName(cause)}:`
   const why = cause?.why == null ? '' : `${whose} ${cause.why}`
