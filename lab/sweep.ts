@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { runCommand } from '../sim/flags.ts'
 import { randomFrom } from '../sim/random.ts'
 import { errorText } from '../src/core/base/error-text.ts'
+import { withKubelets } from './k3s/provision.ts'
 import type { LabHost } from './machines/host.ts'
 import { createLab, STATE_PATH } from './machines/lab.ts'
 import { installMissing } from './machines/packages.ts'
@@ -46,6 +47,7 @@ async function main(args: readonly string[]): Promise<number> {
       config: '',
       program,
       ownDirectories: ['/etc', '/var/lib', '/var/log'],
+      ...(real && withKubelets(real.first)),
     })
     try {
       if (!lab.losesUnsynced) throw new Error('a true power cut needs loop devices')

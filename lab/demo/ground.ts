@@ -4,6 +4,7 @@
  */
 import { join } from 'node:path'
 import { installK3s } from '../k3s/install.ts'
+import { withKubelets } from '../k3s/provision.ts'
 import { WITHOUT_PARTS, withoutKubelet } from '../k3s/without-kubelet.ts'
 import { configuration, newToken } from '../machines/configuration.ts'
 import type { K3s } from '../machines/distribution.ts'
@@ -54,7 +55,8 @@ export async function namespaces(
       ? configuration({ token, distribution: 'etcd', more: hasSlots ? { os: SLOTS_SETTINGS } : {} })
       : configuration({ token, distribution: 'k3s', settings: k3sSettings(k3s) })
   const ownDirectories = k3s === null ? [] : ['/etc', '/var/lib']
-  const lab = await createLab({ name: 'demo', hosts: nodes, config, program, ownDirectories })
+  const kubelets = k3s?.binary && k3s.hasKubelets ? withKubelets(k3s.binary) : {}
+  const lab = await createLab({ name: 'demo', hosts: nodes, config, program, ownDirectories, ...kubelets })
   if (k3s?.binary === null) await installK3s(join(lab.directory, 'shared/k3s'), { version: 'v1.33.10+k3s1' })
   const hosts = [...lab.hosts]
   const slots = hasSlots ? await slotted(lab) : null

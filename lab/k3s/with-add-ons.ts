@@ -16,6 +16,8 @@ export const TILL_APP = readFileSync(join(import.meta.dirname, 'till.yaml'), 'ut
 const AGENT = '/var/lib/rancher/k3s/agent'
 /** k3s imports the archives in there when it starts. */
 export const IMAGES_PATH = `${AGENT}/images`
+/** The lab's substitute for the pause image. `supplyAddOns` deletes it, because the release has its own. */
+export const PAUSE_ARCHIVE = `${IMAGES_PATH}/lab-pause.tar`
 export const CONTAINERD_PATH = `${AGENT}/etc/containerd/config-v3.toml.d/lab.toml`
 /** Without CAP_SYS_RESOURCE, which the computer may lack, no container can get a better OOM score than k3s has. */
 export const CONTAINERD =
@@ -66,6 +68,7 @@ export async function supplyAddOns(lab: Lab, images: string): Promise<void> {
     const script = `mkdir -p ${IMAGES_PATH} $(dirname ${CONTAINERD_PATH})
       cat >${CONTAINERD_PATH}
       echo nameserver ${host.address} >${RESOLVER_PATH}
+      rm -f ${PAUSE_ARCHIVE}
       cp "$@" ${IMAGES_PATH}
       sync -f ${IMAGES_PATH} ${RESOLVER_PATH}`
     const { exitCode, stderr } = await host.exec(['sh', '-ec', script, 'sh', ...archives], {

@@ -22,6 +22,8 @@ export interface LabOptions {
   /** `node-<index>` by default. */
   readonly hostName?: (index: number) => string
   readonly ownDirectories?: readonly string[]
+  /** Runs on each machine after its first boot, and again after the boot that follows a wipe. */
+  readonly provision?: ((host: LabHost) => Promise<void>) | undefined
   /** Ends with the lab; by default one switch. */
   readonly wires?: Wires
 }
@@ -80,6 +82,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
   const hosts: LabHost[] = []
   const machines = new Map<number, LabMachine>()
   const disks = new Map<number, Disk | null>()
+  const wiped = new Set<LabHost>()
   const hadDaemon = new WeakSet<LabMachine>()
   let wires: Wires | null = options.wires ?? null
   let over = false
@@ -167,6 +170,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
     }
     const host = new LabHost(place, program)
     await boot(index, name)
+    await options.provision?.(host)
     return host
   }
 
@@ -216,10 +220,14 @@ export async function createLab(options: LabOptions): Promise<Lab> {
       if (!disk) throw new Error(`${host.name} has no disk of its own`)
       await disk.stall(seconds)
     },
-    powerOn: (host) => boot(host.index, host.name),
+    powerOn: async (host) => {
+      await boot(host.index, host.name)
+      if (wiped.delete(host)) await options.provision?.(host)
+    },
     favour: (host) => machineOf(host).favour(),
     wipe: (host) => {
       if (machines.has(host.index)) throw new Error(`${host.name} is powered on`)
+      wiped.add(host)
       for (const part of ['disk', 'own']) {
         rmSync(join(directory, `host-${host.index}`, part), { recursive: true, force: true })
       }

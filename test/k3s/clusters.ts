@@ -13,7 +13,7 @@ import {
   untilSeen,
   untilView,
 } from '../lab/cluster.ts'
-import { expectVoters, FIRST_VERSION, K3sMachine, PATIENCE_MS } from './machines.ts'
+import { expectVoters, FIRST_VERSION, K3S_LAB, K3sMachine, PATIENCE_MS } from './machines.ts'
 import { testedK3s } from './tested-program.ts'
 
 /** For machines that do not download one. */
@@ -31,7 +31,7 @@ export function settings(more: Readonly<Record<string, unknown>> = {}): Readonly
 export async function createK3sCluster(options: ClusterOptions): Promise<Cluster> {
   const cluster = await createCluster({
     distribution: 'k3s',
-    ownDirectories: ['/etc', '/var/lib'],
+    ...K3S_LAB,
     ...options,
     settings: settings(options.settings),
   })

@@ -9,9 +9,10 @@ import type { Readable } from 'node:stream'
 import { expect } from 'vitest'
 import * as z from 'zod'
 import { installK3s } from '../../lab/k3s/install.ts'
+import { withKubelets } from '../../lab/k3s/provision.ts'
 import { ADMINS, type AdminResponse, callAs, rawAs } from '../../lab/kubernetes/administrator.ts'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
-import { createLab, type Lab } from '../../lab/machines/lab.ts'
+import { createLab, type Lab, type LabOptions } from '../../lab/machines/lab.ts'
 import { DISK_PATH, signal } from '../../lab/machines/lab-machine.ts'
 import { type UntilOptions, until } from '../../lab/machines/until.ts'
 import { eventually } from '../eventually.ts'
@@ -29,6 +30,12 @@ const VERSIONS = { old: OLD_VERSION, first: FIRST_VERSION, next: NEXT_VERSION } 
 /** Each machine has its own, so that tests can upgrade it. */
 export const K3S = `${DISK_PATH}/bin/k3s`
 const CLIENT = join(import.meta.dirname, '../../lab/kubernetes/kube-client.ts')
+
+/** The lab options that the tested k3s needs. */
+export const K3S_LAB: Pick<LabOptions, 'ownDirectories' | 'provision'> =
+  testedK3s.binary !== null && testedK3s.has.includes('containerd')
+    ? withKubelets(testedK3s.binary)
+    : { ownDirectories: ['/etc', '/var/lib'] }
 
 export class K3sMachines {
   readonly lab: Lab
@@ -57,7 +64,7 @@ export async function createMachines(name: string, count: number): Promise<K3sMa
     hosts: count,
     config: '',
     program: { argv: ['/bin/false'], bundle: null },
-    ownDirectories: ['/etc', '/var/lib'],
+    ...K3S_LAB,
   })
   const machines = new K3sMachines(lab)
   await Promise.all(lab.hosts.map((host) => machines.at(host.index).install('first')))
@@ -143,6 +150,7 @@ export class K3sMachine {
       await this.host.exec(['rm', '-rf', `${path}/rancher`])
     }
     await this.host.exec(['rm', '-f', `${DISK_PATH}/k3s.log`])
+    await K3S_LAB.provision?.(this.host)
   }
 
   log(): string {

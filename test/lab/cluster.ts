@@ -7,7 +7,7 @@ import { askText } from '../../lab/machines/api.ts'
 import { type ConfigurationOptions, configuration, newToken } from '../../lab/machines/configuration.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { keyValue } from '../../lab/machines/key-value.ts'
-import { createLab, type Lab, STATE_PATH } from '../../lab/machines/lab.ts'
+import { createLab, type Lab, type LabOptions, STATE_PATH } from '../../lab/machines/lab.ts'
 import type { Wires } from '../../lab/machines/network.ts'
 import { findProgram, type MusterProgram } from '../../lab/machines/program.ts'
 import { until } from '../../lab/machines/until.ts'
@@ -22,8 +22,8 @@ import {
 import { describeView } from '../../lab/machines/watch.ts'
 import type { HistoryEntry, StatusDocument } from '../../src/core/status/status.ts'
 
-/** Far above what any condition takes. */
-export const PATIENCE_MS = 280_000
+/** Far above what any condition takes. Three real k3s servers need about four minutes to form a cluster. */
+export const PATIENCE_MS = process.env.K3S_BIN || process.env.K0S_BIN ? 900_000 : 280_000
 /** Not the default ten seconds: a lab's machines are all there at once. */
 const SETTLE = '2s'
 
@@ -35,6 +35,7 @@ export interface ClusterOptions extends Partial<Omit<ConfigurationOptions, 'toke
   readonly hostName?: (index: number) => string
   /** See LabOptions. */
   readonly ownDirectories?: readonly string[]
+  readonly provision?: LabOptions['provision']
   readonly wires?: Wires
 }
 
@@ -58,7 +59,7 @@ export const theProgram = (): Promise<MusterProgram> => {
 /** Powered on, without daemons. By default without a datastore, which takes its time. */
 export async function createCluster(options: ClusterOptions): Promise<Cluster> {
   const { name, hosts, hostName, wires, ownDirectories = [], expect: machines = hosts, ...others } = options
-  const { distribution = 'none', ...rest } = others
+  const { distribution = 'none', provision, ...rest } = others
   const token = await newToken(await theProgram(), machines)
   const common: ConfigurationOptions = {
     token,
@@ -72,6 +73,7 @@ export async function createCluster(options: ClusterOptions): Promise<Cluster> {
     config: configuration(common),
     program: await theProgram(),
     ownDirectories,
+    provision,
     ...(hostName === undefined ? {} : { hostName }),
     ...(wires === undefined ? {} : { wires }),
   })
