@@ -62,7 +62,7 @@ const machine: Project = {
 }
 
 /** These need a real service manager, or many minutes. */
-const NIGHTLY = ['service-managers', 'os-upgrade', 'os-rollback'].map((name) => `test/k3s/${name}.test.ts`)
+const NIGHTLY = ['service-managers', 'os-rollback'].map((name) => `test/k3s/${name}.test.ts`)
 const isReal = [process.env.K3S_BIN, process.env.K0S_BIN].some((path) => path !== undefined && path !== '')
 
 /** muster with k3s and k0s, and how they behave where it relies on them: on the fakes, or on K3S_BIN and K0S_BIN. */
@@ -83,9 +83,9 @@ const k3s: Project = {
 const releases: Project = {
   name: 'releases',
   include: ['test/releases/**/*.test.ts'],
-  globalSetup: 'test/lab/packages.ts',
-  testTimeout: 600_000,
-  hookTimeout: 600_000,
+  globalSetup: isReal ? 'test/k3s/setup.ts' : 'test/lab/packages.ts',
+  testTimeout: isReal ? 1_800_000 : 600_000,
+  hookTimeout: isReal ? 1_800_000 : 600_000,
 }
 
 /** The manual's commands, typed on machines with a real systemd. Each step builds on those before it, hence `--bail`. */

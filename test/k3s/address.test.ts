@@ -9,6 +9,7 @@ import { makeSystem } from '../../lab/slots/system-image.ts'
 import { viewOf } from '../lab/cluster.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
+import { createPod } from './objects.ts'
 import { itNeeds } from './tested-program.ts'
 
 const ADDRESS = '10.77.9.9'
@@ -18,7 +19,7 @@ const STEADY = 10
 
 describe('three servers with one address', () => {
   itNeeds(
-    ['fake'],
+    ['node'],
     'answer there again seconds after its holder lost power, and nearly always during an upgrade of all',
     async ({ onTestFinished }) => {
       const more = { address: ADDRESS, os: SLOTS_SETTINGS }
@@ -62,15 +63,16 @@ describe('three servers with one address', () => {
       tell('power cut', asker.answers)
       expect(asker.answers.longestGapMs, diagnostics()).toBeLessThan(30_000)
       await machines.restorePower(holder)
-      const [server] = await serversOf(cluster, hosts)
+      const [server = expect.fail('there is no server')] = await serversOf(cluster, hosts)
+      for (const { name } of hosts) await createPod(server, name, 'ReplicaSet', { name: `web-${name}` })
 
       const image = make('v2')
       const origin = await OriginServer.start(lab)
       const { url } = await origin.publish(image.path, 'v2.img')
       asker.begin()
       const words = ['upgrade', `${url}@sha256:${image.digest}`, '--named', 'v2', '--yes']
-      const ordered = await server?.host.muster(words, { timeoutMs: PATIENCE_MS })
-      expect(ordered?.exitCode, ordered?.stderr).toBe(0)
+      const ordered = await server.host.muster(words, { timeoutMs: PATIENCE_MS })
+      expect(ordered.exitCode, ordered.stderr).toBe(0)
       const state = await until(
         'the rollout ends',
         async () => {
@@ -80,12 +82,14 @@ describe('three servers with one address', () => {
         {
           timeoutMs: 4 * PATIENCE_MS,
           everyMs: 500,
-          describe: async () => (await server?.host.muster(['rollout', 'status']))?.stdout ?? '',
+          describe: async () => (await server.host.muster(['rollout', 'status'])).stdout,
         },
       )
       expect(state).toBe('done')
       tell('upgrade of all three', asker.answers)
       expect(hosts.map((host) => machines.running(host))).toEqual(hosts.map(() => 'v2'))
+      // Each machine was drained before its reboot.
+      expect(JSON.parse((await server.call('GET', '/api/v1/namespaces/default/pods')).text).items).toEqual([])
       expect(asker.answers.failed / asker.answers.asked).toBeLessThan(0.1)
       expect(asker.answers.longestGapMs, diagnostics()).toBeLessThan(30_000)
     },

@@ -1,4 +1,4 @@
-/** The fake has no controllers, so the test makes the pod, which stays ready in Kubernetes' eyes. */
+/** The status and the events of an app whose only machine loses power. */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -7,7 +7,9 @@ import { claiming, localVolume, pod, workload } from '../host/observe/health/kub
 import { type Cluster, startAll, statusOf } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
 import { callApi, PATIENCE_MS } from './machines.ts'
-import { describeNeeds } from './tested-program.ts'
+import { localClaim, SLEEPING_POD } from './objects.ts'
+import { describeNeeds, testedK3s } from './tested-program.ts'
+import { succeeds } from './volume-checks.ts'
 
 const RECEIVER = `require('node:http').createServer(async (request, response) => {
   let body = ''
@@ -16,7 +18,7 @@ const RECEIVER = `require('node:http').createServer(async (request, response) =>
   response.end()
 }).listen(8080)`
 
-describeNeeds(['fake'], 'an app whose volume is on the leader', () => {
+describeNeeds(['node'], 'an app whose volume is on the leader', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
 
@@ -46,10 +48,20 @@ describeNeeds(['fake'], 'an app whose volume is on the leader', () => {
     const other = hosts.find((host) => host !== leader)
     if (leader === undefined || other === undefined) throw new Error('there is no leader')
     const own = { namespace: 'default' }
+    const isFake = testedK3s.has.includes('fake')
+    const volume = localVolume('data', leader.name, 'default')
+    const deployment = workload('till', 1, own)
+    Object.assign(deployment.spec.template.spec, SLEEPING_POD, claiming('data'))
+    await succeeds(other.muster(['config', 'set', 'volume_backups', 'never', '--yes']))
+    await succeeds(leader.exec(['mkdir', '-p', volume.spec.local.path]))
+    await cluster.lab.sync(leader)
+    // The fake has no controllers, so the test creates the Deployment's pod.
+    const pods = isFake ? [pod('till', leader.name, { ...own, spec: claiming('data') })] : []
     for (const [path, body] of [
-      ['/api/v1/persistentvolumes', localVolume('data', leader.name, 'default')],
-      ['/api/v1/namespaces/default/pods', pod('till', leader.name, { ...own, spec: claiming('data') })],
-      ['/apis/apps/v1/namespaces/default/deployments', workload('till', 1, own)],
+      ['/api/v1/persistentvolumes', volume],
+      ['/api/v1/namespaces/default/persistentvolumeclaims', localClaim('data')],
+      ...pods.map((body) => ['/api/v1/namespaces/default/pods', body] as const),
+      ['/apis/apps/v1/namespaces/default/deployments', deployment],
     ] as const)
       expect((await callApi(other, 'POST', path, { body })).status).toBe(201)
     const status = async () => (await other.muster(['status'])).stdout.replaceAll(/\s+/g, ' ')
@@ -69,10 +81,10 @@ describeNeeds(['fake'], 'an app whose volume is on the leader', () => {
     await leader.startDaemon()
     await expectOneCluster(cluster, hosts, 3)
     // A real kubelet reports its pods again.
-    const { metadata, status: ready } = pod('till', leader.name, own)
-    await callApi(other, 'PATCH', `/api/v1/namespaces/default/pods/${metadata.name}/status`, {
-      body: { status: ready },
-    })
+    for (const { metadata, status: ready } of pods)
+      await callApi(other, 'PATCH', `/api/v1/namespaces/default/pods/${metadata.name}/status`, {
+        body: { status: ready },
+      })
     await expect.poll(told, soon).toEqual([down, 'app.up: default/till is up again'])
     const recorded = async () => (await leader.muster(['events', '--json'])).stdout
     await expect.poll(recorded, soon).toContain('"app.up"')

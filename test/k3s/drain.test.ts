@@ -4,7 +4,8 @@ import { until } from '../../lab/machines/until.ts'
 import { CORDONED } from '../../src/host/distribution/kubernetes/nodes/drain.ts'
 import { DistributionNode } from './distribution-node.ts'
 import { createMachines, type K3sMachines, PATIENCE_MS } from './machines.ts'
-import { describeNeeds, itNeeds } from './tested-program.ts'
+import { createPod } from './objects.ts'
+import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 
 const Node = z.object({
   metadata: z.object({ annotations: z.record(z.string(), z.string()).default({}) }),
@@ -12,7 +13,7 @@ const Node = z.object({
 })
 const Pods = z.object({ items: z.array(z.object({ metadata: z.object({ name: z.string() }) })) })
 
-describeNeeds(['fake'], 'a node', () => {
+describeNeeds(['node'], 'a node', () => {
   let machines: K3sMachines
   let server: DistributionNode
   let agent: DistributionNode
@@ -50,22 +51,8 @@ describeNeeds(['fake'], 'a node', () => {
     Pods.parse(JSON.parse((await call('GET', '/api/v1/namespaces/default/pods')).text))
       .items.map(({ metadata }) => metadata.name)
       .sort()
-  const make = async (name: string, on: string, controller: string | null, more: object = {}) => {
-    const owner = { apiVersion: 'apps/v1', kind: controller, name: 'owner', uid: 'u', controller: true }
-    const { status } = await call('POST', '/api/v1/namespaces/default/pods', {
-      kind: 'Pod',
-      apiVersion: 'v1',
-      metadata: {
-        name,
-        labels: { app: 'shop' },
-        ...(controller === null ? {} : { ownerReferences: [owner] }),
-        ...more,
-      },
-      spec: { nodeName: on, containers: [{ name: 'c', image: 'x' }] },
-      status: { phase: 'Running', conditions: [{ type: 'Ready', status: 'True' }] },
-    })
-    expect(status).toBe(201)
-  }
+  const make = (name: string, on: string, controller: string | null, more: object = {}) =>
+    createPod(server.machine, on, controller, { name, labels: { app: 'shop' }, ...more })
   const remove = async (...names: string[]) => {
     for (const name of names)
       await call('DELETE', `/api/v1/namespaces/default/pods/${name}?gracePeriodSeconds=0`)
@@ -81,19 +68,22 @@ describeNeeds(['fake'], 'a node', () => {
       await make('web', self.name, 'ReplicaSet')
       await make('log', self.name, 'DaemonSet')
       await make('alone', self.name, null)
-      await make('static', self.name, 'Node', { annotations: { 'kubernetes.io/config.mirror': 'x' } })
+      // A real kubelet deletes a mirror pod that has no manifest on its disk.
+      const mirrors = testedK3s.has.includes('fake') ? ['static'] : []
+      for (const name of mirrors)
+        await make(name, self.name, 'Node', { annotations: { 'kubernetes.io/config.mirror': 'x' } })
       const other = self.name === server.self.name ? agent : server
       await make('elsewhere', other.self.name, 'ReplicaSet')
       expect(await each.changeWorkload('drain')).toEqual({ change: 'drain', mustUncordon: true, fault: null })
       expect(await node(self.name)).toEqual({ isCordoned: true, isMarked: true })
-      expect(await pods()).toEqual(['alone', 'elsewhere', 'log', 'static'])
+      expect(await pods()).toEqual(['alone', 'elsewhere', 'log', ...mirrors])
       // As after a daemon that was killed meanwhile.
       expect(await each.changeWorkload('drain')).toMatchObject({ mustUncordon: true, fault: null })
       await restored(each)
       expect(await node(self.name)).toEqual({ isCordoned: false, isMarked: false })
       await restored(each)
       expect(await node(self.name)).toEqual({ isCordoned: false, isMarked: false })
-      await remove('alone', 'elsewhere', 'log', 'static')
+      await remove('alone', 'elsewhere', 'log', ...mirrors)
     }
   })
 

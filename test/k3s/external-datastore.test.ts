@@ -1,5 +1,5 @@
 /** The tests build on each other. */
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
@@ -11,6 +11,7 @@ import { isReady } from '../../lab/machines/view.ts'
 import { type Cluster, historyOf, logged, startAll, statusOf, untilSeen, untilView } from '../lab/cluster.ts'
 import { createK3sCluster, machineOf, settings } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
+import { expectAirgapImage, writeAirgapArchive } from './objects.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
 const HOOKS_LOG = `${DISK_PATH}/hooks.log`
@@ -37,12 +38,12 @@ describe('three machines with a datastore somewhere else', () => {
     )
     const origin = await OriginServer.start(lab)
     const archive = join(scratch, 'airgap.tar')
-    writeFileSync(archive, 'not really an archive')
+    await writeAirgapArchive(archive)
     const file = await origin.publish(archive, 'airgap.tar')
     const more = {
       external_db: url,
       hooks: { before: [said('before')], after: [said('after'), 'test -e /run/muster.sock'] },
-      images: testedK3s.has.includes('fake') ? [{ name: 'airgap.tar', ...file }] : [],
+      images: testedK3s.has.includes('node') ? [{ name: 'airgap.tar', ...file }] : [],
       kubevip: { eip: EIP },
     }
     cluster.upWith('muster', { settings: settings(more) })
@@ -98,11 +99,10 @@ describe('three machines with a datastore somewhere else', () => {
     expect(await hooksOf(machine.host)).toEqual(expected(machine.host))
   })
 
-  itNeeds(['fake'], 'have the images of the origin, which their nodes imported', async () => {
+  itNeeds(['node'], 'have the images of the origin, which their nodes imported', async () => {
     for (const host of hosts) {
       expect(logged(host, 'content.fetched')).toHaveLength(1)
-      const node = await machineOf(cluster, host).raw(`/api/v1/nodes/${host.name}`)
-      expect(node).toContain('"fake/airgap.tar"')
+      await expectAirgapImage(machineOf(cluster, host))
     }
   })
 

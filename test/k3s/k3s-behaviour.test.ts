@@ -118,10 +118,14 @@ describe('k3s', () => {
     await b.wipe()
   })
 
-  itNeeds(['fake'], 'ends some seconds after it began with another range of pods than its data', async () => {
+  itNeeds(['node'], 'ends some seconds after it began with another range of pods than its data', async () => {
     const start = ['server', '--cluster-init', ...SHARED_SECRETS]
     d.start('server', start.slice(1))
     await d.untilReady()
+    if (testedK3s.has.includes('real'))
+      await d.until('its Node has a pod CIDR', async () =>
+        (await d.raw('/api/v1/nodes/node-4'))?.includes('"podCIDR"'),
+      )
     await d.stop()
     const { exitCode, stderr } = await d.run([...start, '--cluster-cidr=10.99.0.0/16'])
     expect(exitCode).toBe(1)

@@ -1,24 +1,24 @@
 /** Machines with the token alone. A web server of the lab has k3s' releases. The tests build on each other. */
 import { statSync } from 'node:fs'
-import { join } from 'node:path'
 import { afterAll, beforeAll, expect } from 'vitest'
-import { installK3s } from '../../lab/k3s/install.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import { type Cluster, logged, untilView } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
 import { FIRST_VERSION, PATIENCE_MS } from './machines.ts'
-import { describeNeeds, itNeeds } from './tested-program.ts'
+import { k3sBinary, type Release } from './releases.ts'
+import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 
 const PATCHED = 'v1.33.10+k3s2'
 const MISTYPED = 'v1.83.10+k3s1'
 
-describeNeeds(['fake'], 'machines without k3s, of which one has internet', () => {
+describeNeeds(['node'], 'machines without k3s, of which one has internet', () => {
   let cluster: Cluster
   let origin: OriginServer
   let hosts: LabHost[]
-  let bytes: number
+  let first: Omit<Release, 'file'>
+  let later: Omit<Release, 'file'>
   /** Of musters that were tested with the one release, or the other. */
   let env: { first: Record<string, string>; later: Record<string, string> }
 
@@ -52,12 +52,12 @@ describeNeeds(['fake'], 'machines without k3s, of which one has internet', () =>
     const { lab } = cluster
     hosts = [...lab.hosts]
     origin = await OriginServer.start(lab)
-    const first = join(lab.directory, 'shared/k3s')
-    const later = await installK3s(join(lab.directory, 'patched'), { version: PATCHED })
-    bytes = statSync(first).size
+    first = await k3sBinary(cluster, testedK3s.binary, FIRST_VERSION)
+    // Without K3S_BIN_NEXT, the later release is a fake that no machine runs.
+    later = await k3sBinary(cluster, testedK3s.next, PATCHED)
     env = {
-      first: await origin.publishK3s(first, FIRST_VERSION),
-      later: await origin.publishK3s(later, PATCHED),
+      first: await origin.publishK3s(first.path, first.version),
+      later: await origin.publishK3s(later.path, later.version),
     }
   })
   afterAll(() => cluster?.lab.destroy())
@@ -66,30 +66,30 @@ describeNeeds(['fake'], 'machines without k3s, of which one has internet', () =>
     const offline = { ...env.first, MUSTER_K3S_MIRROR: 'off' }
     for (const host of hosts) await host.startDaemon({ env: host.index === 2 ? env.first : offline })
     await expectOneCluster(cluster, hosts, 3)
-    await untilAllRun(FIRST_VERSION)
-    expect(downloaders(FIRST_VERSION)).toEqual([cluster.host(2).name])
-    expect(origin.sent()).toBeLessThan(1.5 * bytes)
+    await untilAllRun(first.version)
+    expect(downloaders(first.version)).toEqual([cluster.host(2).name])
+    expect(origin.sent()).toBeLessThan(1.5 * statSync(first.path).size)
   })
 
   itNeeds([], 'give their version to a machine whose muster was tested with a later one', async () => {
     const late = await cluster.lab.addHost()
     hosts.push(late)
     await late.startDaemon({ env: env.later })
-    await untilAllRun(FIRST_VERSION)
+    await untilAllRun(first.version)
     expect(logged(late, 'content.origin.asked')).toEqual([])
   })
 
-  itNeeds([], 'upgrade by the version alone, and roll that back', async () => {
-    await muster('k3s', 'upgrade', PATCHED)
-    await untilAllRun(PATCHED)
-    expect(downloaders(PATCHED)).toHaveLength(1)
+  itNeeds(['versions'], 'upgrade by the version alone, and roll that back', async () => {
+    await muster('k3s', 'upgrade', later.version)
+    await untilAllRun(later.version)
+    expect(downloaders(later.version)).toHaveLength(1)
     await cluster.lab.cut(hosts, [origin.host])
     await muster('rollout', 'rollback', '--settings')
-    await untilAllRun(FIRST_VERSION)
+    await untilAllRun(first.version)
   })
 })
 
-describeNeeds(['fake'], 'a machine whose first configuration names a version that does not exist', () => {
+describeNeeds(['node'], 'a machine whose first configuration names a version that does not exist', () => {
   let cluster: Cluster
   afterAll(() => cluster?.lab.destroy())
 
@@ -98,15 +98,14 @@ describeNeeds(['fake'], 'a machine whose first configuration names a version tha
     cluster = await createK3sCluster({ name: 'k3s-mistyped', hosts: 1, settings })
     const origin = await OriginServer.start(cluster.lab)
     const host = cluster.host(1)
-    await host.startDaemon({
-      env: await origin.publishK3s(join(cluster.lab.directory, 'shared/k3s'), FIRST_VERSION),
-    })
+    const { path, version } = await k3sBinary(cluster, testedK3s.binary, FIRST_VERSION)
+    await host.startDaemon({ env: await origin.publishK3s(path, version) })
     await host.untilStatus('it names the cause and the cure', ({ problems }) =>
       problems.some(
         ({ message, hint }) => message.includes('404') && hint.includes('muster k3s upgrade VERSION'),
       ),
     )
-    const { exitCode, stderr } = await host.muster(['k3s', 'upgrade', FIRST_VERSION, '--yes'])
+    const { exitCode, stderr } = await host.muster(['k3s', 'upgrade', version, '--yes'])
     expect(exitCode, stderr).toBe(0)
     await expectOneCluster(cluster, [host], 1)
   })

@@ -2,7 +2,7 @@
  * Only the office has internet. A bundle on a USB stick goes to one of three machines. The tests build on
  * each other.
  */
-import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect } from 'vitest'
@@ -17,10 +17,11 @@ import { K3S } from '../../src/host/distribution/k3s/program.ts'
 import { type Cluster, logged, untilSeen, untilView } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster, settings } from './clusters.ts'
 import { FIRST_VERSION, NEXT_VERSION, PATIENCE_MS } from './machines.ts'
+import { writeAirgapArchive } from './objects.ts'
 import { downloadSettings, publishRelease, type Release } from './releases.ts'
 import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 
-describeNeeds(['fake'], 'three machines that reach no internet', () => {
+describeNeeds(['node'], 'three machines that reach no internet', () => {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-offline-'))
   let cluster: Cluster
   let machines: SlotMachines
@@ -57,9 +58,12 @@ describeNeeds(['fake'], 'three machines that reach no internet', () => {
     const origin = await OriginServer.start(lab)
     const here = { cluster, origin, scratch }
     first = await publishRelease({ program: K3S, given: testedK3s.binary, version: FIRST_VERSION }, here)
-    next = await publishRelease({ program: K3S, given: testedK3s.next, version: NEXT_VERSION }, here)
+    next = await publishRelease(
+      { program: K3S, given: testedK3s.next ?? testedK3s.binary, version: NEXT_VERSION },
+      here,
+    )
     const archive = join(scratch, 'airgap.tar')
-    writeFileSync(archive, 'not really an archive')
+    await writeAirgapArchive(archive)
     images = await origin.publish(archive, 'airgap.tar')
     cluster.upWith('muster', told(first))
     await lab.cut(
@@ -93,29 +97,29 @@ describeNeeds(['fake'], 'three machines that reach no internet', () => {
 
     await expectOneCluster(cluster, hosts, 3)
     for (const each of hosts) {
-      const archive = await each.exec(['cat', '/var/lib/rancher/k3s/agent/images/airgap.tar'])
-      expect(archive.stdout).toBe('not really an archive')
+      const archive = await each.exec(['sha256sum', '/var/lib/rancher/k3s/agent/images/airgap.tar'])
+      expect(archive.stdout).toContain(images.checksum)
     }
     const fetched = [host(2), host(3)].flatMap((each) => logged(each, 'content.fetched'))
     expect(fetched.length).toBeGreaterThan(0)
     expect(fetched.every(({ fromOrigin }) => fromOrigin === 0)).toBe(true)
   })
 
-  itNeeds([], 'get the next version out of a second file', async () => {
+  itNeeds(['versions'], 'get the next version out of a second file', async () => {
     const [, config = ''] = cluster.upWith('next', told(next))
     const path = await carry('next.tar', config)
     const loaded = await load(host(2), path)
-    expect(loaded.stdout, loaded.stderr).toContain(`To upgrade to k3s ${NEXT_VERSION}`)
+    expect(loaded.stdout, loaded.stderr).toContain(`To upgrade to k3s ${next.version}`)
     const applied = await host(2).muster(['config', 'apply', config, '--yes'])
     expect(applied.exitCode, applied.stderr).toBe(0)
     await untilView(
       hosts,
-      `all ready with ${NEXT_VERSION}`,
+      `all ready with ${next.version}`,
       (view) =>
         isReady(view, hosts.length) &&
         [...view.values()].every(
           ({ distribution, rollout }) =>
-            distribution.version === NEXT_VERSION && (rollout === null || rollout.state === 'done'),
+            distribution.version === next.version && (rollout === null || rollout.state === 'done'),
         ),
       PATIENCE_MS,
     )

@@ -4,6 +4,7 @@ import { installFake } from '../../lab/kubernetes/install.ts'
 import type { OriginServer, Published } from '../../lab/machines/origin.ts'
 import { type ProgramInfo, versionIn } from '../../src/host/distribution/kubernetes/program/program-info.ts'
 import type { Cluster } from '../lab/cluster.ts'
+import { K3sMachine } from './machines.ts'
 
 export interface Release {
   readonly version: string
@@ -22,6 +23,20 @@ export async function publishRelease(
   const path = given ?? (await installFake(program.kind, join(scratch, name), { version }))
   const { stdout } = await cluster.host(1).exec([path, ...program.versionArguments])
   return { version: versionIn(program, stdout) ?? '', path, file: await origin.publish(path, name) }
+}
+
+/** Returns the real k3s binary `real` with its version. If `real` is null, installs a fake of `version` in the lab. */
+export async function k3sBinary(
+  cluster: Cluster,
+  real: string | null,
+  version: string,
+): Promise<Omit<Release, 'file'>> {
+  if (real === null)
+    return {
+      version,
+      path: await installFake('k3s', join(cluster.lab.directory, `k3s-${version}`), { version }),
+    }
+  return { path: real, version: await new K3sMachine(cluster.lab, cluster.host(1), real).version() }
 }
 
 export const downloadSettings = ({ version, file }: Release) => ({

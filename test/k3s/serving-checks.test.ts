@@ -1,13 +1,13 @@
-/** The serving checks on the fake k3s, which has no pod network. bad-images.test.ts runs all of them on the real k3s. */
+/** The pod check on an agent. bad-images.test.ts covers the serving checks that need a pod network. */
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { SLOTS_SETTINGS } from '../../lab/slots/slot-machines.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import type { K3sMachine } from './machines.ts'
-import { describeNeeds, itNeeds } from './tested-program.ts'
+import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 import { UpgradeSite } from './upgrade-site.ts'
 
-describeNeeds(['fake'], 'an agent with an image that cannot start containers', () => {
+describeNeeds(['node'], 'an agent with an image that cannot start containers', () => {
   let site: UpgradeSite
   let api: K3sMachine
   let agent: LabHost
@@ -17,7 +17,8 @@ describeNeeds(['fake'], 'an agent with an image that cannot start containers', (
       name: 'k3s-serving',
       hosts: 2,
       more: { os: SLOTS_SETTINGS },
-      settings: { agent: { args: ['--pause-image=lab/pause'] } },
+      // muster checks a machine with the fake k3s only if the fake is given a pause image.
+      settings: testedK3s.has.includes('fake') ? { agent: { args: ['--pause-image=lab/pause'] } } : {},
     })
     site = new UpgradeSite(cluster)
     await site.start(cluster.lab.hosts)

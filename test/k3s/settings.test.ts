@@ -1,17 +1,17 @@
-import { createHash } from 'node:crypto'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import * as z from 'zod'
 import { releasesWith } from '../../src/core/kubernetes/releases.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { sha256Of } from '../../src/host/base/files/checksum.ts'
 import { DistributionNode, MANAGED_K3S, serverArguments } from './distribution-node.ts'
 import { createMachines, type K3sMachines } from './machines.ts'
+import { expectAirgapImage, writeAirgapArchive } from './objects.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
 const DATA = '/var/lib/rancher/k3s'
-const IMAGES = 'not really an archive'
-const sumOf = (text: string): string => createHash('sha256').update(text).digest('hex')
+
 const ELSEWHERE = '/var/lib/snapshots'
 const KUBEVIP = {
   eip: '10.77.0.200',
@@ -29,6 +29,7 @@ const Marked = z.object({
 describe('on a server of the distribution', () => {
   let machines: K3sMachines
   let a: DistributionNode
+  let archiveChecksum: string
   const sh = async (script: string): Promise<string> =>
     (await a.machine.host.exec(['sh', '-c', script])).stdout
   const config = (): Promise<string> => sh('cat /etc/rancher/k3s/config.yaml')
@@ -37,8 +38,8 @@ describe('on a server of the distribution', () => {
     const base = serverArguments('--disable=traefik', `--etcd-snapshot-dir=${ELSEWHERE}`)
     return {
       ...base,
-      server: { ...base.server, env: { MUSTER_TEST_MOTTO: 'one token' } },
-      images: [{ name: 'airgap.tar', url: null, sha256: sumOf(IMAGES) }],
+      server: { ...base.server, env: { K3S_TEST_MOTTO: 'one token' } },
+      images: [{ name: 'airgap.tar', url: null, sha256: archiveChecksum }],
       registry: true,
       kubevip: KUBEVIP,
       rules: [
@@ -58,7 +59,10 @@ describe('on a server of the distribution', () => {
     const shelf = join(machines.lab.directory, 'shelf')
     mkdirSync(shelf)
     a = new DistributionNode(machines.at(1), { ...MANAGED_K3S, shelf })
-    await sh(`mkdir -p ${DATA}/agent/images; printf '%s' '${IMAGES}' >${DATA}/agent/images/airgap.tar`)
+    const archive = join(machines.lab.directory, 'airgap.tar')
+    await writeAirgapArchive(archive)
+    archiveChecksum = await sha256Of(archive)
+    await sh(`mkdir -p ${DATA}/agent/images; cp ${archive} ${DATA}/agent/images`)
     a.start().apply('initialise', { settings: settings() })
     await a.untilHealthy()
     a.apply('run', { settings: settings(), clusterId: a.facts?.clusterId ?? null })
@@ -81,10 +85,12 @@ describe('on a server of the distribution', () => {
     },
   )
 
-  // The real one's process title overwrites its environment.
-  itNeeds(['fake'], 'the environment reaches k3s', async () => {
-    const environment = await sh(`tr '\\0' '\\n' <"/proc/$(pgrep -o k3s-server)/environ"`)
-    expect(environment).toContain('MUSTER_TEST_MOTTO=one token')
+  itNeeds(['node'], 'the environment reaches k3s', async () => {
+    // The real k3s overwrites /proc/PID/environ with its process title, but lists its K3S_ variables on the Node.
+    const environment = testedK3s.has.includes('fake')
+      ? await sh(`tr '\\0' '\\n' <"/proc/$(pgrep -o k3s-server)/environ"`)
+      : await a.machine.raw('/api/v1/nodes/node-1')
+    expect(environment).toMatch(/K3S_TEST_MOTTO\W+one token/)
   })
 
   itNeeds(
@@ -126,8 +132,8 @@ describe('on a server of the distribution', () => {
     expect(await sh(`ls ${ELSEWHERE} 2>/dev/null`)).toBe('')
   })
 
-  itNeeds(['fake'], 'archives of images are imported by the node', async () => {
-    expect(await a.machine.raw('/api/v1/nodes/node-1')).toContain('"fake/airgap.tar"')
+  itNeeds(['node'], 'archives of images are imported by the node', async () => {
+    await expectAirgapImage(a.machine)
   })
 
   itNeeds([], 'as a static pod it lies with the kubelet’s, and the manifest is gone', async () => {

@@ -20,7 +20,7 @@ export async function setup(): Promise<void> {
   if (testedK3s.has.includes('night')) return
   for (const scenario of [
     'kept by a real systemd and a real OpenRC',
-    'while all machines boot another image',
+    'while all machines roll back their image',
   ])
     process.stderr.write(`left out, for it needs night: k3s ${scenario}\n`)
 }

@@ -5,6 +5,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { type PowerButtons, powerButtons } from '../../lab/machines/power-button.ts'
 import { type Cluster, historyOf, logged, statusOf, untilSeen, untilView } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
+import { createPod } from './objects.ts'
 import { describeNeeds, itNeeds } from './tested-program.ts'
 
 const Named = z.object({ name: z.string() })
@@ -15,7 +16,7 @@ const Items = z.object({
 })
 const TIMEOUT_S = 240
 
-describeNeeds(['fake'], 'three servers and an agent', () => {
+describeNeeds(['node'], 'three servers and an agent', () => {
   let cluster: Cluster
   let buttons: PowerButtons
   let hosts: readonly LabHost[]
@@ -79,11 +80,7 @@ describeNeeds(['fake'], 'three servers and an agent', () => {
       ['log', agent, 'DaemonSet', 'default'],
       ['dns', agent, 'ReplicaSet', 'kube-system'],
     ] as const)
-      await call('POST', `/api/v1/namespaces/${namespace}/pods`, {
-        metadata: { name, ownerReferences: [{ kind, name: 'owner', uid: 'u', controller: true }] },
-        spec: { nodeName: on.name },
-        status: { phase: 'Running', conditions: [{ type: 'Ready', status: 'True' }] },
-      })
+      await createPod(machineOf(cluster, server(0)), on.name, kind, { name, namespace })
     await call('PATCH', `/api/v1/nodes/${server(2).name}`, { spec: { unschedulable: true } })
     const before = (await historyOf(server(0))).at(-1)?.index ?? 0
     const since = new Date().toISOString()

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { unpackTar } from 'modern-tar'
 import { base58btc } from 'multiformats/bases/base58'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import { makeOperatorKey } from '../../src/cli/operator/operator-key.ts'
@@ -15,8 +15,9 @@ import { openStateStore } from '../../src/host/state/store.ts'
 import { type Cluster, startAll, untilSeen, untilView } from '../lab/cluster.ts'
 import { createK3sCluster } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
+import { describeNeeds } from './tested-program.ts'
 
-describe('a server and an agent of k3s', () => {
+describeNeeds(['node'], 'a server and an agent of k3s', () => {
   const own = mkdtempSync(join(tmpdir(), 'muster-support-'))
   const password = 'correct-horse-battery-staple'
   let cluster: Cluster

@@ -13,7 +13,8 @@ import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { type Cluster, startAll, statusOf } from '../lab/cluster.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import { callApi, PATIENCE_MS } from './machines.ts'
-import { describeNeeds } from './tested-program.ts'
+import { localClaim } from './objects.ts'
+import { describeNeeds, itNeeds } from './tested-program.ts'
 import { listedOn, SOON, succeeds } from './volume-checks.ts'
 
 const PATH = localVolume('till', '', 'default').spec.local.path
@@ -21,7 +22,7 @@ const CLAIMS = '/api/v1/namespaces/default/persistentvolumeclaims'
 const RECORD = `/api/v1/namespaces/kube-system/configmaps/${recordName('pvc-till')}`
 const FOLDER = `${SHARED_PATH}/usb`
 
-describeNeeds(['fake'], 'a volume on an agent', () => {
+describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
   let cluster: Cluster
   let server: LabHost
   let agent: LabHost
@@ -62,7 +63,7 @@ describeNeeds(['fake'], 'a volume on an agent', () => {
 
   it('is saved to the server and the folder without any setting, and the status says so', async () => {
     await write(agent, 'monday')
-    await callApi(server, 'POST', CLAIMS, { body: { metadata: { name: 'till' } } })
+    await callApi(server, 'POST', CLAIMS, { body: localClaim('till') })
     await callApi(server, 'POST', '/api/v1/persistentvolumes', {
       body: localVolume('till', agent.name, 'default'),
     })
@@ -98,51 +99,58 @@ describeNeeds(['fake'], 'a volume on an agent', () => {
     expect(await sh(agent, `cat ${PATH}.aside-*/books`)).toContain('stale')
   })
 
-  it('stays where it was if the power goes during a move, and loses nothing when that is typed again', async () => {
-    await write(server, 'thursday')
-    // The move stays at the step at which Kubernetes has no such volume, as long as this pod does not go.
-    const pod = {
-      metadata: { name: 'till', finalizers: ['lab.test/hold'], ownerReferences: [{ kind: 'ReplicaSet' }] },
-      spec: {
-        nodeName: server.name,
-        volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }],
-      },
-    }
-    await callApi(server, 'POST', '/api/v1/namespaces/default/pods', { body: pod })
-    const volume = async () => (await callApi(server, 'GET', '/api/v1/persistentvolumes/pvc-till')).status
-    const cancelled = tries(`volume move till --to ${agent.name} --yes`)
-    await expect.poll(volume, SOON).toBe(404)
-    await muster('volume cancel till')
-    expect([(await cancelled).stderr, await volume()]).toEqual([
-      expect.stringContaining('cancelled by an operator'),
-      200,
-    ])
-    await muster('volume save till')
-    const superseded = tries(`volume move till --to ${agent.name} --yes`)
-    await expect.poll(volume, SOON).toBe(404)
-    const restoring = tries('volume restore till --yes')
-    expect((await superseded).stderr).toContain('cancelled by a restore')
-    await muster('volume cancel till')
-    expect([(await restoring).stderr, await volume()]).toEqual([
-      expect.stringContaining('cancels the running move'),
-      200,
-    ])
-    await expect.poll(() => sh(agent, `ls ${dirname(PATH)}/.muster`), SOON).toBe('')
-    await write(server, 'thursday night')
-    const moving = tries(`volume move till --to ${agent.name} --yes`)
-    await expect.poll(volume, SOON).toBe(404)
-    await Promise.all([cluster.lab.powerOff(server), moving])
-    await comeBack(server)
-    await expect.poll(till, SOON).toMatchObject({ machine: server.name, order: null, outcome: { ok: false } })
-    expect([await volume(), await books(server)]).toEqual([200, 'thursday night'])
-    await callApi(server, 'PATCH', '/api/v1/namespaces/default/pods/till', {
-      body: { metadata: { finalizers: [] } },
-    })
-    expect(await muster(`volume move till --to ${agent.name} --yes`)).not.toContain('could not be copied')
-    expect(await books(agent)).toBe('thursday night')
-  })
+  itNeeds(
+    ['fake'],
+    'stays where it was if the power goes during a move, and loses nothing when that is typed again',
+    async () => {
+      await write(server, 'thursday')
+      // The move stays at the step at which Kubernetes has no such volume, as long as this pod does not go.
+      const pod = {
+        metadata: { name: 'till', finalizers: ['lab.test/hold'], ownerReferences: [{ kind: 'ReplicaSet' }] },
+        spec: {
+          nodeName: server.name,
+          volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }],
+        },
+      }
+      await callApi(server, 'POST', '/api/v1/namespaces/default/pods', { body: pod })
+      const volume = async () => (await callApi(server, 'GET', '/api/v1/persistentvolumes/pvc-till')).status
+      const cancelled = tries(`volume move till --to ${agent.name} --yes`)
+      await expect.poll(volume, SOON).toBe(404)
+      await muster('volume cancel till')
+      expect([(await cancelled).stderr, await volume()]).toEqual([
+        expect.stringContaining('cancelled by an operator'),
+        200,
+      ])
+      await muster('volume save till')
+      const superseded = tries(`volume move till --to ${agent.name} --yes`)
+      await expect.poll(volume, SOON).toBe(404)
+      const restoring = tries('volume restore till --yes')
+      expect((await superseded).stderr).toContain('cancelled by a restore')
+      await muster('volume cancel till')
+      expect([(await restoring).stderr, await volume()]).toEqual([
+        expect.stringContaining('cancels the running move'),
+        200,
+      ])
+      await expect.poll(() => sh(agent, `ls ${dirname(PATH)}/.muster`), SOON).toBe('')
+      await write(server, 'thursday night')
+      const moving = tries(`volume move till --to ${agent.name} --yes`)
+      await expect.poll(volume, SOON).toBe(404)
+      await Promise.all([cluster.lab.powerOff(server), moving])
+      await comeBack(server)
+      await expect
+        .poll(till, SOON)
+        .toMatchObject({ machine: server.name, order: null, outcome: { ok: false } })
+      expect([await volume(), await books(server)]).toEqual([200, 'thursday night'])
+      await callApi(server, 'PATCH', '/api/v1/namespaces/default/pods/till', {
+        body: { metadata: { finalizers: [] } },
+      })
+      expect(await muster(`volume move till --to ${agent.name} --yes`)).not.toContain('could not be copied')
+      expect(await books(agent)).toBe('thursday night')
+    },
+  )
 
   it('is restored on the machine that an operator names from a laptop', async () => {
+    if ((await till()).machine !== agent.name) await muster(`volume move till --to ${agent.name} --yes`)
     await write(agent, 'thursday')
     await muster('volume save till')
     const laptop = await cluster.lab.addHost()

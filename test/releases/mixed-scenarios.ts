@@ -1,15 +1,15 @@
 /** Scenarios in which an earlier release and this one run in one cluster. */
 import { rmSync } from 'node:fs'
-import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { installK3s } from '../../lab/k3s/install.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import type { MusterProgram } from '../../lab/machines/program.ts'
 import { bringRelease, type Released, release } from '../../lab/machines/released.ts'
 import { until } from '../../lab/machines/until.ts'
 import { createK3sCluster, machineOf, settings } from '../k3s/clusters.ts'
-import { FIRST_VERSION, NEXT_VERSION } from '../k3s/machines.ts'
+import { NEXT_VERSION } from '../k3s/machines.ts'
+import { k3sBinary } from '../k3s/releases.ts'
+import { testedK3s } from '../k3s/tested-program.ts'
 import {
   type Cluster,
   counted,
@@ -153,8 +153,9 @@ export function testMixedCluster(commit: string, level: number): void {
       const { lab } = cluster
       onTestFinished(() => lab.destroy())
       const hosts = [...lab.hosts]
-      const tested = await installK3s(join(lab.directory, 'tested'), { version: NEXT_VERSION })
-      const env = await (await OriginServer.start(lab)).publishK3s(tested, NEXT_VERSION)
+      // If the old server has k3s, the mirror offers a fake of another version, which no machine may download.
+      const tested = await k3sBinary(cluster, hasK3s ? null : testedK3s.binary, NEXT_VERSION)
+      const env = await (await OriginServer.start(lab)).publishK3s(tested.path, tested.version)
       const old = cluster.host(1)
       old.install(bringRelease(lab, made))
       const options = hasK3s ? { upArguments: cluster.upWith('own', { settings: settings() }) } : { env }
@@ -175,7 +176,8 @@ export function testMixedCluster(commit: string, level: number): void {
       }
       const view = await untilReady(hosts)
       const versions = [...view.values()].map(({ distribution }) => distribution.version)
-      expect(versions).toEqual(hosts.map(() => (hasK3s ? FIRST_VERSION : NEXT_VERSION)))
+      const expected = hasK3s ? await machineOf(cluster, old).version() : tested.version
+      expect(versions).toEqual(hosts.map(() => expected))
       expect(hosts.some((host) => logged(host, 'content.origin.asked').length > 0)).toBe(!hasK3s)
       expect(logged(old, 'inquiry.failed')).toEqual([])
       await expectUnderstood(hosts)

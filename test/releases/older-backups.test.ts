@@ -14,6 +14,7 @@ import {
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
 import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
+import { localClaim } from '../k3s/objects.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
 import { startAll } from '../lab/cluster.ts'
 
@@ -48,7 +49,7 @@ it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, RELEASE_BEFORE])(
     const hasVolumeBackups = commit === RELEASE_BEFORE
     if (hasVolumeBackups) {
       await sh(lost, `mkdir -p ${path}; echo monday >${path}/books`)
-      await callApi(lost, 'POST', `${DEFAULT}/persistentvolumeclaims`, { body: { metadata } })
+      await callApi(lost, 'POST', `${DEFAULT}/persistentvolumeclaims`, { body: localClaim('till') })
       await callApi(lost, 'POST', '/api/v1/persistentvolumes', { body: volume })
       await muster(lost, 'volume save till')
     }

@@ -1,4 +1,4 @@
-/** Volume jobs between the previous release and this one, with the real restic and the fake k3s. */
+/** Volume jobs between the previous release and this one, with the real restic. */
 import { rmSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -6,6 +6,7 @@ import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/releas
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
 import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
+import { localClaim } from '../k3s/objects.ts'
 import { listedOn, succeeds } from '../k3s/volume-checks.ts'
 import { startAll } from '../lab/cluster.ts'
 import { expectUnderstood } from './mixed-scenarios.ts'
@@ -33,7 +34,7 @@ it('each release backs up, restores and moves a volume on a machine of the other
   await muster(current, 'config set volume_backups never --yes')
   await write(current, 'monday')
   await callApi(current, 'POST', '/api/v1/namespaces/default/persistentvolumeclaims', {
-    body: { metadata: { name: 'till' } },
+    body: localClaim('till'),
   })
   await callApi(current, 'POST', '/api/v1/persistentvolumes', { body: volume })
 
