@@ -42,7 +42,7 @@ jobs:
         with:
           go-version-file: test/lab/go-dht/go.mod
           cache: false
-      - if: matrix.part == 'containers'
+      - if: startsWith(matrix.part, 'containers')
         uses: mamba-org/setup-micromamba@v2
       - run: .ci/in-container --full "$PART"
         env:
@@ -52,7 +52,24 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [k3s-1, k3s-2, k3s-3, add-ons, k0s]
+        # The k3s-* parts run without kubelets here.
+        part:
+          - k3s-formation
+          - k3s-single
+          - k3s-changes
+          - k3s-losses
+          - k3s-growth
+          - k3s-backups
+          - k3s-restores
+          - k3s-apps
+          - k3s-address
+          - k3s-power
+          - k3s-network
+          - add-ons
+          - bad-images
+          - good-images
+          - single-server
+          - k0s
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
@@ -80,5 +97,5 @@ jobs:
         env:
           PART: ${{ matrix.part }}
           K3S_BIN: /opt/k3s
-          K3S_IMAGES: ${{ matrix.part == 'add-ons' && '/opt/k3s-airgap-images-amd64.tar.zst' || '' }}
+          K3S_IMAGES: ${{ !startsWith(matrix.part, 'k3s-') && '/opt/k3s-airgap-images-amd64.tar.zst' || '' }}
           K0S_BIN: /opt/k0s

@@ -24,10 +24,9 @@ async function make({ onTestFinished }: TestContext, options: ClusterOptions): P
 }
 
 describeNeeds(['node'], 'five machines that expect five', () => {
-  // Timing bugs need many rounds: ten at night, or some of them by K3S_ROUNDS=4-6.
-  const [first, last] = (process.env.K3S_ROUNDS ?? (testedK3s.has.includes('night') ? '1-10' : '1-2')).split(
-    '-',
-  )
+  // Timing bugs need many rounds, so the nightly run has ten on the fake. K3S_ROUNDS=4-6 selects rounds.
+  const isLong = testedK3s.has.includes('night') && testedK3s.has.includes('fake')
+  const [first, last] = (process.env.K3S_ROUNDS ?? (isLong ? '1-10' : '1-2')).split('-')
   const rounds = Array.from({ length: Number(last) - Number(first) + 1 }, (_, i) => Number(first) + i)
 
   it.for(rounds)('started shaken (%i) make one init, three servers and two agents', async (round, test) => {
