@@ -63,7 +63,7 @@ export const deliveredEventsSchema = z.object({
   index: z.number().int().min(0),
   /** The rollouts that have been reported as complete. */
   rollouts: z.array(z.string().max(64)).max(64),
-  /** The reported conditions that have not ended yet. */
+  /** The alerts that have been raised and are not resolved yet. */
   standing: z.array(openEventSchema).max(128),
 })
 export type DeliveredEvents = z.infer<typeof deliveredEventsSchema>
@@ -102,11 +102,14 @@ const DATA_AT_RISK =
 export interface ClusterEventUpdate {
   readonly told: DeliveredEvents
   readonly events: readonly ClusterEvent[]
-  /** The IDs of events that were false alarms, because only this machine was disconnected. */
+  /** The IDs of outage alerts that proved false: the cluster was healthy, and only this machine was disconnected. */
   readonly mistaken: readonly string[]
 }
 
-/** Returns the events that are new since `reported`. If `reported` is null, past events are skipped. */
+/**
+ * Derives the events that have not been reported yet from the cluster's status and history.
+ * @param reported the record of reported events; null on the first run, which skips all past events
+ */
 export function clusterEventsOf(
   reported: DeliveredEvents | null,
   status: StatusDocument,
@@ -179,8 +182,8 @@ export function clusterEventsOf(
 }
 
 /**
- * Whether an exception while collecting the status may have hidden this problem. If so, its absence from the status
- * must not be reported as a recovery.
+ * Whether an alert's problem may be missing from the status only because the code that collects problems threw an
+ * exception. Such an alert must not be reported as resolved.
  */
 const mayBeHidden = (key: string, { problems, cluster }: StatusDocument): boolean =>
   (key === 'quorum' ? cluster.leader === null : /^(?:problem|cluster) /.test(key)) &&
@@ -189,8 +192,8 @@ const mayBeHidden = (key: string, { problems, cluster }: StatusDocument): boolea
 const isAgent = ({ key }: { readonly key: string }): boolean => key.startsWith('agent ')
 
 /**
- * Limits the number of open alerts. Agents have a separate limit, so that powered-off agents cannot displace other
- * alerts.
+ * Returns the new alerts that fit within the limit on unresolved alerts. Alerts about agents have a separate limit, so
+ * that many powered-off agents cannot crowd out more important alerts.
  */
 function withinQuota(before: readonly OpenEvent[], begun: readonly Condition[]): Condition[] {
   const agents = before.filter(isAgent).length
@@ -246,19 +249,19 @@ const timeOf = (moment: string): number => new Date(moment).getTime()
 const minuteOf = (since: string): string => since.slice(0, 16)
 
 /**
- * Returns the index after which history entries still have to be processed. This is normally `index`, the last one
- * processed. It can be lower after `muster recover`, which may rewind the history.
+ * Returns the position in the cluster's history after which to look for new events. This is the last processed entry
+ * (`index`), unless `muster recover` has rewound the history to an earlier entry.
  */
 const beginOf = (history: readonly HistoryEntry[], index: number): number =>
   Math.min(index, history.findLast(({ cause }) => cause === 'recovered')?.index ?? index)
 
-/** Whether this node knows a leader, and has received the history up to that leader's term. */
+/** Whether the cluster has a leader, and this node's copy of the cluster history includes that leader's election. */
 const hasSettledLeader = ({ cluster }: StatusDocument, history: readonly HistoryEntry[]): boolean =>
   cluster.leader !== null && (history.at(-1)?.term ?? 0) >= cluster.term
 
 /**
- * Whether the whole cluster lost its leader at `since`, as opposed to only this machine being disconnected. This is
- * assumed if the history shows that the next leader was elected at least a minute later.
+ * Whether the whole cluster had no leader at the time `since`, rather than this machine merely being disconnected. The
+ * evidence is a leader election in the cluster's history, if the first one after `since` is a minute or more later.
  */
 function wasLeaderless(since: string, history: readonly HistoryEntry[]): boolean {
   const next = history.find(({ cause, at }) => cause === 'lead' && at !== null && at > since)
@@ -307,8 +310,8 @@ function eventsOfEntry(entry: HistoryEntry, known: EventContext, at: string): Cl
 const PROMOTIONS = ['promote', 'promoted']
 
 /**
- * Whether this history entry promotes an agent in place of a server that an operator removed or that is unreachable.
- * Automatic replacements are excluded, because they already raise an event when they begin.
+ * Whether a history entry promotes an agent to replace a removed or unreachable server. Returns false for muster's
+ * automatic replacement of a dead server, which is reported by a separate event.
  */
 function isManualReplacement({ index, cause }: HistoryEntry, { history, before }: EventContext): boolean {
   if (!PROMOTIONS.includes(cause)) return false
@@ -320,8 +323,8 @@ function isManualReplacement({ index, cause }: HistoryEntry, { history, before }
 const BLACKOUT = 'the cluster is back: most of its servers were off at the same time, as in a power cut'
 
 /**
- * Detects that the cluster has recovered from a power cut. Returns true for the history entry at which a majority of
- * servers has reported an unplanned reboot, if that entry closely follows an election.
+ * Whether a history entry marks the cluster's return from a power cut. A power cut is assumed when a majority of the
+ * servers report an unplanned reboot shortly after a leader election.
  */
 function endsBlackout(
   { index, term, cause, at }: HistoryEntry,
@@ -390,8 +393,8 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
     ...errors.map((problem) => {
       const { code, since, message } = problem
       const isOld = isOlder(since, PROBLEM_PATIENCE_MS)
-      // Before a cluster has formed, report every problem as this machine's own. Cluster-wide events are deduplicated
-      // by an ID that contains the cluster generation (`era`), which does not exist yet.
+      // Give a cluster-wide problem the same event ID on all members, so that duplicates can be dropped. The ID needs
+      // the cluster generation (`era`), so until a cluster has formed, each machine reports separately.
       if (cluster.era !== null && CLUSTER_WIDE.test(code)) {
         const id = `${cluster.era}:${code}:${minuteOf(since)}`
         const clusterEvent = clusterEventOf(problem, 'problem.appeared', id, true)
@@ -421,8 +424,8 @@ function unreachableMachines(
   return nodes
     .filter(({ role, alive, path }) => role !== 'pending' && !alive && path !== 'self')
     .map(({ id, name, role }): Condition => {
-      // Find the status problem about this unreachable machine. There is none while the quorum is lost, because a
-      // single `leader.none` problem then names all unreachable servers.
+      // Look up the status problem that reports this machine as unreachable. The lookup finds nothing during a loss of
+      // quorum, when the status lists all unreachable servers in one `leader.none` problem instead.
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null
       const clusterEventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`
@@ -467,7 +470,7 @@ const clusterEventOf = (
   isShared: boolean,
 ): Omit<ClusterEvent, 'at'> => ({ id: id.slice(0, 250), event, severity, message, hint, isShared })
 
-/** Returns the closing event for an unreachable machine that has left the cluster or changed its role. */
+/** Builds the event that resolves a "machine unreachable" alert when the machine is removed or changes its role. */
 function departureEvent(standing: OpenEvent, { nodes }: StatusDocument, at: string): ClusterEvent {
   const [role, id] = standing.key.split(' ')
   const what = nodes.some((node) => node.id === id)

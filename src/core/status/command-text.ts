@@ -25,8 +25,8 @@ function restoredManifestsText(plan: Plan, { manifests }: Extract<Command, { ver
 }
 
 /**
- * Returns a warning if `muster lock break` cancels a restore from backup, and thereby clears the cluster's manifests.
- * With k0s the restore is retried instead, so there is no warning.
+ * Returns the warning that cancelling a datastore restore with `muster lock break` has cleared the cluster's list of
+ * manifests. Returns an empty string if no restore was cancelled. On k0s, that command restarts the restore instead.
  */
 function cancelledRestoreText({ act, datastore, settings }: Plan, attempt: number): string {
   if (act?.attempt !== attempt || !datastore.hasBackupManifests || settings.distribution === 'k0s') return ''

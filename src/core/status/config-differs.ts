@@ -15,9 +15,9 @@ export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): H
     return name === undefined || unsaid.includes(name) ? null : SETTINGS[name].keys[0]
   }
   const list = PLAIN_SETTINGS
-    // If the configuration lists no operator keys, `muster operator` manages them and they are not compared.
+    // Compare operator keys only if the configuration file lists any. Otherwise `muster operator` manages the keys.
     .filter((name) => !unsaid.includes(name) && (name !== 'operators' || writtenKeys(cluster).length > 0))
-    // Skip the list of read-only keys (`readers`), because the comparison of `operators` already includes those keys.
+    // Skip the `readers` setting (read-only API keys), because its keys are compared as part of `operators`.
     .filter((name) => name !== 'readers')
     .flatMap((name) => {
       const [here, there] = [cluster, inPlan].map((all) => String(writtenValue(all, name) ?? '') || 'none')

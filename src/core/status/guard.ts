@@ -3,7 +3,7 @@
  * part, and is reported as a bug. Never wrap decision logic: the state cannot be trusted after it throws.
  */
 
-/** Reports an exception. `part`, such as `status.rollout` or `page.machines`, is included in the problem code. */
+/** A callback that reports a caught exception as a bug. `part` names the code that threw, such as `status.rollout`. */
 export type OnBug = (part: string, error: unknown) => void
 
 /** The bug handler outside the daemon. It rethrows, so that tests and the simulator fail on any exception. */

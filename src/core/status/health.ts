@@ -46,7 +46,7 @@ export const appSchema = z.object({
   isStarting: z.boolean().optional(),
   /** How long the app has had no ready pod, estimated from its pods' timestamps. */
   downMs: z.number().optional(),
-  /** Set if the app runs on one machine, null if it runs on several, and absent if unknown or irrelevant. */
+  /** The app's single point of failure. Null if the app runs on several machines, and absent if not evaluated. */
   risk: riskSchema.nullable().optional(),
   /** The URLs and ports at which clients reach the app, as untrusted text. Daemons up to 0.3.0 report none. */
   endpoints: endpointsSchema.optional(),
@@ -98,7 +98,7 @@ export const healthSchema = z.object({
   apps: z.array(appSchema).nullable(),
   /** Warnings about the apps. Absent if no server can provide them. */
   remarks: appWarningsSchema.optional(),
-  /** `at` is the time of the latest backup, or null if there is no backup yet. */
+  /** The cluster's latest datastore backup. Its time (`at`) is null if no backup has been saved yet. */
   backup: z.object({ at: z.string().nullable() }).nullable(),
 })
 export type ClusterHealth = Inferred<typeof healthSchema>

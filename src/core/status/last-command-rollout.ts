@@ -16,8 +16,8 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
   const done = since.findIndex(({ cause }) => cause === 'errand-done')
   const end = done >= 0 ? done : since.findIndex(({ cause }) => cause === 'aborted')
   if (end < 0 || since.slice(end + 1).some(({ cause }) => ROLLOUTS.has(cause))) return null
-  // Read the history past the end of the rollout, up to the next `muster run`. If the rollout was aborted, a machine
-  // that was still running the command reports its result after that end.
+  // Collect results up to the start of the next `muster run`, not just to the end of this rollout. After an abort,
+  // machines that were still running the command report their results late.
   const next = since.findIndex(({ cause }, at) => at > end && cause === 'run')
   const entries = since.slice(0, next < 0 ? undefined : next)
   const machineOf = (id: NodeId): Machine | null => {
@@ -42,7 +42,7 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
 
 const NOT_RUN: Machine = { state: 'waiting', detail: 'stays as it is' }
 
-/** Maps the type (`cause`) of a machine's last history entry to the machine's state in the rollout. */
+/** Maps the type of a machine's latest history entry to the state shown for that machine in `muster run --all`. */
 const STATE_BY_CAUSE: Readonly<Record<string, Machine>> = {
   run: { state: 'changing', detail: 'had begun before the abort' },
   ran: { state: 'done', detail: null },

@@ -20,7 +20,7 @@ export function podRangeProblems({
   const args = k3s?.server.args ?? []
   // Skip the check if `--kube-controller-manager-arg=node-cidr-mask-size` changes the subnet size per node.
   if (!isKubernetes(distribution) || args.join().includes('node-cidr-mask-size')) return []
-  // For k0s, use the default pod CIDR of k3s. Only the size matters here, and both have the same size.
+  // Find the pod CIDR, to count how many nodes fit. For k0s, k3s' default CIDR stands in, as it is equally large.
   const ranges = distribution === 'k3s' ? bootstrapValue(args, 'cluster-cidr') : POD_RANGE
   const range = ranges.split(',').find((each) => !each.includes(':'))
   const room =

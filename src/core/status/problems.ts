@@ -129,7 +129,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
   return problems
 }
 
-/** Returns a hint on how to move leftover datastore data aside without deleting it. */
+/** Returns a hint that tells the user how to rename the data directory that an earlier installation left behind. */
 function asideText({ settings }: NodeState, where: 'here' | 'there'): string {
   switch (settings.cluster.distribution) {
     case 'k3s':
@@ -221,12 +221,12 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
 function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   if (state.blocked !== null) return null
   const { key, text } = bootstrapWait(state, now)
-  // While too few machines have been found, measure the wait from the daemon's start. Otherwise peers that come and go
-  // would keep resetting it, and the warning would never appear.
+  // Choose the start time for the "bootstrap is slow" warning. Until enough machines are found, use the daemon's start
+  // time, so that peers that connect and disconnect cannot keep resetting the timer.
   const isEnough = key === 'founding' || key === 'settle' || key === 'genesis'
   const since = isEnough ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
-  // Bootstrap deliberately pauses for `settleMs` to find late machines or an existing cluster. Delay the warning about
-  // a slow bootstrap by the same time.
+  // Bootstrap includes an intentional wait (`settleMs`) to discover late machines or an existing cluster. That wait
+  // does not count toward the "bootstrap is slow" warning.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
   if (now - since < DISCOVERY_MS + (isSettling ? state.settings.settleMs : 0)) return null
   switch (key) {
@@ -239,7 +239,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         hint: 'check that firewalls allow TCP in both directions between all machines. Then run `muster status` on each machine to look for problems',
       }
     case 'held':
-      // Do not warn that bootstrap is blocked if this machine's own problems block it, because the status lists those.
+      // If a problem on this machine blocks bootstrap, the status already shows that problem, so add no warning.
       if (state.founding.problems.length > 0) return null
       return {
         code: 'founding.held',
@@ -273,7 +273,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   }
 }
 
-/** An extra hint for a machine that reaches no other member, and so may itself have been moved to another site. */
+/** Text appended to a troubleshooting hint if this machine reaches no other member, and so may be the one cut off. */
 const ISOLATED_HINT =
   ', or this machine if the servers are fine: machines at several sites need `muster.discovery`, set on all of them'
 
@@ -288,8 +288,8 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
   const isIn = memberOf(plan, state.id) !== undefined
   const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)
   const isAlone = plan.members.every(({ id }) => id === state.id || !isAlive(state, id, now))
-  // A node that has not joined gets no heartbeats from the leader. It reports a missing leader only if no recent reply
-  // to its join requests has shown that there is one.
+  // Decide whether this node can tell that the cluster has no leader. Members can, because heartbeats stop. A node that
+  // is still joining gets no heartbeats, so it checks that no recent join response mentioned a leader.
   const mayKnow = isIn || now - state.admission.ledAt >= LEADERLESS_MS
   if (leader === null && isLeaderless && state.blocked === null && mayKnow) {
     const needed = majorityOf(plan.voters.length)
@@ -432,7 +432,7 @@ export function tickProblems(step: Step): void {
   if (now < state.problemsAt) return
   state.problemsAt = after(step, PROBLEMS_MS)
   const onBug: OnBug = (part, error) => step.effects.push({ kind: 'bug', part, error })
-  // Do not rename `status.troubles`: it is part of a released problem code.
+  // Keep the name `status.troubles`. It appears in the problem code for an exception here, which scripts may match.
   guarded(onBug, 'status.troubles', () => tickSharedProblems(step), undefined)
   guarded(onBug, 'status.since', () => noteProblems(step, onBug), undefined)
 }
@@ -457,7 +457,7 @@ function noteProblems(step: Step, onBug: OnBug): void {
   for (const code of gone) if (!code.startsWith('waiting.')) log(step, 'info', 'problem.gone', { code })
 }
 
-/** Returns when a newly seen problem began: now, or for an unreachable member, the start of its recorded downtime. */
+/** Returns the start time of a newly detected problem: `now`, or for an unreachable member, when it went down. */
 function beganAt(state: NodeState, code: string, now: Millis): Millis {
   const name = /^node\.silent\.(.+)$/.exec(code)?.[1]
   const member = name === undefined ? undefined : planOf(state)?.members.find((one) => one.name === name)

@@ -7,10 +7,10 @@ import type { HistoryEntry, StatusDocument, StatusProblem, StatusRollout } from 
 
 const A_COMMAND = 'a command'
 
-/** Matches a failure message of host/os/guarded-commands/runner.ts, which ends with the command's last output. */
+/** Matches the error of a failed `muster run` command, so that the command output at its end can be redacted. */
 const OUTPUT = /(the command exited with code \d+|something killed the command): .*/s
 
-/** Matches the details of a failed pod check, which are hidden because they may reveal information about an app. */
+/** Matches the error of a failed pod or workload health check, so that its details about apps can be redacted. */
 const CHECK_CAUSE = /(the (?:pod|workloads) check fails): .*/s
 
 export function publicStatus(status: StatusDocument): StatusDocument {

@@ -37,9 +37,9 @@ function osSeen(state: NodeState, id: NodeId): StatusNode['os'] {
 
 const NO_OS = { slot: null, version: null, digest: null } as const
 
-/** The input to the status that comes from the daemon's I/O code (src/host). */
+/** The data that the daemon's I/O layer (src/host) contributes to the status document. */
 export interface HostReport {
-  /** The problems with the state store and the network. Mesh and Kubernetes problems are reported separately. */
+  /** This machine's problems with storing its state and with networking, excluding the mesh and Kubernetes. */
   readonly problems: readonly HostProblem[]
   readonly onBug: OnBug
 }
@@ -154,8 +154,8 @@ function clusterState(
   }
   const servers = plan.members.filter((member) => member.role === 'server')
   const isIn = memberOf(plan, state.id) !== undefined
-  // A node that has not joined never tracks the leader, so `leader` is null even in a healthy cluster. Such a node
-  // relies on the `leader.none` problem instead.
+  // Determine whether the cluster lacks a leader. On a node that has not joined yet, `replication.leader` is always
+  // null, so such a node checks whether its status reports the problem `leader.none`.
   const isLeaderless = isIn
     ? state.replication.leader === null
     : problems.some(({ code }) => code === 'leader.none')
@@ -172,7 +172,7 @@ const CONFLICTS: ReadonlySet<string> = new Set<ProblemCode>([
   'era.conflict',
 ])
 
-/** A member of the plan, with what this machine knows from heartbeats. */
+/** A cluster member's identity and role, together with its liveness according to heartbeats. */
 export interface ClusterMember
   extends Pick<Member, 'id' | 'name' | 'address' | 'role'>,
     Pick<StatusNode, 'stage' | 'alive' | 'lastSeenMs' | 'rttMs'> {}
@@ -264,7 +264,7 @@ function relayTo(state: NodeState, plan: Plan, id: NodeId): Pick<StatusNode, 're
   const relay = meshRelayTo(state.mesh, id)
   if (relay === null) return {}
   const { via } = relay
-  // `via` is the name of the relaying machine, or the text "a rendezvous", which is not a valid machine name.
+  // Show the relay by name. The label "a rendezvous" contains a space, so it cannot clash with a machine name.
   return {
     relay: { ...relay, via: via === RENDEZVOUS ? 'a rendezvous' : via === null ? null : nameOf(plan, via) },
   }

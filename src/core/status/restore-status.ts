@@ -10,7 +10,7 @@ import { stageOf } from '../rollouts/node-stage.ts'
 import type { NodeState } from '../state.ts'
 import type { StatusDocument } from './status.ts'
 
-/** How long a restore waits for a machine that has become unreachable, or that has joined but is not ready. */
+/** How long the status keeps showing that a datastore restore is waiting for an unreachable or unready machine. */
 const READY_WAIT_MS = 180_000
 
 /** Lists the machines that a restore waits for. */
@@ -22,7 +22,10 @@ export function restoreOf(state: NodeState, plan: Plan, now: Millis): Pick<Statu
   return waitsFor.length === 0 ? {} : { restore: { waitsFor: waitsFor.sort() } }
 }
 
-/** Tracks each machine until it is ready. The plan records a join earlier, as soon as the etcd member votes. */
+/**
+ * Tracks which machines are not ready yet after a datastore restore. The plan cannot show this, because it counts a
+ * server as joined once its etcd member can vote, which happens before the server is ready.
+ */
 export function trackRestore(step: Step): void {
   const { state, now } = step
   const plan = planOf(state)
@@ -41,19 +44,20 @@ export function trackRestore(step: Step): void {
 function isReady(state: NodeState, plan: Plan, { id, name, role }: Member, now: Millis): boolean {
   const stage = id === state.id ? stageOf(state, now) : state.heartbeats.view.nodes.get(id)?.stage
   if (stage !== 'ready' || role !== 'server') return stage === 'ready'
-  // The status shows the local list of etcd members, which lags by a few seconds. The list is empty on agents.
+  // Require the server to be a healthy etcd member in this machine's view, so that the result agrees with the status.
+  // That view lags by a few seconds. Agents have no list of etcd members, and skip the check.
   const { members } = state.distribution
   const isListed = members.length === 0 || members.some((member) => member.name === name && member.healthy)
   return isListed && plan.datastore.members.includes(id)
 }
 
-/** Lists the servers that must still join. Once the datastore is rebuilt, unreachable servers are ignored. */
+/** Lists the servers that have yet to join a restored datastore. Unreachable ones count only while it is rebuilt. */
 function serversToJoin(state: NodeState, { datastore, history, members }: Plan, now: Millis): Member[] {
   const begunAt = history.findLastIndex(({ cause }) => cause === 'restore')
   if (begunAt < 0 && datastore.backup === undefined) return []
   const since = history.slice(begunAt + 1)
   if (since.some(({ cause }) => cause === 'recovered')) return []
-  // Ignore servers that joined or were promoted after the restore began, because the restore no longer waits for them.
+  // Find the servers that have joined or been promoted since the datastore restore began, to leave them out below.
   const settled = new Set(since.filter(({ cause }) => SETTLES.has(cause)).map(({ node }) => node))
   return members
     .filter(({ id, role }) => role === 'server' && !datastore.members.includes(id) && !settled.has(id))

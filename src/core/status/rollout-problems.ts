@@ -85,7 +85,7 @@ export function waitingForRollouts(
     const under = rollout.under.map(({ node }) => node)
     const steps =
       under.length === 0 ? [] : [{ key: `${kind}.turn`, text: `${named(under)} to be healthy with ${what}` }]
-    // A command rollout does not wait for unreachable machines.
+    // List the machines that the rollout has yet to reach. `muster run --all` skips unreachable machines.
     const left = leftIn(view, rollout).filter(
       (id) => !under.includes(id) && (kind !== 'command' || isAlive(view.state, id, view.now)),
     )

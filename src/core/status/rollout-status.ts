@@ -94,8 +94,8 @@ function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Node
   const has = image === null ? '' : image.isBack ? 'can roll back, and ' : 'has the image, and '
   const waits = waitsFor(view, plan, strategy, id)
   if (waits !== null) return `${has}${waits}`
-  // `ahead` describes more urgent work that delays the OS rollout. It comes from the leader's heartbeats, because only
-  // the leader schedules that work (priorities.ts).
+  // `ahead` describes any higher-priority operation that the leader will run before it continues the OS rollout. The
+  // leader announces that operation in its heartbeats.
   const { ahead } = view.state.heartbeats.view
   if (image !== null && ahead !== null) return `${has}waits for ${ahead}`
   const next = nextOf(view, plan, strategy)

@@ -74,7 +74,10 @@ export function tickSharedProblems(step: Step): void {
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
 }
 
-/** Notifies peers whose muster version is too old. They cannot detect this, as they cannot parse the cluster state. */
+/**
+ * Tells peers that their muster version is too old for the cluster's format level. Such peers cannot detect this
+ * themselves, because they cannot parse the plan.
+ */
 function notifyOutdatedPeers(step: Step): void {
   const { state } = step
   const older = [...state.links.keys()].filter((id) => isBelowLevel(state, id))

@@ -1,6 +1,6 @@
 /**
- * Tracks when each problem and each wait began, for display only. The core and the host layer each report what they
- * observe, and an entry lasts as long as either of them reports it.
+ * Tracks the start time of each problem and pending condition, so that the status can show its age. Both src/core and
+ * src/host report conditions, and a start time is kept until neither reports the condition any more.
  */
 import type { Millis } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -13,9 +13,7 @@ export type SinceClock = Map<string, { readonly at: Millis; readonly seenBy: Set
 /** Returns when the condition began, or `now` if it has not been recorded yet. */
 export const sinceOf = (clock: SinceClock, key: string, now: Millis): Millis => clock.get(key)?.at ?? now
 
-/**
- * Records the problems and waits (`keys`) that `observer` currently sees, and returns which are new and which ended.
- */
+/** Records the set of conditions (`keys`) that one observer currently reports, and returns which began and ended. */
 export function noteSeen(
   clock: SinceClock,
   observer: Observer,
@@ -37,8 +35,8 @@ export function noteSeen(
 }
 
 /**
- * Records when the problems found by the daemon's I/O code began. It is called directly, because the event queue is
- * paused while the disk is full, and that problem would otherwise get no start time.
+ * Records the start times of problems found by the daemon's I/O layer. The daemon calls this outside its event queue,
+ * because the queue stops while the disk is full, and the "disk full" problem needs a start time too.
  */
 export function noteHostProblems(clock: SinceClock, problems: readonly HostProblem[], now: Millis): void {
   noteSeen(clock, 'host', new Set(problems.map(({ code }) => code)), () => now)

@@ -1,4 +1,4 @@
-/** The status document, `muster/v1`. Users and scripts depend on it: only add fields. */
+/** Defines the JSON status document (`muster/v1`). Users' scripts depend on it, so never remove or rename a field. */
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 import { slotLevelsSchema } from '../plan/os.ts'
@@ -22,11 +22,11 @@ export type StatusProblem = Inferred<typeof problemSchema>
 
 /** Describes a relayed mesh path, and why a direct path is not possible. */
 const relaySchema = z.object({
-  /** The relay's machine name, or `a rendezvous`. Null if the two machines have a direct TCP connection. */
+  /** The name of the machine that relays the traffic, or the text `a rendezvous`. Null for a direct TCP connection. */
   via: z.string().nullable(),
   udp: z.boolean().optional(),
   rttMs: z.number().nullable(),
-  /** Why hole punching failed (see `RelayFacts`). Null during the first attempt, and for unknown values. */
+  /** Why NAT hole punching failed. Null during the first attempt, or if this release does not recognize the reason. */
   obstacle: z
     .enum(['blocked', 'ip-version', 'routers', 'rendezvous', 'one-way', 'symmetric-nat'])
     .nullable()
@@ -43,7 +43,7 @@ const nodeSchema = z.object({
   alive: z.boolean(),
   /** Set if the machine has booted its recovery system. The machine then does not count as alive. */
   inRecovery: z.literal(true).optional(),
-  /** The state of the checks that the machine can run and expose pods. Absent if there is nothing to report. */
+  /** The results of the health checks that test whether the machine can run pods and route traffic to them. */
   serving: servingReportSchema.optional(),
   /** The time since the machine's last message, or null if none has arrived since this daemon started. */
   lastSeenMs: z.number().nullable(),
@@ -87,8 +87,8 @@ const rolloutSchema = z.object({
 export type StatusRollout = Inferred<typeof rolloutSchema>
 
 /**
- * Returns a rollout's real kind. The status reports a command rollout as `os`, because older clients reject other
- * kinds.
+ * Returns a rollout's kind, with `command` for `muster run --all`. The status document labels such a rollout as `os`,
+ * because older clients would reject the value `command`.
  */
 export const rolloutKind = ({ kind, command }: StatusRollout): StatusRollout['kind'] | 'command' =>
   command === undefined ? kind : 'command'
@@ -149,11 +149,11 @@ export const statusSchema = z.object({
   }),
   /** The disruption lock, or null while the lock is free. */
   act: lockSchema.nullable(),
-  /** The rollout steps of agents that are switching OS images. `muster lock break` can end them. */
+  /** One lock for each agent that is currently switching to another OS image. `muster lock break` can release them. */
   turns: z.array(lockSchema),
   /** The current or most recent rollout, or null if there has been none. */
   rollout: rolloutSchema.nullable(),
-  /** The OS image rollout, while `rollout` shows a settings or command rollout. */
+  /** The OS image rollout, if the `rollout` field is occupied by a settings rollout or by `muster run --all`. */
   beside: rolloutSchema.nullable(),
   /** Present during a restore. Lists the machines that are not ready with the restored datastore yet. */
   restore: z.object({ waitsFor: z.array(z.string()) }).optional(),

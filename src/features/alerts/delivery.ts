@@ -22,11 +22,9 @@ export interface DeliveryTimings {
   /** The delay before the first check for events. Right after startup, ongoing problems would wrongly look resolved. */
   readonly beginMs: number
   readonly pollMs: number
-  /**
-   * How long a member waits for the leader to send an event to the webhook, before the member sends the event itself.
-   * If the cluster has no leader, the member waits for `othersMs` instead.
-   */
+  /** How long a follower waits for the leader to deliver an event to the webhook before delivering it itself. */
   readonly leaderMs: number
+  /** How long a member waits for another member to deliver an event to the webhook if the cluster has no leader. */
   readonly othersMs: number
   readonly retryMinMs: number
   readonly retryMaxMs: number
@@ -44,7 +42,8 @@ const TIMINGS: DeliveryTimings = {
 const FAILURES_SHOWN = 4
 
 /**
- * If the webhook rejects an event's text this many times, a generic text is sent instead so that the queue can advance.
+ * After this many failed deliveries, an event whose text the webhook rejects is resent with a generic text, so that it
+ * does not block later events.
  */
 const SHORT_AFTER = 2
 const CONTENT_ERRORS = [400, 413, 422]
@@ -59,10 +58,7 @@ export interface EventDeliveryOptions extends Pick<FeatureContext, 'status' | 'c
   readonly directory: string
   readonly history: () => readonly HistoryEntry[]
   readonly outages: () => readonly Outage[]
-  /**
-   * True during a cluster shutdown and restart, when no events are recorded. Remaining problems are
-   * reported afterwards.
-   */
+  /** Whether alerts are suppressed, as they are during a cluster shutdown and the following start. */
   readonly isQuiet?: () => boolean
   readonly webhook: Webhook | null
   readonly deliveredByOthers: (ids: readonly string[], signal: AbortSignal) => Promise<ReadonlySet<string>>
@@ -87,7 +83,10 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
   const outbox = openClusterEventOutbox(directory)
   const listeners = new Set<(notice: ClusterEvent) => void>()
   const ending = new AbortController()
-  /** The next undelivered event, when it was first seen, and when to ask other members whether they sent it. */
+  /**
+   * The state of the event that is next in line for the webhook: its ID, when it began to wait, and when to next ask
+   * whether another member has delivered it.
+   */
   let waiting = { id: '', since: 0, askAt: 0 }
   let failures = 0
   let retryAt = 0

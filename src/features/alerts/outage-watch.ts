@@ -32,11 +32,9 @@ export interface OutageWatch {
 }
 
 const POLL_MS = 10_000
-/** The pause between app polls, as a multiple of a poll's duration. It limits the API load in a large cluster. */
+/** The delay between app health polls, as a multiple of a poll's duration. It limits load on the Kubernetes API. */
 const REST_TIMES = 10
-/**
- * The pause between polls, as a multiple of a poll's duration, while an outage is suspected or a member is unreachable.
- */
+/** The delay between app health polls while an app or machine seems to be down, as a multiple of a poll's duration. */
 const URGENT_TIMES = 2
 const REST_MAX_MS = 60_000
 /** How often a poll also reads all pods, which is needed to find apps that still run but are at risk of an outage. */
@@ -105,8 +103,8 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
   const follow = async (leader: string, ending: AbortSignal): Promise<void> => {
     const theirs = await itemsFrom(ask, leader, OUTAGES_CALL, { risks: true }, ending)
     if (theirs === null) return
-    // The leader's list of app outages normally replaces the local list. After a leader change (a new term), merge the
-    // two lists once, because the new leader may not know all outages yet.
+    // Replace this server's list of app outages with the leader's list. Right after a leader election, merge the two
+    // lists instead, because the new leader may not know all outages yet.
     const { term } = status().cluster
     state = outageStateOf(followedTerm === term ? theirs : mergeOutages([...state.outages, ...theirs]))
     followedTerm = term

@@ -22,8 +22,8 @@ const entrySchema = z.object({
   number: z.number().int().min(1),
   notice: clusterEventSchema,
   /**
-   * Which machine delivered the event, or null if pending. `nobody` means no webhook was set, or
-   * the event was obsolete.
+   * Which machine sent the event to the webhook, or null while the event is queued. `nobody` means that the event was
+   * skipped, because it was obsolete or no webhook is configured.
    */
   sentBy: z.enum(['here', 'another', 'nobody']).nullable(),
 })

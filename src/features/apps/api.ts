@@ -51,7 +51,7 @@ export const APP_ROUTES = {
   }),
 } satisfies RouteTable
 
-/** The maximum number of URLs, and of blockers, that are reported for one app. */
+/** The maximum length of each list in an app's readiness report: its URLs, and the reasons why it is not ready. */
 export const LISTED_MAX = 16
 
 const objectName = boundedText(253).regex(/^[a-z0-9][a-z0-9.-]*$/)

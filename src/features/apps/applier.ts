@@ -5,7 +5,7 @@ import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import type { ManifestContent } from './manifest-content.ts'
 import type { Verdict } from './refusals.ts'
 
-/** The input for one check of a manifest whose current version is in this server's manifest directory. */
+/** The inputs for checking whether k3s or k0s has applied a manifest file that this server has written. */
 export interface ManifestCheck {
   readonly api: Requests
   readonly node: string
@@ -17,9 +17,7 @@ export interface ManifestCheck {
   /** When the file was written, in milliseconds since 1970. */
   readonly writtenAt: number
   content(): Promise<ManifestContent>
-  /**
-   * Returns how long k3s or k0s has made no progress on the manifest. Passing a different `stage` restarts the timer.
-   */
+  /** Returns how long applying the manifest has been stuck at `stage`. The timer restarts when `stage` changes. */
   stalledMs(stage: string): number
   /** Updates the manifest file's mtime, at most once per minute, so that k3s or k0s tries to apply it again. */
   touch(): Promise<void>

@@ -69,7 +69,7 @@ const ASK_MS = { open: 10_000, applied: 5 * 60_000 } as const
 /** The minimum delay between two peer RPCs to a server, which accepts one call per second from each member. */
 const ASK_AGAIN_MS = 1_500
 const OBJECTS_TIMEOUT_MS = 100_000
-/** How long a list request waits for a running refresh before it returns the cached states. */
+/** How long a request for the app list waits for fresh data before it returns the cached list. */
 const LIST_WAIT_MS = 3_000
 const ITEMS_MAX = 50_000
 

@@ -24,7 +24,7 @@ export type StoredObject = z.infer<typeof storedSchema>
 
 type ObjectName = Omit<WantedObject, 'value'>
 
-/** The kinds that inherit a Service's labels, and so carry an app's label without being in its manifest. */
+/** The object kinds to which Kubernetes copies a Service's labels. They look like part of an app, but are generated. */
 const COPIES = ['Endpoints', 'EndpointSlice']
 
 /** Reads objects of any kind. It caches API discovery, so create a new instance for each check. */
@@ -55,8 +55,8 @@ export class ClusterObjects {
   }
 
   /**
-   * Returns the error of a dry run, or null if Kubernetes would accept the object.
-   * @param last the previously applied object, which shows the fields to remove
+   * Applies an object as a server-side dry run. Returns Kubernetes' error, or null if the object would be accepted.
+   * @param last the previously applied version; fields that only this version has are removed
    */
   async refusalOf(object: WantedObject, last: unknown = null): Promise<string | null> {
     const about = objectText(object)

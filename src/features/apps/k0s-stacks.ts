@@ -51,7 +51,7 @@ function lastApplied(stored: StoredObject | null): unknown {
   return jsonOrNull(stored?.metadata.annotations[LAST_APPLIED] ?? 'null')
 }
 
-/** Clears the namespace for a comparison, because k0s drops it from cluster-scoped objects. */
+/** Clears an object's namespace so that comparisons ignore it. k0s removes it from cluster-scoped objects. */
 const withoutNamespace = (object: unknown): unknown =>
   isRecord(object) && isRecord(object.metadata)
     ? { ...object, metadata: { ...object.metadata, namespace: null } }

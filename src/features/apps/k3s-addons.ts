@@ -97,8 +97,8 @@ async function noteHalfApplied(
   const kept = new Set(kinds)
   for (const former of known.filter((kind) => !kept.has(kind))) {
     const [apiVersion = '', kind = ''] = former.replace(/^\//, '').split(', Kind=')
-    // Keep tracking a resource kind while the API server serves it. If API discovery fails, assume that the kind still
-    // exists, so that k3s can prune its objects later.
+    // Keep a kind in the k3s Addon's list of applied kinds for as long as the kind exists, because k3s prunes only
+    // objects of listed kinds. If API discovery fails, assume that the kind exists.
     if (await cluster.serves(apiVersion, kind).catch(() => true)) kept.add(former)
   }
   if (spec.checksum === '' && kept.size === known.length && known.every((kind) => kept.has(kind))) return

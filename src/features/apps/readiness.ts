@@ -62,7 +62,7 @@ const liveSchema = z.object({
 })
 type LiveObject = z.infer<typeof liveSchema> & { readonly kind: string; readonly key: string }
 
-/** Returns a key in the format of the workload keys in core/status/apps. */
+/** Returns an object's lookup key, `NAMESPACE/NAME KIND`. The format must match the keys of `WorkloadIndex`. */
 const keyOf = (kind: string, { namespace, name }: Pick<AppObject, 'namespace' | 'name'>): string =>
   `${namespace ?? 'default'}/${name} ${kind}`
 
@@ -78,7 +78,7 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
   }
   const index = new WorkloadIndex(await readWorkloads(api, false), nodes, wallMs)
   const objects: LiveObject[] = []
-  // HelmCharts are read in small pages, because each one can contain a whole chart.
+  // List the objects of each kind. HelmCharts get a small page size, because each can embed a whole chart archive.
   for (const [kind, path] of Object.entries(COLLECTIONS))
     for (const object of await listObjects(api, path, liveSchema, kind === 'HelmChart' ? { limit: 4 } : {}))
       objects.push({ ...object, kind, key: keyOf(kind, object.metadata) })
@@ -116,8 +116,8 @@ async function undeployedCharts(api: Requests, all: readonly LiveObject[]): Prom
       namespace: spec.targetNamespace || metadata.namespace,
     })
     const job = all.find((each) => each.key === helmJobOf(metadata))
-    // Check that the current Helm job created the newest revision, by comparing their configuration hashes. Older k3s
-    // versions store no hash in a revision, and then any revision passes.
+    // Check that the Helm release's newest revision came from the current install Job, by comparing the configuration
+    // hash that k3s records on both. The check passes if the revision has no hash, as with older k3s versions.
     const isCurrent = job?.spec.template.metadata.annotations[CONFIG_HASH]?.includes(newest?.hash ?? '')
     if (newest?.status !== 'deployed' || !isCurrent) found.add(key)
   }
@@ -223,7 +223,8 @@ function whyNotReady(object: LiveObject, { index, health, events, undeployed }: 
       if (!group?.isKnown) return null
       if (group.controllers.length === 0)
         return `the cluster has no Ingress controller for the class ${group.className ?? '(default)'}`
-      // A controller behind a load balancer is reachable only after the load balancer has assigned an address.
+      // Find the Ingress controller's LoadBalancer Services. The Ingress is unreachable until one of them has an
+      // address.
       const balancers = index.read.services.filter(
         (each) =>
           each.type === 'LoadBalancer' && index.behind(each).some((one) => group.controllers.includes(one)),

@@ -7,12 +7,12 @@ import type { ManifestContent, WantedObject } from './manifest-content.ts'
 /** Whether k3s or k0s has applied the current version of a manifest. */
 export type Verdict =
   | { readonly kind: 'applied' }
-  /** `reason` is the raw Kubernetes error, which may quote the manifest, or null if no error is known yet. */
+  /** The manifest is not applied. `reason` is Kubernetes' unredacted error, or null if no error is known yet. */
   | { readonly kind: 'missing'; readonly reason: string | null }
 
 /**
- * The message for a change to an immutable field. This error is transient, because k3s deletes the object and recreates
- * it on the next attempt.
+ * The error text for a manifest that changes an immutable field of a Kubernetes object. The error is transient, because
+ * k3s deletes and recreates the object when it retries.
  */
 export const REPLACED = 'cannot be changed in place, so k3s deletes it and creates it anew'
 
@@ -30,8 +30,8 @@ export function mayPass(reason: string, { objects }: ManifestContent): boolean {
     objects.some((object) => object.kind === kind && (name === undefined || object.name === name))
   const namespace = /namespaces "([^"]*)" not found/.exec(reason)?.[1]
   if (namespace !== undefined) return has('Namespace', namespace)
-  // k3s fails if a resource kind from an earlier version of the manifest no longer exists. If the current version does
-  // not use that kind, the error is transient, because muster makes k3s stop tracking the kind.
+  // k3s cannot apply a manifest if an earlier version used a kind whose CRD has since been deleted. muster repairs this
+  // automatically, so the error is transient unless the manifest still uses that kind.
   const gone = [...reason.matchAll(/the kind (\w+) of (\S+) is gone/g)]
   const isWanted = ([, kind, apiVersion]: RegExpExecArray): boolean =>
     objects.some((object) => object.kind === kind && object.apiVersion === apiVersion)
@@ -50,8 +50,8 @@ export function shownReason(reason: string, { objects, parseError }: ManifestCon
   )
   const flat = printableText(redacted)
     .replace(/\{(?:.*\}|.*$)/, '{…}')
-    // Remove the colon after words such as `Secret` or `default/db-password`. Otherwise `redactSecrets` would mistake
-    // the next word of the error message for a secret value, and hide it.
+    // Remove the colon after words such as `Secret` or `default/db-password` in Kubernetes' error. Otherwise
+    // `redactSecrets` would read the text as `password: VALUE`, and hide a harmless word.
     .replace(/\w+ in version "[^"]*" cannot be handled as a \w+: /g, '')
     .replace(/(?<=^|, )([A-Z]\w+ [\w./-]+): /g, (about, object) =>
       redactSecrets(`${about}x`).endsWith('x') ? about : `${object}, `,

@@ -37,7 +37,7 @@ export const backupListSchema = documentOf({
   unreadable: z.array(z.object({ name: z.string(), place: z.string() })).optional(),
 })
 
-/** The API schema that describes which manifests a restore applies. Its fields are documented in takeover.ts. */
+/** The API schema for how a datastore restore changes the cluster's manifests. `Takeover` documents the fields. */
 export const takeoverSchema = z.object({
   manifests: manifestListSchema,
   isKnown: z.boolean(),

@@ -80,7 +80,7 @@ export interface CheckedBackup {
    */
   readonly id: Digest
   readonly about: BackupHeader
-  /** The size of the whole file. */
+  /** The size of the backup file, including its header. */
   readonly bytes: number
 }
 
@@ -275,7 +275,10 @@ export async function openBackup(
   }
 }
 
-/** Returns a transform that moves the first length-prefixed section into `pieces`, and passes on the rest. */
+/**
+ * Returns a chunk handler that splits a length-prefixed section off the start of a stream. The handler collects the
+ * section's bytes in `pieces`, and returns the bytes that follow the section.
+ */
 function sectionReader(pieces: Uint8Array[], bytesMax: number): (chunk: Uint8Array) => Uint8Array[] {
   let prefix = Buffer.alloc(0)
   let taken = 0

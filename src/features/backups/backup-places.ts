@@ -17,9 +17,7 @@ export class BackupPlaces {
   /** A temporary directory, for one job at a time. */
   readonly work: string
   readonly s3: S3Destination | null
-  /**
-   * The off-site backup folder and S3 bucket, if configured. A cluster that tests disaster recovery only reads them.
-   */
+  /** The configured off-site backup directory and S3 bucket. The `backups.drill` setting makes them read-only. */
   readonly offSite: readonly BackupDestination[]
   readonly external: ExternalCopies
   readonly images: ImageCopies

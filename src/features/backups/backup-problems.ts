@@ -2,7 +2,7 @@
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupError } from './backup-errors.ts'
 
-/** The status problem for a cluster that has no backup schedule because it predates the default of daily backups. */
+/** The note shown in the status if datastore backups are off because an older muster release formed the cluster. */
 export const UNSCHEDULED: HostProblem = {
   code: 'backup.unscheduled',
   severity: 'info',

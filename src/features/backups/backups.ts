@@ -61,7 +61,7 @@ export interface BackupOptions extends Pick<FeatureContext, 'origin' | 'isNew' |
   readonly content: Pick<Content, 'find' | 'ensure' | 'adoptLocal' | 'withhold'>
   /** The bandwidth limit for transfers to other servers. */
   readonly bytesPerSecond: number | null
-  /** Returns null unless this machine is in a cluster that has a datastore. */
+  /** Returns the cluster to back up, or null if this machine is not in a cluster that has a datastore. */
   cluster(): BackupCluster | null
   /** Returns the current network token (null if this machine does not know it), followed by earlier tokens. */
   tokens(): readonly [Token | null, ...Token[]]
@@ -73,7 +73,9 @@ export interface SavedBackup extends ListedBackup {
 }
 
 export interface RestorableBackup extends CheckedBackup {
-  /** The manifests that a restore would apply. Null for plain etcd. */
+  /**
+   * How restoring this backup would change the cluster's manifests. Null if the cluster runs etcd without Kubernetes.
+   */
   readonly takeover: Takeover | null
 }
 
@@ -98,12 +100,15 @@ export interface Backups {
   /** Unpacks a backup like `open`, and also downloads its container images for `muster snapshot recover`. */
   openWithImages(from: string, token: Token | null): Promise<RecoverableBackup>
   /**
-   * Arranges for a new backup to be saved as soon as `backup` has been restored. Call this before requesting the
-   * restore, with the plan's current version number as `index`.
+   * Schedules a fresh backup for the moment when `backup` has been restored. Call this before starting the restore.
+   * @param index the plan's current version number
    */
   beforeRestore(backup: Digest, index: number): Promise<void>
   isDueAfterRestore(): boolean
-  /** Postpones the deletion of an unpacked backup. Returns its manifests, or null if the backup is not unpacked. */
+  /**
+   * Extends the time for which a decrypted backup is kept on disk for a restore. Returns the backup's manifests, or
+   * null if there is no decrypted copy.
+   */
   hold(id: Digest): Promise<readonly Manifest[] | null>
   /**
    * Saves one backup per rollout, before the first server changes. A failed backup is logged and does not block the
@@ -122,7 +127,7 @@ export interface Backups {
   /** Names the backup directory and S3 bucket. Empty if automatic backups are off, or the datastore is external. */
   destinations(): string[]
   isDrill(): boolean
-  /** Returns the time of the newest backup (`at` is null if there is none), or null on a non-server. */
+  /** Returns the time of the newest datastore backup, or `{at: null}` if none exists. Only servers return a result. */
   newest(): { readonly at: number | null } | null
   problems(): HostProblem[]
   stop(): Promise<void>
@@ -194,8 +199,7 @@ export function startBackups(options: BackupOptions): Backups {
     async stop() {
       stopPolling()
       stopping.abort(new Error('the daemon stops'))
-      // Wait only briefly for a running backup. An interrupted backup leaves just a temporary file,
-      // which is later replaced.
+      // Give a running backup a moment to finish. Interrupting it is safe, because it leaves only a temporary file.
       const waiting = new AbortController()
       await Promise.race([places.jobs.idle(), options.clock.sleep(STOP_WAIT_MS, waiting.signal)])
       waiting.abort()

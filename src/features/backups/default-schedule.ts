@@ -15,8 +15,8 @@ import { SerialQueue } from '../../host/base/serial-queue.ts'
 export const DAILY: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }
 
 /**
- * The content of the file that enables daily backups by default. `new` marks a fresh installation that has no cluster
- * yet, and changes to `daily` (enabled) when the machine forms a cluster.
+ * The content of the marker file for the default backup schedule. `daily` enables daily backups. `new` marks a fresh
+ * installation, and becomes `daily` if this machine bootstraps a cluster.
  */
 type Note = 'new' | 'daily'
 

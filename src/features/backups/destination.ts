@@ -14,7 +14,7 @@ export interface StoredBackup extends CheckedBackup {
 
 /** A location from which backups can be read. The methods throw if it is unavailable. */
 export interface BackupSource {
-  /** A server name, a path or a URL. */
+  /** The backup location's display name: a server name, a directory path or an S3 URL. */
   readonly name: string
   /** Calls `onUnreadable` for each backup file that is left out because it is damaged, renamed or archived. */
   list(onUnreadable?: (name: string) => void): Promise<StoredBackup[]>
@@ -41,8 +41,8 @@ export class BackupFolder implements BackupDestination {
   readonly #isOwn: boolean
 
   /**
-   * @param isOwn true for muster's own directory, which is created on demand. A configured directory must already
-   * exist, because a missing mount would otherwise fill the wrong disk.
+   * @param isOwn true for muster's own backup directory, which is created if missing. A user-configured directory is
+   * never created, because it may be an unmounted share, and backups would then fill the local disk.
    */
   constructor(name: string, directory: string, isOwn: boolean) {
     this.name = name

@@ -137,8 +137,8 @@ export class ExternalCopies {
       this.#recordFailure(place, left, error)
     }
     if (!isChanged) return
-    // Deletion may fail by design: some users deny it to the credentials, and expire backups with a
-    // bucket lifecycle rule.
+    // Delete expired backups. A failure is only logged, because the S3 credentials may intentionally lack delete
+    // permission, with a bucket lifecycle rule expiring the backups instead.
     await applyRetention(place, cluster, this.#keep, this.#context)
       .then(() => this.#images.prune(place, cluster.id))
       .catch((error: unknown) =>

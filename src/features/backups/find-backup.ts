@@ -11,8 +11,8 @@ import type { BackupCluster } from './backups.ts'
 import type { S3Destination } from './s3-destination.ts'
 
 /**
- * @param from a name, an ID prefix, an absolute path or an `s3://` URL
- * @returns a path on this machine, which may be in the temporary directory
+ * Returns the local path of a backup file, after downloading the file to a temporary directory if necessary.
+ * @param from the backup's name, ID prefix, absolute path or `s3://` URL
  */
 export async function findBackup(
   from: string,

@@ -51,7 +51,7 @@ export class ImageCopies {
         if (!images.includes(name) || stored.includes(name)) continue
         const [path, sealed] = [await this.#pathOf(image), join(work, 'sealed')]
         const { size: bytes } = await stat(path)
-        // The encrypted file and the copy that is read back from the bucket exist at the same time.
+        // Require space for two copies of the image: the encrypted file to upload, and a download that verifies it.
         await needSpace(work, 2 * bytes, image.name)
         await sealBackup(
           { path, secrets: {}, settings: null },

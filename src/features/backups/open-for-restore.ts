@@ -21,7 +21,10 @@ import { adoptManifests, setupWarnings, takeoverOf, unpackManifests } from './ta
 /** How long the user has to confirm a restore. */
 const OPENED_MS = 60 * 60_000
 
-/** @param withSetup true if the cluster's settings and images are restored too */
+/**
+ * Finds, decrypts and validates a backup in preparation for a restore.
+ * @param withSetup true if the cluster's settings and uploaded container images are restored too
+ */
 export async function openForRestore(
   from: string,
   given: Token | null,
@@ -50,7 +53,7 @@ export async function openForRestore(
     if (token === undefined) throw otherToken(from)
     await makeDirectoryDurably(directory)
     await needSpace(directory, about.bytes, from)
-    // The path depends only on the backup's ID, so a repeated command unpacks into the same directory.
+    // Name the directory after the backup's ID, so that unpacking the same backup twice does not leave two copies.
     const place = openedBackupPath(directory, id)
     const opened = await openBackup(path, [token], place, from)
     await distribution.checkBackup(opened)
@@ -59,8 +62,8 @@ export async function openForRestore(
     const setup = opened.settings?.setup ?? null
     if (kind === 'etcd' || k3s === null) return { ...checked, setup, lostImages: [], takeover: null }
     if (options.settings.isDrill) await refuseKubeVip(setup)
-    // Suppress the warning that the backup's k3s arguments differ from the cluster's if `muster snapshot recover` is
-    // running, because that command restores the arguments too.
+    // If the cluster's settings are restored too, ignore the backup's k3s arguments here. A warning that they differ
+    // from the current arguments would be pointless, because the current arguments are about to be replaced.
     const saved = withSetup && opened.settings?.setup ? { ...opened.settings, args: null } : opened.settings
     const takeover = takeoverOf(saved, { kind, settings: k3s, isSame: about.cluster === cluster.id }, from)
     await unpackManifests(saved, takeover, place)

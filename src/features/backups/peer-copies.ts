@@ -95,7 +95,7 @@ export class PeerCopies {
     })
   }
 
-  /** Enables daily backups if this server has no configured schedule and another server defaults to them. */
+  /** Asks the other servers whether the cluster has daily backups by default, and if so enables them on this server. */
   async #learnSchedule(peers: readonly BackupPeer[]): Promise<void> {
     if (!this.#options.settings.usesDefault || this.#defaultSchedule.isDaily) return
     const answers = await Promise.all(peers.map((peer) => withListTimeout(peer.isDaily()).catch(() => false)))

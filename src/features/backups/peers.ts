@@ -17,13 +17,13 @@ import type { BackupFolder, BackupSource, StoredBackup } from './destination.ts'
 const PROTOCOL = '/muster/backups/2'
 const LIST = '*'
 /**
- * A reserved file name in the backup transfer protocol. A server responds that this file exists if daily backups are
- * the cluster's default.
+ * A pseudo file name with which one server asks another whether daily backups are enabled by default. The other server
+ * answers yes by reporting that the file exists.
  */
 const DAILY = '+'
 const LIST_BYTES_MAX = 256 * 1024
 const LIST_MAX = 128
-/** The timeout for the response, and for each further chunk. */
+/** How long a backup download from another server waits for the first response, and then for each chunk. */
 const ANSWER_MS = 30_000
 /** The timeout for asking a peer to copy a backup. It is long, because the peer responds only after copying. */
 const OFFER_MS = 120_000
@@ -69,8 +69,8 @@ export async function serveBackups(
     fileStatus: async ({ file, from }) => {
       if (file === DAILY) return answer(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
       let given = await (file === LIST ? list() : find(file))
-      // A status request for a backup that is missing here is another server's way of announcing a new backup. Download
-      // that backup before responding.
+      // Servers announce a new backup by asking their peers about its file. If this server lacks the file, download the
+      // missing backups before responding.
       if (given === null && from === null) {
         await catchUp()
         given = await find(file)
@@ -121,7 +121,7 @@ export class BackupPeer implements BackupSource {
     await this.#download(backup, (chunk) => file.appendFile(chunk))
   }
 
-  /** Whether daily backups are the default on this peer. False for older releases. */
+  /** Asks the other server whether daily backups are enabled by default. Returns false if the request fails. */
   async isDaily(): Promise<boolean> {
     return this.#download(DAILY, async () => undefined).then(
       () => true,

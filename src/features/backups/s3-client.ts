@@ -31,7 +31,7 @@ export interface BucketObject {
   readonly tag: string
 }
 
-/** The methods throw the SDK's errors, which s3-errors.ts translates for the user. */
+/** A client for one S3 bucket. Its methods throw AWS SDK errors, which s3-errors.ts turns into messages for users. */
 export interface BucketClient {
   /** Lists one page of objects. Returns null if the endpoint responds with a list of buckets instead. */
   list(
@@ -108,7 +108,7 @@ export function openBucket(options: BucketOptions): BucketClient {
   )
   return {
     async list(Prefix, after) {
-      // The delimiter excludes the volume backups in subdirectories, which may be many thousands of objects.
+      // List only one directory level, because subdirectories hold volume backups with many thousands of objects.
       const asked = {
         Bucket,
         Prefix,

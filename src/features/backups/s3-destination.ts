@@ -18,7 +18,7 @@ import type { BucketClient, BucketObject } from './s3-client.ts'
 import { isRefusal, statusOf, toBackupError } from './s3-errors.ts'
 
 export interface S3Options {
-  /** The URL of the bucket: `https://HOST[:PORT]/BUCKET[/PREFIX]`, or another form that s3-address.ts accepts. */
+  /** The S3 bucket's URL, such as `https://HOST[:PORT]/BUCKET[/PREFIX]`. s3-address.ts lists all accepted forms. */
   readonly address: string
   readonly region: string
   readonly credentialsFile: string
@@ -33,14 +33,14 @@ export class S3Destination implements BackupDestination {
   readonly #options: S3Options
   readonly #candidates: readonly BucketAddress[]
   /**
-   * The bucket and prefix from the URL. An S3 URL can be ambiguous, so this is a guess until the endpoint confirms it.
+   * The bucket and key prefix parsed from the S3 URL. URLs can be ambiguous, so this is a guess until a request works.
    */
   #at: BucketAddress
   #isFound = false
   /** Caches the backup headers by object key and ETag. */
   readonly #headers = new Map<string, CheckedBackup>()
 
-  /** The sizes of objects that cannot be read now, such as archived objects. They are never overwritten. */
+  /** The sizes of backups in S3 that are unreadable, for example in archive storage. Uploads never overwrite them. */
   readonly #unread = new Map<string, number>()
 
   constructor(options: S3Options, candidates: readonly BucketAddress[] = possibleBuckets(options.address)) {
@@ -62,7 +62,9 @@ export class S3Destination implements BackupDestination {
     return address.startsWith(`${this.name}/`) && BACKUP_NAME.test(name) ? name : null
   }
 
-  /** Resolves the URL to a bucket and prefix for restic, and checks whether the key exists under that prefix. */
+  /**
+   * Returns the S3 bucket's address for use by restic, and whether the object `key` exists under the bucket's prefix.
+   */
   locate(key: string): Promise<BucketAddress & { readonly isThere: boolean }> {
     return this.#withBucket(async (bucket) => {
       const found = await bucket.list(`${this.#at.prefix}${key}`, null)
@@ -131,7 +133,7 @@ export class S3Destination implements BackupDestination {
     })
   }
 
-  /** Deletes the first page of objects directly below a prefix. */
+  /** Deletes the S3 objects directly below a prefix. It lists only one page, so it deletes at most 1,000 objects. */
   removeBelow(prefix: string): Promise<void> {
     return this.#withBucket(async (bucket) => {
       const found = await bucket.list(`${this.#at.prefix}${prefix}`, null)
@@ -176,8 +178,8 @@ export class S3Destination implements BackupDestination {
         this.#isFound = true
         return
       } catch (error) {
-        // This loop tries each bucket name that the URL could mean. Stop if the first request fails without a rejection
-        // from S3, for example with a connection error, because another name would not help.
+        // If S3 rejected the request, go on to the next possible bucket name in the URL. If the first request failed
+        // for another reason, such as a connection error, give up, because another name would not help.
         if (refusals.length === 0 && !isRefusal(error)) throw error
         refusals.push(error)
       }

@@ -4,10 +4,7 @@ import { asError } from '../../host/base/as-error.ts'
 import { reasonOf } from '../../host/downloads/origin.ts'
 import { BackupError } from './backup-errors.ts'
 
-/**
- * The fields of an AWS SDK error. The SDK is loaded from a separate JavaScript bundle, so its errors are recognized by
- * these fields instead of with `instanceof`.
- */
+/** The fields of an AWS SDK error. The SDK is bundled separately, so `instanceof` cannot identify its errors. */
 interface Refusal extends Error {
   readonly Region?: string
   readonly Endpoint?: string

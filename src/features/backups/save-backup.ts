@@ -37,7 +37,7 @@ export class BackupSaver {
     return this.#saving > 0
   }
 
-  /** @param restored the ID of the backup that has just been restored */
+  /** Saves a datastore backup. If it directly follows a restore, `restored` is the ID of the restored backup. */
   async save(name: string | null, isScheduled: boolean, restored?: Digest): Promise<SavedBackup> {
     if (name !== null) {
       if (!BACKUP_NAME.test(name)) throw invalidName(name)
@@ -117,7 +117,7 @@ export class BackupSaver {
     }
   }
 
-  /** Waits for the backup, copies it, applies retention, and returns the locations that have it. */
+  /** Waits until a new backup is written, copies it to the other backup locations, and deletes expired backups. */
   async #replicate(made: Promise<CheckedBackup>): Promise<SavedBackup> {
     const { settings, clock } = this.#options
     const places = this.#places
@@ -158,10 +158,10 @@ export class BackupSaver {
   }
 }
 
-/** @param backups all backups that now exist in any location */
+/** Called after a backup has been saved, with the list of all backups in all locations. */
 type OnSaved = (cluster: BackupCluster, backups: readonly ListedBackup[]) => void
 
-/** The length limit in the BACKUP_NAME pattern. */
+/** The maximum length of a backup's name. It must match the limit in the BACKUP_NAME regular expression. */
 const NAME_MAX = 96
 
 /**

@@ -21,7 +21,7 @@ export const savedSettingsSchema = z.object({
     .max(MANIFESTS_MAX),
   /** The values of the k3s flags that cannot change after bootstrap, by flag name. A missing entry means "unknown". */
   fixed: z.record(z.string().max(64), z.string().max(1_024)),
-  /** The servers' arguments; null if they are not known. */
+  /** The k3s or k0s server arguments at the time of the backup, or null if they are unknown. */
   args: z.array(z.string()).nullable(),
   /**
    * The cluster settings and list of uploaded images, which backups of 0.3.0 or older lack. A value in an unknown,

@@ -21,10 +21,10 @@ const RETRY_MS = 5 * 60_000
 
 interface ScheduleState {
   readonly seen: readonly BackupSeen[]
-  /** Why the last scheduled backup failed here. */
+  /** The error of this server's last scheduled backup, or null if that backup did not fail. */
   readonly failure: string | null
   readonly schedule: BackupSchedule | null
-  /** True if no backups are scheduled, although the configuration does not disable them. */
+  /** True if scheduled backups are off only because the cluster was formed before they became the default. */
   readonly isUnscheduled: boolean
 }
 
@@ -38,7 +38,7 @@ export class ScheduledBackups {
   readonly #begunAt: number
   #wasReady = false
   #failedAt = Number.NEGATIVE_INFINITY
-  /** The backup state that `reconcile` last found. Null before its first run, and on machines that are not servers. */
+  /** The cached backup schedule and list of backups. Null until the first `reconcile`, and on agents. */
   #state: ScheduleState | null = null
 
   constructor(

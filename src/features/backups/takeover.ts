@@ -26,11 +26,11 @@ import { fixedFlagsOf, type SavedSettings } from './saved-settings.ts'
 
 export interface Takeover {
   /**
-   * The manifests to apply after the restore. The list is empty if the backup does not record them, because applying a
-   * different version of a manifest could delete restored objects.
+   * The manifests to apply after a datastore restore. If the backup contains no manifests, none are applied, because
+   * the cluster's current manifests might not match the restored objects and could delete them.
    */
   readonly manifests: readonly Manifest[]
-  /** Whether the backup records its manifests. */
+  /** Whether the backup file includes the list of Kubernetes manifests that the cluster had at the time. */
   readonly isKnown: boolean
   /** The cluster's manifests before the restore. */
   readonly present: readonly Manifest[]
@@ -91,7 +91,10 @@ function checkFixedFlags(
   )
 }
 
-/** Warns about differing server arguments. A restore keeps the current ones, which may be specific to the site. */
+/**
+ * Warns if the backup's k3s or k0s server arguments differ from the cluster's. A restore keeps the cluster's arguments,
+ * because they may be specific to its site.
+ */
 function argumentWarnings(saved: readonly string[], { kind, settings }: RestoringCluster): string[] {
   const [then = [], now = []] = [saved, settings.server.args].map((args) =>
     parseFlags(args, RESERVED[kind].letters)
@@ -108,7 +111,7 @@ function argumentWarnings(saved: readonly string[], { kind, settings }: Restorin
   return [`distribution.args stay as they are: ${sides.join(', and ')}. \`muster config edit\` changes them`]
 }
 
-/** Names the settings and images of a backup that a restore of the datastore alone does not bring back. */
+/** Warns about the cluster settings and uploaded images in a backup that a datastore-only restore leaves out. */
 export function setupWarnings(saved: Setup, current: Setup, what: string): string[] {
   const left = new Set([
     ...differingSettings(saved.settings, current.settings).map((name) => SETTINGS[name].keys[0]),
@@ -136,8 +139,8 @@ export async function unpackManifests(
 }
 
 /**
- * Adds the unpacked manifests to the file store, so that all servers can fetch them once the plan lists them. Returns
- * null if they are not unpacked or are damaged.
+ * Adds a decrypted backup's manifests to this machine's content store, from which other servers can download them.
+ * Returns the manifests, or null if their files are missing or damaged.
  */
 export async function adoptManifests(
   opened: string,

@@ -1,6 +1,6 @@
 /**
- * Loads bundles into the content store, which shares their files with all machines. The last two bundles are retained,
- * because a file may be needed long after it was loaded.
+ * Imports the files of offline bundles into this machine's content store, from which other machines download them. The
+ * last two bundles are retained, because a file may be needed long after the import.
  */
 import { join } from 'node:path'
 import * as z from 'zod'
@@ -147,7 +147,7 @@ export function startBundles(options: BundlesOptions): Bundles {
   }
   return {
     get,
-    // Loads run one at a time, because concurrent loads would count the same free space.
+    // Load one bundle at a time. Concurrent loads could each pass the free space check, and together fill the disk.
     load: (path, signal) => loads.run(() => load(path, signal)),
     k3s: () =>
       kept
@@ -174,7 +174,7 @@ const ELSEWHERE =
   'specify NAME@sha256:DIGEST as printed by `muster bundle load`, or run this command on the machine that loaded the bundle'
 const FULL = 'free some space on the file system of the state directory, then load the bundle again'
 
-/** Returns the disk space that is freed by keeping only the `next` bundles instead of the `kept` bundles. */
+/** Returns the total size of the files that are in the current bundles (`kept`), but in none of the `next` bundles. */
 function bytesWithout(kept: readonly BundleManifest[], next: readonly BundleManifest[]): number {
   const wanted = new Set(next.flatMap(filesOf).map(({ sha256 }) => sha256))
   const sizes = new Map(kept.flatMap(filesOf).map(({ sha256, size }) => [sha256, size]))

@@ -26,7 +26,7 @@ const common = {
   arch: z.string().max(32).nullable(),
   /** The architectures that a container image includes. */
   architectures: z.array(z.string().min(1).max(32)).max(8).optional(),
-  /** The URL without secrets; null for a local file. */
+  /** The URL from which the bundled file was downloaded, with secrets removed. Null if it was a local file. */
   source: z.string().max(1_024).nullable(),
   sha256: z.string().regex(/^[0-9a-f]{64}$/),
   size: z.number().int().min(0).max(ARTEFACT_BYTES_MAX),
@@ -67,7 +67,7 @@ export type BundleAnswer = z.infer<typeof bundleAnswerSchema>
 
 export const fileWantedSchema = z.strictObject({
   name: z.string().min(1).max(200),
-  /** The file's checksum. If null, it is looked up by file name in this machine's bundles, newest first. */
+  /** The requested file's SHA-256. If null, the file is taken from the newest local bundle that has its name. */
   sha256: z
     .string()
     .regex(/^[0-9a-f]{64}$/)

@@ -8,11 +8,11 @@ import { ContentError, checksumMismatch } from '../../host/downloads/errors.ts'
 import { type BundledFile, type BundleManifest, filesOf, MANIFEST, manifestSchema } from './manifest.ts'
 
 export interface BundleReader {
-  /** Called with the manifest, before any file is read. */
+  /** Called with the offline bundle's table of contents, before any of the bundle's files is read. */
   begin(manifest: BundleManifest): void | Promise<void>
   /**
-   * Stores a file, and returns its actual SHA-256, or the expected one if the file was already stored.
-   * @param pieces each chunk is valid only until the next chunk is read
+   * Stores one file of an offline bundle, and returns the SHA-256 of the stored file. An existing copy may be reused.
+   * @param pieces the file's content; each chunk is valid only until the next chunk is read
    */
   take(file: BundledFile, pieces: AsyncIterable<Uint8Array>): Promise<string>
 }

@@ -38,7 +38,10 @@ export function networkDiagram({ nodes, self }: StatusDocument): Html {
 ${lines}${machines.map(({ node, x, y }) => machine(node, x, y))}</svg>`
 }
 
-/** Returns the first peer's angle, chosen so that no line crosses the label below the central machine. */
+/**
+ * Returns the angle of the first peer in the circular network diagram. The angle keeps the connecting lines clear of
+ * the label below the machine in the centre.
+ */
 const startAngle = (count: number): number => (count % 2 === 1 ? Math.PI / 2 : Math.PI / 2 - Math.PI / count)
 
 /** Draws a server as a square and any other machine as a circle, with its name on the side that has no lines. */

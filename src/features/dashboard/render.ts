@@ -73,7 +73,10 @@ export interface DashboardContent {
   readonly onBug?: OnBug
 }
 
-/** @param own the action buttons, or null for the unauthenticated dashboard, which hides app and volume names */
+/**
+ * Renders the dashboard of one cluster.
+ * @param own the action buttons; null selects the unauthenticated dashboard, which hides app and volume names
+ */
 export function renderDashboard(
   { onBug = rethrow, ...shown }: DashboardContent,
   now: Date,

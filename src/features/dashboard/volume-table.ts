@@ -16,8 +16,8 @@ export function volumeTable(listing: Listing | null, now: Date): Html {
     // Daemons up to 0.3.0 do not report off-site copies.
     if (offSite === undefined) return UNKNOWN
     if (offSite !== null) return html`${ago(offSite.at)} <small>${offSite.place}</small>`
-    // The volume has no restorable off-site backup. Show "incomplete" if an off-site copy exists but is damaged or
-    // lacks a datastore backup. The first entry of `places` is a cluster server, and all later entries are off site.
+    // Show "incomplete" if an off-site copy exists but cannot be restored, because it is damaged or lacks a datastore
+    // backup. `places` lists the backup server first, so any further entry is an off-site copy.
     return places.length > 1 ? html`<strong class="bad">incomplete</strong>` : NEVER
   }
   const rows = listing.volumes.map((volume) => {

@@ -16,7 +16,9 @@ import {
 } from './core/unlock-servers.ts'
 import { Luks, newPassphrase, RECOVERY_SLOT, type StoredBinding } from './luks.ts'
 
-/** How often a key slot is fully tested. In between, muster only checks that the unlock server still has the key. */
+/**
+ * How often each LUKS key slot gets a real unlock test. Other checks only ask if its unlock server still has the key.
+ */
 const FULL_TEST_MS = 24 * 3_600_000
 
 export interface BinderOptions {
@@ -69,8 +71,8 @@ export class Binder {
       }
     }
     signal.throwIfAborted()
-    // Decide which LUKS key slots to keep. Use the latest member list, because a machine that unlocks this disk may
-    // have left the cluster while the key slots were being tested.
+    // Decide which LUKS key slots to keep. Read the member list again, because an unlock server may have left the
+    // cluster during the unlock tests above.
     const { hasClearKey, drop } = settle(
       { ...clusterView(), tang },
       { bindings, hasClearKey: clearKey !== undefined },

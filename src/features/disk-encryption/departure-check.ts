@@ -1,4 +1,7 @@
-/** Asks the members which disks would lose their protection if some machines left. Works on unencrypted machines too. */
+/**
+ * Warns if removing machines would leave other members' encrypted disks without an unlock server. The check also runs
+ * on machines whose own disk is not encrypted.
+ */
 
 import type { NodeId } from '../../core/base/ids.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'

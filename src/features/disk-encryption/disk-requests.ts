@@ -6,7 +6,9 @@ import type { DedicatedCall } from '../../host/net/rpc/call.ts'
 import { type Offer, offerSchema } from './clevis.ts'
 import { diskReportSchema } from './core/lock-out.ts'
 
-/** The limits of the disk encryption RPCs. A response must fit one Tang key ID for each of up to 4,096 machines. */
+/**
+ * The limits of the disk encryption RPCs. The frame size fits a list of 4,096 machines for which Tang keys are held.
+ */
 const LIMITS = {
   codec: jsonCodec({ frameBytesMax: 512 * 1024 }),
   streamsMax: 4,

@@ -136,7 +136,7 @@ export class EncryptedDisk {
     const { self, plan, members } = this.#options
     const others = await this.#askAll(this.#clusterView().others, true)
     const all = [{ id: self, name: this.#self()?.name ?? hostname(), ...this.#state(true) }, ...others]
-    // Use the latest member list, because machines may have left the cluster while their disk states were queried.
+    // Read the disruption lock and the member list only now, because they may have changed during the RPCs above.
     const [act, current] = [
       plan()?.act,
       new Map<string, boolean>(members().map((one) => [one.id, one.alive])),

@@ -1,6 +1,7 @@
 /**
- * Finds the machine that has a Tang key by broadcasting the key's name on the LAN. /usr/lib/muster/keeper responds even
- * while its own disk is locked. An impostor can respond too, but the Tang exchange reveals no secret to it.
+ * Discovers a disk's unlock server by broadcasting the name of its Tang key on the LAN. The responder
+ * (/usr/lib/muster/keeper) runs even while its own disk is locked. Responses can be forged, but the Tang protocol
+ * reveals no secret to a fake server.
  */
 import { createSocket } from 'node:dgram'
 import { existsSync, readdirSync } from 'node:fs'

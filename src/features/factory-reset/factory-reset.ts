@@ -50,7 +50,7 @@ export interface FactoryResetOptions {
   resetMark(): string | null
   /** The network token in the cloud-config. */
   readonly configured: Token
-  /** Returns null before the cluster has formed, or if this machine does not know the current token. */
+  /** Returns the cluster's ID and current network token, or null if this machine does not know both. */
   cluster(): { readonly id: string; readonly token: Token } | null
   reboot(): Promise<void>
   readonly log: WriteLog
@@ -127,8 +127,8 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   }
 
   /**
-   * False until the daemon has deleted any stale marker file that requests a disk erase. A Kairos reset or an
-   * interrupted factory reset can leave that file behind.
+   * Tracks a one-time cleanup at startup: deleting the marker file that requests a disk erase at the next boot. A
+   * Kairos reset or an interrupted factory reset can leave that file behind.
    */
   let isTidy = note !== null || way === null
   const reconcileOnce = (): Promise<void> =>

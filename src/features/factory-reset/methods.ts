@@ -19,7 +19,7 @@ interface Machine {
   readonly shell: Shell
 }
 
-/** The initramfs script that erases the partition if the ORDER file exists. Only muster's own images have it. */
+/** The initramfs script that erases the persistent partition for a factory reset. Only muster's OS images have it. */
 const SCRIPT = 'etc/initramfs-tools/scripts/reset'
 const ORDER = 'oem/factory-reset'
 export const KAIROS_ORDER = 'oem/95_muster_reset.yaml'

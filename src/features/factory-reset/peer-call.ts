@@ -33,7 +33,10 @@ const RESET: DedicatedCall<z.infer<typeof request>, ResetResponse> = {
   rate: { perSecond: 5, burst: 50 },
 }
 
-/** The factory reset call on the general peer RPC protocol, for older members that lack the dedicated one. @until 15 */
+/**
+ * The fallback factory reset RPC for members whose older muster release lacks the dedicated reset protocol.
+ * @until 15
+ */
 const LEGACY = peerCall({ about: 'factory-reset', request, item: way })
 
 export function resetHandlers(
@@ -42,8 +45,8 @@ export function resetHandlers(
 ): PeerCallHandler[] {
   const run = async (mark: string | null, from: NodeId): Promise<ResetResponse> => {
     if (from !== self) {
-      // Only servers may request a factory reset (rule 9 of docs/protocol.md). The RPC layer could enforce this with
-      // `isForServers`, but would reject the caller without an explanation.
+      // Only servers may request a factory reset (rule 9 of docs/protocol.md). This is checked here instead of in the
+      // RPC layer, so that the caller gets a helpful error message.
       if (!members().some(({ id, role }) => id === from && role === 'server'))
         return {
           ok: false,

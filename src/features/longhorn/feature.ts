@@ -31,8 +31,8 @@ export const longhornFeature = (context: FeatureContext): Feature => ({
     if (kind === 'reboot' || !isKubernetes(context.settings().distribution)) return null
     const lock = context.driver.plan()?.act
     const leaving = lock?.kind === 'remove' && lock.why !== 'demoted' ? lock.node : null
-    // Skip the last-replica check when an unreachable machine is removed, because its replicas cannot be copied anyway.
-    // A factory reset is always checked, because it destroys the replicas.
+    // List the machines whose Longhorn replicas count. An unreachable machine may be removed without a replica check,
+    // because its replicas cannot be copied anyway. Erasing a machine is always checked.
     const usable = context
       .members()
       .filter(({ id, alive }) => (id === node ? alive || kind === 'erase' : alive && id !== leaving))

@@ -24,9 +24,9 @@ import { letBalancersTolerate, repellingKeys } from './tolerant-balancers.ts'
 const WRITTEN = 'muster.dev/written'
 
 const POLL_MS = 10_000
-/** The recheck interval once the add-ons are up to date, unless the plan changes. */
+/** How often the scaling of Traefik and CoreDNS is rechecked while the plan does not change. */
 const AGAIN_MS = 5 * 60_000
-/** The recheck interval while servers have taints, because each new Service then needs tolerations. */
+/** How often to look for new LoadBalancer Services while servers are tainted. Each Service then needs tolerations. */
 const TAINTED_MS = 15_000
 
 export function startSpreading(context: FeatureContext): ControllerLoop {
@@ -79,7 +79,7 @@ function replicasAmong(nodes: Nodes, tolerations: readonly Toleration[]): number
   return Math.min(places, Math.max(2, majorityOf(serversOf(nodes).length)))
 }
 
-/** Whether the object comes from a bundled k3s manifest. Those manifests have the same name as their object. */
+/** Whether k3s installed the object as a built-in add-on, in which case its owning Addon has the object's own name. */
 const isOfK3s = ({ metadata }: { readonly metadata: Metadata }): boolean =>
   metadata.annotations['objectset.rio.cattle.io/owner-name'] === metadata.name
 
@@ -93,7 +93,7 @@ const HELM = '/apis/helm.cattle.io/v1/namespaces/kube-system'
  */
 const SPREAD = { 'muster.dev/spread': 'traefik' }
 
-/** Returns Helm values that work with the Traefik chart of every k3s since 1.21. */
+/** Returns the Helm values that spread Traefik's replicas across servers. They work with k3s 1.21 and later. */
 const traefikValues = (replicas: number): string =>
   stringify({
     deployment: { replicas, podLabels: { ...SPREAD } },
@@ -153,8 +153,8 @@ export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Change
   const replicas = Math.max(1, replicasAmong(serversOf(nodes), tolerations))
   // If Traefik gets only one replica, set no Helm values. k3s' defaults then let its pod run on any Node.
   const valuesContent = replicas < 2 ? '' : traefikValues(replicas)
-  // Give the HelmChartConfig the same failurePolicy as Traefik's HelmChart. The default, `reinstall`, would uninstall
-  // Traefik after a failed upgrade. If a user has set the HelmChartConfig's policy to `abort`, keep it.
+  // Copy the failurePolicy from Traefik's HelmChart to its HelmChartConfig, unless a user has chosen `abort` there.
+  // Left unset, the policy would default to `reinstall`, which uninstalls Traefik after a failed upgrade.
   const { failurePolicy } = found?.spec.failurePolicy === 'abort' ? found.spec : chart.spec
   if (found === null && valuesContent === '') return []
   if (found?.spec.valuesContent === valuesContent && found.spec.failurePolicy === failurePolicy) return []

@@ -15,7 +15,7 @@ import { isCalm, isSpreading, NOT_SPREADING, type SpreadAction, spreadApps } fro
 import { carryOutPull } from './pull-images.ts'
 
 const POLL_MS = { idle: 30_000, spreading: 3_000 } as const
-/** The minimum pause between passes, as a multiple of a pass's duration. It limits the API load in a large cluster. */
+/** The minimum delay between pod rebalancing checks, as a multiple of a check's duration. It limits the API load. */
 const REST_TIMES = 5
 
 export function startSpreadingApps(context: FeatureContext, isWanted: () => boolean): ControllerLoop {

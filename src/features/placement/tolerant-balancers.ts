@@ -29,7 +29,7 @@ const serviceSchema = z.object({
   spec: z.object({ type: z.string().optional() }).prefault({}),
 })
 
-/** The keys of the taints that keep k3s' load balancer off these servers. */
+/** Returns the keys of the servers' taints that the pods of k3s' load balancer (ServiceLB) do not tolerate. */
 export function repellingKeys(servers: readonly { readonly taints: readonly Taint[] }[]): string[] {
   const repelling = servers
     .flatMap(({ taints }) => taints)

@@ -12,8 +12,9 @@ export const missingSchema = z.array(z.object({ what: z.string(), why: z.string(
 const previewSchema = z.object({
   backup: backupSchema,
   takeover: takeoverSchema.nullable(),
-  /** The cluster's settings before and after the recovery. */
+  /** The cluster's settings before disaster recovery. */
   current: clusterSettingsSchema,
+  /** The cluster's settings after disaster recovery. */
   wanted: clusterSettingsSchema,
   /** The image archives to add to the plan. This server already has their files. */
   archives: appArchivesSchema,

@@ -12,7 +12,7 @@ import { isMisdated, recoveryCandidates } from './core/earlier-clusters.ts'
 /** For this long after a cluster is formed, its status suggests restoring any backups found from an earlier cluster. */
 const NEW_MS = 7 * 86_400_000
 
-/** Whether this machine is a server of a new cluster into which no backup has been restored. */
+/** Whether this server's cluster might be replacing a lost one: it was formed recently, and has restored no backup. */
 export function mayBeReplacement({ driver, self, clock }: FeatureContext): boolean {
   const plan = driver.plan()
   if (plan === null || !isServer(plan, self) || (lastRestore(plan)?.state ?? 'cancelled') !== 'cancelled')

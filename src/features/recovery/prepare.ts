@@ -44,8 +44,8 @@ export async function prepareRecovery(
       'cannot recover the cluster from here, because this machine is not a server',
       'run the command on a server that `muster status` shows as ready',
     )
-  // This file lists the settings, keys and images that cannot be recovered. If `snapshot recover` is interrupted and
-  // run again, it prints the list from the file.
+  // The list of unrecoverable settings, keys and images is saved at this path, so that `muster snapshot recover` can
+  // still print the list if it is interrupted and run again.
   const path = join(context.config.stateDirectory, 'backups', 'not-recovered.json')
   const listing = await backups.list()
   const isRepeated = hasRestored(context, listing.backups)

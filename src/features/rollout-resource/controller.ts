@@ -138,8 +138,7 @@ class LeaderTerm {
     // This problem code means that an internal error left the rollout out of muster's status. Treat the state as
     // unknown, because a running rollout would otherwise be reported as finished.
     if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
-    // Find the OS rollout. While `muster run --all` is rolling out a command, the status field `rollout` describes that
-    // command, and the OS rollout is in the field `beside`.
+    // Find the OS rollout. The status moves it from `rollout` to `beside` while `muster run --all` is in progress.
     const rollout = shown?.command === undefined ? shown : beside
     return {
       index,
@@ -203,7 +202,10 @@ class LeaderTerm {
     this.#options.log('warn', 'rollouts.unwritten', { name, message })
   }
 
-  /** Writes the status. Returns false if it was rejected. After a conflict, the watch delivers the new version. */
+  /**
+   * Writes a Rollout's status, and returns false if Kubernetes rejects it. After a conflict, the controller receives
+   * the newer object through its watch.
+   */
   async #write(api: KubernetesApi, resource: RolloutResource, status: RolloutStatus): Promise<boolean> {
     const { name, resourceVersion } = resource.metadata
     const body = {

@@ -46,7 +46,7 @@ export interface ReconcileStep {
     | null
     /** Tells the controller to prepare this OS image, and then to reconcile again. */
     | { readonly kind: 'image'; readonly wanted: ImageRequest }
-    /** Tells the controller to send this command, and then to reconcile again with the result. */
+    /** Tells the Rollout controller to send a muster command, and then to reconcile again with the command's result. */
     | {
         readonly kind: 'order'
         readonly command: Command
@@ -82,7 +82,7 @@ export function reconcileRollout(
   if (answer !== null && !answer.ok && !answer.later) return refuse(textOf(answer))
 
   const action = wantedAction(status, spec, seen)
-  // muster's status omits the OS rollout while a Kubernetes rollout runs, so wait for the Kubernetes rollout to finish.
+  // Wait while a Kubernetes rollout is running, because muster's status does not report the OS rollout meanwhile.
   if (action === null && status.rollout !== undefined && isDistributionBusy(seen))
     return { status: wait(DISTRIBUTION_BUSY), next: null }
   if (action === null)
@@ -173,9 +173,8 @@ function isResumed(before: RolloutStatus, { resume }: RolloutSpec, { state }: St
 }
 
 /**
- * Returns the fields of a Rollout's spec that are copied to its status, so that later edits can be detected. Users
- * increment the counter `spec.resume` to continue a halted rollout. The counter is not copied while the spec says
- * Paused, so that an increment during the pause is still detected afterwards.
+ * Returns the spec fields that a Rollout's status records as handled, so that later edits can be detected. The `resume`
+ * counter is left out while the Rollout is paused, so that an increment takes effect after the pause.
  */
 const observedFields = ({ state, resume }: RolloutSpec): Pick<RolloutStatus, 'state' | 'resume'> =>
   state === 'Paused' ? { state } : { state, resume }

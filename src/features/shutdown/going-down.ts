@@ -17,11 +17,11 @@ import {
 import type { ShutdownMachine } from './machine.ts'
 import { MemberCalls } from './peers.ts'
 
-/** Gives access to this machine's stored shutdown state, which calls from other servers can change at any time. */
+/** Reads and updates this machine's persistent shutdown state. RPCs from other servers can change it at any time. */
 export interface StoredShutdown {
   current(): ShutdownRecord
   change(record: ShutdownRecord): void
-  /** Resolves when the last change has been written to disk, or the write has failed. */
+  /** Resolves when the latest shutdown state has been written to disk, or the write has failed. */
   kept(): Promise<void>
   wake(): void
 }

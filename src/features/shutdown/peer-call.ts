@@ -26,7 +26,10 @@ const SHUTDOWN: DedicatedCall<Request, ShutdownReport> = {
   rate: { perSecond: 5, burst: 50 },
 }
 
-/** The shutdown call on the general peer RPC protocol, for older members that lack the dedicated one. @until 15 */
+/**
+ * The fallback shutdown RPC for members whose older muster release lacks the dedicated shutdown protocol.
+ * @until 15
+ */
 const LEGACY = peerCall({ about: 'shutdown', request, item: SHUTDOWN.response, isRoutine: true })
 
 export const shutdownHandlers = (

@@ -66,7 +66,7 @@ export class Shutdown {
     })
   }
 
-  /** Starts a shutdown for an operator. It continues whether or not the returned progress is read. */
+  /** Starts a cluster shutdown, and returns its progress stream. The shutdown continues even if nobody reads it. */
   begin(request: ShutdownRequest): CommandAnswer | AsyncIterable<ShutdownProgress> {
     const { id } = this.#machine
     const plan = this.#machine.plan()
@@ -191,8 +191,8 @@ export class Shutdown {
       return GOING_POLL_MS
     }
     if (record?.phase === 'returning' || this.#back.areAppsStopped) this.#heldAt = uptime().now
-    // Restart the apps that the last shutdown stopped. A new shutdown request aborts `woken` and ends this wait, so
-    // that a hanging Kubernetes API call cannot delay the new shutdown.
+    // Restart the apps that the last cluster shutdown stopped. Stop waiting if a new shutdown is requested (`woken`),
+    // so that a hanging Kubernetes API call cannot delay it.
     await Promise.race([this.#back.startAppsIfDue(woken), aborted(woken, woken)])
     if (record?.phase !== 'returning') return this.#restMs()
     this.#seen = { cluster: status().cluster, nodes: members() }

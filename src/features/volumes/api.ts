@@ -25,7 +25,7 @@ export const setAsideSchema = copyRequestSchema.extend({ bytes: z.number() })
 const silent = z.array(namedWhySchema)
 
 export const VOLUME_ROUTES = {
-  /** Lists the volumes with their newest backups. `brief` leaves out the pods' hostPaths. */
+  /** Lists the local volumes with their newest backups. `brief` skips the search for hostPath volumes in pods. */
   localVolumes: get('/v1/volumes/local', 'read', {
     request: z.object({ brief: queryFlag }),
     answer: outcomeOf(listingSchema),
@@ -44,7 +44,10 @@ export const VOLUME_ROUTES = {
     answer: outcomeOf(plannedSchema),
     needsServer: true,
   }),
-  /** Streams a header and then base64 data. A folder is a tar archive whose paths have `tarDepth` leading components. */
+  /**
+   * Downloads a file or folder from a volume backup, as a header line followed by base64 chunks. A folder is sent as a
+   * tar archive, and the header's `tarDepth` says how many leading path components to strip.
+   */
   volumeFile: post('/v1/volumes/file', 'datastore', {
     request: fileRequestSchema,
     lines: fileLineSchema,

@@ -32,8 +32,8 @@ const asideSchema = z.string().max(4_200).nullable()
 
 const CALLS = {
   /**
-   * Checks a volume's directory. `unknown` means it exists, but muster has never backed it up or
-   * restored it on this disk.
+   * The RPC that checks whether a volume's directory exists. An existing directory is `known` if muster has backed it
+   * up or restored it on this disk before, and `unknown` otherwise.
    */
   look: { asks: ofPath, gives: z.enum(['missing', 'unknown', 'known']) },
   save: {
@@ -62,14 +62,12 @@ const CALLS = {
   /** Replaces the volume's directory with the restored one, and returns the old data's new path. It is idempotent. */
   swap: { asks: ofPath.extend({ order: z.uuid() }), gives: asideSchema },
   retire: { asks: ofPath, gives: asideSchema },
-  /**
-   * The calls for one rsync pass of a move: the target listens, the source sends, and the target flushes the data to
-   * disk. muster 0.3.0 lacks these calls.
-   */
+  /** The RPC that starts an rsync daemon on the target machine of a volume move. muster 0.3.0 lacks rsync moves. */
   receive: { asks: ofPath.extend({ order: z.uuid(), host }), gives: listener },
   send: { asks: ofPass.extend({ to: listener.extend({ host }) }), gives: z.null() },
+  /** The RPC that makes the target machine of a volume move flush the received data to disk. */
   seal: { asks: ofPass, gives: z.null() },
-  /** Lists a PersistentVolumeClaim's backups. This call and `wake` are sent only to servers. */
+  /** The RPC that asks a server to list a PersistentVolumeClaim's backups. */
   backups: { asks: z.object({ claim: claimSchema, isLocal: z.boolean().optional() }), gives: backupsSchema },
   wake: { asks: z.null(), gives: z.null() },
 }
@@ -115,7 +113,7 @@ export class Unanswered extends VolumeError {
 export const volumeCallHandler = (handlers: CallHandlers): PeerCallHandler =>
   handleDedicated(VOLUME_CALL, async ({ name, asked }, signal) => {
     try {
-      // The cast is needed because TypeScript cannot tell that the schema and the handler belong to the same call.
+      // The cast is needed because TypeScript cannot infer that `CALLS[name]` parses the input of `handlers[name]`.
       const given = await handlers[name](CALLS[name].asks.parse(asked) as never, signal)
       return { kind: 'done' as const, given }
     } catch (error) {

@@ -16,8 +16,8 @@ import { findInSnapshot, type Repository, readFromSnapshot } from './restic.ts'
 import type { Volumes } from './volumes.ts'
 
 /**
- * The peer RPC that serves a restic repository read-only until the caller disconnects. `follow` disables the RPC
- * timeout.
+ * The peer RPC that asks another server for read-only access to one of its restic repositories. Access lasts until the
+ * caller disconnects, so the request sets `follow` to disable the RPC timeout.
  */
 const LEND = peerCall({
   about: 'volume-repository',
@@ -76,7 +76,7 @@ async function openBackup(server: BackupServer, ask: AskPeer, request: FileReque
   const { store } = backup
   if (backup.server === self || store === 'bucket')
     return { backup, warnings, repository: await localRepository(server, claim, store) }
-  // Leave the response stream open, because the other server serves the repository only until the stream closes.
+  // Ask the backup server for access to its restic repository. Keep the RPC stream open, as closing it ends access.
   const items = await ask(backup.server, LEND, { claim, store, follow: true }, signal)
   return { backup, warnings, repository: LEND.item.parse((await items[Symbol.asyncIterator]().next()).value) }
 }

@@ -52,7 +52,7 @@ async function claimsHere({ own, external, key }: BackupServer): Promise<(string
   return (await Promise.all(lists)).flat()
 }
 
-/** Calls all machines at once. `silent` lists the machines whose response is missing or incomplete. */
+/** Sends an RPC to all machines in parallel. Returns their items, and in `silent` the machines whose call failed. */
 async function askAll<Item>(ask: AskPeer, machines: readonly Machine[], call: PeerCall<object, Item>) {
   const signal = AbortSignal.timeout(LIST_MS)
   const items: { machine: string; item: Item }[] = []

@@ -50,7 +50,10 @@ export async function requireRestic(pace: Pace): Promise<{ restoresSparse: boole
   return { restoresSparse: Number(minor) >= 15 }
 }
 
-/** Builds restic's flags and environment. Without a temporary cache, restic sends one request per directory. */
+/**
+ * Builds restic's flags and environment. A remote repository gets a temporary cache, because restic would otherwise
+ * send one request per backed-up directory.
+ */
 async function prepare({ address, password, args, env }: Repository, { isUrgent }: Pace) {
   const isRemote = args !== undefined || address.startsWith('rest:')
   const cache = isRemote ? await mkdtempDisposable(join(tmpdir(), 'muster-restic-')).catch(() => null) : null
@@ -61,8 +64,8 @@ async function prepare({ address, password, args, env }: Repository, { isUrgent 
       RESTIC_REPOSITORY: address,
       RESTIC_PASSWORD: password,
       RESTIC_FROM_PASSWORD: password,
-      // Limit background runs to one thread to save CPU and memory. `nice` does not yield to pods,
-      // which are in other cgroups.
+      // Limit background restic runs to one thread, to leave CPU and memory for the apps. `nice` is not enough, because
+      // it has no effect across cgroups.
       ...(isUrgent ? {} : { GOMAXPROCS: '1' }),
     },
     [Symbol.asyncDispose]: async () => await cache?.remove(),
@@ -166,7 +169,7 @@ export async function findInSnapshot(
     return line === undefined ? null : nodeSchema.parse(JSON.parse(line))
   }
   const root = await firstNode('/')
-  // The recursion verifies all subdirectories, because `restic dump` silently ends its archive at an unreadable one.
+  // List recursively to check that all subdirectories are readable. If one is not, `restic dump` silently truncates.
   return root && (await firstNode('--recursive', join(root.path, path)))
 }
 
@@ -226,12 +229,15 @@ function parseSnapshots(json: string): Snapshot[] {
   })
 }
 
-/** Copies the snapshots `ids`, or all if empty. The repositories share a password, and at most one is in S3. */
+/**
+ * Copies restic snapshots between repositories. An empty `ids` copies all snapshots. Both repositories must have the
+ * same password, and at most one may be in S3.
+ */
 export const copySnapshots = (from: Repository, to: Repository, ids: readonly string[], pace: Pace) =>
   restic({ ...from, ...to }, ['copy', '--no-lock', '--from-repo', from.address, ...ids], {
     ...pace,
-    // restic only warns when it skips an unreadable snapshot. Treat the warning as a failure only if it affects a
-    // requested snapshot, so that an unrelated damaged snapshot cannot prevent a restore.
+    // `restic copy` skips an unreadable snapshot with only a warning. Fail on that warning if the snapshot was
+    // requested, but ignore damage to other snapshots.
     failsOn:
       ids.length === 0
         ? SKIPPED
@@ -256,7 +262,7 @@ export const readBack = (repository: Repository, percent: number, pace: Pace) =>
   restic(repository, ['check', '--no-lock', `--read-data-subset=${percent}%`], pace).catch(
     (error: unknown) => {
       const stderr = error instanceof ToolError ? error.outcome.stderr : ''
-      // restic also says "contains errors" if the connection fails during the check.
+      // Report damage only if there was no network error, because `restic check` prints "contains errors" for both.
       throw DAMAGE.test(stderr) && !NETWORK_ERROR.test(stderr)
         ? new DamagedRepository(errorText(error))
         : error

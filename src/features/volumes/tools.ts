@@ -11,7 +11,7 @@ export interface Pace {
 }
 
 export interface ToolOptions extends Pace, Pick<RunProgramOptions, 'cwd' | 'env' | 'input' | 'encoding'> {
-  /** Ignores errors about files that were deleted while the tool ran. */
+  /** Set this if an app is still writing to the files. Errors about files that vanish during the run are ignored. */
   readonly isLive?: boolean
   /** Matches warnings on standard error that count as a failure even if the tool exits with 0. */
   readonly failsOn?: RegExp

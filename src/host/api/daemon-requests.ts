@@ -59,8 +59,7 @@ export async function isOnAnotherMember(
   ask: AskPeer,
 ): Promise<boolean> {
   const others = nodes.filter(({ id, alive, role }) => alive && id !== self.id && role !== 'pending')
-  // Only a few members are asked whether they have the file. Prefer servers, because remote clients usually upload
-  // their files to a server.
+  // Ask only a few members for the file. Put servers first, because remote clients usually upload to a server.
   const likely = others.toSorted((a, b) => Number(b.role === 'server') - Number(a.role === 'server'))
   const answers = likely.slice(0, MEMBERS_ASKED).map(async ({ id }) => {
     if (await itemFrom(ask, id, FILE_CALL, { sha256 })) return true

@@ -31,7 +31,7 @@ import {
 } from './routing.ts'
 import type { DaemonParts, DaemonView } from './view.ts'
 
-/** The API route handlers that the daemon must supply: all except those that `handlersOver` implements. */
+/** The handlers of the API routes that are implemented by the daemon instead of in this file. */
 export type DaemonHandlers = Omit<Handlers<typeof ROUTES>, keyof ReturnType<typeof handlersOver>>
 
 export interface RouteOptions {
@@ -57,8 +57,8 @@ export function allRoutes({ view, onFailure }: RouteOptions, caller: RemoteCalle
   const own = handlersOver(view)
   const all = [
     ...Object.entries(ROUTES).flatMap(([name, route]) =>
-      // Each route's handler comes from this file (`own`) or else from the daemon (`view`). The cast is safe, because
-      // the type of `view` requires a handler for every route that `own` lacks.
+      // Use this file's handler for the route if there is one, and otherwise the daemon's. The cast is safe, because
+      // the type `DaemonHandlers` makes the daemon implement all remaining routes.
       bindRoutes({ [name]: route as Route }, (name in own ? own : view) as never),
     ),
     ...ORDER_ROUTES.flatMap((order) =>

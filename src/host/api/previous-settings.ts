@@ -37,7 +37,7 @@ export function trackPreviousSettings(
   onError: (error: unknown) => void,
 ): SettingsBefore {
   const file = join(stateDirectory, 'settings-before.json')
-  // If the file with the previous settings is missing or invalid, no rollback is offered.
+  // Load the previous Kubernetes settings. If the file is missing or invalid, they cannot be rolled back to.
   let remembered: Remembered | null = readJsonFile(file, rememberedSchema)
   let seen = -1
   /** Serializes writes to the settings file. */
@@ -47,8 +47,8 @@ export function trackPreviousSettings(
     if (plan === null || plan.index === seen) return
     seen = plan.index
     const { k3s } = plan.settings
-    // Record new Kubernetes settings only after their rollout has ended (`plan.before` is set until then). Otherwise,
-    // the settings of a failed rollout could later be offered as the target of a rollback.
+    // Do not record Kubernetes settings while they are being rolled out (`plan.before` is set). The rollout may fail,
+    // and a later rollback must not return to settings that never worked.
     if (k3s === null || plan.before != null) return
     if (remembered !== null && !needsRollout(remembered.now, k3s)) return
     remembered = { now: k3s, before: remembered?.now ?? null }
@@ -64,8 +64,8 @@ export function trackPreviousSettings(
       const plan = planned()
       if (plan === null) return null
       const before = plan.before ?? remembered?.before ?? null
-      // Combine the previous settings, which a rollback restores, with the current manifests. Restoring an older
-      // manifest would delete the Kubernetes resources that were added to it since.
+      // A rollback restores the previous settings but keeps the current manifests. Reverting a manifest would delete
+      // the Kubernetes objects that were added to it since.
       return { ...plan, before: before && withSharedOf(before, plan.settings.k3s) }
     },
     stop: async () => {

@@ -45,7 +45,7 @@ const orderSchema = z.looseObject({
     .default(null),
 })
 
-/** Parses a command request: one flat object with the command's arguments and metadata such as `who` and `why`. */
+/** Builds the schema of a cluster command's request body: its arguments plus metadata, such as who sent it and why. */
 export const orderSchemaOf = (verb: Command['verb']) =>
   orderSchema.transform(({ who, why, operator, once, allowUnchecked, ...rest }, context) => {
     const command = commandSchema.safeParse({ ...rest, verb })

@@ -9,7 +9,7 @@ import type { PermissionName } from './remote-access.ts'
 interface RouteDetails {
   /** The schema of a POST's body or a GET's query. A POST without this schema accepts only `{}`. */
   readonly request?: z.ZodType
-  /** The POST body is raw bytes, passed as the `body` field of `request`. The other fields form the query string. */
+  /** The route takes a binary POST body, given as the request's `body` field. Other fields go in the query string. */
   readonly takesBytes?: true
   /** The response schema. The handler returns the schema's input type, and the client returns its output type. */
   readonly answer?: z.ZodType

@@ -44,7 +44,7 @@ const PIECE_MS = 10 * 60_000
 const UPLOAD_PIECE_ROUTE = {
   request: uploadPieceSchema.extend({ body: z.instanceof(Uint8Array) as z.ZodType<Uint8Array, Uint8Array> }),
   takesBytes: true,
-  // Allow extra bytes, because compression makes incompressible data slightly larger.
+  // Allow slightly more than one upload chunk, because compressing a chunk can make it larger.
   bytesMax: UPLOAD_PIECE_BYTES + 64 * 1024,
   timeoutMs: PIECE_MS,
 } as const
@@ -139,7 +139,7 @@ export const ROUTES = {
     needsServer: true,
     isFirstStep: true,
   }),
-  /** Confirms a disaster recovery. The field `era` is the digest of the proposal that the `survey` route returned. */
+  /** Starts the recovery that `POST /v1/survey` proposed. The request's `era` field is the digest of that proposal. */
   recover: post('/v1/recover', 'command', {
     request: z.strictObject({
       era: digestSchema,

@@ -85,7 +85,8 @@ function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: rea
 }
 
 /**
- * Explains why these k3s arguments close NodePorts on the cluster's virtual IP. k0s (iptables mode) is not affected.
+ * Returns why the given k3s arguments make NodePorts unreachable on the cluster's virtual IP, or null if they do not.
+ * k0s needs no such check, because its kube-proxy runs in iptables mode.
  */
 function nodePortError(args: readonly string[]): string | null {
   const flags = parseFlags(args, {})

@@ -13,7 +13,7 @@ export type Labels = Readonly<Record<string, string>>
 
 export interface Workload extends Pick<AppHealth, 'kind' | 'namespace' | 'name' | 'ready' | 'wanted'> {
   readonly createdAt: number
-  /** The labels, images, node selector and tolerations come from the workload's pod template. */
+  /** The labels of the workload's pod template. */
   readonly labels: Labels
   readonly images: readonly string[]
   readonly nodeSelector: Labels
@@ -43,7 +43,7 @@ export interface AppPod {
   /** When the pod's readiness last changed. */
   readonly changedAt: number
   readonly isLeaving: boolean
-  /** The pod has no persistent data, and no user-defined toleration that keeps it on its machine. */
+  /** Whether the pod can move to another machine: it has no persistent data, and no user-set toleration keeps it. */
   readonly isMovable: boolean
   /** Why muster failed to spread this pod's app across machines. The leader records the reason on the pod. */
   readonly notSpread: NotSpread | null
@@ -85,7 +85,7 @@ export interface AppService {
   readonly isLocal: boolean
   /** The IPs or host names that a load balancer has assigned to the Service. */
   readonly addresses: readonly string[]
-  /** `label` is the port's `appProtocol`, or else its name. */
+  /** The Service's ports. Each port's `label` is its `appProtocol` if that is set, and otherwise its name. */
   readonly ports: readonly {
     readonly port: number
     readonly nodePort: number | null

@@ -14,7 +14,7 @@ import { joinSockets } from '../../../host/api/tunnel.ts'
 import { ownCommandLine } from '../../../host/base/own-command-line.ts'
 
 export const PROXY_PORT = 17_948
-/** How long an unused proxy keeps running, so that consecutive commands share it. */
+/** How long the local Kubernetes API proxy stays up when idle, so that consecutive kubectl commands can reuse it. */
 const LINGER_SECONDS = 20
 const REGISTER_MS = 5_000
 const POLL_MS = 50
@@ -67,7 +67,10 @@ export async function runProxy(host: string, open: () => Promise<Socket>): Promi
   server.close()
 }
 
-/** Asks the proxy to keep running as long as the process `tool`. Returns the proxy's PID, or null if none answers. */
+/**
+ * Asks the local Kubernetes API proxy to stay up until the process with the PID `tool` (such as kubectl) exits.
+ * @returns the proxy's PID, or null if no proxy responds
+ */
 export async function registerWithProxy(host: string, tool: number): Promise<number | null> {
   const socket = connect({ host, port: PROXY_PORT, signal: AbortSignal.timeout(REGISTER_MS) })
   socket.write(`register ${tool}\n`)

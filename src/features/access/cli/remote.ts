@@ -4,7 +4,7 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 
-/** Adds a hidden --socket option to a command, because the CLI accepts --cluster only for commands with that option. */
+/** Lets a command accept --cluster. The CLI allows that flag only on commands with --socket, so add a hidden one. */
 export const withRemoteCluster = (command: Command): Command =>
   command.addOption(new Option('--socket <path>').hideHelp())
 

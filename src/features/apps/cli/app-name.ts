@@ -18,14 +18,14 @@ export function appNameOf(
     )
   }
   const whole = manifestName(fileName ?? '')
-  // Process substitution gives a path such as /dev/fd/63, which is not a usable name.
+  // Require --name if the file name makes no sense as an app name, as with /dev/stdin or /dev/fd/63 from `<(…)`.
   if (/^(\d*|stdin)$/.test(whole))
     throw new UsageError('the app needs a name', 'add --name, such as --name shop')
   if (present.includes(whole)) return whole
   const stem = manifestName((fileName ?? '').replace(/\.(ya?ml|json)$/i, '').replace(VERSION, '')) || whole
   if (present.includes(stem)) return stem
-  // Also match an existing app whose name includes a version, such as shop-1-4. Apps that were added through a
-  // configuration file can have such names.
+  // If exactly one installed app has this name plus a version suffix (shop-1-4 for shop), update that app. Apps that
+  // were added through a configuration file can have such names.
   const [versioned, ...others] = present.filter((name) => new RegExp(`^${stem}-v?\\d+-\\d+(-|$)`).test(name))
   return versioned !== undefined && others.length === 0 ? versioned : stem
 }

@@ -21,7 +21,10 @@ export const straysOf = (app: Pick<AppReport, 'strays'> | undefined, fate: Stray
 
 export const objectsText = (objects: readonly AppObject[]): string => joinNames(objects.map(objectText))
 
-/** Determines which objects dropped from a manifest get deleted. Objects that another app took over are kept. */
+/**
+ * Determines which Kubernetes objects are deleted when they are removed from an app's manifest. Objects that now belong
+ * to another app are kept.
+ */
 export function fateOf(
   dropped: readonly AppObject[],
   app: AppReport | undefined,

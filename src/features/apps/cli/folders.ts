@@ -17,7 +17,7 @@ export interface ManifestSource {
 const KUSTOMIZATION_FILE = /^(kustomization\.ya?ml|Kustomization)$/
 const RENDER_MS = 5 * 60_000
 
-/** Expands a command-line argument. Anything but a readable folder is returned as is, and fails when it is read. */
+/** Expands a folder argument into the manifests it contains. Other paths are passed on without being validated. */
 export async function expand(path: string, recursive: boolean, context: Context): Promise<ManifestSource[]> {
   if (path === '-' || path.includes('://')) return [{ path }]
   // Treat a kustomization.yaml as input for kustomize only if it is not a valid manifest. A Flux Kustomization object,
@@ -58,7 +58,7 @@ export async function renderKustomization(folder: string, context: Context): Pro
   )
 }
 
-/** Yields the commands that render a kustomization. A cluster member has the kubectl that is part of k3s or k0s. */
+/** Yields the commands to try for rendering a kustomization, ending with the kubectl built into k3s or k0s. */
 function* renderers(env: Context['io']['env']): Generator<[string, ...string[]]> {
   yield ['kubectl', 'kustomize']
   yield ['kustomize', 'build']
@@ -69,6 +69,6 @@ function* renderers(env: Context['io']['env']): Generator<[string, ...string[]]>
     )
     for (const binary of [...installed, k3s.bin ?? 'k3s']) yield [binary, 'kubectl', 'kustomize']
   } catch {
-    // The muster configuration is unreadable, so the k3s or k0s binary cannot be located. Skip that renderer.
+    // Without a readable muster configuration, the k3s or k0s binary cannot be found, so its kubectl is not tried.
   }
 }

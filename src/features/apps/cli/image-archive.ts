@@ -90,7 +90,10 @@ async function contentOf(path: string) {
   return { read, images: imagesIn(files) }
 }
 
-/** Lists the images with the configuration of each platform. Like containerd, it prefers the OCI index. */
+/**
+ * Lists the container images in an archive, each with one image config per platform. If the archive has both an OCI
+ * index.json and a Docker manifest.json, index.json is used, as in containerd.
+ */
 function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; configs: unknown[] }[] {
   if (!files.has('index.json'))
     return dockerSchema.parse(files.get('manifest.json') ?? []).flatMap(({ Config, RepoTags }) =>
@@ -100,8 +103,8 @@ function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; configs
       })),
     )
   const blobOf = ({ digest }: Descriptor): unknown => files.get(`blobs/${digest.replace(':', '/')}`)
-  // Collects the image configurations under a descriptor. Platforms with missing layers are skipped, because a
-  // multi-platform index also lists platforms that are not in the archive.
+  // Collect the image config of each platform that an OCI descriptor refers to. Skip platforms whose layers are
+  // missing, because a multi-platform index also lists platforms that were not saved to the archive.
   const configsOf = (descriptor: Descriptor, depth: number): unknown[] => {
     const manifest = manifestSchema.safeParse(blobOf(descriptor)).data
     if (manifest?.layers.every((layer) => blobOf(layer) !== undefined)) return [blobOf(manifest.config)]

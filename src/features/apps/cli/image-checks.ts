@@ -65,8 +65,8 @@ export function checkImages(
         `${label} would still pull ${image} from a registry instead of using the uploaded image`,
         SET_POLICY,
       )
-    // An object that was created with the tag `latest` got the default pull policy Always, and keeps that policy when
-    // an update changes the tag.
+    // Warn that an existing workload may still have `imagePullPolicy: Always`. Kubernetes sets that default if the
+    // workload is created with the tag `latest`, and keeps it when the tag changes.
     if (policy === null && isUpdate)
       warnings.push(
         `if ${label} was created with the tag latest, it still pulls from a registry: ${SET_POLICY}`,

@@ -45,8 +45,8 @@ export function addAppList(app: CliCommand, context: Context): void {
         return { ...row, ready, urls: found?.urls ?? [], waitingFor }
       })
       for (const app of apps.filter(({ reason }) => reason === HELM_FAILED)) {
-        // Replace the generic failure reason with Helm's error. The request fails for a read-only key and on an agent,
-        // and the list then shows the generic reason.
+        // Fetch Helm's own error message for the failed chart. If that is not permitted (with a read-only key, or on an
+        // agent), keep the generic message.
         const release = await releaseOf({ name: app.name }, client).catch(() => null)
         app.reason = release?.error ?? app.reason
       }

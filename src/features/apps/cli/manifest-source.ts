@@ -19,10 +19,10 @@ import { expand, renderKustomization } from './folders.ts'
 import { inNamespace } from './namespace.ts'
 
 export interface GivenManifest {
-  /** The name of the file or folder, or null for stdin and for several sources. */
+  /** The name of the manifest's file or folder. Null if the manifest came from stdin or from several sources. */
   readonly fileName: string | null
   readonly text: string
-  /** The checksum of the decoded text, which can differ from the checksum of the file. */
+  /** The SHA-256 of the manifest's text after character decoding, so it can differ from the file's own SHA-256. */
   readonly sha256: string
   readonly objects: readonly AppObject[]
 }
@@ -77,7 +77,7 @@ function nameOf(path: string): string | null {
   return path === '-' ? null : basename(resolve(path))
 }
 
-/** Returns the bytes of one source, after verifying the checksum. */
+/** Reads a manifest from a file, URL, kustomization or stdin, and verifies its checksum if one is given. */
 async function load(
   { path: source, isKustomization }: ManifestSource,
   checksum: string | undefined,

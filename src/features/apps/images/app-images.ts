@@ -20,7 +20,7 @@ const REASON_MAX = 300
 
 export const imageReportSchema = z.object({
   architecture: z.string().max(32),
-  /** The checksums of the archives that this machine has imported or does not need. */
+  /** The checksums of the container image archives that this machine has imported into containerd or does not need. */
   ready: z.array(z.string().max(64)),
   faults: z.record(z.string().max(64), z.string().max(REASON_MAX)),
 })
@@ -28,13 +28,13 @@ export type ImageReport = z.infer<typeof imageReportSchema>
 
 const POLL_MS = 3_000
 const RETRY_MS = 20_000
-/** The interval for rechecking imported images, in case one was deleted by hand. */
+/** How often to check that the uploaded app images are still in containerd, in case a user has deleted one. */
 const AGAIN_MS = 10 * 60_000
 
 export class AppImages {
   readonly #options: AppImagesOptions
   readonly #loop: ControllerLoop
-  /** The running downloads. Like the errors below, they are keyed by the archive's checksum. */
+  /** The image archive downloads in progress, keyed by the archive's checksum. */
   readonly #fetches = new Map<string, AbortController>()
   readonly #errors = new Map<string, string>()
   #ready: string[] = []
@@ -81,7 +81,7 @@ export class AppImages {
     const planned = driver.plan()
     if (planned === null) return
     const { archives = [] } = planned
-    // Skip containerd if the plan has never listed an image archive, because there is nothing to import or delete.
+    // Do not contact containerd if no app image was ever uploaded to the cluster: there is nothing to import or delete.
     const containerd = planned.archives === undefined ? null : this.#options.containerd(this.#loop.stopped)
     const sums = archives.map(({ sha256 }) => sha256)
     const of = [containerd !== null, ...sums].join()

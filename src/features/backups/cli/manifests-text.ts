@@ -5,7 +5,7 @@ import type { TakeoverDocument } from '../api.ts'
 
 const namesOf = (manifests: readonly Manifest[]): string => manifests.map(({ name }) => name).join(', ')
 
-/** Describes the manifest changes of a restore. `isKept` is true if the user passed --keep-manifests. */
+/** Describes how restoring a backup changes the cluster's manifests. `isKept` is the --keep-manifests flag. */
 export function manifestsText({ manifests, isKnown, present }: TakeoverDocument, isKept: boolean): string[] {
   const presently = ({ name }: Manifest): Manifest | undefined => present.find((one) => one.name === name)
   const changed = manifests.filter((one) => ![undefined, one.sha256].includes(presently(one)?.sha256))

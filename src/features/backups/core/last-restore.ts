@@ -3,7 +3,7 @@ import type { Plan } from '../../../core/plan/plan.ts'
 
 export interface LastRestore {
   readonly index: number
-  /** The ID of the server that was asked to restore the backup. */
+  /** The node ID of the server that performs the datastore restore. */
   readonly node: string | null
   readonly state: 'running' | 'done' | 'cancelled'
 }
@@ -11,7 +11,7 @@ export interface LastRestore {
 export function lastRestore({ history, settings }: Pick<Plan, 'history' | 'settings'>): LastRestore | null {
   const begun = history.findLast(({ cause }) => cause === 'restore')
   if (begun === undefined) return null
-  // With k0s, `muster lock break` repeats the restore instead of cancelling it.
+  // These history entries end a restore. `muster lock break` (`act-broken`) does too, but on k0s it restarts it.
   const endings = ['restored', 'recovered', ...(settings.distribution === 'k0s' ? [] : ['act-broken'])]
   const end = history.slice(history.indexOf(begun)).find(({ cause }) => endings.includes(cause))
   const { index, node } = begun

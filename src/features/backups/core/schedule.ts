@@ -5,8 +5,8 @@ import type { BackupSchedule } from '../../../core/plan/backup.ts'
 const DAY_MS = 86_400_000
 
 /**
- * How many event-triggered backups are retained, by trigger. The trigger is also the prefix of the backup's name. With
- * three, the state before a bad change is still available after an attempted fix and a rollback.
+ * How many automatic backups are retained for each type of trigger, which also prefixes the backup's name. Three
+ * backups reach back past a bad change, an attempted fix and a rollback.
  */
 const KEPT_OF = { 'before-change': 3, 'new-volume': 3, 'after-restore': 3 } as const
 export type Occasion = keyof typeof KEPT_OF
@@ -31,7 +31,7 @@ export const BACKUP_WINDOW_MS = 5 * 60_000
 export const BACKUP_LATE_MS = 6 * BACKUP_WINDOW_MS
 
 export function lastDue({ everyMs, atMs }: BackupSchedule, now: number): number {
-  // Intervals count from the Unix epoch, so that all servers compute the same times.
+  // Align the backup schedule to the Unix epoch, so that all servers compute the same due times.
   const first = atMs % Math.min(everyMs, DAY_MS)
   return first + Math.floor((now - first) / everyMs) * everyMs
 }
@@ -93,7 +93,7 @@ export function sendsBackup(
  * @param seen may list a backup once for each location that has it
  */
 export function outdatedBackups(seen: readonly BackupSeen[], keep: number, now: number): string[] {
-  // The Map keeps the last entry of each ID, so sort the verified copies last.
+  // Deduplicate the backups by ID, preferring verified copies. They are sorted last, as a Map keeps the last value.
   const order = [...seen].sort((a, b) => Number(a.isVerified) - Number(b.isVerified))
   const each = [...new Map(order.map((one) => [one.id, one])).values()]
   const sorts = Map.groupBy(each, ({ occasion, isScheduled }) => occasion ?? isScheduled)
@@ -111,12 +111,14 @@ export function overdueMs(
   since: number,
   now: number,
 ): number | null {
-  // Check the most recent scheduled time whose grace period has ended. Checking only the last scheduled time would
-  // never report an overdue backup if the interval is shorter than the grace period.
+  // Find the latest backup that should have finished by now, allowing for the grace period. A backup that became due
+  // more recently cannot be overdue yet.
   const due = lastDue(schedule, now - BACKUP_LATE_MS)
   const newest = newestOf(seen, now)
   return newest >= due || now - since < BACKUP_LATE_MS ? null : now - newest
 }
 
-/** The reason why an agent cannot list the servers' backups. Older daemons send the same text. */
+/**
+ * The error shown when an agent tries to list the servers' backups. The CLI matches this text, also from old daemons.
+ */
 export const ONLY_SERVERS = 'only servers are told: ask there'

@@ -14,7 +14,7 @@ export async function copyServer(server: string, copy: string, isSqlite: boolean
     const keys = ['tls', 'cred', 'token'].map((name) => ({ name, from: join(server, name) }))
     const data = isSqlite ? await sqliteFiles(server) : [{ name: 'db/etcd', from: join(server, 'db/etcd') }]
     await mkdir(join(copy, 'db'), { recursive: true, mode: 0o700 })
-    // Space is needed for the copy, for the etcd database converted from it, and for the snapshot.
+    // Require three times the database's size: for its copy, for its conversion to etcd, and for the etcd snapshot.
     await needSpace(copy, 3 * (await bytesBehind(data.map(({ from }) => from))), `a copy of ${server}/db`)
     for (const { name, from } of [...data, ...keys])
       await cp(from, join(copy, name), { recursive: true, dereference: true, preserveTimestamps: true })
@@ -34,7 +34,7 @@ export async function copyServer(server: string, copy: string, isSqlite: boolean
     )
 }
 
-/** Lists the SQLite database and its companions, such as `state.db-wal`, which are next to the symlink's target. */
+/** Lists k3s' SQLite files (`state.db`, `state.db-wal` and so on). If `state.db` is a symlink, it is resolved first. */
 async function sqliteFiles(server: string): Promise<{ name: string; from: string }[]> {
   const real = await realpath(join(server, 'db/state.db'))
   const base = basename(real)

@@ -72,7 +72,7 @@ export function neededSettings(given: readonly string[], isEncrypted: boolean): 
   }
 }
 
-/** Returns the files that the arguments refer to, such as an audit policy. Logs and sockets are left out. */
+/** Returns the file paths in k3s' command-line arguments, such as an audit policy, except for logs and sockets. */
 export const filesNamed = (args: readonly string[]): string[] => [
   ...new Set(
     args.flatMap((arg) => (/log-path=|\.sock$/.test(arg) ? [] : (/=(\/[^=,]+)$/.exec(arg)?.[1] ?? []))),

@@ -63,8 +63,8 @@ function releasesOf(systems: readonly BundledFile[]): BundledFile[][] {
 const isOfOneKind = ({ arch, source }: BundledFile): boolean => arch !== null && source !== null
 
 /**
- * Returns the `muster upgrade` arguments for a bundle's OS images: `bundle:NAME` for a single image, and otherwise
- * `ARCH=URL@sha256:…` for each image. The URLs work offline, because machines look up the checksum in the bundle first.
+ * Returns the `muster upgrade` arguments that install an offline bundle's OS images. Several images are given by URL
+ * and checksum. That works offline too, because machines look for the checksum in the bundle before downloading.
  */
 function wordsOf(images: readonly BundledFile[]): string[] {
   const [first, ...more] = images

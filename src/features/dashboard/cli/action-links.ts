@@ -35,7 +35,7 @@ export function actionLinks(base: string): DashboardActions {
 function forCluster({ cluster, distribution, rollout, beside }: StatusDocument): Link[] {
   if (cluster.id === null) return []
   const backup: Link[] = distribution.kind === 'none' ? [] : [['snapshot save', 'back up the datastore']]
-  // Add a rollback button for a finished OS upgrade, because the dashboard hides a rollout's controls once it is done.
+  // Offer to roll back a finished OS upgrade among the cluster's buttons, because a finished rollout has no buttons.
   const done = [rollout, beside].find(
     (one) => one !== null && rolloutKind(one) === 'os' && one.state === 'done' && !one.isBack,
   )

@@ -72,8 +72,8 @@ const actionOf = ({
     return {
       question: [
         question?.(...words) ?? (await warningOf(warning, words, options, context)) ?? [],
-        // Set `allowUnchecked` while building the confirmation form. Otherwise a safety check that cannot be completed
-        // would throw here, and the user would never see the form's checkbox for overriding that check.
+        // Describe the effects of removing the machine. `allowUnchecked` keeps an inconclusive data loss check from
+        // throwing here, so that the user reaches the confirmation form and can choose to override the check.
         await departureEffects(departure, words, { ...options, allowUnchecked: true }, context),
       ].flat(),
       execute: (by) =>
@@ -87,10 +87,7 @@ const actionOf = ({
   },
 })
 
-/**
- * Wraps the dashboard's rollback action, which normally reverts the last OS upgrade. If a settings change was rolled
- * out more recently, the wrapped action reverts that change instead.
- */
+/** Extends the dashboard's rollback action to revert a settings change, if that is newer than the last OS upgrade. */
 const rollback = (action: DashboardAction): DashboardAction => ({
   ...action,
   async prepare(given, options, context) {

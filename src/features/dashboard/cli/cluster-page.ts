@@ -171,7 +171,7 @@ function inputOf({ name, label, kind, isOptional }: ActionField, value: string |
 const checkbox = (name: string, label: string, isChosen: boolean): Html =>
   html`<label><input type="checkbox" name="${name}" value="on"${isChosen ? html` checked` : ''}> ${name} <small>${withCode(label)}</small></label>`
 
-/** Renders the confirmation form. If the action has no required arguments, the form includes the optional ones. */
+/** Renders the form that confirms a dashboard action. It has input fields only if all arguments are optional. */
 const confirmationForm = (
   { description, fields, flags, takesReason }: DashboardAction,
   { question }: PreparedAction,

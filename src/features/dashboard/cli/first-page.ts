@@ -2,8 +2,8 @@
 import type { DaemonClient } from '../../../host/api/client.ts'
 
 /**
- * Whether the dashboard starts with the list of clusters.
- * @param current the default from `muster context use`
+ * Whether the dashboard opens with the list of clusters, rather than with a single cluster.
+ * @param current the cluster selected with `muster context use`, if any
  */
 export async function showsClusterList(
   contextCount: number,

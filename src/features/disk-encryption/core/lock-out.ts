@@ -14,7 +14,7 @@ const text = z.string().max(1_024)
 export const diskReportSchema = z.object({
   hasClearKey: z.boolean(),
   takesRecoveryKey: z.boolean(),
-  /** All bound or configured unlock servers. `opens` is true if the server passed its last unlock check. */
+  /** The disk's current and configured unlock servers. `opens` is true if the server passed its last unlock test. */
   keepers: z.array(z.object({ id: text, name: text, opens: z.boolean() })).max(64),
   /** The error from the last attempt to bind to an unlock server. */
   fault: text.nullable(),
@@ -76,8 +76,8 @@ export interface MemberDisk {
 }
 
 /**
- * Refuses to let a machine leave if another member's disk may depend on it for unlocking. Each such member must report
- * another working unlock server. It is not enough that another server has a key, because binding to it may have failed.
+ * Refuses a machine's removal if another member could then no longer unlock its encrypted disk. Each member that
+ * depends on the machine must report another working unlock server. A server that merely stores a key is not enough.
  */
 export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]): Veto | null {
   const mayUnlock = (server: MemberDisk, { id, report }: MemberDisk): boolean =>
@@ -120,8 +120,8 @@ export function departureWarnings(
 ): string[] {
   const namesWhere = (matches: (disk: DiskState) => boolean): string =>
     joinNames(remaining.filter(({ disk }) => matches(disk)).map(({ name }) => name))
-  // Whether a server can still unlock the disk after the departing machines have left. An external Tang server counts
-  // only if it passed its last unlock test, because the disk may not have a key slot for that server yet.
+  // Whether an unlock server stays usable after the machines are removed. A member must remain in the cluster. An
+  // external Tang server must have passed an unlock test, which proves that the disk is already bound to it.
   const stays = (server: DiskReport['keepers'][number]): boolean =>
     isTang(server) ? server.opens : remaining.some(({ id }) => id === server.id)
   const exposed = namesWhere(

@@ -86,8 +86,8 @@ export interface HeaderUpdate {
 }
 
 /**
- * Decides which Clevis bindings to remove from the LUKS2 header, and whether the disk needs an unencrypted key to boot.
- * @param best the bindings that have just passed an unlock test, with one binding per unlock server
+ * Decides which Clevis bindings to remove from a LUKS2 disk, and whether its key must be stored unencrypted to boot.
+ * @param best one working binding for each unlock server that has just passed an unlock test
  */
 export function settle(
   view: ClusterView,
@@ -97,9 +97,8 @@ export function settle(
   const { self, tang, others } = view
   if (whyLeft(view, self) === 'revoked') return { hasClearKey: false, drop: bindings }
   const isMember = whyLeft(view, self) === undefined
-  // Whether to drop a Clevis binding because its unlock server has left the cluster. There is one exception: a machine
-  // that is no longer a member cannot create new bindings. It therefore keeps a binding to a server that was removed
-  // for being unreachable, because that server may return with its keys.
+  // Whether a Clevis binding is obsolete because its unlock server has left the cluster. A machine that has itself left
+  // cannot create new bindings, so it keeps those to servers that were removed as dead and might come back.
   const hasLeft = ({ keeper }: Binding): boolean => {
     const why = whyLeft(view, keeper.id)
     return why === 'dead' ? isMember : why !== undefined

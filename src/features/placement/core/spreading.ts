@@ -32,8 +32,8 @@ export const NOT_SPREADING: SpreadState = { crowded: new Map(), moves: new Map()
 
 export interface SpreadAction {
   /**
-   * `evict` evicts a pod so that it moves to another machine. `give-up` is used if the replacement pod lands on the
-   * same machine. It annotates that pod, so that later leaders and `muster status` know that eviction does not help.
+   * `evict` evicts the pod so that it is rescheduled on another machine. `give-up` annotates the pod to prevent further
+   * evictions, after the scheduler has put an evicted pod's replacement on the same machine.
    */
   readonly kind: 'evict' | 'give-up'
   readonly pod: AppPod
@@ -61,7 +61,7 @@ export function spreadApps(
     const [pod] = serving.sort((a, b) => b.createdAt - a.createdAt)
     if (crowding === null || pod === undefined) continue
     const move = before.moves.get(key)
-    // Check whether the evicted pod is gone. If it still serves, its PodDisruptionBudget has blocked the eviction.
+    // Check whether an earlier eviction took effect. A PodDisruptionBudget may have kept the pod running.
     const hasLeft = move !== undefined && serving.every(({ uid }) => uid !== move.pod.uid)
     if (hasLeft && crowding.cause === 'short') moves.set(key, move)
     if (crowding.cause !== 'chance' && crowding.cause !== 'refused') continue

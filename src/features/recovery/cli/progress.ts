@@ -43,7 +43,9 @@ export class Progress {
     this.#timeoutMs = timeoutMs
   }
 
-  /** Sends a command, and waits until this server has the new plan, which can arrive after the leader's answer. */
+  /**
+   * Sends a command that changes the plan, and waits until the change has replicated to the server that the CLI uses.
+   */
   async commit(send: () => Promise<unknown>): Promise<void> {
     const index = async () => (await this.#client.status()).cluster.planIndex
     const before = await index()
@@ -155,8 +157,8 @@ export class Progress {
   }
 
   /**
-   * Calls `look` until it has reported nothing pending `rounds` times in a row. If nothing makes progress within the
-   * timeout, returns the items that are still pending.
+   * Polls `look` until it returns an empty list `rounds` times in a row. If there is no progress within the timeout,
+   * returns the machines, volumes or apps that are still pending.
    */
   async #until(rounds: number, look: () => Promise<readonly Pending[]>): Promise<Missing[]> {
     const { io } = this.#context
@@ -171,8 +173,8 @@ export class Progress {
       passed = waiting.length === 0 ? passed + 1 : 0
       if (passed === rounds) return []
       for (const item of waiting) this.#print(item)
-      // Restart the timeout when a machine or app becomes ready, but only the first time, so that a crash loop cannot
-      // prolong the wait. Always restart it after a volume transfer, so that the volume's app has time to start.
+      // Restart the timeout on progress, which is a finished volume transfer, or a machine or app becoming ready for
+      // the first time. Becoming ready again does not count, so that a crash loop cannot prolong the wait.
       for (const { what, isBusy } of before) {
         if (waiting.some((one) => one.what === what)) continue
         if (isBusy || !finished.has(what)) deadline = io.timeout(this.#timeoutMs)

@@ -26,8 +26,8 @@ export function recoveryCandidates<T extends Backup>(
   const others = backups.filter(({ about }) => about.cluster !== self)
   const clusters = Map.groupBy(others, ({ about }) => about.cluster)
   const hasNoSuccessor = ({ id }: T): boolean => !others.some(({ about }) => about.restoredFrom === id)
-  // Prefer to recover a cluster that was really in use. A single scheduled backup is no sign of use, because every new
-  // cluster backs itself up right away.
+  // Whether a backup's cluster was ever in real use. A cluster with just one scheduled backup counts as unused, because
+  // every new cluster saves that backup automatically.
   const wasUsed = ({ about }: T): boolean =>
     !about.isScheduled || about.restoredFrom !== undefined || clusters.get(about.cluster)?.length !== 1
   return [hasNoSuccessor, wasUsed, canDecrypt].reduce(

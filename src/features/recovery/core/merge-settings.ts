@@ -1,6 +1,6 @@
 /**
- * Decides which cluster settings disaster recovery takes from the backup. The backup's value is used, unless the user
- * gave the new cluster a value that differs from the one in the original cluster's configuration file.
+ * Merges a backup's cluster settings into a new cluster during disaster recovery. The backup's value wins, unless the
+ * user has changed that setting compared with the original cluster's configuration file.
  */
 import { SETTINGS, type SettingName } from '../../../core/base/setting-keys.ts'
 import { type ClusterSettings, readKeys, writtenKeys } from '../../../core/base/settings.ts'
@@ -20,8 +20,8 @@ export interface MergeInputs {
   /** Whether the backup is from this same cluster. */
   readonly isInPlace: boolean
   /**
-   * True if the backup may list operator keys that were revoked later. That is possible if a newer backup exists, or if
-   * this cluster has been restored before.
+   * True if restoring the backup could bring back operator keys that have since been revoked. This is assumed if a
+   * newer backup exists, or if this cluster has been restored before.
    */
   readonly mayBeOutdated: boolean
   /** The settings that cannot be restored on these machines, with the reasons. */
@@ -43,7 +43,7 @@ export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; m
   for (const name of differingSettings(saved.settings, current.settings)) {
     if (name === 'operators' || name === 'readers') continue
     const value = settingOf(saved.settings, name)
-    // If the backup is from a cluster that is older than this setting, keep the new cluster's value.
+    // If the backup lacks a setting that was introduced in a later release, keep the new cluster's value.
     if (value === undefined && SETTINGS[name].ofNewCluster) continue
     const why = obstacleTo(name, inputs)
     const what = `the setting ${SETTINGS[name].keys[0]}${typeof value === 'string' ? ` (${value})` : ''}`
@@ -73,8 +73,8 @@ function mergeKeys(inputs: MergeInputs) {
   const [then, now] = [writtenKeys(saved.settings), writtenKeys(current.settings)]
   const inOldFile = writtenKeys(saved.configured)
   const inAnyFile = [...inOldFile, ...writtenKeys(current.configured)]
-  // Remove the operator keys that had been revoked when the backup was taken. The new cluster has these keys only
-  // because it was created from the original configuration file, which still lists them.
+  // Drop operator keys that are in the lost cluster's configuration file but not in its backup. Those keys were
+  // revoked, and must not become valid again just because the new cluster reuses that file.
   const keys = now.filter((key) => isInPlace || then.includes(key) || !inOldFile.includes(key))
   const missing: Missing[] = []
   for (const key of then.filter((each) => !now.includes(each))) {

@@ -53,8 +53,8 @@ export function afterCall(
 }
 
 /**
- * Updates another server's known shutdown stage from a request that it sent. Polling alone could miss the stage,
- * because that server may power off before it is polled again.
+ * Records another server's shutdown stage when a shutdown request arrives from that server. Waiting for the next poll
+ * could be too late, because the server may have powered off by then.
  */
 export const afterOrderFrom = (server: Callee, { stage }: ShutdownOrder): Callee => ({
   ...server,

@@ -80,7 +80,8 @@ function hasQuorum(view: ShutdownView): boolean {
 }
 
 /**
- * Whether this server is the one that stops the apps and saves the backup. Another server can safely repeat both steps.
+ * Whether this server is responsible for stopping the apps and saving a backup during a cluster shutdown. Both tasks
+ * are safe to repeat if another server takes over.
  */
 export const isWorker = (view: ShutdownView): boolean =>
   view.self.isServing &&

@@ -48,7 +48,10 @@ const REPEAT_MS = 60 * 60_000
  */
 const FOLLOWER_MS = 5 * 60_000
 
-/** The workload fields whose change triggers a backup. The replica count is left out, because autoscalers change it. */
+/**
+ * The fields of a workload that trigger a datastore backup when they change. `replicas` is left out, because an
+ * autoscaler would otherwise trigger backups constantly.
+ */
 const workloadSchema = z
   .object({
     metadata: metadataSchema,
@@ -61,8 +64,8 @@ const workloadSchema = z
     return { namespace, uid, claims, template: hashOf(spec) }
   })
 /**
- * Hashes of a datastore backup's contents. `state` covers everything whose change triggers a backup. `volumes` has one
- * hash for each volume together with the workloads that use it.
+ * Hashes that show whether a datastore backup is still up to date. `state` is one hash of all watched objects and
+ * settings. `volumes` has one hash per volume, which also covers the workloads that mount the volume.
  */
 const contentsSchema = z.object({ state: z.string(), volumes: listOf(z.string()) })
 type Contents = z.infer<typeof contentsSchema>
@@ -74,7 +77,7 @@ export class AppBackups {
   #workloads: readonly z.infer<typeof workloadSchema>[] = []
   /** What the newest datastore backup in each off-site destination is known to contain. */
   #saved: Record<string, Contents> | null = null
-  /** This server's latest datastore backup. It is reset to null once every off-site destination has a copy. */
+  /** The datastore backup that this server has saved and that has not reached all off-site destinations yet, if any. */
   #pending: { readonly id: string; readonly contents: Contents } | null = null
   #madeAt = Number.NEGATIVE_INFINITY
   /** The hash of the cluster settings, workloads and volumes at the time of this server's latest datastore backup. */
@@ -93,7 +96,7 @@ export class AppBackups {
       volumes.includes(this.#keyOf(volume)) ? place : [],
     )
 
-  /** Clears the record of what the off-site backups contain, because a datastore restore may have made it stale. */
+  /** Call this after a datastore restore. It discards the cached hashes of the off-site backups, which may be stale. */
   noteRestore(): void {
     this.#wasRestored = true
     this.#saved = null
@@ -122,8 +125,8 @@ export class AppBackups {
       backedUp.map(({ machine }) => machine),
     )
     if (isLeader && clock.monotonic() - this.#custom.readAt >= CUSTOM_POLL_MS) {
-      // Update the poll time before listing the custom resources, which may throw. Otherwise a persistent error would
-      // recur on every call, and the backup code below would never be reached.
+      // Record the attempt first. If listing the custom resources keeps throwing, it then fails only once per interval,
+      // instead of blocking every datastore backup.
       this.#custom.readAt = clock.monotonic()
       this.#custom.hash = await hashCustomResources(api)
     }

@@ -39,8 +39,8 @@ export async function backUp(
   })
   const before = volume.record?.copies ?? []
   const own = copyIn(server.own, before)
-  // The new backup has not been copied off site yet, so drop the off-site locations from the volume's list of copies.
-  // Keep only those with an error, so that the error is still reported.
+  // Keep only the off-site locations that have an error, so that their errors stay visible. The other off-site
+  // locations are listed again once the new backup has been copied to them.
   const troubled = before.slice(1).filter(({ fault, damage }) => (fault ?? damage) !== null)
   const template = await server.tools.readTemplate(repository).catch(() => volume.record?.template)
   const record = await changeIfCurrent(server, volume, (current) => ({
@@ -66,7 +66,10 @@ const copyIn = (store: Store, copies: readonly Copy[]): Copy => ({
   fault: null,
 })
 
-/** Copies this server's backups of a volume off site. `before` has each destination's last integrity check result. */
+/**
+ * Copies a volume's backups from this server to the off-site destinations.
+ * @param before the previous state of each destination, including its last integrity check
+ */
 export async function copyOffSite(
   server: BackupServer,
   volume: LocalVolume,
@@ -110,7 +113,7 @@ export async function copyOffSite(
   await changeIfCurrent(server, volume, () => ({ copies }))
 }
 
-/** Returns the volume's machine, after checking that the volume's directory is the one that was backed up before. */
+/** Returns the machine to back up a volume from. Throws if the volume's directory is missing or has been replaced. */
 export async function sourceOf(
   server: BackupServer,
   volume: LocalVolume,
@@ -122,8 +125,8 @@ export async function sourceOf(
   const restore = `run \`muster volume restore ${claim}\``
   if (state === 'missing')
     throw new VolumeError(`cannot back up the volume: ${machine} has no directory ${path}`, restore)
-  // Refuse if the volume has backups, but muster has never seen this directory. It may be an empty directory that the
-  // kubelet created on a replacement disk, and must not become the newest backup.
+  // Refuse if the volume's directory has been replaced since the last backup. After a disk swap, for example, the
+  // kubelet creates an empty directory, which must not become the newest backup.
   if (state === 'unknown' && record?.backup)
     throw new VolumeError(
       `${path} on ${machine} is not the directory that was saved before, so muster does not back it up: an empty replacement directory must not become the volume’s newest backup`,
@@ -188,9 +191,8 @@ const baselineAfter = (size: Pick<Snapshot, 'bytes' | 'baseline'>) =>
  */
 async function nextInSeries(server: BackupServer, volume: LocalVolume, signal: AbortSignal) {
   const { record, claim } = volume
-  // The last backup's sequence number and size are cached in `record`. Read them from the restic repositories instead
-  // if they are missing (muster 0.3.0 drops them), and also once a day, because a datastore restore can make them
-  // stale.
+  // Decide whether to trust the cached sequence number and size of the volume's last backup. muster 0.3.0 drops both
+  // values, and a datastore restore can make them stale, so they are also reread from restic once a day.
   const isKnown =
     record?.serial !== undefined &&
     record.baseline !== undefined &&

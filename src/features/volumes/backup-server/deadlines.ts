@@ -19,7 +19,7 @@ const HINT = 'check the disks and the network connections that the backup uses'
 export const transferMs = ({ record }: LocalVolume): number =>
   3_600_000 * Math.round(6 + (record?.backup?.bytes ?? 0) / 450e6)
 
-/** Runs a task, and aborts its signal with the error that `watch` returns. */
+/** Runs `task` and the watchdog `watch` concurrently. If the watchdog ends first, its error aborts the task. */
 async function withWatchdog<T>(signal: AbortSignal, watch: Task<Error>, task: Task<T>): Promise<T> {
   const ended = new AbortController()
   const end = (reason: unknown): void => ended.abort(reason)

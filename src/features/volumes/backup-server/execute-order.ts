@@ -62,7 +62,9 @@ export class OrderRun {
     }
   }
 
-  /** Runs, finishes or undoes the operation. If this throws, the scheduler finishes or undoes it in its next pass. */
+  /**
+   * Runs, completes or rolls back a volume backup, restore or move. After an exception, the scheduler calls it again.
+   */
   async run(job: 'carry out' | 'finish' | 'undo'): Promise<void> {
     const seen = this.#order
     this.#order = { ...seen, by: this.#server.view().self, at: this.#server.clock.now() }
@@ -91,9 +93,7 @@ export class OrderRun {
     }
   }
 
-  /**
-   * Runs the steps that can still be undone. Returns false if the operation was undone, or handed to another server.
-   */
+  /** Runs the reversible first steps of a volume operation. Returns false if it was rolled back or reassigned. */
   async #prepare(): Promise<boolean> {
     const [server, volume, work] = [this.#server, this.#volume, this.#work]
     try {
@@ -171,15 +171,15 @@ export class OrderRun {
     signal: AbortSignal,
   ): Promise<void> {
     const target = livingMachine(this.#server, this.#order.to)
-    // Check that this server still owns the job. Otherwise clearing the target's staging directory could delete data
-    // that a newer restore has downloaded.
+    // Check that no other server has taken over this restore or move. The next call empties the download directory on
+    // the target machine, which a newer restore could already be using.
     await this.#confirm()
     await this.#server.call(target, 'clear', { path: this.#volume.path, bytes, diskBytes }, signal)
   }
 
   /**
-   * Returns a local repository to restore from. A backup in S3 is downloaded first, because agents
-   * get no S3 credentials.
+   * Returns a restic repository on this server from which a volume's machine can restore. A backup in S3 is first
+   * downloaded to this server, because agents get no S3 credentials.
    */
   async #localSource({ store: kind, place, id, at, cluster }: Found, work: Work): Promise<Source> {
     const [server, { claim }] = [this.#server, this.#volume]
@@ -246,8 +246,8 @@ export class OrderRun {
         aside = await server.call(livingMachine(server, to), 'swap', { path, order: id }, this.#work.signal)
       } catch (error) {
         this.#work.signal.throwIfAborted()
-        // Do not roll back if the volume is being restored on its own machine and that machine did not respond. Rolling
-        // back restarts the app, but the machine may have moved the old data away without installing the new data yet.
+        // If the request to swap in the restored directory got no response, the swap may be half done. For an in-place
+        // restore, throw instead of rolling back, because a rollback could start the app without its data.
         if (error instanceof Unanswered && to === machine && machineCalled(server.view(), to) !== null)
           throw error
         return await this.#undo(errorOf(error))
@@ -290,8 +290,8 @@ export class OrderRun {
     const { kind, object } = this.#order
     const { claim, machine } = this.#volume
     if (kind !== 'save') {
-      // Save the operation's progress as `stop`, a step from which any server that takes over will also roll back.
-      // Completing the operation instead could lose writes, because the app is about to restart on its old data.
+      // Rewind the stored step to `stop`, so that a server that takes over continues this rollback. The app is about to
+      // restart on its old data, so completing the restore or move after all would lose its new writes.
       await this.#update({ step: 'stop' })
       await bindVolume(this.#server.api, object, machine, machine, this.#confirm)
       await withDeadline(this.#server, CLEAN_UP_MS, this.#work.signal, (signal) =>

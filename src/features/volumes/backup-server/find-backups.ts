@@ -9,8 +9,9 @@ import type { BackupServer } from './backup-server.ts'
 import { abandoning, findWithin, withDeadline } from './deadlines.ts'
 import { MissingFolder } from './stores.ts'
 
-/** The timeouts for reaching a backup location, and for listing a restic repository in it. */
+/** The timeout for finding a volume's restic repository in a backup location. */
 const FIND_MS = 10_000
+/** The timeout for listing the snapshots of a restic repository. */
 const LIST_MS = 60_000
 
 const merged = (all: readonly FoundBackups[]): FoundBackups => ({

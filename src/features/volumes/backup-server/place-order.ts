@@ -23,9 +23,8 @@ import { type BackupServer, livingMachine, wakeServers } from './backup-server.t
 import { findBackups } from './find-backups.ts'
 
 /**
- * Plans a volume operation, and stores it for a server to execute.
- * @param isAutomatic refuses an uncertain choice of backup instead of warning, because no
- * operator would see the warning
+ * Plans a volume backup, restore or move, and stores the request for a server to execute.
+ * @param isAutomatic true if no user is watching; doubts about which backup to restore are then errors, not warnings
  */
 export async function placeOrder(
   server: BackupServer,
@@ -89,8 +88,8 @@ export async function placeOrder(
   }
   if (request.dryRun) return planned
   const by = backup?.server ?? backupServerOf(volume, view)?.id ?? view.self
-  // Notify the server that will run the operation before storing the request, because servers do not run unannounced
-  // requests. The call also fails early if that server's muster version is too old.
+  // Notify the executing server first, because it discards a stored request as stale unless it was just notified. The
+  // call also fails early if that server's muster version is too old.
   for (const peer of view.machines.filter(({ id }) => id === by))
     await server.call(peer, 'wake', null, signal)
   const order: Order = {
@@ -162,8 +161,8 @@ async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean
 }
 
 /**
- * Throws if another operation is running on the volume. As an exception, a restore may replace a running backup, a
- * move that can still be cancelled, or an operation that would wait forever to swap directories on an unreachable machine.
+ * Throws if another operation is running on the volume. A restore, however, may preempt a backup, a move that can still
+ * be cancelled, or an operation that is stuck because its target machine is unreachable.
  */
 function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: ClusterView): void {
   if (order === null) return
@@ -215,7 +214,7 @@ async function targetOf(
     throw new VolumeError(`the volume of ${volume.claim} is already on ${target}`, 'see `muster volume list`')
   if (machineCalled(view, target) === null)
     throw new VolumeError(`no machine is called ${target}`, 'see `muster node list`')
-  // Check that the path is unused on the target, because manually created volumes often share a path across machines.
+  // Check that no other volume uses the same path on the target machine, as manually created volumes often do.
   const there = all.find(
     (other) =>
       other !== volume && other.path === volume.path && (other.record?.order?.to ?? other.machine) === target,

@@ -88,7 +88,7 @@ export async function makingRoom<T>(
 /** Deletes expired backups. A failure is only logged, because the bucket's credentials may deliberately forbid deletion. */
 async function prune(server: BackupServer, store: Store, repository: Repository, work: Work): Promise<void> {
   try {
-    // After disaster recovery, the off-site repositories also have the lost cluster's backups, which are never pruned.
+    // In off-site repositories, prune only this cluster's snapshots. Those of a cluster that it replaced are kept.
     const prunable = (await server.tools.listSnapshots(repository, work)).filter(
       ({ cluster }) => store.kind === 'server' || cluster === server.view().cluster,
     )
@@ -106,7 +106,7 @@ async function prune(server: BackupServer, store: Store, repository: Repository,
   }
 }
 
-/** Checks and prunes a repository once a day. A damaged repository is also checked by `muster volume save`. */
+/** Checks and prunes a restic repository once a day. `muster volume save` rechecks a damaged repository at once. */
 export async function maintain(
   server: BackupServer,
   store: Store,

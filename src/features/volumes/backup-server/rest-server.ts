@@ -45,7 +45,7 @@ export async function lend<T>(
     loan.answer(request, response).then(
       (status) => status === null || response.writeHead(status).end(),
       (error: unknown) => {
-        // Abort the job, because restic would retry for 15 minutes.
+        // If the disk is full, abort the backup now. restic would otherwise retry the upload for 15 minutes.
         if (error instanceof NoRoom) failed.abort(error)
         response.destroy()
       },

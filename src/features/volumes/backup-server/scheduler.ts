@@ -60,7 +60,7 @@ export class Scheduler {
   /** Starts the jobs that are due, and returns the time until the next pass. */
   async pass(server: BackupServer, woken: AbortSignal): Promise<number> {
     const { volumes, gone } = await readInventory(server.api)
-    // Restart the pass if a wake-up arrived while the volumes were being listed, because the list may already be stale.
+    // Start over if a change was signalled while the volumes were being listed, because the list may be stale.
     if (woken.aborted) return 0
     const view = server.view()
     this.volumes = volumes

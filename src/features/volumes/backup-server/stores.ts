@@ -27,7 +27,10 @@ export interface Store {
    * @throws if this backup location is unreachable
    */
   find(key: string, claim: string): Promise<Repository | null>
-  /** @param like a repository of the same claim, from which a new repository takes its chunker parameters */
+  /**
+   * Returns a PersistentVolumeClaim's restic repository, and creates it if necessary.
+   * @param like an existing repository whose chunker parameters to copy, so that data is deduplicated between the two
+   */
   findOrCreate(
     key: string,
     claim: string,
@@ -49,8 +52,8 @@ const passwordOf = (key: string, claim: string): string => sha256(`${claim}:${ke
 const pathOf = (key: string, claim: string): string => `volumes/${sha256(key).slice(0, 8)}/${claim}`
 
 /**
- * Stores backups in a directory.
- * @param root must exist, because creating a missing mount point would fill the wrong disk
+ * Stores volume backups under the directory `root`. The directory is never created, because it may be an unmounted
+ * share, and backups would then fill the local disk.
  */
 export function directoryStore(kind: 'server' | 'folder', root: string, place: () => string): Store {
   const at = (key: string, claim: string): Repository => ({

@@ -17,7 +17,7 @@ export type Job = 'back up' | 'copy' | 'retire' | 'recover' | 'carry out' | 'fin
 export interface Elapsed {
   /** The time since the lease on the volume's running operation was last renewed. */
   readonly sinceRenewal: number
-  /** The time since this server was last notified that a user has requested a backup, restore or move. */
+  /** The time since this server last received an RPC announcing a requested volume backup, restore or move. */
   readonly sinceAnnouncement: number
   /** The time since this server's last job for the volume ended. */
   readonly sinceJob: number
@@ -34,7 +34,7 @@ const RETRY_MS = 5 * 60_000
  */
 const RECOVERY_RETRY_MS = 15_000
 
-/** Returns the job that this server should start, given that it runs no job for the volume yet. */
+/** Returns the next job, such as a backup, that this server should start for an idle volume, or null if none is due. */
 export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed): Job | null {
   const { record, machine, policy } = volume
   if (record?.order) return jobOfOrder(record.order, view, elapsed)
@@ -60,8 +60,8 @@ function jobOfOrder(order: Order, view: ClusterView, elapsed: Elapsed): Job | nu
     elapsed.sinceRenewal < LEASE_MS && view.machines.some(({ id, alive }) => id === by && alive)
   if (by !== view.self && isLeased) return null
   if (step === 'swap' || step === 'bind') return 'finish'
-  // Start a stored backup, restore or move request only if this server was recently notified of it, and otherwise
-  // cancel it. Restoring the datastore can bring back an old request, which must not run again.
+  // Run a stored volume request only if an RPC has recently announced it to this server, and otherwise cancel it. This
+  // keeps an old request from running again when a datastore restore brings it back.
   return step === 'ordered' && by === view.self && elapsed.sinceAnnouncement < LEASE_MS ? 'carry out' : 'undo'
 }
 
@@ -76,8 +76,8 @@ export function backupServerOf(
 ): Machine | null {
   const hasRoom = ({ id }: Machine): boolean => {
     const fullAt = record?.full?.[id]
-    // Avoid a server whose disk was full at an earlier backup. If that is this server, allow it again after RETRY_MS.
-    // Otherwise the volume might never be backed up, because servers with an older muster release may not take over.
+    // Avoid servers that ran out of disk space during a backup. A server does retry its own disk after RETRY_MS,
+    // because servers with an older muster release may never take over the volume's backups.
     return fullAt === undefined || (id === self && Math.abs(now - fullAt) >= RETRY_MS)
   }
   const preferences: ((server: Machine) => boolean)[] = [

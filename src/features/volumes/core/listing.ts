@@ -27,9 +27,9 @@ const listedSchema = z.object({
   backup: recordSchema.shape.backup,
   /** The names of the locations that have the newest backup: the backup server, backup directory and S3 bucket. */
   places: z.array(z.string()),
-  /** The server that has the newest backup, or null if no machine other than the volume's own has it. */
+  /** The server that stores the volume's newest backup. Null unless that backup is usable and on another machine. */
   otherServer: z.string().nullish(),
-  /** The newest usable off-site backup whose location also has a datastore backup of the volume's app, or null. */
+  /** The volume's newest usable off-site backup that is stored together with its app's Kubernetes objects, or null. */
   offSite: z.object({ place: z.string(), at: z.number() }).nullish(),
   /** True after disaster recovery, until the volume's data has been restored. */
   isAwaitingRestore: z.boolean().optional(),

@@ -24,7 +24,7 @@ export const methodSchema = z.discriminatedUnion('kind', [
     printedBytes: z.number().optional(),
   }),
   z.object({ kind: z.literal('live') }),
-  /** The backup method during a volume move. The app is stopped, so no temporary copy of the volume is needed. */
+  /** Backs up the volume's files directly, without a temporary copy. A move uses this once it has stopped the app. */
   z.object({ kind: z.literal('stopped') }),
 ])
 export type Method = Inferred<typeof methodSchema>
@@ -32,7 +32,7 @@ export type Method = Inferred<typeof methodSchema>
 export interface Policy {
   /** The backup method, or null if backups are disabled for the volume. */
   readonly method: Method | null
-  /** Describes an invalid annotation. The default applies instead, so that a typo does not stop backups. */
+  /** The error in the claim's backup annotations, if any. Backups then use the default, so a typo cannot stop them. */
   readonly mistake: string | null
 }
 

@@ -28,7 +28,10 @@ export function otherServerOf(volume: LocalVolume, view: ClusterView): string | 
   return machineCalled(view, copy.place)?.isServer ? copy.place : null
 }
 
-/** Returns the newest off-site backup that can be restored together with its app after the loss of all machines. */
+/**
+ * Returns the location and time of a volume's newest off-site backup. A location counts only if it also has a datastore
+ * backup with the app's Kubernetes objects, because disaster recovery needs both.
+ */
 export function offSiteOf(volume: LocalVolume, view: ClusterView): { place: string; at: number } | null {
   if (volume.record === null || awaitsRecovery(volume, view)) return null
   const copies = Object.entries(copiedTimes(volume.record)).map(([place, at]) => ({ place, at }))

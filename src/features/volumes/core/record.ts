@@ -14,9 +14,8 @@ export type Reason = Inferred<typeof reasonSchema>
 export const wholeObjectSchema: z.ZodType<object> = z.looseObject({})
 
 /**
- * A volume backup, restore or move in progress. Its steps are `ordered`, `prepare`, `stop`, `swap` and `bind`, and each
- * step is stored before it runs. After a crash, the operation is completed if it had reached `swap`, and is otherwise
- * undone.
+ * The stored state of a running volume backup, restore or move. Each step is recorded before it runs. After a crash,
+ * the operation is rolled back, unless it had begun to replace the volume's directory (`swap`) and so is completed.
  */
 const orderSchema = z.object({
   id: z.uuid(),
@@ -29,11 +28,12 @@ const orderSchema = z.object({
   to: z.string(),
   snapshot: foundSchema.nullable(),
   /**
-   * A copy of the PersistentVolume. The real object is deleted while the data is replaced, so that no pod can start.
+   * A saved copy of the PersistentVolume, from which it is recreated. A restore or move deletes the PersistentVolume
+   * temporarily, so that no pod can mount the volume while its data is replaced.
    */
   object: wholeObjectSchema,
   progress: z.string(),
-  /** For a manual backup: true if the operator has confirmed that the volume shrank on purpose. */
+  /** True if the user has confirmed that the volume shrank on purpose, so the backup is not flagged as data loss. */
   acceptsSize: z.boolean().optional(),
   isCancelled: z.boolean().optional(),
 })
@@ -58,8 +58,9 @@ const copySchema = z.object({
   place: z.string(),
   /** The error that kept the newest backup from reaching this backup location. */
   fault: reasonSchema.nullable(),
-  /** When the repository was last checked. `damage` is what the check found. */
+  /** When `restic check` last ran on the repository in this backup location. */
   checkedAt: z.number().nullable(),
+  /** The damage that the last `restic check` found, or null if it found none. */
   damage: z.string().nullable(),
 })
 export type Copy = Inferred<typeof copySchema>
@@ -74,7 +75,10 @@ export const outcomeSchema = reasonSchema.extend({ id: z.string(), ok: z.boolean
 export const recordSchema = z.object({
   volume: z.string(),
   claim: claimSchema,
-  /** The cluster that has the data. After disaster recovery this names the lost cluster, until the volume is restored. */
+  /**
+   * The ID of the cluster that holds the volume's data. If it is not this cluster's ID, the volume has yet to be
+   * restored after disaster recovery.
+   */
   cluster: z.string(),
   /** When the volume was first seen on its current machine. */
   since: z.number(),
@@ -88,14 +92,12 @@ export const recordSchema = z.object({
    * them to split data into the same chunks, so that restic does not upload the whole volume off site again.
    */
   template: templateSchema.optional(),
-  /** The servers that ran out of disk space since the last backup, each with the time by its own clock. */
+  /** Maps a server's ID to the time (by its own clock) when it ran out of disk space for this volume's next backup. */
   full: z.record(z.string(), z.number()).optional(),
   backup: savedSchema.extend({ at: z.number(), isShrunk: z.boolean().optional() }).nullable().default(null),
-  /**
-   * `serial` is the last backup's sequence number. `baseline` is the size with which the next backup is compared, to
-   * detect a volume that shrank.
-   */
+  /** The sequence number of the volume's last backup. */
   serial: z.number().optional(),
+  /** The size in bytes with which the next backup is compared, to detect that the volume has suddenly shrunk. */
   baseline: z.number().optional(),
   /** The state of the newest backup in each backup location. The backup server comes first. */
   copies: z.array(copySchema).default([]),
@@ -103,7 +105,7 @@ export const recordSchema = z.object({
   copiedAt: z.record(z.string(), z.number()).optional(),
   triedAt: z.number().nullable().default(null),
   fault: reasonSchema.nullable().default(null),
-  /** The ID of the cluster in which the last attempt at disaster recovery failed. `fault` has the error. */
+  /** The ID of the cluster in which the volume's automatic restore after disaster recovery last failed. */
   restoreFailedIn: z.string().optional(),
   order: orderSchema.nullable().default(null),
   /** Changing this value cancels the volume's running scheduled backup. */
@@ -146,14 +148,13 @@ export interface ClusterView {
   readonly isLeader: boolean
   readonly machines: readonly Machine[]
   /**
-   * The backup interval from `volume_backups`. 0 disables backups, and null means that the cluster
-   * predates the setting.
+   * The interval between volume backups. 0 disables them. Null if the cluster predates the `volume_backups` setting.
    */
   readonly everyMs: number | null
   readonly now: number
   /**
-   * The names of the backup directory and S3 bucket to which this server copies backups. Empty in a cluster that only
-   * tests disaster recovery.
+   * The names of the off-site locations (a directory, an S3 bucket) to which this server copies backups. The list is
+   * empty during a disaster recovery rehearsal (`backups.drill`), which must not write to the production backups.
    */
   readonly external: readonly string[]
   /** Returns the locations with a datastore backup that contains the volume's app, or null if that is not tracked. */

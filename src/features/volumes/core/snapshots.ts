@@ -29,8 +29,8 @@ export const snapshotSchema = z.object({
    */
   serial: z.coerce.number<number>().optional(),
   /**
-   * The size of the previous usable backup, used to detect a volume that shrank. A value of 0 disables the check.
-   * Backups from muster 0.3.0 lack this field.
+   * The volume's size at its previous usable backup. A much smaller new backup is flagged as possible data loss, unless
+   * this value is 0. Backups from muster 0.3.0 lack this field.
    */
   baseline: z.coerce.number<number>().optional(),
 })

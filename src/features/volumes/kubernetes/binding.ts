@@ -14,9 +14,7 @@ import { persistentVolumeSchema } from '../../../host/observe/health/workload-sc
 const VOLUMES = '/api/v1/persistentvolumes'
 /** The local-path provisioner deletes a volume's data on the machine that this annotation names. */
 const SELECTED = 'local.path.provisioner/selected-node'
-/**
- * The maximum number of steps to delete a PersistentVolume. Three are needed, and the rest allow for conflict retries.
- */
+/** The maximum number of API writes to delete a PersistentVolume. It takes three, plus retries after conflicts. */
 const STEPS_MAX = 20
 
 const objectSchema = z.object({
@@ -27,7 +25,8 @@ const pathOf = (object: unknown): string =>
   `${VOLUMES}/${encodeURIComponent(objectSchema.parse(object).metadata.name)}`
 
 /**
- * Throws if another server has taken over the operation. Call it between a read and a conditional write, as a fence.
+ * Throws if another server has taken over the volume's restore or move. Call it after reading a Kubernetes object and
+ * before updating it, so that a superseded server cannot overwrite its successor's changes.
  */
 type Confirm = () => Promise<void>
 
@@ -38,7 +37,7 @@ export async function withdrawVolume(api: Requests, object: unknown, confirm: Co
     if (now === null) return
     await confirm()
     try {
-      // Set Retain first, or the provisioner might delete the data.
+      // Set the reclaim policy to Retain before deleting the PersistentVolume, so that its data is not deleted too.
       if (now.spec.persistentVolumeReclaimPolicy !== 'Retain')
         await patchObject(api, path, now, { spec: { persistentVolumeReclaimPolicy: 'Retain' } })
       else if (now.metadata.deletionTimestamp)
@@ -75,8 +74,8 @@ export async function bindVolume(
       !present.metadata.deletionTimestamp &&
       present.spec.persistentVolumeReclaimPolicy === spec.persistentVolumeReclaimPolicy
     if (isWhole && persistentVolumeSchema.parse(now).machine === to) {
-      // The PersistentVolume is already correct, but annotate it to change its resourceVersion. If another server ran
-      // this job before, any delayed write from that server then fails with a conflict.
+      // Bump the PersistentVolume's resourceVersion, although its spec needs no change. A delayed write from a server
+      // that ran this job earlier then fails with a conflict.
       const annotations = { 'muster.dev/fence': present.metadata.resourceVersion }
       return void (await patchObject(api, pathOf(object), present, { metadata: { annotations } }))
     }

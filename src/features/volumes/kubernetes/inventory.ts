@@ -28,8 +28,8 @@ const detailsSchema = z.object({
 export async function readInventory(api: Requests): Promise<Inventory> {
   const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))
   const present = await listObjects(api, '/api/v1/persistentvolumes', wholeObjectSchema)
-  // A restore or move temporarily deletes the PersistentVolume object. Include the copy that is saved with each running
-  // job (`order`), so that the volume stays in the list.
+  // A running restore or move temporarily deletes its PersistentVolume from Kubernetes. Add the copies that those
+  // operations have saved, so that their volumes are still listed.
   const ordered = [...records.values()].flatMap(({ order }) => (order === null ? [] : [order.object]))
   const objects = new Map(
     [...present, ...ordered].map((object) => [detailsSchema.parse(object).metadata.name, object]),
@@ -72,7 +72,7 @@ export async function readInventory(api: Requests): Promise<Inventory> {
 function whyUnsaved({ metadata, spec }: z.infer<typeof detailsSchema>): string | null {
   if (spec.csi !== undefined) return `it belongs to the driver ${spec.csi.driver}`
   if (spec.volumeMode === 'Block') return 'it is a block device'
-  // Do not back up a manually created hostPath volume, because it may be any system directory, such as /var/log.
+  // Back up a hostPath volume only if a provisioner created it. Others may be system directories such as /var/log.
   return spec.hostPath !== undefined && !('pv.kubernetes.io/provisioned-by' in metadata.annotations)
     ? 'it is a hostPath'
     : null

@@ -83,13 +83,13 @@ export async function changeRecord(
   }
 }
 
-/** Returns a fencing token for a volume's record, which changes when another job supersedes the running job. */
+/** Returns a fencing token for a volume's backup state. A job that sees the token change has been superseded. */
 const fenceOf = (record: VolumeRecord | null): string =>
   `${epochOf(record)} ${record?.order ? '' : record?.backup?.at}`
 
 /**
- * Like `changeRecord`, but throws if another job has superseded the one that read `volume` (rule 21 of
- * docs/protocol.md).
+ * Updates a volume's stored backup state, but throws if another job has taken over the volume since `volume` was read
+ * (rule 21 of docs/protocol.md).
  */
 export const changeIfCurrent: typeof changeRecord = (server, volume, change) =>
   changeRecord(server, volume, (record) => {

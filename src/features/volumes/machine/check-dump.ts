@@ -8,7 +8,10 @@ const PRINTED_BYTES_MAX = 64 * 1024
 /** Some file systems round timestamps down to whole seconds. */
 const TIMESTAMP_MS = 1_000
 
-/** Returns why the volume has no new dump, or null. Without `file`, any write to the volume counts as the dump. */
+/**
+ * Checks that an app's dump command, such as pg_dump, has written `file`, or any file in the volume if none is named.
+ * Returns an error message, or null if the dump was written.
+ */
 export async function whyNoDump(
   volume: string,
   { file, printedBytes = 0 }: Extract<Method, { kind: 'dump' }>,

@@ -21,8 +21,8 @@ import { patchBuffers, patchFile } from './patch-file.ts'
 import { type Entry, pathIn, readTree, type Tree } from './tree.ts'
 
 /**
- * If a file was modified less than this long before it was copied, the next pass copies it again. Its ctime cannot
- * prove that the copy is current, because ctime has a coarse resolution and a write may have been in progress.
+ * A file that was modified less than this long before being copied is always copied again. A write may still have been
+ * in progress, and ctime is too coarse to reveal that.
  */
 export const SETTLED_MS = 3_000
 const PATCHED_MIN_BYTES = 4 * 1024 ** 2
@@ -180,7 +180,7 @@ const isLargeFile = (entry: Entry | undefined): entry is Entry =>
   entry.size >= PATCHED_MIN_BYTES &&
   2 * entry.diskBytes > entry.size
 
-/** Estimates the disk space of a copy. Hard links share their space, and space reserved past a file's end is not copied. */
+/** Estimates the disk space needed to copy a directory tree. Hard links count once, and preallocation is ignored. */
 function diskBytesOf(tree: Tree): number {
   const sizes = new Map(
     tree.values().map(({ stamp, size, diskBytes }) => [stamp, Math.min(diskBytes, size + 4_096)]),

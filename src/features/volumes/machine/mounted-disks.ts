@@ -6,8 +6,8 @@ import { VolumeError } from '../errors.ts'
 import { addPaths, readPaths } from './path-list.ts'
 
 /**
- * A backup first copies a volume to the disk that holds the volume's parent directory. If the data comes from another
- * mounted disk, which may be much larger, the copy may use at most this fraction of the destination disk.
+ * The fraction of a disk that a backup's staging copy may fill if the volume's data is on a different disk. The limit
+ * is needed because the volume's disk may be much larger.
  */
 const FOREIGN_MIRROR_SHARE = 0.1
 
@@ -18,8 +18,8 @@ const readMounts = async (): Promise<Mount[]> =>
 const mountsWithin = async (path: string) => (await readMounts()).filter(({ point }) => isWithin(point, path))
 
 /**
- * Throws if a disk of the volume is missing, because its empty mount point must not become the newest backup.
- * @param file records the mount points that earlier backups saw
+ * Throws if a disk that should be mounted in the volume is not, so that an empty mount point is never backed up.
+ * @param file the file that lists the volume's mount points as of earlier backups
  */
 export async function requireDisks(volume: string, file: string, fstab = '/etc/fstab'): Promise<void> {
   const mounted = (await mountsWithin(volume)).map(({ point }) => point)
@@ -49,8 +49,8 @@ export async function requireNoMounts(path: string, hint: string): Promise<void>
 }
 
 /**
- * Returns how many bytes the staging copy for a volume's backup may use, or null for no limit. The limit applies if a
- * separate disk is mounted in the volume, because that disk's data could fill the disk that holds the copy.
+ * Returns the size limit in bytes for the staging copy that a backup makes next to a volume. Returns null (no limit)
+ * unless another disk is mounted in the volume, whose data could overflow the disk that holds the copy.
  */
 export async function foreignMirrorLimit(volume: string): Promise<number | null> {
   const outer = mountOf(await readMounts(), dirname(volume))

@@ -80,7 +80,7 @@ export async function whilePaused(
   return Math.round(clock.monotonic() - began)
 }
 
-/** Thaws the cgroups that the file lists, in case the helper process that froze them was killed. */
+/** Thaws pods that an interrupted backup left frozen. `note` is the path of the file that lists their cgroups. */
 export async function thawNoted(note: string): Promise<void> {
   for (const pod of await readPaths(note)) {
     const { control, off } = freezerOf(pod)

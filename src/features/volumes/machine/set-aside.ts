@@ -16,7 +16,7 @@ export class SetAsideCopies {
   readonly #writes = new SerialQueue()
   #paths: readonly string[] = []
 
-  /** @param file stores the list of directories to search for old volume data that restores and moves left behind */
+  /** @param file the file that lists the directories in which restores and moves may have left old volume data */
   constructor(file: string) {
     this.#file = file
   }

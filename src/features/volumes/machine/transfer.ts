@@ -41,7 +41,7 @@ export class Transfers {
   readonly #clock: Clock
   /** The functions that stop the rsync daemons, by the directory that they write to. */
   readonly #receivers = new Map<string, () => Promise<unknown>>()
-  /** The files copied by each volume's last rsync pass. An empty `stamp` marks a file that must be copied again. */
+  /** For each volume being moved, the files that rsync last sent. A file with an empty `stamp` must be sent again. */
   readonly #sent = new Map<string, { readonly order: string; readonly tree: Tree }>()
 
   constructor(cgroups: string, clock: Clock) {

@@ -137,7 +137,7 @@ export class VolumeMachine {
         )
       await this.#requireUnused(path)
       await requireNoMounts(path, 'unmount it first')
-      // Use plain `rm -rf`, because `removeTree` does not descend into btrfs subvolumes.
+      // Delete the old volume data with `rm -rf`, because the `removeTree` helper would skip nested btrfs subvolumes.
       await runTool('rm', ['-rf', '--', path], { signal, isUrgent: false })
       await this.setAside.scan()
     })
@@ -193,7 +193,7 @@ export class VolumeMachine {
       { ...about, kind: saved.kind, bytes, diskBytes },
       { ...pace, distrustsTimes },
     )
-    // If a disk disappeared during the backup, this error makes the server discard the snapshot.
+    // Check that the volume's disks are still mounted. If not, this throws, and the incomplete backup is discarded.
     await requireDisks(path, beside(path, 'mounts'))
     const isTooSparse =
       !restoresSparse && bytes > diskBytes && !(await hasRoom(path, bytes - diskBytes, 'restore'))

@@ -45,8 +45,8 @@ const STAGGER_MS = 400
 /** How long the client waits for one server to connect through the rendezvous before it tries the other servers. */
 const RELAYED_STAGGER_MS = 700
 /**
- * The timeout for direct connections when all connections through the rendezvous have failed. It is shorter than the
- * request timeout, so that the user sees the rendezvous' error instead of a generic timeout.
+ * How long the client tries to reach a cluster directly if relaying through the rendezvous has failed. Giving up before
+ * the request times out lets the client show the relay's error instead of a generic timeout.
  */
 const DIRECT_BESIDE_RELAY_MS = 5_000
 /** The HTTP status with which a member rejects a client key that it does not know. */
@@ -55,11 +55,9 @@ const UNKNOWN_KEY = 401
 const NOT_READY = 503
 /** The limit on concurrent handshakes, which stays below the server's limit per client IP. */
 const CONNECTING_MAX = 16
-/**
- * The rate limit for opening connections to the remote API. It is just below the server's limit per client IP. The
- * burst size (next constant) is half of the server's, so that two CLI commands can run at once.
- */
+/** The client's rate limit for new connections to the remote API. It is just below the server's limit per client IP. */
 const CONNECTIONS_PER_SECOND = 30
+/** The client's burst limit for new connections. It is half of the server's, so that two commands can run at once. */
 const CONNECTIONS_BURST = 128
 /**
  * How many connections are tried to reach one specific member through a load balancer. With five servers, the chance
@@ -158,7 +156,7 @@ async function reach(
   const found = new AbortController()
   const cancel = AbortSignal.any([signal, found.signal])
   setMaxListeners(0, cancel)
-  /** Connects to each address in `group`, after its delay or as soon as the previous address has failed. */
+  /** Starts staggered connection attempts. Each starts after its delay, or as soon as the previous attempt fails. */
   const staggered = (
     group: readonly MemberAddress[],
     first: Promise<unknown>,
@@ -176,8 +174,8 @@ async function reach(
   const { direct = [], relayed = [] } = Object.groupBy(addresses, ({ relayTo }) =>
     relayTo ? 'relayed' : 'direct',
   )
-  // Try direct addresses before the rendezvous. If the previous connection went through the rendezvous, try both at
-  // once instead. A working direct address still connects first then, because it needs fewer round trips.
+  // Give direct connections a head start over connections relayed by the rendezvous, unless the last successful
+  // connection was relayed. A working direct connection wins even then, because it needs fewer round trips.
   const stepMs = addresses[0]?.relayTo ? 0 : STAGGER_MS
   const directTries = staggered(direct, Promise.resolve(), (index) => index * stepMs)
   const relayedTries = staggered(
@@ -303,8 +301,8 @@ function unreachableError(
   { bound }: WantedMember,
   errors: readonly unknown[],
 ): Error {
-  // If the rendezvous relayed no connection, report its error, which is more specific than those of direct connections.
-  // Do not warn of an unknown machine at a direct address: the user's LAN may use the same private IPs as the cluster.
+  // If relaying through the rendezvous failed, report that error and ignore the direct attempts. Their errors can
+  // mislead, because the cluster's private IPs may belong to unrelated machines on the user's LAN.
   const wasRelayed = errors.some((error) => error instanceof AddressError && error.isRelayed)
   if (!wasRelayed && errors.some((error) => error instanceof RelayError))
     return relayFailure(bound === null ? name : `the server of ${name} that began this command`, errors)

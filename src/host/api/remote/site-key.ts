@@ -7,7 +7,10 @@ import type { NodeId } from '../../../core/base/ids.ts'
 import { ed25519PrivateKey } from '../../state/identity/crypto.ts'
 import { peerIdOf, publicKeyOf } from '../../state/identity/peer-id.ts'
 
-/** Derives the site key from the token's pre-shared key, which machines still store after the token is rotated. */
+/**
+ * Derives the signing key with which servers prove that they know the network token. The input is the token's
+ * pre-shared key, because machines keep that key even after the token is rotated.
+ */
 const siteKeyOf = (psk: Uint8Array): KeyObject =>
   ed25519PrivateKey(new Uint8Array(hkdfSync('sha256', psk, '', 'muster site key', 32)))
 
