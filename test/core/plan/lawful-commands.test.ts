@@ -107,7 +107,7 @@ describe('a command', () => {
     for (const index of [AT + 1, AT - COMMAND_WINDOW - 1])
       expect(obey(plan, asked(CLOSE, [], { ordered: { index } }))).toContain(`issued for revision ${index}`)
     const others = (index: number) => Array.from({ length: COMMANDS_MAX }, () => ({ id: OTHER, index }))
-    expect(beside(others(AT))).toBe('the cluster received too many commands in a short time')
+    expect(beside(others(AT))).toMatch(/^too many commands: the cluster accepts at most \d+/)
     expect(beside(others(AT - COMMAND_WINDOW - 1))).toMatchObject({ commands: [{ id: NUMBER, index: AT }] })
   })
 

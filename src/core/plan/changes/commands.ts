@@ -102,7 +102,7 @@ function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRe
   const lately = plan.commands.filter((known) => at <= known.index + COMMAND_WINDOW)
   if (lately.length < COMMANDS_MAX) return null
   return refusal(
-    'the cluster received too many commands in a short time',
+    `too many commands: the cluster accepts at most ${COMMANDS_MAX} within ${COMMAND_WINDOW} revisions of its state`,
     'try again later: older commands stop counting towards the limit as the cluster commits other changes',
   )
 }
