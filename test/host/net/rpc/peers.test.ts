@@ -182,16 +182,19 @@ describe('a peer call', () => {
 
   it('has a time limit, unless it follows a log', async () => {
     const one = await machine(words())
-    await machine(async function* (question, signal) {
+    const [following, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    await machine(async function* () {
       yield 'first'
-      await new Promise((resolve) => {
-        signal.addEventListener('abort', resolve)
-        if ('follow' in question && question.follow) setTimeout(resolve, 500)
-      })
+      following.resolve()
+      await released.promise
       yield 'last'
     }, 100)
+    const followed = answered(one, 'rack-2', LOGS, true)
+    await following.promise
+    // The second call starts later, so its timeout proves that the first call has outlasted the time limit.
     await expect(answered(one, 'rack-2')).rejects.toThrow('rack-2 stopped in the middle of its answer')
-    expect(await answered(one, 'rack-2', LOGS, true)).toEqual(['first', 'last'])
+    released.resolve()
+    expect(await followed).toEqual(['first', 'last'])
   })
 
   it('that is garbage ends its stream, and nothing else', async () => {
