@@ -1,17 +1,34 @@
 /** An office manages three real daemons behind a symmetric NAT through a rendezvous. */
-import { expect, it } from 'vitest'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { assert, expect, it } from 'vitest'
+import type { Lab } from '../../lab/machines/lab.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import {
-  addOffice,
-  OFFICE_KEY,
-  outputOf,
-  REMOTE_SITE_CONFIG,
-  RENDEZVOUS,
-  remoteSiteWires,
-} from '../../lab/machines/remote-site.ts'
-import { deriveKeys, parseToken } from '../../src/core/base/token.ts'
-import { siteIdOf } from '../../src/host/api/remote/site-key.ts'
+import { addOffice, outputOf, REMOTE_SITE_CONFIG, remoteSiteWires } from '../../lab/machines/remote-site.ts'
+import { admit } from '../../src/cli/image/access.ts'
+import { accessOf, FirstContext, saveRelayedContext } from '../../src/cli/image/first-context.ts'
+import { clusterIn } from '../../src/cli/image/serve.ts'
+import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { createCluster, PATIENCE_MS, startAll, untilReady, untilSeen } from './cluster.ts'
+
+/**
+ * Saves contexts with the code of `image build` and of `image serve`, in separate files. The lab's machines get the
+ * cloud-config that would go into the image.
+ */
+async function prepareInOffice(lab: Lab) {
+  const personWith = (file: string) => ({ behindSudo: null, contexts: join(lab.directory, 'office', file) })
+  const [built, served] = [personWith('built.yaml'), personWith('served.yaml')]
+  const file = join(lab.directory, 'shared/muster.yaml')
+  lab.share('muster.yaml', `#cloud-config\n${readFileSync(file, 'utf8')}`)
+  const { config, text } = readDiskConfig(file, false, {})
+  const admitted = await admit(built, config, text)
+  await saveRelayedContext(built, accessOf(config), admitted.keyFile)
+  lab.share('muster.yaml', admitted.text)
+  const access = clusterIn(file, expect.unreachable)
+  assert(access)
+  await new FirstContext(served, access).start()
+  return { built: built.contexts, served: served.contexts }
+}
 
 it('a site behind NAT stays reachable, and errors name the failed part', {
   timeout: 4 * PATIENCE_MS,
@@ -23,15 +40,22 @@ it('a site behind NAT stays reachable, and errors name the failed part', {
   const servers = [...lab.hosts]
   const site = await addOffice(lab)
   const shop = (...args: string[]) => site.muster(['--cluster', 'shop', ...args])
-  const untilStatus = async (what: string, text: RegExp, context = 'shop'): Promise<void> => {
+  const { built, served } = await prepareInOffice(lab)
+  const statusAs = (contexts: string) =>
+    site.muster(['--cluster', 'lab', 'status'], { env: { MUSTER_CONTEXTS: contexts } })
+  const untilStatus = async (what: string, text: RegExp, status = () => shop('status')): Promise<void> => {
     const from = performance.now()
     await untilSeen(servers, what, async () => {
-      const { stdout, stderr } = await site.muster(['--cluster', context, 'status'])
+      const { stdout, stderr } = await status()
       expect(stdout + stderr).toMatch(text)
       return true
     })
     await annotate(`${what}: ${Math.round(performance.now() - from)} ms`)
   }
+  // One machine boots after its installation, and is switched off for transport before a cluster can form.
+  await cluster.host(1).startDaemon()
+  await untilStatus('one machine is installed', /have not formed a cluster yet/, () => statusAs(served))
+  await cluster.host(1).stop()
   await startAll(servers)
   await untilReady(servers)
   const key = await site.authorize(cluster.host(1))
@@ -47,14 +71,9 @@ it('a site behind NAT stays reachable, and errors name the failed part', {
     ),
   ).toContain(cluster.host(3).name)
 
-  // The context of `image build` has no members, and its direct address does not work from the office.
-  const id = siteIdOf(deriveKeys(parseToken(cluster.token)).psk.reveal())
-  const built = { addresses: ['192.168.1.200'], rendezvous: [RENDEZVOUS], site: id, key: OFFICE_KEY }
-  await site.office.exec(['tee', '-a', site.env.MUSTER_CONTEXTS], {
-    input: `  built: ${JSON.stringify(built)}\n`,
-  })
   await outputOf(shop('token', 'rotate', '--yes'))
-  expect(await outputOf(site.muster(['--cluster', 'built', 'status']))).toContain('3 of 3 machines')
+  for (const contexts of [built, served])
+    expect(await outputOf(statusAs(contexts))).toContain('3 of 3 machines')
 
   await wires.readdress(0)
   await untilStatus('the site has a new public address', /3 of 3 machines/)
@@ -78,10 +97,11 @@ it('a site behind NAT stays reachable, and errors name the failed part', {
   await outputOf(shop('status'))
   expect(performance.now() - cutAt).toBeLessThan(15_000)
   await annotate(`the next command after the loss of its server: ${Math.round(performance.now() - cutAt)} ms`)
+  for (const contexts of [built, served]) await outputOf(statusAs(contexts))
 
   await lab.cut([other], [site.rendezvous])
   expect((await shop('status')).stderr).toContain('shop has stopped answering the rendezvous')
-  await untilStatus('the uplink is down', /built is offline: last seen .* ago/, 'built')
+  await untilStatus('the uplink is down', /lab is offline: last seen .* ago/, () => statusAs(built))
   expect(await outputOf(site.muster(['sites']))).toContain('shop is offline: last seen')
   await lab.heal()
   await untilStatus('the uplink is back', /2 of 3 machines/)

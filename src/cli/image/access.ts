@@ -7,15 +7,12 @@ import { DEFAULTS } from '../../config/merging/schema.ts'
 import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { writtenKeys } from '../../core/base/settings.ts'
-import { deriveKeys } from '../../core/base/token.ts'
 import { memberAddressText } from '../../host/api/remote/https-client.ts'
-import { siteIdOf } from '../../host/api/remote/site-key.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { makeOperatorKey, readOperatorKey } from '../operator/operator-key.ts'
-import { type ClusterContext, RENDEZVOUS_MAX, readContexts } from '../sites/contexts-file.ts'
+import { readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
 import { changeContextsOf, giveTo, makeFolderFor, type Person } from '../sites/person.ts'
-import { findKey } from './first-context.ts'
 
 export const namesOperators = ({ settings }: NodeConfig): boolean => settings.cluster.operators.length > 0
 
@@ -81,41 +78,6 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
     )
   }
   return { text: admitted, keyFile, warnings }
-}
-
-/**
- * Adds the image's cluster to the user's contexts.yaml, so that `muster --cluster NAME` reaches the machines through
- * their rendezvous server. Returns a note for the user.
- * @param keyFile the key that {@link admit} added to the image, if any
- */
-export async function saveRelayedContext(
-  person: Person,
-  config: NodeConfig,
-  keyFile?: string,
-): Promise<string | null> {
-  const { network, cluster } = config.settings
-  const { port } = config.remote
-  const rendezvous = config.remote.rendezvous.map(memberAddressText)
-  if (rendezvous.length === 0) return null
-  const { all, faulty } = readContexts(person.contexts)
-  if (faulty.has(network)) throw faulty.get(network)
-  const known = all.get(network)
-  const save = (site: Partial<ClusterContext>) =>
-    changeContextsOf(person, () => ({ sites: new Map([[network, site]]) }))
-  if (Object.keys(known?.members ?? {}).length > 0) {
-    // Keep the saved rendezvous addresses too, because the cluster uses them until it is upgraded to the new image.
-    await save({
-      rendezvous: [...new Set([...(known?.rendezvous ?? []), ...rendezvous])].slice(-RENDEZVOUS_MAX),
-    })
-    return `Your context ${network} keeps trusting its current machines. If this image is for a new cluster, run \`muster context remove ${network}\`, and build again.`
-  }
-  const key = keyFile ?? findKey(person, known, [...cluster.operators, ...(cluster.readers ?? [])])
-  const site = siteIdOf(deriveKeys(config.token).psk.reveal())
-  if (key === null)
-    return `None of the image’s operator keys is next to ${person.contexts}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${site}}`
-  const addresses = cluster.address && port !== 0 ? [memberAddressText({ host: cluster.address, port })] : []
-  await save({ ...(known === undefined && { addresses }), rendezvous, site, key, network })
-  return `${network} is now in ${person.contexts}. Once the machines run, try \`muster --cluster ${network} status\`.`
 }
 
 function newKey(person: Person, file: string): ReturnType<typeof makeOperatorKey> {

@@ -22,8 +22,9 @@ import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { personOf } from '../sites/person.ts'
 import { sizeText } from '../terminal/size.ts'
-import { admit, lockedOut, namesOperators, saveRelayedContext } from './access.ts'
+import { admit, lockedOut, namesOperators } from './access.ts'
 import { type DiskOptions, DiskRun, withDiskOptions } from './disk-run.ts'
+import { accessOf, saveRelayedContext } from './first-context.ts'
 import { recoveryKeyFor } from './recovery-key.ts'
 
 const HELP = `
@@ -104,7 +105,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
   const admitted = namesOperators(config) ? null : await admit(person, config, disk.text)
   if (admitted === null) run.warn(lockedOut(config, disk.hasLogin))
   for (const note of admitted?.warnings ?? []) run.warn(note)
-  run.warn(await saveRelayedContext(person, config, admitted?.keyFile))
+  run.warn(await saveRelayedContext(person, accessOf(config), admitted?.keyFile))
 
   const proxies = config.origin.proxies.reveal()
   const origin = { caFile: null, env: proxies }

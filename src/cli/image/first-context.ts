@@ -3,18 +3,23 @@
  * While the image is served, anyone on the network can read its token and impersonate the cluster. A machine is
  * therefore trusted automatically only if it has the MAC address of a machine that this run installed, and only if the
  * context has no trusted members yet. Otherwise the user is shown the command that adds the context manually.
+ *
+ * An image with `remote.rendezvous` is the exception: its context trusts the token until the machines are known.
  */
 import { globSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
+import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
+import { deriveKeys } from '../../core/base/token.ts'
 import { memberAddressText } from '../../host/api/remote/https-client.ts'
+import { siteIdOf } from '../../host/api/remote/site-key.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { ClusterOnDisk, ConnectedMember } from '../../tools/pxe/serve.ts'
 import { CliError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
-import { type ClusterContext, readContexts } from '../sites/contexts-file.ts'
+import { type ClusterContext, RENDEZVOUS_MAX, readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
 import { changeContextsOf, type Person } from '../sites/person.ts'
 
@@ -27,6 +32,14 @@ export interface ClusterAccess extends ClusterOnDisk {
   /** The addresses of the rendezvous servers that relay remote API connections (`remote.rendezvous`). */
   readonly rendezvous: readonly string[]
 }
+
+export const accessOf = ({ token, settings: { cluster }, remote }: NodeConfig): ClusterAccess => ({
+  token,
+  address: cluster.address ?? null,
+  keys: [...cluster.operators, ...(cluster.readers ?? [])],
+  port: remote.port,
+  rendezvous: remote.rendezvous.map(memberAddressText),
+})
 
 /**
  * How many cluster members are saved in a new contexts.yaml entry. The CLI learns the other members when it connects.
@@ -45,6 +58,16 @@ export class FirstContext {
   constructor(person: Person, cluster: ClusterAccess) {
     this.#person = person
     this.#cluster = cluster
+  }
+
+  /** Saves the context at once if the image uses a rendezvous, because the cluster may form later at another site. */
+  start(): Promise<string | null> {
+    return this.#writes
+      .run(() => saveRelayedContext(this.#person, this.#cluster))
+      .catch(
+        (error: unknown) =>
+          `${this.#cluster.token.network} could not be added to your clusters: ${errorText(error)}`,
+      )
   }
 
   hear(member: ConnectedMember): void {
@@ -117,9 +140,14 @@ export class FirstContext {
       if (known.length > 0 && ![...this.#trusted.keys()].some((id) => known.includes(id))) return {}
       this.#trusted.set(member.id, member)
       const given = site?.addresses ?? (address === null ? [] : this.#at(address))
+      // Until `seen` is set, the CLI also trusts other machines with the token if no saved member answers. That is no
+      // longer needed once the saved members include the whole cluster, or a second server in case the first one fails.
+      const servers = [...this.#trusted.values()].filter(({ role }) => role === 'server')
+      const isComplete = servers.length > 1 || this.#trusted.size === token.expect
       const changed: Partial<ClusterContext> = {
         addresses: [...new Set([...given, ...this.#at(member.ip)])],
         ...(rendezvous.length > 0 && { rendezvous: [...rendezvous] }),
+        ...(rendezvous.length > 0 && isComplete && { seen: new Date().toISOString() }),
         key,
         network: token.network,
         members: { ...site?.members, [member.id]: { name: member.name, server: member.role === 'server' } },
@@ -144,10 +172,43 @@ export class FirstContext {
 }
 
 /**
+ * Adds the image's cluster to the user's contexts.yaml, so that `muster --cluster NAME` reaches the machines through
+ * their rendezvous server. Returns a note for the user.
+ * @param keyFile the key that `muster image build` added to the image, if any
+ */
+export async function saveRelayedContext(
+  person: Person,
+  { token, address, keys, port, rendezvous }: ClusterAccess,
+  keyFile?: string,
+): Promise<string | null> {
+  const { network } = token
+  if (rendezvous.length === 0 || (keys.length === 0 && keyFile === undefined)) return null
+  const { all, faulty } = readContexts(person.contexts)
+  if (faulty.has(network)) throw faulty.get(network)
+  const known = all.get(network)
+  const save = (site: Partial<ClusterContext>) =>
+    changeContextsOf(person, () => ({ sites: new Map([[network, site]]) }))
+  if (Object.keys(known?.members ?? {}).length > 0) {
+    // Keep the saved rendezvous addresses too, because the cluster uses them until it is upgraded to the new image.
+    await save({
+      rendezvous: [...new Set([...(known?.rendezvous ?? []), ...rendezvous])].slice(-RENDEZVOUS_MAX),
+    })
+    return `Your context ${network} keeps trusting its current machines. If this image is for a new cluster, run \`muster context remove ${network}\`, and repeat this command.`
+  }
+  const key = keyFile ?? findKey(person, known, keys)
+  const site = siteIdOf(deriveKeys(token).psk.reveal())
+  if (key === null)
+    return `None of the image’s operator keys is next to ${person.contexts}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${site}}`
+  const addresses = address && port !== 0 ? [memberAddressText({ host: address, port })] : []
+  await save({ ...(known === undefined && { addresses }), rendezvous: [...rendezvous], site, key, network })
+  return `${network} is now in ${person.contexts}. Once the machines run, try \`muster --cluster ${network} status\`.`
+}
+
+/**
  * Returns the path of the user's private key for one of `keys`, or null. Searches the key files that contexts.yaml
  * names, and the *.pem files in the directory of contexts.yaml.
  */
-export function findKey(
+function findKey(
   { contexts, behindSudo }: Person,
   own: ClusterContext | undefined,
   keys: readonly NodeId[],

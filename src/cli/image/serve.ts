@@ -3,14 +3,13 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { ConfigError, readConfig } from '../../config.ts'
-import { hostPortText } from '../../host/base/host-port.ts'
 import type { Machine } from '../../tools/pxe/machines.ts'
 import { serveImage } from '../../tools/pxe/serve.ts'
 import type { Context } from '../framework/context.ts'
 import { personOf } from '../sites/person.ts'
 import { jsonText, plain, plainly } from '../terminal/plain.ts'
 import { QuestionLine } from '../terminal/question-line.ts'
-import { type ClusterAccess, FirstContext } from './first-context.ts'
+import { accessOf, type ClusterAccess, FirstContext } from './first-context.ts'
 import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
 interface Options {
@@ -24,7 +23,8 @@ interface Options {
 const HELP = `
 Power on the machines and boot them from the network (PXE). Each machine installs the image on its disk and boots it.
 Machines that already have muster's image boot from their disk instead. Once the installed machines have formed a
-cluster, you can run \`muster --cluster NAME status\`. Press Ctrl-C to stop serving.
+cluster, you can run \`muster --cluster NAME status\`. Press Ctrl-C to stop serving. If the image sets
+\`remote.rendezvous\`, you can stop as soon as the machines are installed, and let the cluster form at its site.
 
 Only blank disks are installed without confirmation. For any other disk, the command shows its contents and asks whether
 to erase it. If you decline or do not answer within five minutes, the machine boots its existing system. With --json or
@@ -89,6 +89,7 @@ async function serve(path: string, options: Options, context: Context): Promise<
     readCluster: (cloudConfig) => {
       const cluster = clusterIn(cloudConfig, printNote)
       access = cluster && new FirstContext(person, cluster)
+      void access?.start().then((note) => note !== null && printNote(note))
       return cluster
     },
     onStep: printNote,
@@ -126,21 +127,9 @@ async function serve(path: string, options: Options, context: Context): Promise<
  */
 export function clusterIn(cloudConfig: string, printNote: (text: string) => void): ClusterAccess | null {
   try {
-    const { token, settings, remote } = readConfig({
-      files: [cloudConfig],
-      env: {},
-      flags: {},
-      isForOthers: true,
-      inImage: new Map(),
-    })
-    const { operators, readers = [] } = settings.cluster
-    return {
-      token,
-      address: settings.cluster.address ?? null,
-      keys: [...operators, ...readers],
-      port: remote.port,
-      rendezvous: remote.rendezvous.map(hostPortText),
-    }
+    return accessOf(
+      readConfig({ files: [cloudConfig], env: {}, flags: {}, isForOthers: true, inImage: new Map() }),
+    )
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
     const why = error.faults.map(({ key, message }) => `${key ?? 'cloud-config'}: ${message}`).join('; ')

@@ -6,6 +6,7 @@ import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { type ApiRequest, clientOver, type DaemonClient } from '../../host/api/client.ts'
+import { NoDaemonError } from '../../host/api/errors.ts'
 import { type MemberAddress, memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
 import { lookUpSite } from '../../host/api/remote/relay-client.ts'
 import { type OperatorKey, readOperatorKey } from '../operator/operator-key.ts'
@@ -53,15 +54,29 @@ export function remoteClusterOf(
       known = { ...known, reached: memberAddressText(address) }
     },
   })
-  /** Updates the member list before the first request. If the list is empty, asks the rendezvous for the servers. */
-  const learnMembers = async ({ route }: ApiRequest, signal: AbortSignal): Promise<void> => {
-    if (rendezvous.length === 0) return
-    if (site.site !== undefined && Object.keys(site.members).length === 0) {
-      const servers = await lookUpSite(name, site.site, rendezvous, await key.credentials())
-      known = { ...known, members: unnamedServers(servers) }
-    } else if (route.path === '/v1/status' || Date.now() - Date.parse(site.seen ?? '') < REFRESH_MS) return
+  const refresh = async (signal: AbortSignal): Promise<void> => {
     const status = await clientOver(transport).status(signal)
     await learn(withStatus(known, status, new Date()))
+  }
+  /**
+   * Updates the member list before the first request. If the cluster was never reached and no saved member answers,
+   * asks the rendezvous for the servers that have the cluster's token.
+   */
+  const learnMembers = async ({ route }: ApiRequest, signal: AbortSignal): Promise<void> => {
+    if (rendezvous.length === 0) return
+    const knowsMembers = Object.keys(site.members).length > 0
+    if (site.site === undefined || (knowsMembers && site.seen !== null)) {
+      const isFresh = route.path === '/v1/status' || Date.now() - Date.parse(site.seen ?? '') < REFRESH_MS
+      return isFresh ? undefined : await refresh(signal)
+    }
+    try {
+      if (knowsMembers) return await refresh(signal)
+    } catch (error) {
+      if (!(error instanceof NoDaemonError)) throw error
+    }
+    const servers = await lookUpSite(name, site.site, rendezvous, await key.credentials())
+    known = { ...known, members: unnamedServers(servers) }
+    await refresh(signal)
   }
   let hasMembers: Promise<void> | null = null
   const client = clientOver({
