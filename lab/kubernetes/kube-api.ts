@@ -2,7 +2,7 @@
 import type { IncomingMessage } from 'node:http'
 import * as z from 'zod'
 import { errorText } from '../../src/core/base/error-text.ts'
-import { ADMIN, type Caller, isOneOf, NODE } from './access.ts'
+import { ADMIN, type Caller, isClusterAdmin, isOneOf, NODE } from './access.ts'
 import { admit } from './admission.ts'
 import { failed, type HttpAnswer, json } from './answer.ts'
 import { apiServers } from './api-servers.ts'
@@ -44,7 +44,8 @@ export async function serveKubernetes(
   body: string,
 ): Promise<HttpAnswer> {
   if (!state.isApiUp) return failed(503, 'ServiceUnavailable', 'apiserver not ready')
-  if (caller === null || !isOneOf(caller, [ADMIN, NODE])) return failed(401, 'Unauthorized', 'Unauthorized')
+  if (caller === null || !(isOneOf(caller, [ADMIN, NODE]) || (await isClusterAdmin(state.objects, caller))))
+    return failed(401, 'Unauthorized', 'Unauthorized')
   if (['/readyz', '/livez', '/healthz'].includes(path)) return readiness(state, path)
   if (path === '/version') return json({ gitVersion: state.version, platform: `linux/${process.arch}` })
   try {

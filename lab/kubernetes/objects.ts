@@ -85,6 +85,7 @@ export const EVENTS = namespaced('Event', 'events')
 export const ADDONS = namespaced('Addon', 'addons', '/apis/k3s.cattle.io/v1')
 const APPS = '/apis/apps/v1'
 const RBAC = '/apis/rbac.authorization.k8s.io/v1'
+export const CLUSTER_ROLE_BINDINGS = clusterWide('ClusterRoleBinding', 'clusterrolebindings', RBAC)
 export const KINDS: readonly ResourceKind[] = [
   DEFINITIONS,
   NODES,
@@ -111,7 +112,7 @@ export const KINDS: readonly ResourceKind[] = [
   namespaced('Role', 'roles', RBAC),
   namespaced('RoleBinding', 'rolebindings', RBAC),
   clusterWide('ClusterRole', 'clusterroles', RBAC),
-  clusterWide('ClusterRoleBinding', 'clusterrolebindings', RBAC),
+  CLUSTER_ROLE_BINDINGS,
   namespaced('HelmChart', 'helmcharts', '/apis/helm.cattle.io/v1'),
   namespaced('HelmChartConfig', 'helmchartconfigs', '/apis/helm.cattle.io/v1'),
 ]
