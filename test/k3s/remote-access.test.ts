@@ -119,7 +119,9 @@ function scenario(): void {
   afterAll(() => cluster?.lab.destroy())
 
   it('kubectl and helm work under the name of the key', async () => {
-    expect(await succeeds(as('anna', 'muster kubectl auth whoami'))).toContain(`muster:${keys.anna}`)
+    expect(await succeeds(as('anna', 'muster kubectl auth whoami'))).toContain(
+      `muster:${keys.anna}:root@${site.office.name}`,
+    )
     const install = `kubectl apply --validate=false -f ${cluster.lab.share('app.yaml', APP)}
       mkdir -p chart/templates
       echo '{apiVersion: v2, name: till, version: 1.0.0}' >chart/Chart.yaml
@@ -157,7 +159,11 @@ function scenario(): void {
     await session('anna', `muster forward ${machine.name}:22 --port 2222`, '127.0.0.1:2222')
     expect(await succeeds(as('anna', `${SSH} hostname`))).toBe(machine.name)
     expect(servers.flatMap(forwards)).toContainEqual(
-      expect.objectContaining({ key: keys.anna, target: `${machine.name}:22` }),
+      expect.objectContaining({
+        key: keys.anna,
+        by: `root@${site.office.name}`,
+        target: `${machine.name}:22`,
+      }),
     )
     await session('shop', 'muster forward svc/web:80 --port 8081', '127.0.0.1:8081')
     expect(await succeeds(as('shop', 'curl -sS 127.0.0.1:8081'))).toBe('hello')

@@ -19,6 +19,14 @@ export type ForwardTarget = z.output<typeof targetSchema>
 export const targetText = (target: ForwardTarget): string =>
   `${'machine' in target ? target.machine : `${target.namespace}/svc/${target.service}`}:${target.port}`
 
+/**
+ * The caller's `user@host`, which labels their key in logs and certificates. The client can send any name, so the name
+ * is restricted: it can contain neither a colon nor a complete public key, and thus cannot imitate another key.
+ */
+const callerSchema = z.object({
+  by: boundedText(256).transform((name) => name.replace(/[^\w.@-]/g, '_').slice(0, 40)),
+})
+
 const ON_SERVER = { needsServer: true, timeoutMs: 30_000 } as const
 
 export const ACCESS_ROUTES = {
@@ -30,10 +38,19 @@ export const ACCESS_ROUTES = {
   }),
   credential: get('/v1/kubernetes/credential', 'kubernetes', {
     ...ON_SERVER,
+    request: callerSchema,
     answer: z.object({ cert: z.string(), key: z.string(), warning: z.string().nullable() }),
     isSecret: true,
   }),
   /** Opens a TCP tunnel to a Kubernetes API server. The client must still authenticate to Kubernetes through it. */
-  kubernetesTunnel: get('/v1/kubernetes/tunnel', 'kubernetes', { ...ON_SERVER, isTunnel: true }),
-  forward: get('/v1/forward', 'forward', { ...ON_SERVER, request: targetSchema, isTunnel: true }),
+  kubernetesTunnel: get('/v1/kubernetes/tunnel', 'kubernetes', {
+    ...ON_SERVER,
+    request: callerSchema,
+    isTunnel: true,
+  }),
+  forward: get('/v1/forward', 'forward', {
+    ...ON_SERVER,
+    request: targetSchema.and(callerSchema),
+    isTunnel: true,
+  }),
 } satisfies RouteTable

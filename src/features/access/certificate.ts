@@ -13,7 +13,7 @@ import { CERTIFICATE_LIFETIME_MS, CLOCK_SKEW_MS } from './api.ts'
 /** @param caPath the path of the client CA's files, without `.crt` or `.key` */
 export async function issueCertificate(
   caPath: string,
-  { user, group }: { readonly user: string; readonly group: string },
+  { user, groups }: { readonly user: string; readonly groups: readonly string[] },
   now: number,
 ): Promise<KeyCredentials> {
   // If the cluster has a custom CA, the .crt file holds a chain. Use only its first certificate, which is the issuer.
@@ -27,7 +27,7 @@ export async function issueCertificate(
   ])
   const certificate = await x509.X509CertificateGenerator.create(
     {
-      subject: [{ O: [group] }, { CN: [user] }],
+      subject: [...groups.map((group) => ({ O: [group] })), { CN: [user] }],
       issuer: ca.subjectName,
       notBefore: new Date(now - CLOCK_SKEW_MS),
       notAfter: new Date(now + CERTIFICATE_LIFETIME_MS),

@@ -41,7 +41,7 @@ export function accessFeature(context: AccessContext): Feature {
       const { server, credentials } = parseKubeconfig(await context.datastore.kubeconfig(address))
       return { server, ca: credentials.ca }
     }),
-    credential: forRemoteClient(async ({ id, role }) => {
+    credential: forRemoteClient(async ({ id, role }, { by }) => {
       if (!limits.take(id, context.clock.monotonic())) return tooOften()
       // Issue the certificate even if the ClusterRoleBinding cannot be checked because the local API server is down.
       // The binding usually exists already, and the client can use another server's API.
@@ -55,13 +55,13 @@ export function accessFeature(context: AccessContext): Feature {
       const kind = context.distribution()?.kind === 'k0s' ? 'k0s' : 'k3s'
       const ca = join(context.config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind], CLIENT_CA[kind])
       const { issueCertificate } = await import('./certificate.ts')
-      context.log('info', 'access.credential', { key: id, role })
-      const subject = { user: `muster:${id}`, group: groupOf(role) }
+      context.log('info', 'access.credential', { key: id, by, role })
+      const subject = { user: `muster:${id}:${by}`, groups: [groupOf(role), `muster:${id}`] }
       return { ...(await issueCertificate(ca, subject, context.clock.now())), warning }
     }),
-    kubernetesTunnel: forRemoteClient(async ({ id: key }) => {
+    kubernetesTunnel: forRemoteClient(async ({ id: key }, { by }) => {
       if (!limits.take(key, context.clock.monotonic())) return tooOften()
-      context.log('info', 'access.kubernetes', { key })
+      context.log('info', 'access.kubernetes', { key, by })
       const port = Number(new URL(parseKubeconfig(await context.kubeconfig()).server).port)
       // Never connect through 127.0.0.1, because k3s answers some requests from that address without authentication.
       const servers = context
@@ -71,8 +71,8 @@ export function accessFeature(context: AccessContext): Feature {
         .map(({ address }) => ({ host: address, port }))
       return connectToFirst('the Kubernetes API', servers)
     }),
-    forward: forRemoteClient(async ({ id }, target) => {
-      context.log('info', 'access.forward', { key: id, target: targetText(target) })
+    forward: forRemoteClient(async ({ id }, { by, ...target }) => {
+      context.log('info', 'access.forward', { key: id, by, target: targetText(target) })
       const addresses =
         'machine' in target
           ? [machineAddress(context.members(), target.machine, target.port)]

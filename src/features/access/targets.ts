@@ -5,6 +5,7 @@ import * as z from 'zod'
 import { errorCode } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
+import { KEEP_ALIVE_MS } from '../../host/api/remote/sockets.ts'
 import { pathOf, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { listPods } from '../../host/distribution/kubernetes/pods.ts'
 import { listOf, section, stringMap, text } from '../../host/distribution/kubernetes/schemas.ts'
@@ -86,7 +87,7 @@ export async function serviceAddresses(
 
 const CONNECT_MS = 4_000
 const ATTEMPTS_MAX = 5
-const KEEP_ALIVE = { keepAlive: true, keepAliveInitialDelay: 15_000 }
+const KEEP_ALIVE = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS }
 
 /** Connects to the first address that accepts a connection. */
 export async function connectToFirst(name: string, addresses: readonly Address[]): Promise<Socket> {

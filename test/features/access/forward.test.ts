@@ -52,7 +52,11 @@ it('carries a large reply that follows the client’s half-close, and logs the k
   const sent = randomBytes(8 * 1024 * 1024)
   expect((await buffer(open().end(sent))).equals(sent)).toBe(true)
   expect(site.log.mock.calls).toEqual([
-    ['info', 'access.forward', { key: site.keys.operator.id, target: `rack-2:${port}` }],
+    [
+      'info',
+      'access.forward',
+      { key: site.keys.operator.id, by: expect.stringContaining('@'), target: `rack-2:${port}` },
+    ],
   ])
 })
 

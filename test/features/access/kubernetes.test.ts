@@ -10,6 +10,8 @@ import { execa } from 'execa'
 import { expect, it, onTestFinished } from 'vitest'
 import { parse } from 'yaml'
 import { writePrivately } from '../../../lab/k0s/pki.ts'
+import { whoAmI } from '../../../src/cli/framework/cluster-command.ts'
+import { ACCESS_ROUTES } from '../../../src/features/access/api.ts'
 import { registerWithProxy } from '../../../src/features/access/cli/proxy.ts'
 import { meshOnlyCluster } from '../../../src/host/distribution/datastore-problems.ts'
 import { NOW } from '../../cli/run.ts'
@@ -19,6 +21,8 @@ const RBAC = '/apis/rbac.authorization.k8s.io/v1'
 const BINDINGS = `${RBAC}/clusterrolebindings`
 const MAIN = join(import.meta.dirname, '../../../src/main.ts')
 const MINUTE = 60_000
+
+const nameFor = (by: string): string => ACCESS_ROUTES.credential.request.parse({ by }).by
 
 async function credentialOf(site: Site, context: string) {
   const { stdout, stderr } = await site.muster(`${context} exec-credential`)
@@ -38,7 +42,8 @@ it.each([
   const before = Date.now() - 1_000
   const { certificate, expiry } = await credentialOf(site, role)
   const group = `muster:${role}s`
-  expect(certificate.subject).toBe(`O=${group}\nCN=muster:${site.keys[role].id}`)
+  const { id } = site.keys[role]
+  expect(certificate.subject).toBe(`O=${group}\nO=muster:${id}\nCN=muster:${id}:${nameFor(whoAmI())}`)
   const issued = certificate.validToDate.getTime() - 60 * MINUTE
   expect(issued).toBeGreaterThanOrEqual(before)
   expect(issued).toBeLessThanOrEqual(Date.now())
@@ -87,6 +92,12 @@ it('keeps an edited binding, issues certificates while the local API server is d
     stdout: '',
     stderr: expect.stringContaining('or was removed'),
   })
+})
+
+it('the name that a client reports can contain neither a group nor a complete key', () => {
+  expect(nameFor('anna@laptop.example')).toBe('anna@laptop.example')
+  expect(nameFor('x,O=system:masters\n')).toBe('x_O_system_masters_')
+  expect(nameFor(`12D3KooW${'a'.repeat(44)}`)).toHaveLength(40)
 })
 
 it('limits the requests of each key separately', async () => {
@@ -153,8 +164,8 @@ it('the kubeconfig has no secret, and its plugin starts a proxy that finds a wor
       'response',
     )
   expect(await json((await whoami())[0])).toEqual({
-    O: 'muster:readers',
-    CN: `muster:${site.keys.reader.id}`,
+    O: ['muster:readers', `muster:${site.keys.reader.id}`],
+    CN: `muster:${site.keys.reader.id}:${nameFor(whoAmI())}`,
   })
   site.member.lets({})
   await expect(whoami()).rejects.toMatchObject({ code: 'ECONNRESET' })

@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import type { Command } from 'commander'
+import { whoAmI } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
@@ -57,7 +58,11 @@ async function forward(text: string, { port = '0', namespace }: Options, context
     throw new UsageError(`--port ${port} is not a port number`, 'specify a number up to 65535')
   const cluster = remoteClusterName(context)
   const open = (signal?: AbortSignal): Promise<Socket> =>
-    context.connect({}).routes(ACCESS_ROUTES).forward(target, signal).catch(explainOldServer)
+    context
+      .connect({})
+      .routes(ACCESS_ROUTES)
+      .forward({ ...target, by: whoAmI() }, signal)
+      .catch(explainOldServer)
   // Try the target once, so that a wrong name or a missing permission fails the command.
   const trial = await open()
   trial.destroy()

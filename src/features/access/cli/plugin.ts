@@ -3,6 +3,7 @@ import { isIPv4 } from 'node:net'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { stringify } from 'yaml'
+import { whoAmI } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { chooseCluster } from '../../../cli/sites/choose-cluster.ts'
@@ -71,7 +72,7 @@ export function addCredential(program: Command, context: Context): void {
     .action(async (host: string | undefined) => {
       const name = remoteClusterName(context)
       const [{ cert, key, warning }] = await Promise.all([
-        context.connect({}).routes(ACCESS_ROUTES).credential().catch(explainOldServer),
+        context.connect({}).routes(ACCESS_ROUTES).credential({ by: whoAmI() }).catch(explainOldServer),
         host && ensureProxy(host, name),
       ])
       if (warning !== null) context.printNote(`muster: warning: ${warning}`)
@@ -95,7 +96,7 @@ export function addProxy(program: Command, context: Context): void {
       return runProxy(host, async () => {
         // Reload the cluster's contexts.yaml entry, because its key and members can change while the proxy runs.
         await chooseCluster(command, name, context)
-        return context.connect({}).routes(ACCESS_ROUTES).kubernetesTunnel()
+        return context.connect({}).routes(ACCESS_ROUTES).kubernetesTunnel({ by: whoAmI() })
       })
     })
 }
