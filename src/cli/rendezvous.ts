@@ -8,10 +8,12 @@ import { DEFAULT_LIMITS, flagOf, type LimitName, type Limits } from '../tools/re
 import { type Context, collectValues } from './framework/context.ts'
 import { CliError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
+import { parsePublicKey } from './operator/allowed-keys.ts'
 
 interface Options extends Limits {
   readonly remotePort?: number
   readonly listen?: readonly string[]
+  readonly operator?: readonly string[]
   readonly state: string
   readonly protocol: string
 }
@@ -25,7 +27,8 @@ const LIMITS: Readonly<Record<LimitName, string>> = {
   maxConnections: 'relayed connections in total',
   maxConnectionsPerSite: 'relayed connections per site (IP address)',
   maxConnectionsPerKey: 'connections of one operator key to one server',
-  maxConnectionRate: 'new remote access connections per second and IP address',
+  maxConnectionRate: 'new remote access connections per second',
+  maxRelayRate: 'new connections between machines per second and IP address',
   maxMbits: 'relayed Mbit/s in total',
   maxMbitsPerSite: 'relayed Mbit/s per site (IP address)',
 }
@@ -43,7 +46,7 @@ A rendezvous server lets machines with the same token discover each other across
 \`remote.rendezvous\` (docs/remote-sites.md).
 
 The server needs no token, and serves anyone who can reach it. It keeps IP addresses in memory for two days. It cannot
-decrypt the traffic that it relays.
+decrypt the traffic that it relays. Pass your public key to --operator, so that strangers cannot crowd out your sites.
 
 Exit codes: 0 stopped by you, 1 failure, 2 usage error.
 
@@ -72,6 +75,11 @@ export function addRendezvous(program: Command, context: Context): void {
       `the TCP port for remote access; 0 disables it (default: ${REMOTE_RELAY_PORT})`,
       wholeNumber(0, 65_535),
     )
+    .option(
+      '--operator <key>',
+      'reserve capacity for the sites that this public key connects to; can be repeated',
+      collectValues,
+    )
     .addHelpText('after', HELP)
     .action((options: Options) => rendezvous(options, context))
   for (const name of Object.keys(LIMITS) as LimitName[])
@@ -79,7 +87,7 @@ export function addRendezvous(program: Command, context: Context): void {
 }
 
 async function rendezvous(
-  { listen, state, protocol, remotePort, ...limits }: Options,
+  { listen, state, protocol, remotePort, operator = [], ...limits }: Options,
   { io, print, printNote }: Context,
 ): Promise<void> {
   const leaving = io.leaving()
@@ -89,6 +97,7 @@ async function rendezvous(
     listen: listen ?? DEFAULTS.listen,
     protocol,
     limits,
+    operators: operator.map(parsePublicKey),
     warn: printNote,
   })
   const port = remotePort ?? REMOTE_RELAY_PORT

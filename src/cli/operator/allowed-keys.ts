@@ -53,7 +53,7 @@ export function addKeySubcommands(operator: CliCommand, context: Context): void 
     .description('Authorizes a key to manage the cluster, or only to view it.')
     .option('--read-only', 'grant read-only access')
     .addHelpText('after', HELP)
-    .action((key: string, options: AddOptions) => add(keyOf(key), options, context))
+    .action((key: string, options: AddOptions) => add(parsePublicKey(key), options, context))
   withYesOption(withCommandOptions(operator.command('remove')))
     .argument('<key>', 'a public key from `muster operator list`')
     .summary('remove an authorized key')
@@ -67,7 +67,7 @@ export function addKeySubcommands(operator: CliCommand, context: Context): void 
     .action((options: JsonOption & SocketOption) => list(options, context))
 }
 
-function keyOf(text: string): NodeId {
+export function parsePublicKey(text: string): NodeId {
   const key = text.trim()
   if (/^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$/.test(key)) return nodeId(key)
   throw new UsageError(
@@ -82,7 +82,7 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
   const { operators, readers } = before
   const isThere = readOnly ? readers.includes(key) : operators.includes(key)
   if (isThere)
-    return printMessage(`${key} is ${readOnly ? 'a reader' : 'an operator'} already`, options, context)
+    return printMessage(`${key} is ${readOnly ? 'a read-only key' : 'an operator'} already`, options, context)
   const after = {
     operators: readOnly ? operators.filter((other) => other !== key) : [...operators, key],
     readers: readOnly ? [...readers, key] : readers.filter((other) => other !== key),

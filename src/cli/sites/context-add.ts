@@ -47,7 +47,7 @@ export function addContextAdd(group: Command, context: Context): void {
     .argument('[address...]', 'HOST or HOST:PORT of a member; give several in case one is down')
     .summary('add a cluster')
     .description('Registers a cluster for use with `muster --cluster NAME`.')
-    .requiredOption('--key <file>', "an operator's or a reader's private key")
+    .requiredOption('--key <file>', 'the file with your private key')
     .option('--member <id>', 'trust this machine without asking; can be repeated', collectValues)
     .option(
       '--rendezvous <address>',

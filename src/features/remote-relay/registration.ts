@@ -12,6 +12,7 @@ import {
   dialRendezvous,
   HEARTBEAT_MS,
   HEARTBEAT_TIMEOUT_MS,
+  LimitError,
   readMessage,
   sendMessage,
 } from '../../host/api/remote/relay-protocol.ts'
@@ -139,7 +140,7 @@ export class Registration {
     const { messages } = limitsOfPeer(clock.monotonic())
     for (let isFirst = true; messages.take(1, clock.monotonic()); isFirst = false) {
       const message = await readMessage(socket, answerSchema, HEARTBEAT_TIMEOUT_MS)
-      if (message.kind === 'limit') throw new Error(`has reached its limit (${message.limit})`)
+      if (message.kind === 'limit') throw new LimitError(message.limit)
       if (isFirst) this.#context.log('info', 'remote.registered', { rendezvous: hostPortText(this.#at) })
       this.#failure = null
       if (message.kind === 'incoming') void this.#accept(message.ticket, message.key)

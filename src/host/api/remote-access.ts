@@ -75,7 +75,7 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
-  kubernetes: may('use Kubernetes with a short-lived certificate (readers get the `view` role)', [
+  kubernetes: may('use Kubernetes with a short-lived certificate (read-only keys get the `view` role)', [
     'no',
     'no',
     'yes',

@@ -4,6 +4,7 @@
  */
 import { type IncomingMessage, type Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
+import type { Transform } from 'node:stream'
 
 export const TUNNEL_HEADERS = { connection: 'upgrade', upgrade: 'muster-tunnel' } as const
 
@@ -39,14 +40,22 @@ export function acceptTunnel(client: Socket, target: Socket): void {
   joinSockets(client, target)
 }
 
-/** Copies data in both directions until either socket closes. A half-close is passed on. */
-export function joinSockets(first: Socket, second: Socket): void {
+/**
+ * Copies data in both directions until either socket closes. A half-close is passed on.
+ * @param through creates a stream that the data of one direction passes through, for example to limit its rate
+ */
+export function joinSockets(first: Socket, second: Socket, through?: () => Transform): void {
   const copy = (from: Socket, to: Socket): void => {
-    const close = (): void => void (from.readableEnded ? to.destroySoon() : to.destroy())
+    const close = (): void => {
+      if (from.readableEnded && !to.writableFinished) to.once('finish', () => to.destroy())
+      else to.destroy()
+    }
     from.allowHalfOpen = true
     from.on('error', () => undefined).setNoDelay(true)
+    const source = through ? from.pipe(through()) : from
+    source.pipe(to)
     if (from.destroyed) close()
-    else from.once('close', close).pipe(to)
+    else from.once('close', close)
   }
   copy(first, second)
   copy(second, first)

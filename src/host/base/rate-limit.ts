@@ -66,6 +66,9 @@ export function rateLimitKey(address: string): string {
   return ip.kind() === 'ipv6' ? ip.toByteArray().slice(0, 8).join() : ip.toString()
 }
 
+/** Widens an IPv6 key from {@link rateLimitKey} to its /48, which often belongs to one customer. IPv4 keys are kept. */
+export const networkOf = (key: string): string => key.split(',', 6).join()
+
 const KEYS_MAX = 4_096
 
 export class KeyedRateLimits {

@@ -1,5 +1,5 @@
 /** Defines the limits of a rendezvous server. Each limit is an option of `muster rendezvous`. */
-import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
+import { KeyedRateLimits, networkOf, RateLimit } from '../../host/base/rate-limit.ts'
 
 /** The defaults fit 200 sites of three machines, with room to spare. */
 export const DEFAULT_LIMITS = {
@@ -11,6 +11,7 @@ export const DEFAULT_LIMITS = {
   maxConnectionsPerSite: 128,
   maxConnectionsPerKey: 64,
   maxConnectionRate: 100,
+  maxRelayRate: 2,
   maxMbits: 100,
   maxMbitsPerSite: 20,
 }
@@ -18,11 +19,18 @@ export const DEFAULT_LIMITS = {
 export type Limits = Readonly<typeof DEFAULT_LIMITS>
 export type LimitName = keyof Limits
 
-/** A client may use this many seconds of its connection rate at once, as `muster sites` does to query all sites. */
+/** Clients may use this many seconds of the connection rate at once, as `muster sites` does to query all sites. */
 const BURST_SECONDS = 10
+/** The fraction of the connection rate limit that each network gets in addition, and that no other network can use. */
+const GUARANTEED_SHARE = 0.05
+const GUARANTEED_BURST_SECONDS = 60
 
-export const connectionRates = ({ maxConnectionRate }: Limits): KeyedRateLimits =>
-  new KeyedRateLimits(maxConnectionRate, maxConnectionRate * BURST_SECONDS)
+/** Returns a rate limiter for CPU-heavy requests. The limiter returns true if it admits a request from `address`. */
+export function connectionRate({ maxConnectionRate: rate }: Limits): (address: string) => boolean {
+  const shared = new RateLimit(rate, rate * BURST_SECONDS, performance.now())
+  const own = new KeyedRateLimits(rate * GUARANTEED_SHARE, rate * GUARANTEED_SHARE * GUARANTEED_BURST_SECONDS)
+  return (address) => own.take(networkOf(address), performance.now()) || shared.take(1, performance.now())
+}
 
 export const flagOf = (name: string): string => `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`
 

@@ -3,6 +3,8 @@
  * peers) and per client address.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { NodeId } from '../../core/base/ids.ts'
+import { MultiMap } from '../../host/base/multi-map.ts'
 import { RateLimit } from '../../host/base/rate-limit.ts'
 import type { RelayShare } from '../../host/net/p2p/relay/relay-budget.ts'
 import type { LimitName, Limits, Refuse } from './limits.ts'
@@ -12,6 +14,8 @@ export interface RelayPolicy {
   readonly limits: Limits
   readonly quotas: RelayQuotas
   readonly refuse: Refuse
+  /** The keys from `--operator`. The servers that these keys connect to do not share limits with other servers. */
+  readonly operators: readonly NodeId[]
 }
 
 const BYTES_PER_MBIT = 125_000
@@ -28,6 +32,7 @@ export class RelayQuotas {
   readonly #all: RateLimit
   readonly #each = new Map<string, RateLimit>()
   readonly #relayed = new Set<RelayQuota>()
+  readonly #byName = new MultiMap<RelayQuota>()
 
   constructor(limits: Limits) {
     this.#limits = limits
@@ -36,18 +41,15 @@ export class RelayQuotas {
 
   /** Returns the limit that one more connection would exceed, or null. `names` are the clusters and IPs to charge. */
   exceeded(names: readonly string[]): LimitName | null {
-    const countOf = (name: string): number =>
-      [...this.#relayed].filter((quota) => quota.names.includes(name)).length
     if (this.#relayed.size >= this.#limits.maxConnections) return 'maxConnections'
-    return names.some((name) => countOf(name) >= this.#limits.maxConnectionsPerSite)
+    return names.some((name) => this.#byName.get(name).size >= this.#limits.maxConnectionsPerSite)
       ? 'maxConnectionsPerSite'
       : null
   }
 
   take(names: readonly string[], now: number): RelayQuota {
-    const used = new Set([...this.#relayed].flatMap((quota) => quota.names))
     for (const [name, budget] of this.#each)
-      if (budget.isFull(now) && !used.has(name)) this.#each.delete(name)
+      if (budget.isFull(now) && this.#byName.get(name).size === 0) this.#each.delete(name)
     const budgets = names.map((name) => {
       const budget = this.#each.get(name) ?? newBudget(this.#limits.maxMbitsPerSite, now)
       this.#each.set(name, budget)
@@ -55,11 +57,13 @@ export class RelayQuotas {
     })
     const quota = new RelayQuota(names, [this.#all, ...budgets])
     this.#relayed.add(quota)
+    for (const name of names) this.#byName.add(name, quota)
     return quota
   }
 
   giveBack(quota: RelayQuota): void {
     this.#relayed.delete(quota)
+    for (const name of quota.names) this.#byName.delete(name, quota)
   }
 }
 

@@ -5,11 +5,18 @@ import { createServer, type Socket } from 'node:net'
 import { createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import { errorCode } from '../../core/base/error-text.ts'
 import { credentialsOf } from '../../host/api/remote/certificate.ts'
-import { ANSWER_MS, RELAY_ALPN, readMessage, requestSchema } from '../../host/api/remote/relay-protocol.ts'
-import { endpointsOf, KEEP_ALIVE_MS } from '../../host/api/remote/sockets.ts'
-import { rateLimitKey } from '../../host/base/rate-limit.ts'
+import { Handshakes } from '../../host/api/remote/handshakes.ts'
+import {
+  ANSWER_MS,
+  RATE_ALERT_RECORD,
+  RELAY_ALPN,
+  readMessage,
+  requestSchema,
+} from '../../host/api/remote/relay-protocol.ts'
+import { KEEP_ALIVE_MS } from '../../host/api/remote/sockets.ts'
+import { networkOf, rateLimitKey } from '../../host/base/rate-limit.ts'
 import { peerIdOf } from '../../host/state/identity/peer-id.ts'
-import { connectionRates } from './limits.ts'
+import { connectionRate } from './limits.ts'
 import type { RelayPolicy } from './quotas.ts'
 import { RemoteRelay } from './remote-relay.ts'
 
@@ -22,9 +29,9 @@ export async function serveRemoteRelay(
   policy: RelayPolicy,
 ): Promise<() => void> {
   const relay = new RemoteRelay(policy)
-  const rates = connectionRates(policy.limits)
+  const mayConnect = connectionRate(policy.limits)
   const sockets = new Set<Socket>()
-  const handshakes = new Map<string, { readonly socket: Socket; readonly address: string }>()
+  const handshakes = new Handshakes(HANDSHAKES_MAX)
 
   const serve = async (socket: TLSSocket): Promise<void> => {
     socket.on('error', () => undefined)
@@ -33,7 +40,7 @@ export async function serveRemoteRelay(
     if (id === null) throw new Error('the caller has no Ed25519 key')
     const address = rateLimitKey(socket.remoteAddress ?? '')
     const request = await readMessage(socket, requestSchema, ANSWER_MS)
-    handshakes.delete(endpointsOf(socket))
+    handshakes.finish(socket)
     await relay.serve({ socket, id, address }, request)
   }
   const secure = createTlsServer(
@@ -51,24 +58,14 @@ export async function serveRemoteRelay(
 
   const accept = (socket: Socket): void => {
     socket.on('error', () => undefined)
-    const [address, endpoints] = [rateLimitKey(socket.remoteAddress ?? ''), endpointsOf(socket)]
-    if (!rates.take(address, performance.now())) {
+    const address = rateLimitKey(socket.remoteAddress ?? '')
+    if (!mayConnect(address)) {
       policy.refuse('maxConnectionRate')
-      socket.destroy()
+      socket.end(RATE_ALERT_RECORD).destroySoon()
       return
     }
-    if (handshakes.size >= HANDSHAKES_MAX) {
-      // Drop a handshake of the busiest address, so that a flood displaces only its own connections.
-      const groups = [...Map.groupBy(handshakes.values(), (each) => each.address).values()]
-      const busiest = groups.reduce((most, group) => (group.length > most.length ? group : most))
-      busiest.find((each) => !each.socket.destroyed)?.socket.destroy()
-    }
-    sockets.add(socket)
-    handshakes.set(endpoints, { socket, address })
-    socket.once('close', () => {
-      sockets.delete(socket)
-      handshakes.delete(endpoints)
-    })
+    sockets.add(socket.once('close', () => sockets.delete(socket)))
+    handshakes.add(socket, networkOf(address))
     secure.emit('connection', socket)
   }
 

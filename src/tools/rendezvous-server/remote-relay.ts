@@ -5,6 +5,7 @@
 import { randomUUID } from 'node:crypto'
 import type { Socket } from 'node:net'
 import { Transform } from 'node:stream'
+import { setBounded } from '../../core/base/bounded-map.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import {
   ANSWER_MS,
@@ -18,18 +19,17 @@ import {
   sendMessage,
 } from '../../host/api/remote/relay-protocol.ts'
 import { isSiteProof } from '../../host/api/remote/site-key.ts'
-import { type KeyedRateLimits, RateLimit } from '../../host/base/rate-limit.ts'
-import { connectionRates, type LimitName } from './limits.ts'
-import type { RelayPolicy, RelayQuota } from './quotas.ts'
+import { joinSockets } from '../../host/api/tunnel.ts'
+import { MultiMap } from '../../host/base/multi-map.ts'
+import { RateLimit } from '../../host/base/rate-limit.ts'
+import { connectionRate, type LimitName } from './limits.ts'
+import { type RelayPolicy, type RelayQuota, RelayQuotas } from './quotas.ts'
+import { ServerPool } from './server-pool.ts'
 
-/** Each server can have this many connections even if other sites have used up the shared limits. */
-const GUARANTEED_CONNECTIONS = 4
 /** How long a server may take to accept a connection. The client waits slightly longer for the answer. */
 const ACCEPT_MS = ANSWER_MS - 1_000
 /** The limit on registrations per server. A server registers once for each configured address of this rendezvous. */
 const REGISTRATIONS_PER_SERVER = 3
-/** A network with at most this many registrations, as one cluster needs, never loses one to another network. */
-const FAIR_REGISTRATIONS = 7
 const HEARTBEATS_PER_SECOND = 1
 const HEARTBEATS_BURST = 64
 
@@ -41,6 +41,7 @@ interface Caller {
 }
 
 interface LastSeen {
+  readonly id: NodeId
   announcement: Announcement
   seenAt: number
   /** The limit that the server's last registration attempt exceeded, if the attempt was refused. */
@@ -49,20 +50,31 @@ interface LastSeen {
 
 interface Registration extends Caller, LastSeen {
   readonly clients: Set<Caller>
+  pool: ServerPool<Registration>
 }
 
 export class RemoteRelay {
   readonly #policy: RelayPolicy
-  readonly #online = new Set<Registration>()
+  readonly #online = new MultiMap<Registration>()
+  /** The latest registration attempt of each server that is no longer, or not yet, registered. */
   readonly #offline = new Map<NodeId, LastSeen>()
+  /** Indexes the online and offline servers by the site IDs that they announced. */
+  readonly #bySite = new MultiMap<LastSeen>()
+  readonly #public: ServerPool<Registration>
+  /** Holds the servers that an `--operator` key has asked for. Strangers cannot use up this pool's limits. */
+  readonly #reserved: ServerPool<Registration>
+  /** The server IDs and site IDs that an `--operator` key has asked for. */
+  readonly #reservedIds = new Map<NodeId, true>()
   /** The connections that wait for their server, keyed by server ID and ticket. */
   readonly #waiting = new Map<string, (socket: Socket) => void>()
-  /** Limits signature checks per address, because they block the event loop. */
-  readonly #checks: KeyedRateLimits
+  /** Limits the rate of signature checks, because they block the event loop. */
+  readonly #mayVerify: (address: string) => boolean
 
   constructor(policy: RelayPolicy) {
     this.#policy = policy
-    this.#checks = connectionRates(policy.limits)
+    this.#public = new ServerPool(policy.limits, policy.quotas)
+    this.#reserved = new ServerPool(policy.limits, new RelayQuotas(policy.limits))
+    this.#mayVerify = connectionRate(policy.limits)
   }
 
   async serve(caller: Caller, request: RelayRequest): Promise<void> {
@@ -70,8 +82,10 @@ export class RemoteRelay {
       case 'register':
         return await this.#register(caller, this.#verified(caller, request.announcement))
       case 'lookup':
+        this.#reserve(caller, request.site)
         return finish(caller, this.#lookUp(request.site))
       case 'connect':
+        this.#reserve(caller, request.server)
         return await this.#connect(caller, request.server)
       case 'accept': {
         const accept = this.#waiting.get(`${caller.id} ${request.ticket}`)
@@ -81,55 +95,74 @@ export class RemoteRelay {
     }
   }
 
+  /** Reserves capacity for a server or site, if the client that asks for it has an `--operator` key. */
+  #reserve(client: Caller, id: NodeId): void {
+    const { operators, limits } = this.#policy
+    if (!operators.includes(client.id)) return
+    const servers = [...this.#online.get(id)]
+    // Also reserve the server's current site ID, so that the cluster's other servers can register.
+    for (const each of [id, ...servers.flatMap(({ announcement }) => announcement.sites[0]?.site ?? [])])
+      setBounded(this.#reservedIds, each, true, SERVERS_MAX * limits.maxMachines)
+    for (const server of servers) {
+      this.#public.delete(server)
+      server.pool = this.#reserved
+      server.pool.add(server)
+    }
+  }
+
   async #register(caller: Caller, announcement: Announcement): Promise<void> {
-    const { id, socket } = caller
-    const { own = [], others = [] } = Object.groupBy(
-      this.#online.values().filter((each) => !each.socket.destroyed),
-      (each) => (each.id === id ? 'own' : 'others'),
-    )
-    const exceeded = this.#admit(caller, others)
+    const { id, socket, address } = caller
+    const isReserved = [id, ...sitesOf(announcement)].some((each) => this.#reservedIds.has(each))
+    const pool = isReserved ? this.#reserved : this.#public
+    const evict = (server: Registration): void => this.#unregister(server, new Error('was replaced'))
+    // A server may reconnect before its dead connection times out. At a limit, the new registration replaces the old.
+    const [oldest, ...newer] = this.#online.get(id)
+    if (oldest && (newer.length + 1 >= REGISTRATIONS_PER_SERVER || pool.makeRoom(address, evict)))
+      evict(oldest)
+    const exceeded = pool.makeRoom(address, evict)
+    const seenAt = performance.now()
     if (exceeded !== null) {
       const limit = this.#policy.refuse(exceeded)
-      this.#remember(id, { announcement, seenAt: performance.now(), limit })
+      this.#remember({ id, announcement, seenAt, limit })
       return finish(caller, { kind: 'limit', limit })
     }
-    own.at(-REGISTRATIONS_PER_SERVER)?.socket.destroy(new Error('has registered again'))
-    const server: Registration = { ...caller, announcement, seenAt: performance.now(), clients: new Set() }
-    this.#online.add(server)
-    this.#offline.delete(id)
+    const server: Registration = { ...caller, announcement, seenAt, pool, clients: new Set() }
+    pool.add(server)
+    this.#forget(id)
+    this.#online.add(id, server)
+    this.#index('add', server)
+    await this.#answerHeartbeats(server).finally(() => this.#unregister(server))
+  }
+
+  async #answerHeartbeats(server: Registration): Promise<void> {
     const heartbeats = new RateLimit(HEARTBEATS_PER_SECOND, HEARTBEATS_BURST, server.seenAt)
-    try {
-      while (heartbeats.take(1, server.seenAt)) {
-        sendMessage(socket, { kind: 'ok' })
-        const heartbeat = await readMessage(socket, heartbeatSchema, HEARTBEAT_TIMEOUT_MS)
-        if (heartbeat.announcement) server.announcement = this.#verified(caller, heartbeat.announcement)
-        server.seenAt = performance.now()
-      }
-    } finally {
-      socket.destroy()
-      this.#unregister(server)
+    while (heartbeats.take(1, server.seenAt)) {
+      sendMessage(server.socket, { kind: 'ok' })
+      const { announcement } = await readMessage(server.socket, heartbeatSchema, HEARTBEAT_TIMEOUT_MS)
+      server.seenAt = performance.now()
+      if (announcement === undefined || server.socket.destroyed) continue
+      this.#index('delete', server)
+      server.announcement = this.#verified(server, announcement)
+      this.#index('add', server)
     }
   }
 
-  /** Returns the limit that prevents a registration, or null. */
-  #admit(caller: Caller, others: readonly Registration[]): LimitName | null {
-    const { maxMachines, maxMachinesPerAddress } = this.#policy.limits
-    if (others.filter(({ address }) => address === caller.address).length >= maxMachinesPerAddress)
-      return 'maxMachinesPerAddress'
-    return others.length < maxMachines || makeRoom(others, caller) ? null : 'maxMachines'
-  }
-
-  #verified({ id, address }: Caller, announcement: Announcement): Announcement {
+  #verified(caller: Caller, announcement: Announcement): Announcement {
     for (const { site, proof } of announcement.sites) {
-      if (!this.#checks.take(address, performance.now()))
-        throw new Error(this.#policy.refuse('maxConnectionRate'))
-      if (!isSiteProof(site, id, proof)) throw new Error('the server does not have the key of this site')
+      if (!this.#mayVerify(caller.address)) {
+        this.#refuse(caller, 'maxConnectionRate')
+        throw new Error('the server has exceeded the rate limit on signature checks')
+      }
+      if (!isSiteProof(site, caller.id, proof))
+        throw new Error('the server does not have the key of this site')
     }
     return announcement
   }
 
-  #unregister(server: Registration): void {
+  #unregister(server: Registration, error?: Error): void {
     const { id, socket, clients, announcement, seenAt } = server
+    if (!this.#online.get(id).has(server)) return
+    socket.destroy(error)
     // Close the connections to a server that has left. If it left cleanly, first allow time for its last responses.
     setTimeout(
       () => {
@@ -137,33 +170,42 @@ export class RemoteRelay {
       },
       socket.errored ? 0 : ANSWER_MS,
     ).unref()
-    this.#online.delete(server)
-    this.#remember(id, { announcement, seenAt })
+    server.pool.delete(server)
+    this.#online.delete(id, server)
+    this.#index('delete', server)
+    this.#remember({ id, announcement, seenAt })
   }
 
-  #remember(id: NodeId, last: LastSeen): void {
-    if (this.#newest(id) !== undefined) return
-    this.#offline.set(id, last)
-    const [oldest = id] = this.#offline.keys()
-    if (this.#offline.size > this.#policy.limits.maxMachines) this.#offline.delete(oldest)
+  #remember(last: LastSeen): void {
+    if (this.#online.get(last.id).size > 0) return
+    this.#forget(last.id)
+    this.#offline.set(last.id, last)
+    this.#index('add', last)
+    const [oldest = last.id] = this.#offline.keys()
+    if (this.#offline.size > this.#policy.limits.maxMachines) this.#forget(oldest)
   }
 
-  #newest(id: NodeId): Registration | undefined {
-    return [...this.#online].findLast((each) => each.id === id)
+  #forget(id: NodeId): void {
+    const last = this.#offline.get(id)
+    if (last !== undefined) this.#index('delete', last)
+    this.#offline.delete(id)
+  }
+
+  #index(change: 'add' | 'delete', server: LastSeen): void {
+    for (const site of sitesOf(server.announcement)) this.#bySite[change](site, server)
   }
 
   #lookUp(wanted: NodeId): RelayAnswer {
-    const online = new Map([...this.#online].map((server) => [server.id, server]))
-    const servers = [...online, ...this.#offline].flatMap(([id, { announcement }]) => {
-      const proof = announcement.sites.find(({ site }) => site === wanted)?.proof
-      return proof === undefined ? [] : [{ id, proof }]
-    })
+    const announced = new Map([...this.#bySite.get(wanted)].map(({ id, announcement }) => [id, announcement]))
+    const servers = [...announced]
+      .sort(([a], [b]) => Number(this.#offline.has(a)) - Number(this.#offline.has(b)))
+      .map(([id, { sites }]) => ({ id, proof: sites.find(({ site }) => site === wanted)?.proof ?? '' }))
     return { kind: 'servers', servers: servers.slice(0, SERVERS_MAX) }
   }
 
   async #connect(client: Caller, id: NodeId): Promise<void> {
-    const { limits, quotas } = this.#policy
-    const server = this.#newest(id)
+    const { limits } = this.#policy
+    const server = [...this.#online.get(id)].at(-1)
     if (server === undefined) {
       const last = this.#offline.get(id)
       const forMs = last?.announcement.keys?.includes(client.id)
@@ -173,24 +215,24 @@ export class RemoteRelay {
         return finish(client, { kind: 'limit', limit: last.limit })
       return finish(client, { kind: 'offline', forMs })
     }
-    const { announcement, clients, address } = server
+    const { announcement, clients, address, pool } = server
     if (announcement.keys === null) return finish(client, { kind: 'no-cluster' })
     if (!announcement.keys.includes(client.id)) return finish(client, { kind: 'unknown-key' })
     if ([...clients].filter((other) => other.id === client.id).length >= limits.maxConnectionsPerKey)
       return this.#refuse(client, 'maxConnectionsPerKey')
-    // Count the connection against the server's IP only, because one operator may connect to many sites at once.
-    const limit = clients.size < GUARANTEED_CONNECTIONS ? null : quotas.exceeded([address])
+    const limit = pool.exceededBy(server)
     if (limit !== null) return this.#refuse(client, limit)
-    const quota = quotas.take([address], performance.now())
+    // Count the connection against the server's IP only, because one operator may connect to many sites at once.
+    const quota = pool.quotas.take([address], performance.now())
     clients.add(client)
     try {
       const accepted = await this.#offer(server, client)
       if (accepted === null) return finish(client, { kind: 'no-answer' })
       sendMessage(client.socket, { kind: 'ok' })
-      await Promise.all([forward(client.socket, accepted, quota), forward(accepted, client.socket, quota)])
+      await relay([client.socket, accepted], quota)
     } finally {
       clients.delete(client)
-      quotas.giveBack(quota)
+      pool.quotas.giveBack(quota)
     }
   }
 
@@ -215,35 +257,28 @@ export class RemoteRelay {
   }
 }
 
-/** Frees a registration of the busiest network, so that a few networks cannot fill the rendezvous. */
-function makeRoom(registered: readonly Registration[], newcomer: Caller): boolean {
-  // One customer often has a whole IPv6 /48, which is the first six bytes of the address.
-  const networkOf = ({ address }: Caller): string => address.split(',', 6).join()
-  const networks = Map.groupBy(registered, networkOf)
-  const [busiest = []] = [...networks.values()].sort((a, b) => b.length - a.length)
-  const own = networks.get(networkOf(newcomer)) ?? []
-  if (busiest.length <= Math.max(FAIR_REGISTRATIONS, own.length + 1)) return false
-  busiest.at(-1)?.socket.destroy(new Error('was displaced'))
-  return true
-}
+const sitesOf = ({ sites }: Announcement): NodeId[] => sites.map(({ site }) => site)
 
 function finish({ socket }: Caller, answer: RelayAnswer): void {
   sendMessage(socket, answer)
   socket.destroySoon()
 }
 
-/** Copies one direction of a connection within its bandwidth quota. Resolves when `from` has closed. */
-async function forward(from: Socket, to: Socket, quota: RelayQuota): Promise<void> {
-  const throttle = new Transform({
-    transform(chunk: Buffer, _, done) {
-      if (quota.passed(chunk.length)) done(null, chunk)
-      else void quota.waitForBudget().then(() => done(null, chunk))
-    },
-  })
-  from.allowHalfOpen = true
-  from.pipe(throttle).pipe(to)
-  if (!from.destroyed) await new Promise((resolve) => from.once('close', resolve))
-  // Deliver the remaining bytes only if the sender has finished, and do not wait forever for the receiver.
-  if (from.readableEnded) setTimeout(() => to.destroy(), HEARTBEAT_TIMEOUT_MS).unref()
-  else to.destroy()
+/** Copies data between two sockets within a bandwidth quota. Resolves when both sockets have closed. */
+async function relay(sockets: readonly [Socket, Socket], quota: RelayQuota): Promise<void> {
+  const throttle = (): Transform =>
+    new Transform({
+      transform(chunk: Buffer, _, done) {
+        if (quota.passed(chunk.length)) done(null, chunk)
+        else void quota.waitForBudget().then(() => done(null, chunk))
+      },
+    })
+  joinSockets(...sockets, throttle)
+  const closed = sockets.map(
+    (each) => each.destroyed || new Promise((resolve) => each.once('close', resolve)),
+  )
+  await Promise.race(closed)
+  // Close the second socket after a timeout, because its peer may never read the remaining data.
+  using _timeout = setTimeout(() => sockets.map((each) => each.destroy()), HEARTBEAT_TIMEOUT_MS)
+  await Promise.all(closed)
 }

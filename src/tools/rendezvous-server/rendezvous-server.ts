@@ -1,6 +1,7 @@
 /** Implements `muster rendezvous`: a standalone DHT server and a relay. It has no token and never dials out. */
 import { join } from 'node:path'
 import type { Multiaddr } from '@multiformats/multiaddr'
+import type { NodeId } from '../../core/base/ids.ts'
 import {
   dialableAddresses,
   ipOf,
@@ -38,10 +39,16 @@ export async function startRendezvousServer(options: {
   readonly listen: readonly string[]
   readonly protocol: string
   readonly limits: Limits
+  readonly operators?: readonly NodeId[]
   warn(message: string): void
 }): Promise<RendezvousServer> {
-  const { limits } = options
-  const policy = { limits, quotas: new RelayQuotas(limits), refuse: refusalsOf(limits, options.warn) }
+  const { limits, operators = [] } = options
+  const policy = {
+    limits,
+    operators,
+    quotas: new RelayQuotas(limits),
+    refuse: refusalsOf(limits, options.warn),
+  }
   const listen = options.listen.map((text) => parseAddress(text, RENDEZVOUS_PORT))
   const node = await startPublicNode({
     privateKey: await loadOrCreateServerKey(join(options.state, 'key')),

@@ -34,11 +34,7 @@ const SESSION_TIMEOUT_MS = 3 * ROOM_KEEPALIVE_MS
 /** A relayed stream is closed after this long without data. Live connections send keepalives far more often. */
 const IDLE_MS = 10 * 60_000
 const IDLE_CHECK_MS = 60_000
-/**
- * The sustained rate limit on relay requests per client IP. REQUESTS_BURST allows more for a short time, so that all
- * machines behind one NAT can reconnect after a power cut.
- */
-const REQUESTS_PER_SECOND = 2
+/** The burst of relay requests per client IP. It lets all machines behind one NAT reconnect after a power cut. */
 const REQUESTS_BURST = 128
 const ANSWERS_APART_MS = 500
 
@@ -61,7 +57,7 @@ export async function serveRooms(
   { limits, quotas, refuse }: RelayPolicy,
 ): Promise<() => void> {
   const members = new Map<string, RoomMember>()
-  const asked = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
+  const asked = new KeyedRateLimits(limits.maxRelayRate, Math.max(limits.maxRelayRate, REQUESTS_BURST))
   const relayed = new Map<Stream, RelayedPair>()
   const nameOf = ({ table, seat }: RoomPlace): string => `${table} ${seat}`
 
@@ -118,18 +114,14 @@ export async function serveRooms(
   }
 
   const relay = async (stream: Stream, connection: Connection): Promise<void> => {
-    await relayStream(stream, (name): RelayTarget | 'absent' | 'full' => {
+    await relayStream(stream, (name): RelayTarget | 'absent' | `full ${string}` => {
       const now = performance.now()
       const from = memberOf(connection)
       const to = from && members.get(nameOf({ table: from.table, seat: name }))
       if (from === undefined || to === undefined || to === from) return 'absent'
-      if (!asked.take(from.client, now)) return 'full'
       const names = [...new Set([from.table, from.client, to.client])]
-      const limit = quotas.exceeded(names)
-      if (limit !== null) {
-        refuse(limit)
-        return 'full'
-      }
+      const limit = asked.take(from.client, now) ? quotas.exceeded(names) : 'maxRelayRate'
+      if (limit !== null) return `full ${refuse(limit)}`
       const quota = quotas.take(names, now)
       relayed.set(stream, { pair: pairOf(from, to), quota })
       return {

@@ -7,9 +7,9 @@ import { connect as connectTcp } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect as connectTls, createServer } from 'node:tls'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
-import { saveRelayedContext } from '../../../src/cli/image/access.ts'
+import { accessOf, FirstContext, saveRelayedContext } from '../../../src/cli/image/first-context.ts'
 import { readOperatorKey } from '../../../src/cli/operator/operator-key.ts'
 import { changeContexts, readContexts } from '../../../src/cli/sites/contexts-file.ts'
 import { parseMemberAddress } from '../../../src/cli/sites/member-address.ts'
@@ -55,6 +55,7 @@ async function setUp(limits: Partial<Limits> = {}) {
   const at = { host: '127.0.0.1', port: await freePort() }
   const address = `${at.host}:${at.port}`
   const warnings: string[] = []
+  const operators: NodeId[] = []
   const startRendezvous = async (changed: Partial<Limits> = {}) => {
     const all = { ...DEFAULT_LIMITS, ...changed }
     const refuse = refusalsOf(all, (text) => warnings.push(text))
@@ -62,6 +63,7 @@ async function setUp(limits: Partial<Limits> = {}) {
       limits: all,
       quotas: new RelayQuotas(all),
       refuse,
+      operators,
     })
     onTestFinished(stop)
     return stop
@@ -71,11 +73,27 @@ async function setUp(limits: Partial<Limits> = {}) {
   const file = join(directory, 'shop.yaml')
   const muster = { token: encodeToken(TOKEN), operators: [me.id], remote: { rendezvous: [address] } }
   writeFileSync(file, `#cloud-config\nmuster: ${JSON.stringify(muster)}\n`, { mode: 0o600 })
-  await saveRelayedContext({ behindSudo: null, contexts }, readDiskConfig(file, false, {}).config)
+  const [person, access] = [{ behindSudo: null, contexts }, accessOf(readDiskConfig(file, false, {}).config)]
+  await saveRelayedContext(person, access)
   const token = new TokenHistory(TOKEN, deriveKeys(TOKEN).networkId, directory)
   const credentials = await readOperatorKey(me.file).credentials()
   return {
-    ...{ at, address, warnings, type, me, token, contexts, startRendezvous },
+    ...{ at, address, warnings, type, me, token, contexts, startRendezvous, operators, person, access },
+    /** Registers a stranger's server, which claims to accept the office's key. */
+    async registerFrom(localAddress: string) {
+      const { credentials } = await newIdentity()
+      const socket = connectTls({
+        ...credentials,
+        socket: connectTcp({ ...at, localAddress }),
+        rejectUnauthorized: false,
+      })
+      await once(
+        socket.on('error', () => undefined),
+        'secureConnect',
+      )
+      sendMessage(socket, { kind: 'register', announcement: { keys: [me.id], sites: [] } })
+      return await readMessage(socket, answerSchema, 60_000)
+    },
     stopRendezvous: await startRendezvous(limits),
     context: () => readContexts(contexts).all.get('shop'),
     status: () => type(['--cluster', 'shop', 'status']),
@@ -243,18 +261,8 @@ it('a server that registers under a second address of the rendezvous keeps its f
 })
 
 it('a site can register although another network has filled the rendezvous', async () => {
-  const { startServer, status, at } = await setUp({ maxMachines: 8 })
-  const register = async () => {
-    const { credentials } = await newIdentity()
-    const socket = connectTls({
-      ...credentials,
-      socket: connectTcp({ ...at, localAddress: '127.0.0.2' }),
-      rejectUnauthorized: false,
-    })
-    socket.on('error', () => undefined)
-    sendMessage(socket, { kind: 'register', announcement: { keys: [], sites: [] } })
-    return await readMessage(socket, answerSchema, 60_000)
-  }
+  const { startServer, status, registerFrom } = await setUp({ maxMachines: 8 })
+  const register = () => registerFrom('127.0.0.2')
   for (let i = 0; i < 8; i++) expect(await register()).toEqual({ kind: 'ok' })
   await startServer()
   expect(await register()).toEqual({ kind: 'limit', limit: '--max-machines 8' })
@@ -332,3 +340,75 @@ it('a server reports the limit that keeps it out, until the limit is raised', as
   await startRendezvous()
   await eventually(() => expect(registration.problems()).toEqual([]))
 })
+
+it('--operator admits a site although strangers from many networks have filled the rendezvous', async () => {
+  const { startServer, status, registerFrom, operators, me } = await setUp({ maxMachines: 3 })
+  for (const host of [1, 2, 3]) expect(await registerFrom(`127.0.0.${host}`)).toEqual({ kind: 'ok' })
+  await startServer()
+  expect(await status()).toMatchObject(failure(3, /--max-machines 3/))
+  operators.push(me.id)
+  await eventually(async () => expect(await status()).toMatchObject(SUCCESS))
+  expect(await registerFrom('127.0.0.4')).toEqual({ kind: 'limit', limit: '--max-machines 3' })
+})
+
+it('--operator gives a site its own connections, even if a stranger shares its address', async () => {
+  const { startServer, connect, at, operators, me } = await setUp({ maxConnections: 5 })
+  operators.push(me.id)
+  const stranger = await newIdentity()
+  const [theirs, ours] = [await startServer([stranger.id]), await startServer()]
+  for (let i = 0; i < 5; i++) await connectRelayed(at, stranger.credentials, theirs.id, NEVER)
+  for (let i = 0; i < 5; i++) await connect(ours.id)
+  await expect(connect(ours.id)).rejects.toMatchObject({ answer: { limit: '--max-connections 5' } })
+})
+
+it('a network that exceeds the connection rate is told the limit, and other networks still connect', async () => {
+  const { startServer, status, registerFrom } = await setUp({ maxConnectionRate: 1 })
+  const stopped = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+  onTestFinished(() => stopped.mockRestore())
+  for (let i = 0; i < 13; i++) await registerFrom('127.0.0.1')
+  expect(await status()).toMatchObject(failure(3, /has reached its limit \(--max-connection-rate\)/))
+  expect(await registerFrom('127.0.0.2')).toEqual({ kind: 'ok' })
+  const { registration } = await startServer()
+  stopped.mockReturnValue(performance.now() + 100)
+  expect(registration.problems()).toMatchObject([
+    { message: expect.stringContaining('--max-connection-rate') },
+  ])
+})
+
+it('a server that exceeds the rate of signature checks is told the limit', async () => {
+  const { at } = await setUp({ maxConnectionRate: 1 })
+  const stopped = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+  onTestFinished(() => stopped.mockRestore())
+  const { id, credentials } = await newIdentity()
+  const sites = Array.from({ length: 10 }, () => ({ site: siteIdOf(PSK), proof: siteProofOf(PSK, id) }))
+  for (const answer of [{ kind: 'ok' }, { kind: 'limit', limit: '--max-connection-rate 1' }]) {
+    const socket = await dialRendezvous(
+      at,
+      credentials,
+      { kind: 'register', announcement: { keys: [], sites } },
+      NEVER,
+    )
+    expect(await readMessage(socket, answerSchema, 60_000)).toEqual(answer)
+  }
+})
+
+it.each([
+  [0, 'trusts', SUCCESS],
+  [1, 'trusts', SUCCESS],
+  [2, 'does not trust', failure(3, /shop is offline/)],
+])(
+  'after `image serve` saw %i servers, its context %s another server with the token',
+  async (count, _, result) => {
+    const { startServer, status, type, person, access } = await setUp()
+    await type(['context', 'remove', 'shop'])
+    const serving = new FirstContext(person, { ...access, port: 0 })
+    expect(await serving.start()).toContain('muster --cluster shop status')
+    for (let i = 0; i < count; i++) {
+      const { id } = await newIdentity()
+      serving.hear({ id, name: `rack-${i}`, role: 'server', address: '', ip: '', isInstalledHere: true })
+    }
+    await serving.advice()
+    await startServer()
+    expect(await status()).toMatchObject(result)
+  },
+)

@@ -187,3 +187,17 @@ it('a machine reports the limit that keeps it out, until the limit is raised', a
   await points.open(...place)
   await eventually(() => expect(rendezvous.problems()).not.toContainEqual(problem))
 })
+
+it('a machine reports the limit that prevents a connection to another machine', async () => {
+  const full = await points.open(`127.0.0.1:${await freePort()}`, points.directory(), { maxConnections: 0 })
+  const token = newToken()
+  const machines = [await home(token, [addressOf(full)]), await home(token, [addressOf(full)])]
+  await eventually(() =>
+    expect(machines.flatMap(({ rendezvous }) => rendezvous.problems())).toContainEqual(
+      expect.objectContaining({
+        code: 'rendezvous.full',
+        message: expect.stringContaining('--max-connections 0'),
+      }),
+    ),
+  )
+})

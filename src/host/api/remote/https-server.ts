@@ -16,7 +16,8 @@ import { allRoutes, type RouteOptions } from '../handlers.ts'
 import { httpServer } from '../http.ts'
 import type { AccessDenied, RemoteCaller } from '../remote-access.ts'
 import type { KeyCredentials } from './certificate.ts'
-import { endpointsOf, KEEP_ALIVE_MS } from './sockets.ts'
+import { Handshakes } from './handshakes.ts'
+import { KEEP_ALIVE_MS } from './sockets.ts'
 
 export interface RemoteSettings {
   /** The TCP port. 0 disables the remote API. */
@@ -85,7 +86,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
       reject(socket, TOO_MANY)
       return
     }
-    markAuthenticated(socket)
+    handshakes.finish(socket)
     clients.set(socket, { id, role })
     socket.once('close', () => clients.delete(socket))
     socket.setTimeout(firstRequestMs, () => socket.destroy())
@@ -119,22 +120,15 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
   // Node does not close the connection after a failed handshake.
   secure.on('tlsClientError', (_, socket) => socket.destroy())
   const connections = new KeyedRateLimits(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST)
-  const unauthenticated = new Map<Socket, string>()
+  const handshakes = new Handshakes(HANDSHAKES_MAX)
   const accept = (socket: Socket, from = rateLimitKey(socket.remoteAddress ?? '')): void => {
-    const others = [...unauthenticated.values()].filter((key) => key === from).length
-    const isTooMany = others >= HANDSHAKES_PER_IP || unauthenticated.size >= HANDSHAKES_MAX
     socket.on('error', () => undefined)
-    if (isTooMany || !connections.take(from, performance.now())) {
+    if (handshakes.countOf(from) >= HANDSHAKES_PER_IP || !connections.take(from, performance.now())) {
       socket.destroy()
       return
     }
-    unauthenticated.set(socket, from)
-    socket.once('close', () => unauthenticated.delete(socket))
+    handshakes.add(socket, from)
     secure.emit('connection', socket)
-  }
-  const markAuthenticated = (secured: TLSSocket): void => {
-    for (const socket of unauthenticated.keys())
-      if (endpointsOf(socket) === endpointsOf(secured)) unauthenticated.delete(socket)
   }
 
   const sharedAddress = (): string | null => view.settings()?.settings.address ?? null
@@ -189,7 +183,8 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
       const closing = [...servers.values()].map(
         (server) => new Promise<void>((resolve) => server.close(() => resolve())),
       )
-      for (const socket of [...unauthenticated.keys(), ...clients.keys()]) socket.destroy()
+      handshakes.destroyAll()
+      for (const socket of clients.keys()) socket.destroy()
       await Promise.all(closing)
     },
   }

@@ -14,6 +14,7 @@ import {
   ANSWER_MS,
   answerSchema,
   dialRendezvous,
+  LimitError,
   type RelayAnswer,
   type RelayRequest,
   readMessage,
@@ -38,7 +39,8 @@ async function ask(at: HostPort, credentials: KeyCredentials, request: RelayRequ
     using _cancel = addAbortListener(signal, () => socket.destroy())
     return { socket, answer: await readMessage(socket, answerSchema, ANSWER_MS) }
   } catch (error) {
-    throw new RelayError(at, null, errorText(error))
+    const answer = error instanceof LimitError ? ({ kind: 'limit', limit: error.limit } as const) : null
+    throw new RelayError(at, answer, errorText(error))
   }
 }
 
@@ -99,7 +101,7 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
     case 'limit':
       return failure(
         `${rendezvous} has reached its limit (${answer.limit})`,
-        'close some connections, or raise this option of `muster rendezvous`',
+        'try again in ten seconds. If the error persists, close some connections, or raise this option of `muster rendezvous`',
       )
     case 'unknown-key':
       return new DaemonApiError(
@@ -129,7 +131,7 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
     default:
       return failure(
         `the rendezvous is unavailable, so the state of ${name} is unknown`,
-        `check this computer’s network, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open. If it ends connections, look for --max-connection-rate in its log`,
+        `check this computer’s network, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open`,
       )
   }
 }

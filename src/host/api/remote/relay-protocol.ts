@@ -21,6 +21,23 @@ const CONNECT_MS = 4_000
 export const ANSWER_MS = 8_000
 const LINE_BYTES_MAX = 8 * 1024
 
+/**
+ * A rendezvous sends this TLS alert instead of a handshake if a client exceeds the connection rate limit. The alert
+ * number is unassigned, so that clients do not confuse it with an alert from a firewall.
+ */
+const RATE_ALERT = 224
+export const RATE_ALERT_RECORD = Uint8Array.of(21, 3, 3, 0, 2, 2, RATE_ALERT)
+
+export class LimitError extends Error {
+  override readonly name = 'LimitError'
+  readonly limit: string
+
+  constructor(limit: string) {
+    super(`has reached its limit (${limit})`)
+    this.limit = limit
+  }
+}
+
 const proof = z.base64().length(88)
 const ticket = z.uuid()
 
@@ -138,7 +155,8 @@ const destroyAfter = (socket: Socket, ms: number): NodeJS.Timeout =>
  * Returns why a socket closed. The message has no subject ("ended the connection"), because callers put the rendezvous
  * server's address in front of it.
  */
-const failureOf = ({ errored }: Socket): Error =>
-  errored !== null && 'code' in errored
-    ? new Error(describeSocketError(errored as NodeJS.ErrnoException))
-    : (errored ?? new Error('ended the connection'))
+function failureOf({ errored }: Socket): Error {
+  if (errored === null) return new Error('ended the connection')
+  if (errored.message.includes(`alert number ${RATE_ALERT}`)) return new LimitError('--max-connection-rate')
+  return 'code' in errored ? new Error(describeSocketError(errored as NodeJS.ErrnoException)) : errored
+}

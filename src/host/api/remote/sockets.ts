@@ -1,5 +1,4 @@
 /** Provides socket helpers for connections to the remote API, both direct and relayed. */
-import type { Socket } from 'node:net'
 import { createSecureContext, type SecureContext } from 'node:tls'
 import type { KeyCredentials } from './certificate.ts'
 import { sharedLookup } from './shared-lookup.ts'
@@ -33,7 +32,3 @@ export function describeSocketError({ code, message }: NodeJS.ErrnoException): s
       return `failed (${code ?? message})`
   }
 }
-
-/** Identifies a TCP connection by its addresses and ports, so that a TLS socket can be matched to its raw socket. */
-export const endpointsOf = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
-  `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`

@@ -60,6 +60,8 @@ const PAUSE_MIN_MS = 1_000
  * route to the cluster.
  */
 const PAUSE_MAX_MS = 30_000
+/** How long `muster status` reports that a rendezvous server refused to relay a connection because of a limit. */
+const REFUSAL_REPORTED_MS = 120_000
 
 interface RoomClientOptions {
   /** Returns the known network tokens, newest first. */
@@ -245,7 +247,8 @@ class RoomSession {
   readonly #node: Promise<Libp2p>
   readonly #addresses: readonly Multiaddr[]
   readonly #place: RoomPlace
-  limit: string | null = null
+  #sessionLimit: string | null = null
+  #refusal: { readonly limit: string; readonly until: number } | null = null
   #current: OpenSession | null = null
   #last: Promise<readonly string[]> = Promise.resolve([])
 
@@ -258,6 +261,13 @@ class RoomSession {
 
   get isOpen(): boolean {
     return this.#current !== null
+  }
+
+  get limit(): string | null {
+    const refusal = this.#refusal
+    return (
+      this.#sessionLimit ?? (refusal !== null && performance.now() < refusal.until ? refusal.limit : null)
+    )
   }
 
   get connection(): Connection | null {
@@ -277,6 +287,8 @@ class RoomSession {
       // The rendezvous server did not answer, so a NAT may have dropped our connection to it. Test the connection by
       // requesting the list of other machines. If that request fails too, the client reconnects.
       if (!(error instanceof RelayRefusedError)) void this.others().catch(() => undefined)
+      else if (error.limit !== null)
+        this.#refusal = { limit: error.limit, until: performance.now() + REFUSAL_REPORTED_MS }
       throw error
     }
   }
@@ -334,7 +346,7 @@ class RoomSession {
       const { others, limit = 'the number of machines' } = othersSchema.parse(
         JSON.parse(await conversation.receive(textSchema, signal)),
       )
-      this.limit = others === null ? limit : null
+      this.#sessionLimit = others === null ? limit : null
       if (others === null) throw new Error('the rendezvous server is full')
       return others
     } catch (error) {
@@ -357,6 +369,7 @@ class RoomSession {
       opened.lost()
     })
     this.#current = opened
+    this.#refusal = null
     return opened
   }
 

@@ -158,6 +158,24 @@ describe('people outside the cluster', () => {
     expect(member.daemon.backupsAsked).toEqual([])
   })
 
+  it('can connect although other addresses hold the maximum of unauthenticated connections', async () => {
+    const [member, me] = [await startMember(), await newKey()]
+    member.lets({ operators: [me.id] })
+    for (let i = 0; i < 256; i++) {
+      const idle = connectPlainly({
+        host: '127.0.0.1',
+        port: portOf(member),
+        localAddress: `127.0.0.${2 + (i % 4)}`,
+      })
+      sockets.push(idle.on('error', () => undefined))
+      await once(idle, 'connect')
+    }
+    const socket = await secured(member, me.credentials)
+    socket.write('GET /v1/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n')
+    expect(await heard(socket)).toContain('200 OK')
+    await eventually(() => expect(sockets[0]?.closed).toBe(true))
+  })
+
   it('have a limit of connections for each address', async () => {
     const member = await startMember()
     const opened = Array.from({ length: 100 }, () => connectPlainly(portOf(member), '127.0.0.1'))

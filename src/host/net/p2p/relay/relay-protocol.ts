@@ -12,12 +12,22 @@ import { closeTogether, splice } from './splice.ts'
 export const RELAY_PROTOCOL = '/muster/relay/1'
 export const RELAYED_PROTOCOL = '/muster/relayed/1'
 
-/** The response to a relay request. An unknown value from a newer release counts as a refusal. */
-type RelayAnswer = 'yes' | 'absent' | 'full' | 'no'
+/**
+ * The response to a relay request. A rendezvous server appends the limit that was reached to `full`. An unknown value
+ * from a newer release counts as a refusal.
+ */
+type RelayAnswer = 'yes' | 'absent' | 'full' | `full ${string}` | 'no'
 type RelayRejection = Exclude<RelayAnswer, 'yes'>
 
 export class RelayRefusedError extends Error {
   override readonly name = 'RelayRefusedError'
+  /** The limit that the relay has reached, if its response names one. */
+  readonly limit: string | null
+
+  constructor(answer: string) {
+    super(`the relay refused to forward the connection, and responded with ${JSON.stringify(answer)}`)
+    this.limit = /^full ([\w -]{1,80})$/.exec(answer)?.[1] ?? null
+  }
 }
 
 export interface RelayTarget {
@@ -79,9 +89,7 @@ export async function requestRelay(name: string, through: Connection, streamsMax
   const kind = { ...relayRequest(RELAY_PROTOCOL), streamsMax }
   const { response: answer, conversation } = await startRequest(viaConnection(through), kind, name)
   if (answer === 'yes') return conversation.frames.unwrap()
-  const refusal = new RelayRefusedError(
-    `the relay refused to forward the connection, and responded with ${JSON.stringify(answer)}`,
-  )
+  const refusal = new RelayRefusedError(answer)
   conversation.stream.abort(refusal)
   throw refusal
 }
