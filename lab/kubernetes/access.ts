@@ -30,7 +30,7 @@ const AdminBinding = z.object({
   subjects: z.array(z.object({ kind: z.string(), name: z.string() })),
 })
 
-/** Whether one of the caller's groups is bound to `cluster-admin`. The fake API server implements no other RBAC rule. */
+/** Whether one of the caller's groups is bound to `cluster-admin`. The fake implements no other RBAC rule. */
 export const isClusterAdmin = async (objects: Objects, { groups }: Caller): Promise<boolean> =>
   (await objects.list(CLUSTER_ROLE_BINDINGS, '').catch(() => []))
     .flatMap((binding) => AdminBinding.safeParse(binding).data?.subjects ?? [])

@@ -64,7 +64,7 @@ const siteSchema = z
       .max(RENDEZVOUS_MAX)
       .optional(),
     /**
-     * An ID for the whole cluster. While `members` is empty, the CLI uses it to look up the cluster's servers at the
+     * An ID for the whole cluster. Until the first connection, the CLI uses it to look up the servers at the
      * rendezvous.
      */
     site: nodeIdSchema.optional(),

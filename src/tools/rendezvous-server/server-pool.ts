@@ -57,7 +57,7 @@ export class ServerPool<T extends Server> {
   exceededBy({ address, clients }: T): LimitName | null {
     const limit = this.quotas.exceeded([address])
     if (limit === null || clients.size >= GUARANTEED_CONNECTIONS) return limit
-    // Cap the guaranteed connections per network. Otherwise one network could multiply them by registering many servers.
+    // Cap the guaranteed connections per network. Otherwise a network could multiply them by registering many servers.
     const ofNetwork = [...this.#byNetwork.get(networkOf(address))].reduce(
       (sum, each) => sum + each.clients.size,
       0,
