@@ -23,9 +23,9 @@ const LINE_BYTES_MAX = 8 * 1024
 
 /**
  * A rendezvous sends this TLS alert instead of a handshake if a client exceeds the connection rate limit. The alert
- * number is unassigned, so that clients do not confuse it with an alert from a firewall.
+ * (export_restriction) is obsolete, so clients cannot confuse it with a firewall's alert. Node ignores unknown alerts.
  */
-const RATE_ALERT = 224
+const RATE_ALERT = 60
 export const RATE_ALERT_RECORD = Uint8Array.of(21, 3, 3, 0, 2, 2, RATE_ALERT)
 
 export class LimitError extends Error {

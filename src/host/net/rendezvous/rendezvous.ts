@@ -163,7 +163,8 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
       // its cluster or connected to another peer.
       const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
       const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_REPORTED_MS
-      if (failingSince === null && rooms.limits.length > 0) return [limitProblem(rooms.limits)]
+      const isReachable = outcome?.statuses.some(({ failure }) => failure === null) ?? true
+      if (isReachable && rooms.limits.length > 0) return [limitProblem(rooms.limits)]
       return outcome === null || isBrief ? [] : rendezvousProblems(outcome, isSettled)
     },
     stop: async () => {
