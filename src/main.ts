@@ -10,7 +10,7 @@ import { fromSubcommandOn } from './cli/framework/argv.ts'
 // and intercontinental links.
 setDefaultAutoSelectFamilyAttemptTimeout(2_000)
 
-// scripts/bundle.ts inlines the commit at build time. In a checkout, scripts/muster sets the variable.
+// The Git commit of this build. scripts/bundle.ts inlines it, and in a checkout scripts/muster sets the variable.
 const commit = process.env.MUSTER_COMMIT
 const build = commit ? `${manifest.version}+${commit}` : manifest.version
 

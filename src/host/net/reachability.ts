@@ -5,7 +5,7 @@ import { createSocket } from 'node:dgram'
 import { createConnection } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** The timeout for one probe, which is longer than any expected round trip. */
+/** How long to wait for the reply to a reachability probe. It is longer than any expected round trip. */
 const ANSWER_MS = 1_000
 /** Probes are repeated because a datagram or its reply may be lost. */
 const TRIES = 3

@@ -29,7 +29,7 @@ export interface DaemonPaths {
   }
 }
 
-/** Returns the options for etcd, k3s and k0s that can be derived without a running daemon. */
+/** Derives the paths and local options of etcd, k3s and k0s from the configuration. It needs no running daemon. */
 export function distributionPaths({ stateDirectory, socketPath, k3s }: DaemonPaths) {
   const directories: Readonly<Record<KubernetesKind, string>> = {
     k3s: join(stateDirectory, 'k3s'),

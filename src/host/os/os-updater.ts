@@ -65,7 +65,7 @@ export interface OsUpdaterOptions {
 }
 
 export interface OsUpdater {
-  /** Sets the desired OS state. It takes effect as soon as the slots can be read. */
+  /** Requests the next action of an OS upgrade on this machine. The action waits until the slot status can be read. */
   apply(order: OsOrder): void
   offer(wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
   /** Starts or resumes a file upload. Like `addToUpload`, returns the number of bytes received so far. */
@@ -165,7 +165,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
         .order(order.target?.images.map(({ digest }) => digest) ?? [])
         .catch((error: unknown) => log('warn', 'slots.not-kept', { message: String(error) }))
     },
-    // Prepare one image at a time, because all preparations share a download directory.
+    // Prepare OS images for rollouts one at a time, because they all use the same download directory.
     offer: (wanted, signal) => {
       const until = AbortSignal.any([signal, stopping.signal])
       return offers.run(() => offer(wanted, until))

@@ -38,7 +38,9 @@ export interface ShellOptions {
   readonly env: Readonly<Record<string, string | undefined>>
   /** A directory on tmpfs for marker files that must disappear at reboot. */
   readonly notes: string
-  /** The root directory for `read`. It does not affect which programs are run. */
+  /**
+   * The directory against which `Shell.read` resolves file paths, `/` by default. Programs are not chrooted into it.
+   */
   readonly root?: string
 }
 

@@ -106,8 +106,8 @@ export class SlotController {
   }
 
   /**
-   * Calls `engine.begin`, which keeps a new OS image marked as unconfirmed. It is called once at startup, and on every
-   * poll during a trial boot, because other programs may mark the boot as successful too early.
+   * Keeps a newly booted OS image marked as unconfirmed, so that the boot loader can still fall back. This is repeated
+   * on every poll until muster confirms the image, because other programs may mark the boot as successful too early.
    */
   async #begin(): Promise<void> {
     if (this.#isBegun && (this.#reported?.trial ?? null) === null) return

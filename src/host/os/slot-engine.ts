@@ -19,7 +19,7 @@ const slotSchema = z.object({
 })
 
 export const fallbackSchema = z.object({
-  /** The digest of the image that should have booted. */
+  /** The digest of the new OS image whose upgrade failed, leaving the machine on another image. */
   from: z.string().max(256),
   attempt: z.number().int().min(0),
   /**
@@ -121,9 +121,8 @@ export interface SlotEngine {
   begin(): Promise<void>
   status(): Promise<SlotStatus>
   /**
-   * Writes the target OS image to the inactive slot. If the engine declares `stageArms`, this also selects the image
-   * for the next boot. A target with neither `path` nor `ref` refers to an image that is already in a slot. Such a
-   * target is never passed to a `stageArms` engine.
+   * Writes an OS image to the inactive slot. On engines that declare `stageArms`, this also selects the image for the
+   * next boot. Other engines may get a target without `path` and `ref`, which means that a slot already has the image.
    */
   stage(target: StageTarget): Promise<void>
   /** Downloads the image in advance, without changing any slot. */

@@ -13,7 +13,10 @@ import { makeDirectoryDurably, writeDurably } from '../base/files/durable-file.t
 import { jsonOrNull } from '../base/files/json.ts'
 import type { SlotStatus } from './slot-engine.ts'
 
-/** Pairs of image digest and format level, oldest first. The originally installed image has a null digest. */
+/**
+ * The format level that muster supports in each known OS image, as [image digest, level] pairs, oldest first. The image
+ * that the machine was installed with has a null digest.
+ */
 const notesSchema = z.array(z.tuple([z.string().nullable(), levelSchema])).catch([])
 const NOTES_MAX = 32
 

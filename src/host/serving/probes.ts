@@ -13,7 +13,7 @@ import { runProgram } from '../base/run-program.ts'
 import type { EntryPoint, Survey, Target } from './survey.ts'
 
 const TIMEOUT_MS = 2_000
-/** The number of extra connection attempts, because a Service may route a connection to a pod on a broken machine. */
+/** How often a failed network probe is retried, because a Service may route it to a pod on another, broken machine. */
 const RETRIES = 6
 
 async function connectOnce({ host, port }: Target): Promise<void> {

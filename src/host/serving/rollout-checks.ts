@@ -39,9 +39,12 @@ export interface CheckedMachine {
   sandboxImage(): string | null
   /** Whether k3s or k0s has started and is ready. */
   isReady(): boolean
-  /** Whether this machine can request a test pod. False on an agent if all servers run muster 0.3.0 or older. */
+  /** Whether this machine can start a test pod. Agents need a server newer than muster 0.3.0 to create it for them. */
   canSurvey(): boolean
-  /** Reads the Node's pods and probe targets, or null without a Node. Throws if the Kubernetes API is unavailable. */
+  /**
+   * Reads this Node's pods and the addresses that its network checks connect to. Returns null if the Node does not
+   * exist, and throws if the Kubernetes API is unavailable.
+   */
   survey(pod: TestPodRequest): Promise<Survey | null>
   runningContainers(): Promise<ReadonlyMap<string, string>>
   probeFromPod(pid: string, survey: Survey): Promise<PodNetwork>
@@ -62,7 +65,7 @@ interface Run {
   readonly startedAt: number
   /** The monotonic time when the test pod first left the `starting` state, or null if it is still starting. */
   settledAt: number | null
-  /** The health checks that have passed at least once. They stay passed, so flaky checks need not all pass at once. */
+  /** The health checks that have passed at least once. Later failures of these checks are ignored. */
   readonly passed: Set<Check>
   pods: readonly WorkloadPod[]
   podFailure: string | null
@@ -101,7 +104,7 @@ export class RolloutChecks {
   #stored: Baseline | null
   #run: Run | null = null
   #requested: Run | null = null
-  /** Whether a test pod may need to be deleted. This includes a pod left behind by an OS rollback or a power cut. */
+  /** Whether a health check pod may still exist and need deleting, for example after an OS rollback or a power cut. */
   #mayHavePod: boolean
 
   constructor(machine: CheckedMachine, stored: Baseline | null) {
@@ -120,7 +123,7 @@ export class RolloutChecks {
    * @returns the reason for a failure, or null if the checks pass
    */
   async checkNow(id: string): Promise<string | null> {
-    // Refuse while a rollout is running the same checks, because each would delete the other's test pod.
+    // Do not run health checks on request while a rollout runs its own, as each would delete the other's test pod.
     if (this.#run?.isDone === false) return 'a rollout is checking this machine'
     const image = this.#machine.sandboxImage()
     if (image === null) return null
@@ -157,7 +160,7 @@ export class RolloutChecks {
     return this.#stored?.change === order.change ? this.#stored : null
   }
 
-  /** Runs the pending checks once, and returns the delay before the next call in milliseconds. */
+  /** Runs this machine's pending pod and network checks, and returns the milliseconds to wait before the next call. */
   async reconcile(): Promise<number> {
     const run = this.#run
     if (run?.isDone === false) {
@@ -199,8 +202,8 @@ export class RolloutChecks {
     } catch (error) {
       if (!run.hasSaveFailed) log('warn', 'serving.baseline-not-saved', { message: errorText(error) })
       run.hasSaveFailed = true
-      // Failing to save the pre-rollout check results blocks only an OS upgrade, which needs them after the reboot. A
-      // full disk must not block a rollback, or a command that would free space.
+      // The health check results could not be saved. Block only an OS upgrade, which compares against them after the
+      // reboot. Other rollouts continue, so that a full disk cannot block a rollback or a command that frees space.
       if (!run.order.isTrial || baseline.image === null) return true
       const failure = `the serving checks cannot save their baseline: ${errorText(error)}`
       report({
@@ -230,8 +233,8 @@ export class RolloutChecks {
     // volume cannot run elsewhere, and stays pending while the node is cordoned.
     const onlyWorkloadsFail = CHECKS.find((check) => outcomes[check].state === 'failed') === 'workloads'
     const isPodWaiting = awaitedPods(workloads, run.pods).some((pod) => !pod.isScheduled)
-    // Also uncordon the node if the API server rejects muster's test pod while an evicted pod is still unscheduled. The
-    // evicted pod may serve an admission webhook, without which no pod can be created.
+    // Also uncordon the node if muster's test pod is rejected while an evicted pod is pending. The pending pod may be
+    // an admission webhook that can run only here, and no pod can be created until it is back.
     if ((onlyWorkloadsFail || run.isPodRefused) && isPodWaiting && run === this.#run) await uncordon()
   }
 
@@ -250,8 +253,8 @@ export class RolloutChecks {
       })
     }
     for (const check of CHECKS) if (outcomes[check].state === 'passed') run.passed.add(check)
-    // After a rollout has changed this machine, recheck its workloads even if they passed before. Containers that
-    // survived a k3s restart may still stop later.
+    // After a rollout step, check the apps in every round, even if they were ready earlier. Containers that survived a
+    // k3s restart may still stop later.
     if (run.order.phase === 'after') run.passed.delete('workloads')
     return mapChecks((check) =>
       run.passed.has(check)
@@ -320,14 +323,13 @@ export class RolloutChecks {
   }
 }
 
-/** Returns the checks that are allowed to fail if there is no result from before the rollout step to compare with. */
+/** Returns the health checks that may fail after a rollout step if it is unknown whether they passed before it. */
 function optionalIfUnknown(run: Run, baseline: Baseline | null): readonly Check[] {
-  // There are no earlier results, because the Kubernetes API was down before the rollout reached this machine. Allow
-  // all checks to fail, since a rollout that repairs the cluster may have to reach every machine before any check can
-  // pass. A newly booted OS image is the exception, and must pass them all.
+  // The Kubernetes API was already down before this rollout step. Tolerate all failed checks, because the rollout may
+  // be the fix and may have to reach every machine first. Only a newly booted OS image must still pass them.
   if (baseline !== null) return run.order.isTrial ? [] : CHECKS
-  // muster 0.3.0 and older do not record app health before an upgrade, so an unready app may have been broken already.
-  // Stop requiring ready apps once half of the timeout has passed.
+  // The upgrade began under muster 0.3.0 or older, which did not record which apps were ready. An app may have been
+  // broken all along, so wait for unready apps for only half of the timeout.
   return elapsedMs(run) >= run.order.deadlineMs / 2 ? ['workloads'] : []
 }
 

@@ -150,7 +150,10 @@ function sandboxImage({ settings, dataDirectory }: ServingOptions): string | nul
   return /^\s*sandbox(?:_image)?\s*=\s*["']([^"']+)/m.exec(text)?.[1] ?? null
 }
 
-/** Returns the k3s load balancer address to monitor. NodePorts are skipped, as they may be firewalled on purpose. */
+/**
+ * Returns this server's Ingress address on the k3s load balancer (ServiceLB), or null if there is none to monitor.
+ * NodePorts are not monitored, because users may block them deliberately.
+ */
 async function watchedEntryPoint(options: ServingOptions): Promise<EntryPoint | null> {
   if (options.distribution()?.kind !== 'k3s' || sandboxImage(options) === null) return null
   const { role, name } = options.status().self
@@ -163,7 +166,7 @@ async function watchedEntryPoint(options: ServingOptions): Promise<EntryPoint | 
   })
 }
 
-/** Lists the other servers, except those on muster 0.3.0 or older, which lack the RPCs that this module uses. */
+/** Lists the other servers that can help check this machine's health. muster 0.3.0 and older lack the RPCs for that. */
 function otherServers(options: ServingOptions): StatusNode[] {
   const { nodes, self } = options.status()
   return nodes.filter(

@@ -30,8 +30,9 @@ export type EntryPoint = z.infer<typeof entryPointSchema>
 export const surveySchema = z.object({
   skipAnnotation: z.string().max(256),
   testPod: testPodSchema,
-  /** The cluster IPs of the `kubernetes` and `kube-dns` Services. */
+  /** The cluster IP of the `kubernetes` Service. */
   service: ipSchema.nullable(),
+  /** The cluster IP of the `kube-dns` Service. */
   dns: ipSchema.nullable(),
   /** The addresses of kube-system pods on other machines, which are used to test cross-node connectivity. */
   peers: z.array(targetSchema).max(PEERS_MAX),
@@ -64,8 +65,8 @@ export async function surveyNode(
 ): Promise<Survey | null> {
   const node = await api.node(name)
   if (node === null) return null
-  // List the unscheduled pods first and this Node's pods second, so that a pod that is scheduled in between is not
-  // missed. Skip the unscheduled pods if someone other than muster cordoned the Node, because none can land on it.
+  // List unscheduled pods before this Node's pods, so that a pod that is scheduled between the two calls is not missed.
+  // Unscheduled pods are irrelevant if a user cordoned the Node, because muster will not uncordon it.
   const staysCordoned = node.isCordoned && !(CORDONED in node.annotations)
   const unscheduled = staysCordoned ? [] : await activePods(api, { fieldSelector: 'spec.nodeName=' })
   const local = await activePods(api, { fieldSelector: `spec.nodeName=${name}` })

@@ -23,7 +23,7 @@ export const testPodRequestSchema = z
 export type TestPodRequest = z.infer<typeof testPodRequestSchema>
 
 export const testPodSchema = z.object({
-  /** `refused` means that the API server rejected the pod, and `full` that the Node has reached its pod limit. */
+  /** The test pod's state. `refused` means that the API server rejected it, and `full` that the Node is at max-pods. */
   state: z.enum(['starting', 'running', 'failing', 'refused', 'full']),
   container: z.string().max(128).optional(),
   reason: z.string().max(300),
@@ -84,7 +84,7 @@ async function create(
   const securityContext = { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } }
   const created = await api.request('POST', `${NAMESPACE}/pods`, {
     metadata: { name, labels },
-    // The pod bypasses the scheduler and requests no resources, so it fits on a cordoned or fully booked Node.
+    // The test pod sets `nodeName` and requests no resources, so it runs even on a cordoned or fully allocated Node.
     spec: {
       nodeName,
       restartPolicy: 'Never',

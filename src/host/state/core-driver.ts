@@ -111,7 +111,7 @@ export interface CoreDriver {
   receive(from: NodeId, bytes: Uint8Array): void
   status(): StatusDocument
   history(): HistoryEntry[]
-  /** Returns the cluster settings. During a rollout, `before` holds the previous k3s or k0s settings. */
+  /** Returns the cluster settings. While a rollout changes the k3s or k0s settings, `before` has their old values. */
   settings(): {
     readonly index: number
     readonly settings: ClusterSettings
@@ -128,7 +128,7 @@ export interface CoreDriver {
    * network token can become an agent.
    */
   mayHaveManifests(id: NodeId): boolean
-  /** Returns the machines that a command's arguments name, or none if any name is unknown. */
+  /** Resolves the machine names in an operator's command to node IDs. Returns an empty list if any name is unknown. */
   targetsOf(command: Command): readonly NodeId[]
   /** Submits a command to the cluster. The promise resolves within a bounded time. */
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
@@ -151,19 +151,19 @@ export interface CommandIssuer {
   readonly who: string
   readonly why: string | null
   readonly operator: SignedCommand | null
-  /** The key that deduplicates a command that may be submitted twice. */
+  /** An idempotency key, which ensures that the command runs only once even if the client submits it again. */
   readonly once?: IdempotencyKey
 }
 
 /** Describes a `muster run` command that is ready to start under the disruption lock. */
 export interface GuardedCommandBegin {
   readonly attempt: number
-  /** Identifies the command's process by its PID and start time. */
+  /** The PID and start time of the process that runs the user's command. The start time guards against PID reuse. */
   readonly process: string
   readonly reboots: boolean
 }
 
-/** Caps the loop's sleep, because setTimeout overflows at 2^31 ms. */
+/** The longest time that the state machine's event loop sleeps. Without a cap, setTimeout could overflow (2^31 ms). */
 const SLEEP_MAX_MS = 60_000
 /** How long a status document is cached. */
 const STATUS_CACHE_MS = 50
@@ -172,7 +172,7 @@ const LATE_MS = 100
 /** The timeout for leaving the cluster, enough for one round trip and two disk writes even on slow SD cards. */
 const LEAVE_MS = 5_000
 const LEAVE_POLL_MS = 50
-/** The maximum number of events per batch, which bounds how long a reply is delayed. */
+/** How many events the state machine handles per disk write. Replies wait for that write, so this bounds latency. */
 const BATCH_MAX = 256
 
 const STOPPED = no(
@@ -204,7 +204,7 @@ function noteWallClock(state: NodeState): void {
   if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_SET_MS) state.wallOffsetMs = wallOffsetMs
 }
 
-/** Builds the status document, and appends a problem for each internal error, including errors in this call. */
+/** Builds the document for `muster status`. Unexpected exceptions in the daemon are listed in it as problems. */
 function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostProblem[]): StatusDocument {
   const now = clock()
   const status = statusOf(state, now, { problems, onBug: bugs.note })

@@ -8,7 +8,7 @@ import { createHash, timingSafeEqual } from 'node:crypto'
 const MAGIC_LENGTH = 8
 const PREFIX_LENGTH = MAGIC_LENGTH + 8
 const HEADER_LENGTH = PREFIX_LENGTH + 32
-/** The body size limit, which is sixteen times the largest plan (4,096 nodes at 1 KiB each). */
+/** The size limit of a state file without its header: 16 times the largest plan (4,096 nodes at 1 KiB each). */
 const BODY_MAX = 64 * 1024 * 1024
 export const FILE_MAX = HEADER_LENGTH + BODY_MAX
 

@@ -27,7 +27,8 @@ export function whyEphemeral(directory: string, root = '/'): string | null {
   if (LIVE_BOOT.test(readTextOrNull(join(root, 'proc/cmdline')) ?? ''))
     return `${mount.point} is the overlay of a live system`
   const upper = mount.upper === null ? null : mountOf(mounts, mount.upper)
-  // In a container, the upper directory of the overlay file system is not visible, so assume that it is persistent.
+  // An overlay file system loses its data at reboot if its upper directory is in memory. If that directory's mount is
+  // not visible, as in a container, assume that it is on disk.
   return upper !== null && upper.point !== '/' && VOLATILE.has(upper.type)
     ? `${mount.point} is an overlay whose changes are kept in a ${upper.type}`
     : null

@@ -74,6 +74,6 @@ function writeHolder(fd: number): void {
     ftruncateSync(fd)
     writeSync(fd, `${process.pid}\n`, 0)
   } catch {
-    // Ignore a failure to write the PID, as on a full disk, because the lock works without it.
+    // Ignore a failure to write our PID to the lock file, as on a full disk. The PID is used only in error messages.
   }
 }

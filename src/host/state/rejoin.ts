@@ -39,7 +39,7 @@ interface Machine {
   readonly isNew: boolean
 }
 
-/** Returns the network token that was saved before a factory reset, or null if the configured token should be used. */
+/** Returns the token with which a factory-reset machine rejoins its cluster, or null to use the configured token. */
 export async function rejoinToken(
   configured: Token,
   { root, stateDirectory, isNew }: Machine,

@@ -17,8 +17,8 @@ export interface ResetOutcome {
 }
 
 /**
- * Moves the content of the state directory aside. It is safe to run again after an error.
- * @param before runs first, under the lock; if it throws, nothing is moved
+ * Moves everything in the state directory into a backup subdirectory. It is safe to run again after an error.
+ * @param before runs first, with the state directory locked. If it throws, nothing is moved.
  */
 export async function resetDirectory(
   directory: string,
@@ -35,8 +35,8 @@ export async function resetDirectory(
     const moved = await contentOf(directory)
     for (const name of moved) {
       await rename(join(directory, name), join(aside, name))
-      // Fsync both directories after each rename. Otherwise, after a power cut, a later file could have been moved
-      // while the state file, which must go first, is still in place.
+      // Fsync both directories after each rename, so that the renames reach the disk in order. A reset that a power cut
+      // interrupts is safe only if the state file was moved first.
       await syncDirectory(aside)
       await syncDirectory(directory)
     }
@@ -51,8 +51,8 @@ export async function resetDirectory(
 const ASIDE = 'aside-'
 
 /**
- * The files that `muster reset` moves aside first. The state file leads so that an interrupted reset is safe: a daemon
- * that finds an identity or a datastore without a state file refuses to take part in the cluster.
+ * The files that `muster reset` moves first, in this order. Once the state file is gone, the daemon refuses to rejoin
+ * the cluster with the remaining data, so an interrupted reset is safe.
  */
 const ORDER = [STATE_FILE, IDENTITY_FILE]
 

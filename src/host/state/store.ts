@@ -27,9 +27,9 @@ export const LOCK_FILE = 'lock'
 const MAGIC = 'MUSTERST'
 
 export interface StateFormat<T> {
-  /** The newest supported file version. Newer files are rejected and left untouched. */
+  /** The newest state file version that this release can read. Newer files are rejected and left untouched. */
   readonly version: number
-  /** Returns the oldest file version that can hold this value. Without this method, `version` is written. */
+  /** Returns the oldest state file version that can represent `value`. If omitted, files are saved as `version`. */
   versionOf?(value: T): number
   parse(value: unknown): T
 }
@@ -37,18 +37,21 @@ export interface StateFormat<T> {
 export type LoadedState<T> =
   | { readonly kind: 'fresh' }
   | { readonly kind: 'state'; readonly value: T; readonly version: number }
-  /** The state is lost or unreadable. The node must not vote, and `save` throws. */
+  /**
+   * The node's state file is lost or corrupt. The node must not vote, as it may have forgotten earlier votes. `save`
+   * throws.
+   */
   | {
       readonly kind: 'damaged'
       readonly what: string
-      /** The path to which the damaged file was moved, or null if the file was missing. */
+      /** The path to which the corrupt state file was moved, or null if the file was missing. */
       readonly keptAs: string | null
       readonly hint: string
     }
 
 export interface StateStore<T> {
   readonly directory: string
-  /** Returns the state as it was when the store was opened. */
+  /** Returns the node state that was read from disk when the store was opened. Later saves do not change the result. */
   load(): LoadedState<T>
   /** Saves the state, in call order. After a StoreError the disk has the old or the new value, so retry the save. */
   save(value: T): Promise<void>

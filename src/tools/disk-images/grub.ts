@@ -27,7 +27,7 @@ export interface Grub {
 }
 
 export interface GrubLocations {
-  /** First sector of the BIOS boot partition. */
+  /** The first sector of the BIOS boot partition, where GRUB's core.img is written. */
   readonly core: number
   /** The EFI system partition, with its offset and size in bytes. */
   readonly efi: { readonly at: number; readonly size: number; readonly label: string }

@@ -112,7 +112,7 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
     } finally {
       debugfs.kill()
     }
-    // Check the size, because debugfs exits with 0 even if its output is incomplete.
+    // Check that the whole OS image was read, because debugfs exits with 0 even if its output is incomplete.
     if (bytes !== system.size)
       throw new Error(`the OS image on the disk is truncated after ${bytes} of ${system.size} bytes`)
   }

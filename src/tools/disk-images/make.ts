@@ -31,7 +31,7 @@ import { type Lack, needTools } from './tools.ts'
 const MIB = 1024 * 1024
 /** The default slot size relative to the OS image, because later versions tend to be larger. */
 const GROWTH = 1.5
-/** Extra partition space for ext4 metadata and for the files of GRUB and muster. */
+/** A partition for OS images gets 3 % plus 48 MiB of extra space, for ext4 metadata and GRUB's and muster's files. */
 const OVERHEAD = { factor: 1.03, mebibytes: 48 }
 const OEM_MIB = 64
 /** The initial size of the data partition, which grows to fill the machine's disk at boot. */
@@ -207,7 +207,7 @@ async function fillPartitions(
     await writeFile(join(trees.oem, CARRIES_MARK), '')
   for (const [name, text] of oemFiles) {
     await mkdir(dirname(join(trees.oem, name)), { recursive: true })
-    // Only the owner may read these files, because manifests may contain Secrets.
+    // Use mode 600, because these files include Kubernetes manifests, which may contain Secrets.
     await writeFile(join(trees.oem, name), text, { mode: 0o600 })
   }
 }

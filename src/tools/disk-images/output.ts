@@ -9,7 +9,7 @@ import { DiskError } from './errors.ts'
 export const OUTPUT_LOCATION_HINT =
   'choose another location with --output: an existing directory with enough free space, on a Linux file system such as ext4'
 
-/** Throws if the output path exists, unless it is a regular file that holds an earlier disk image. */
+/** Prevents overwriting unrelated files: throws if the output path exists and is not a disk image built by muster. */
 export async function refuseAllButDisk(output: string): Promise<void> {
   const isFile = lstatSync(output, { throwIfNoEntry: false })?.isFile() === true
   if (!isFile || (await readDiskImage(output).catch(() => null)) === null) refuseExisting(output)

@@ -41,7 +41,7 @@ const FEATURES =
 const MKE2FS_OPTIONS = ['-t', 'ext4', '-b', '4096', '-I', '256', '-i', '16384', '-m', '0', '-O', FEATURES]
 /** The journal size of each partition in MiB, chosen by its expected write load. */
 const JOURNALS: Readonly<Record<Ext4Partition, number>> = { oem: 4, recovery: 16, state: 16, persistent: 64 }
-/** The mke2fs option that lets the data partition grow online to 2^31 blocks (8 TiB). */
+/** The mke2fs option that reserves enough metadata to grow the data file system to 8 TiB while it is mounted. */
 const GROWTH = `,resize=${2 ** 31}`
 
 const GRUB: Grub = {

@@ -8,7 +8,10 @@ const KERNEL = '/boot/vmlinuz'
 const HEAD_BYTES = 4_096
 const LINKS_MAX = 8
 
-/** Returns the Node.js architecture name, or null for a container image or a missing kernel (reported later). */
+/**
+ * Detects an OS image's CPU architecture from its kernel, as a `process.arch` value. Returns null if the source is a
+ * container image or has no readable kernel.
+ */
 export async function architectureOf(source: string): Promise<string | null> {
   const [, kind, path = ''] = /^(dir|file):(.*)$/s.exec(source) ?? []
   if (kind === undefined) return null

@@ -11,12 +11,15 @@ import {
 import { DiskError } from './errors.ts'
 
 export interface SystemRequirements {
-  /** The k3s or k0s binary that the image must contain, and its configured path. Null if the machines download it. */
+  /**
+   * The k3s or k0s binary that the OS image must contain, or null if machines download it at run time. `path` is null
+   * unless the user configured one.
+   */
   readonly program: { readonly name: string; readonly path: string | null } | null
   readonly blocks: CloudConfig
   /** The cloud-config keys that are meant for other programs, such as `users`. */
   readonly others: readonly string[]
-  /** Warnings about invalid machine settings in the cloud-config, which muster's Debian image would ignore. */
+  /** Warnings about the OS settings in the cloud-config, such as `users`. They apply only to muster's Debian image. */
   readonly machineErrors: readonly string[]
   readonly files: readonly string[]
 }
@@ -33,7 +36,10 @@ const PER_MACHINE_KEYS = {
   '/etc/ssh/ssh_host_ed25519_key': 'SSH keys',
 } as const
 
-/** Throws if the image is unusable, and returns warnings. @param arch the Node.js name of the target architecture */
+/**
+ * Checks that machines can boot the OS image and run muster in it. Throws if not, and returns any warnings.
+ * @param arch the target CPU architecture, as a `process.arch` value
+ */
 export async function checkSystemRequirements(
   image: string,
   { program, blocks, others, machineErrors, files }: SystemRequirements,
@@ -130,7 +136,7 @@ async function refuseOtherProvider(image: string, blocks: CloudConfig): Promise<
   throw unusableImage(message, hint)
 }
 
-/** Checks that the image has the required binary for the target architecture, and returns warnings. */
+/** Checks that the OS image has a k3s or k0s binary for the target CPU architecture, and returns any warnings. */
 async function requireProgram(
   image: string,
   { name, path }: NonNullable<SystemRequirements['program']>,

@@ -30,8 +30,10 @@ export interface Lack {
 }
 
 /**
- * Throws one error that lists all missing dependencies.
- * @param platforms GRUB platforms @param more extra programs and their packages @param lacks other missing items
+ * Checks that the tools for building disk images are installed, and throws one error that lists all missing ones.
+ * @param platforms the GRUB platforms whose modules are required
+ * @param more additional required programs, mapped to their packages
+ * @param lacks dependencies that the caller has already found missing
  */
 export function needTools(
   platforms: readonly string[],

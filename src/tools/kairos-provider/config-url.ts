@@ -25,8 +25,8 @@ interface Fetched {
 }
 
 /**
- * Returns the cloud-config including the settings from `config_url`.
- * @param merged the configuration that Kairos merged from files and the URL during this boot
+ * Adds the remote settings from the cloud-config's `config_url`, downloading them if Kairos failed to do so.
+ * @param merged the cloud-config that Kairos assembled during this boot
  * @param last the cached result of the previous download
  */
 export async function withConfigUrl(
@@ -55,7 +55,7 @@ export async function withConfigUrl(
   }
 }
 
-/** Serialises only the blocks that the daemon needs, which leaves out account passwords. */
+/** Serialises only the cloud-config sections that the daemon needs, so that user passwords are not copied. */
 export function clusterConfigText(blocks: CloudConfig): string {
   const ours = Object.entries(blocks).filter(([key]) => key === 'config_url' || CLUSTER_BLOCKS.includes(key))
   return `#cloud-config\n${stringify(Object.fromEntries(ours))}`

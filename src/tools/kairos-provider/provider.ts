@@ -81,7 +81,7 @@ const RUN_UNIT = `run/systemd/system/${UNIT}`
 const RUN_DROP_IN = `run/systemd/system/${UNIT}.d/program.conf`
 /** The directories in which a service finds a program that has no absolute path. */
 const SERVICE_PATH = ['usr/local/bin', 'usr/bin']
-/** A line that identifies the OpenRC service script that muster ships. */
+/** muster recognises its own OpenRC service script by this line, and never overwrites a script that lacks it. */
 const OPENRC_MARKER = '\ndescription="one cluster from one network token"\n'
 const SETTINGS = 'etc/conf.d/muster'
 
@@ -147,8 +147,8 @@ async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {
   const unit = UNITS.map((directory) => join(root, directory, UNIT)).find((path) => existsSync(path))
   const program = unit === undefined ? null : programIn(await readFile(unit, 'utf8'))
   if (unit === undefined) await installFile(machine, RUN_UNIT, unitText(muster), 0o644)
-  // Override ExecStart if the unit's binary does not exist. This happens if the image installs muster in /usr/local,
-  // because Kairos mounts the persistent partition over that directory.
+  // Override ExecStart in muster.service if it points to a missing binary. This happens if the OS image installs muster
+  // in /usr/local, because Kairos mounts its data partition over that directory.
   else if (program !== null && !isFound(root, program)) {
     await installFile(machine, RUN_DROP_IN, `[Service]\nExecStart=\nExecStart=${muster} up\n`, 0o644)
   }
@@ -168,7 +168,8 @@ async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
       `there is no /${service}: add the file to the image (copy share/muster/muster.initd from muster’s tarball)`,
     )
   }
-  // Update muster's OpenRC script, because /etc/init.d survives upgrades and may have the script of an earlier image.
+  // Install this release's OpenRC script, unless the user wrote their own. /etc/init.d survives OS upgrades, so it may
+  // still have the script of an older release.
   if (shipped !== null && shipped !== found && (found === null || found.includes(OPENRC_MARKER)))
     await installFile(machine, service, shipped, 0o755)
   const command = /^command="\$\{MUSTER_COMMAND:-([^}]+)\}"/m.exec(

@@ -8,7 +8,7 @@ export interface Partition {
   readonly number: number
   /** The partition GUID: 16 bytes in on-disk order. */
   readonly id: Buffer
-  /** `start` and `size` are in sectors. */
+  /** The partition's offset on the disk. Like `size`, it is measured in sectors. */
   readonly start: number
   readonly size: number
 }

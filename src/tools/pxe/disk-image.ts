@@ -55,7 +55,7 @@ export async function readDiskImage(path: string): Promise<DiskImage> {
   const state = at === undefined ? null : await readSuperblock(path, at)
   if (table === null || state?.label !== 'COS_STATE')
     throw notADisk(`${path} is not a disk image that muster built`)
-  // Compute the disk size from the last usable sector, which is followed by the 33 sectors of the backup GPT.
+  // `lastlba` is the zero-based index of the last usable sector. The disk ends after 33 more, for the backup GPT.
   const size = Math.ceil(((table.lastlba + 34) * SECTOR_BYTES) / MIB)
   return {
     path,

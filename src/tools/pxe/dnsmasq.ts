@@ -16,7 +16,7 @@ export interface Seen {
   /** The client's MAC address, or null if only its IP address is known. */
   readonly card: string | null
   readonly address: string | null
-  /** The client's PXE architecture type, or the name of the file that it loaded. */
+  /** For a PXE request, the client's architecture type. For a TFTP download, the file name. */
   readonly what: string | null
 }
 

@@ -11,7 +11,7 @@ import { type DiskImage, MIB } from './disk-image.ts'
 import { ServeError } from './errors.ts'
 import type { Answer, Question } from './questions.ts'
 
-/** The port is fixed, so that waiting installers can reconnect after the server restarts. */
+/** The HTTP port of `muster image serve`. It is fixed, so that installers can reconnect after the server restarts. */
 const PORT = 7949
 const REPORT_BYTES_MAX = 4 * 1024
 const MAC_ADDRESS = /^[\da-f]{2}(:[\da-f]{2}){5}$/

@@ -25,8 +25,8 @@ export interface Installer {
   readonly kernel: string
   readonly initrd: string
   /**
-   * A random ID, such as 1A2B-3C4D, that the installer sets as the volume ID of each disk's EFI partition. GRUB skips
-   * the installer if it finds this ID, so that --wipe does not reinstall a machine at every boot.
+   * A random FAT volume ID, such as 1A2B-3C4D, that the installer gives the EFI partition of each disk it writes. GRUB
+   * skips the installer on machines that have this ID, so that --wipe does not reinstall them at every boot.
    */
   readonly mark: string
   readonly programs: BootPrograms

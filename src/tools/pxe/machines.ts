@@ -49,8 +49,8 @@ export type MachineState =
   | Reported
 
 /**
- * For each installation state, whether a machine that enters the state skips the installer at its next network boot.
- * Entering a state that is not listed leaves that decision unchanged.
+ * Maps an installation state to whether the machine's next PXE boot skips the installer and starts from the local disk.
+ * For a state that is not listed, the machine keeps its previous setting.
  */
 const SKIPS_INSTALLER: Partial<Record<MachineState, Machine['leaves']>> = {
   installed: 'always',
@@ -66,7 +66,10 @@ export const SKIP_LIST_FILE = 'machines.cfg'
 /** Limits the number of tracked machines, because anyone on the network can forge MAC addresses. */
 const MACHINES_MAX = 4_096
 
-/** How long to wait for a machine's next download. Some firmware tries every interface, with a timeout on each. */
+/**
+ * How long a PXE-booting machine may go without requesting a file before it is reported as stuck. Some firmware tries
+ * every network interface in turn, with a timeout on each.
+ */
 const DOWNLOAD_TIMEOUT_MS = 45_000
 const NO_DOWNLOAD_TEXT =
   'sent a PXE request, but loaded nothing. Open UDP ports 69 and 4011 in this computer’s firewall, and switch off any other PXE server. If that does not help, use --dhcp on a separate switch, use `muster image stick`, or set next-server and the boot file name in your DHCP server'
@@ -165,8 +168,8 @@ export class Machines {
     machine.address = address
     if (named === 'installed' && machine.state === 'writing') machine.isInstalledHere = true
     if (named === 'writing' && /^\d+$/.test(text)) {
-      // The installer has sent the percentage of the disk that it has written. Also set the machine's state to
-      // `writing`, in case the installer's earlier message about that state was lost.
+      // A numeric report is the percentage of the disk written so far. Also set the state to `writing`, in case the
+      // installer's first report was lost.
       Object.assign(machine, { state: named, leaves: SKIPS_INSTALLER[named] })
       machine.percent = Math.min(100, Number(text))
       this.#onChange(machine)

@@ -36,7 +36,7 @@ export async function piecesOf(path: string, size: number, signal: AbortSignal):
   }
   for (let at = 0; at < size; ) {
     signal.throwIfAborted()
-    // The last read may be short, because the file size need not be a multiple of 1 MiB.
+    // The disk image may end in the middle of a MiB. The rest of the buffer is then filled with zeros.
     const { bytesRead } = await file.read(buffer, 0, buffer.length, at * MIB)
     if (bytesRead === 0) throw new Error(`${path} is shorter than its partition table says`)
     buffer.fill(0, bytesRead)

@@ -16,10 +16,17 @@ export interface Question {
   readonly text: string
 }
 
-/** The reply to an installer's prompt. `nobody` means that the server is not running interactively. */
+/**
+ * The reply to an installer that asks whether it may erase a disk. `wait` means that the user has not answered yet, and
+ * `nobody` that `muster image serve` is not running interactively.
+ */
 export type Answer = 'yes' | 'no' | 'wait' | 'nobody'
 
-/** Prompts the user. @param withdrawn aborts when the machine stops waiting @param answer is called at most once */
+/**
+ * Asks the user whether the installer may erase a machine's disk.
+ * @param withdrawn aborts when the machine stops waiting for the answer
+ * @param answer receives the user's decision, at most once
+ */
 export type ConfirmInstall = (
   question: Question,
   withdrawn: AbortSignal,
@@ -74,7 +81,7 @@ export class Questions {
     this.#byMac.delete(card)
   }
 
-  /** Withdraws the prompts that their machines have stopped repeating. */
+  /** Cancels the "erase this disk?" prompts of machines that have stopped polling for an answer. */
   expire(now: number): void {
     for (const [card, { heardAt }] of this.#byMac) if (now - heardAt > EXPIRY_MS) this.withdraw(card)
   }

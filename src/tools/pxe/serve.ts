@@ -34,7 +34,7 @@ export interface ClusterOnDisk {
 export interface ConnectedMember extends ClusterPlace {
   /** The member's IP address on the LAN. */
   readonly ip: string
-  /** Whether the current `muster image serve` process installed this member, judging by the member's MAC address. */
+  /** Whether this run of `muster image serve` installed the OS on a machine with this member's MAC address. */
   readonly isInstalledHere: boolean
 }
 
@@ -43,7 +43,7 @@ export interface ServeOptions {
   readonly nic: string | null
   /** Act as the DHCP server, for a network that has none. */
   readonly isDhcp: boolean
-  /** Serve the unsigned GRUB, which has this host's IP address embedded. */
+  /** Whether to serve an unsigned GRUB, which has this host's IP address built in but needs Secure Boot disabled. */
   readonly isUnsigned: boolean
   readonly wipe: readonly string[]
   readonly signal: AbortSignal
@@ -75,7 +75,8 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   })
   const nic = chooseInterface(options.nic)
   const image = await readDiskImage(path)
-  // Use /tmp, because the dnsmasq user may not be able to read other directories.
+  // Keep the boot files in /tmp, because dnsmasq serves them as an unprivileged user who may not be able to read
+  // $TMPDIR.
   const directory = await mkdtemp('/tmp/muster-serve-')
   await using cleanup = new AsyncDisposableStack()
   cleanup.defer(() => rm(directory, { recursive: true, force: true }))
@@ -131,7 +132,7 @@ function writeSkipList(tftp: string, machines: Machines): void {
     .map(({ card }) => `if [ "$net_default_mac" = "${card}" ]; then set leave=yes; fi\n`)
   const path = join(tftp, SKIP_LIST_FILE)
   writeFileSync(`${path}.new`, `# Machines that skip the installer.\n${lines.join('')}`)
-  // The dnsmasq user must be able to read the file, regardless of the umask.
+  // Make the file world-readable regardless of the umask, because dnsmasq serves it as an unprivileged user.
   chmodSync(`${path}.new`, 0o644)
   renameSync(`${path}.new`, path)
 }

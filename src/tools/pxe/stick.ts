@@ -120,7 +120,7 @@ async function copyPieces(from: string, to: string, begin: number, pieces: reado
   await using target = await open(to, 'r+')
   let position = begin
   for (const { at, size } of pieces) {
-    // The buffer pads the last chunk with zeros, because the image size need not be a multiple of 1 MiB.
+    // If the disk image ends in the middle of a MiB, the zero-filled buffer pads its last chunk.
     const { buffer } = await source.read(Buffer.alloc(size * MIB), 0, size * MIB, at * MIB)
     await target.write(buffer, 0, buffer.length, position)
     position += buffer.length

@@ -4,6 +4,6 @@ import { join } from 'node:path'
 
 const CONFIG = join(import.meta.dirname, '../../../config/installer')
 
-// scripts/bundle.ts inlines these files when it builds the bundle.
+// The installer's init script. scripts/bundle.ts replaces the reads in this module with the files' contents.
 export const INSTALLER = readFileSync(join(CONFIG, 'init.sh'), 'utf8')
 export const INSTALLER_GRUB = readFileSync(join(CONFIG, 'grub.cfg'), 'utf8')

@@ -6,7 +6,7 @@ import { blake2s } from '@noble/hashes/blake2.js'
 
 const TYPE = 1
 const BYTES = 148
-/** The offset of `mac1`, which covers all preceding bytes of the message. */
+/** The offset of the `mac1` field in a WireGuard handshake initiation. The MAC covers all preceding bytes. */
 const MAC_AT = 116
 const MAC_BYTES = 16
 const LABEL = Buffer.from('mac1----')

@@ -27,7 +27,7 @@ const REQUESTS_BURST = 128
  */
 const HANDSHAKES_PER_SECOND = 20
 const HANDSHAKES_BURST = 128
-/** The rate limit key that is shared by all UDP senders without a pending port discovery request. */
+/** WireGuard handshakes from IP addresses that have not asked for their public port share this rate limit key. */
 const NO_CLIENT = ''
 
 interface PortRequest {
@@ -71,9 +71,9 @@ export class PortObserver {
     if (this.#requests.size === 0 || !isHandshakeInitiation(datagram)) return
     const client = rateLimitKey(address)
     const ofClient = [...this.#requests].filter((request) => request.client === client)
-    // Match the handshake against the pending requests from the same IP address. If there are none, try all requests,
-    // because an ISP may give a client different addresses for TCP (the request) and UDP (the handshake). Such unknown
-    // senders share one rate limit, so that they cannot flood the server.
+    // Find the port discovery request that this WireGuard handshake belongs to. If no request came from the sender's
+    // IP, search all requests, because carrier-grade NAT may use different IPs for TCP and UDP. All such senders share
+    // one rate limit, so that they cannot flood the server.
     const [limitKey, requests] = ofClient.length > 0 ? [client, ofClient] : [NO_CLIENT, [...this.#requests]]
     if (!this.#handshakeLimits.take(limitKey, now)) return
     requests.find(({ isMeant }) => isMeant(datagram))?.answer(endpointAt(address, port))

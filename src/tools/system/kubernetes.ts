@@ -19,7 +19,7 @@ export interface KubernetesSource {
   readonly cluster: ClusterSettings
   readonly releases: ReleaseSource
   readonly origin: OriginOptions
-  /** A directory in which the user may have placed the binary, to avoid the download. */
+  /** A directory in which the user may have placed the k3s or k0s binary, so that it need not be downloaded. */
   readonly folder: string
 }
 
@@ -30,7 +30,11 @@ interface DownloadContext {
   onBytes(bytes: number, size: number | null): void
 }
 
-/** Returns the binary's path, or null if there is no Kubernetes or no k0s download is set. @throws ContentError */
+/**
+ * Fetches the k3s or k0s binary for an OS image, and returns its path. Returns null if the cluster runs no Kubernetes,
+ * or runs k0s without a configured download.
+ * @throws ContentError
+ */
 export async function kubernetesFor(
   arch: DebianArchitecture,
   { cluster, releases, origin, folder }: KubernetesSource,
@@ -92,10 +96,10 @@ export async function kubernetesFor(
   }
 }
 
-/** The timeout of the version check, which is long enough for CPU emulation. */
+/** The timeout for running k3s or k0s in the new image to print its version, which is slow under CPU emulation. */
 const VERSION_MS = 300_000
 
-/** Checks that the binary runs inside the image, because it cannot be replaced after the build. @throws DiskError */
+/** Test-runs k3s or k0s in the new OS image, where it cannot be replaced after the build. @throws DiskError */
 export async function checkKubernetes(
   root: string,
   kind: ClusterSettings['distribution'],

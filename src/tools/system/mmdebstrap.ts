@@ -32,7 +32,7 @@ export interface DebianOptions extends BuildProgress {
   readonly mirror: string
   readonly packages: readonly string[]
   readonly isVirtual: boolean
-  /** A directory with muster and k3s, which is copied into the image before the setup steps. */
+  /** A directory tree with muster and k3s, which is copied into the new root file system before install.sh runs. */
   readonly added: string
   /** A directory with the user's files, which is copied into the image after the setup steps. */
   readonly files: string | null
@@ -56,7 +56,7 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     // Install Debian's keyring in the new system, plus CA certificates for an HTTPS mirror, so that apt works there.
     `--include=debian-archive-keyring${mirror.startsWith('https:') ? ',ca-certificates' : ''}`,
     '--aptopt=Acquire::Retries "3"',
-    // Without this option, the build would continue if the security repository were unreachable.
+    // Make `apt update` fail if any repository is unreachable. Otherwise the image could lack security updates.
     '--aptopt=APT::Update::Error-Mode "any"',
     ...DPKG_OPTIONS.map((option) => `--dpkgopt=${option}`),
     ...HOOKS.map((hook) => `--customize-hook=${hook}`),
@@ -66,7 +66,8 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     source(mirror, `${SUITE}-updates`),
     source(`${mirror}-security`, `${SUITE}-security`),
   ]
-  // Namespaces clean up the build's mounts and processes on any exit, and hide the host name from packages.
+  // Run mmdebstrap in new namespaces, so that its mounts and processes vanish when it exits, and so that the build
+  // host's name does not end up in the image.
   const unshareFlags = ['--mount', '--uts', '--pid', '--fork', '--kill-child', '--mount-proc']
   const named = ['sh', '-c', 'echo localhost >/proc/sys/kernel/hostname; umask 022; exec "$@"', 'sh']
   const running = execa('unshare', [...unshareFlags, ...named, ...mmdebstrap], {

@@ -67,7 +67,7 @@ export function packageFiles(root: string): PackageFile[] {
     ...found('dist/muster*.mjs').map((file) => copy(file, `lib/muster/${basename(file)}`)),
     ...found('config/*.service').map((file) => copy(file, `lib/systemd/system/${basename(file)}`)),
     { path: 'lib/systemd/system/cloud-init.target.d/muster.conf', bytes: CLOUD_INIT_DROP_IN, mode: 0o644 },
-    // The name starts with 00 so that it sorts before any `enable *` preset, because systemd uses the first match.
+    // systemd applies the first preset that matches a unit, so the prefix 00 overrides a distribution's `enable *`.
     copy('config/muster.preset', 'lib/systemd/system-preset/00-muster.preset'),
     copy('config/muster.initd', 'share/muster/muster.initd', 0o755),
     ...system,

@@ -22,7 +22,7 @@ export async function freeMeshRange(order: MeshOrder, name: string, ownKey: stri
   if (route === null) return seen
   if (route.dev === undefined || !(await isOwn(route.dev, ownKey))) throw rangeOverlap(cidr, route)
   await removeInterface(route.dev)
-  // Remove the old interface's /etc/hosts entries, which nothing else would clean up.
+  // Also remove the host names that muster added to /etc/hosts for the mesh interface that it just deleted.
   await writeHostNames(HOSTS_FILE, route.dev, []).catch(() => undefined)
   return await freeMeshRange(order, name, ownKey)
 }

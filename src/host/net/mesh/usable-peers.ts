@@ -63,7 +63,7 @@ export const trafficOf = (peers: readonly UsablePeer[], dump: WireguardDump | nu
 export const hostOfEndpoint = (endpoint: string): string =>
   endpoint.slice(0, endpoint.lastIndexOf(':')).replace(/^\[|\]$/g, '')
 
-/** Returns a comparison key that changes only when the interface needs to be reconfigured. */
+/** Serialises the desired WireGuard configuration, so that comparing two strings shows whether it has changed. */
 export function interfaceOrderKey({ mode, address, cidr, peers }: MeshOrder): string {
   return JSON.stringify([
     mode,

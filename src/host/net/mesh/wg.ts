@@ -50,7 +50,7 @@ export function parseDump(text: string): WireguardDump | null {
     const [publicKey, , endpoint, allowedIps, handshake, received, sent, keepalive] = fields
     if (fields.length !== 8 || publicKey === undefined) return null
     peers.set(publicKey, {
-      // Convert ::1 to 127.0.0.1, because muster version b34da5e0 bound its tunnel sockets to the IPv6 loopback.
+      // Treat ::1 as 127.0.0.1. An older muster (commit b34da5e0) may have left peers with IPv6 loopback endpoints.
       endpoint: textOrNull(endpoint)?.replace(/^\[::1\]:/, '127.0.0.1:') ?? null,
       allowedIps: textOrNull(allowedIps)?.split(',') ?? [],
       handshakeS: count(handshake) || null,
@@ -68,7 +68,10 @@ export interface WantedPeer {
   readonly address: string
   readonly behind: readonly string[]
   readonly endpoint: string | null
-  /** Whether to re-add the peer with its new endpoint, which avoids WireGuard's 5 s pause between handshakes. */
+  /**
+   * Whether to remove and re-add the WireGuard peer when its endpoint changes. WireGuard then sends a handshake at
+   * once, instead of waiting up to 5 s.
+   */
   readonly isAnew?: boolean
 }
 
@@ -76,7 +79,9 @@ export interface WantedInterface {
   readonly publicKey: string
   readonly listenPort: number
   readonly peers: readonly WantedPeer[]
-  /** The public keys of dummy peers that must not be removed (see {@link beaconArguments}). */
+  /**
+   * The public keys of dummy WireGuard peers that must be kept, because muster uses them to discover its public port.
+   */
   readonly beacons?: ReadonlySet<string>
 }
 
@@ -84,8 +89,8 @@ export interface WgSetArguments {
   /** The arguments for `wg set`, or none if the interface is up to date. At 150 bytes per peer, they fit in ARG_MAX. */
   readonly args: readonly string[]
   /**
-   * Whether the private key must be passed on standard input. `wg` is told to read /proc/self/fd/0, because /dev/stdin
-   * may be missing without udev.
+   * Whether the caller must write the WireGuard private key to the standard input of `wg set`. The arguments name
+   * /proc/self/fd/0 as the key file, because /dev/stdin may be missing without udev.
    */
   readonly needsKey: boolean
 }
@@ -131,8 +136,8 @@ export function endpointArguments(publicKey: string, endpoint: string | null, is
 }
 
 /**
- * Builds the `wg set` arguments for a beacon: a dummy peer without allowed IPs, to which WireGuard sends a handshake
- * initiation at once and then every five seconds. A null endpoint removes the beacon.
+ * Builds the `wg set` arguments that add a dummy peer (a "beacon"), or remove it if `endpoint` is null. WireGuard sends
+ * a handshake to `endpoint` every 5 s, from which a rendezvous server learns this machine's public port.
  */
 export const beaconArguments = (publicKey: string, endpoint: string | null): string[] => [
   ...['peer', publicKey],

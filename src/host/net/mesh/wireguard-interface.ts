@@ -70,7 +70,8 @@ export async function makeInterface(
   }
   const added = await runNetworkTool('ip', ['link', 'add', 'dev', name, 'type', 'wireguard'])
   if (added.ok) return { kind: 'kernel', fresh: true }
-  // "File exists" means that another program just took the name. Other errors mean that the kernel lacks WireGuard.
+  // `ip link add` fails with "File exists" if another program has just created an interface with this name. After any
+  // other error, assume that the kernel lacks WireGuard and fall back to wireguard-go.
   if (added.stderr.includes('File exists')) throw toolFailed('ip link add', added.stderr)
   await startUserspace(name, onExit)
   return { kind: 'userspace', fresh: true }
@@ -187,7 +188,7 @@ async function isUserspace(pid: number, name: string): Promise<boolean> {
 async function endUserspace(name: string, pid: number): Promise<void> {
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     const deadline = performance.now() + USERSPACE_END_MS
-    // Check the command line before each signal, because the kernel reuses PIDs.
+    // Before each signal, check that the PID still belongs to wireguard-go, because the kernel reuses PIDs.
     while (await isUserspace(pid, name)) {
       if (performance.now() > deadline) break
       signalIfThere(pid, signal)

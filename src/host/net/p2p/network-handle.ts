@@ -26,7 +26,7 @@ export class NetworkHandle {
     for (const join of this.#joining) await join(network)
   }
 
-  // The core state machine calls the following methods, possibly before the network has started.
+  // The methods below forward to the libp2p network. They are safe to call before the network has started.
   readonly send = (to: NodeId, bytes: Uint8Array): void => this.#network?.send(to, bytes)
   readonly dial = (peer: NodeId, addresses: readonly string[]): void => this.#network?.dial(peer, addresses)
   readonly publish = (key: string, value: Uint8Array): void => void this.#network?.publish(key, value)

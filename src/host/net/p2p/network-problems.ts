@@ -99,8 +99,7 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
   const stopPolling = pollEvery(CHECK_MS, () => checkSafely(false))
 
   return {
-    // Report a missing or unusable network interface only after a grace period, because the interface may still be
-    // waiting for its DHCP address.
+    // Delay warnings about a missing or unusable network interface, which may still be waiting for a DHCP lease.
     all: () => [
       ...(found === null || performance.now() - foundAt < UNREACHABLE_GRACE_MS ? [] : [found]),
       ...peerProblems(redial.failing(), cluster),
@@ -124,7 +123,7 @@ export function peerProblems(
     (each) =>
       each.failure.kind !== 'refused' &&
       lasts(each, UNREACHABLE_GRACE_MS) &&
-      // Skip cluster members, because `muster status` already reports unreachable members.
+      // Do not warn about an unreachable address of a cluster member. `muster status` already shows the member as down.
       !(each.peer !== null && cluster.isMember(each.peer)) &&
       ![...each.hosts].some((host) => cluster.isOutside(host)),
   )

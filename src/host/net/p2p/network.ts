@@ -75,11 +75,12 @@ export interface Network {
   /** Sends a message, dialling if needed. Delivery is best effort and ordered per peer. Never throws. */
   send(to: NodeId, bytes: Uint8Array): void
   dial(peer: NodeId, addresses: readonly string[]): void
-  /** Returns the peers that dialled in from other subnets, and therefore know a working address for us. */
+  /** Returns the peers that connected to this machine from other subnets, which proves that they can reach it. */
   inboundPeers(): NodeId[]
   routeTo(peer: NodeId): ConnectionRoute | null
   /**
-   * Requests a UDP access ticket from the machine that relays the connection to the peer. Null if there is no relay.
+   * Asks the relay between this machine and the peer for a ticket that authorises forwarding their UDP traffic. Returns
+   * null if the connection to the peer is not relayed.
    */
   relayTicket(peer: NodeId): Promise<RelayTicket | null>
   useRendezvous(outsider: RendezvousRelay): void
@@ -185,8 +186,8 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     throw listenError(error, listen)
   }
   const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(swarm)))
-  // The UDP relay listens on libp2p's TCP port number, so that one port forwarding rule covers both. The port is
-  // skipped if WireGuard already uses it.
+  // Listen for UDP traffic to relay on the same port numbers that libp2p uses for TCP, so that users have to forward
+  // only one port number. Skip the port that WireGuard already uses.
   await relay.listen(listeners.filter((listener) => portOf(listener) !== options.meshPort))
   dialling.begin(configured, options.remembered)
 

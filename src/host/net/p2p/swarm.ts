@@ -35,7 +35,7 @@ const CONNECTION_LIMITS = {
    * like the start of a long message that never completes.
    */
   inboundUpgradeTimeout: HANDSHAKE_MS,
-  /** After this timeout, libp2p tries the peer's next address. */
+  /** The timeout for dialling one of a peer's addresses, after which libp2p tries the next address. */
   addressDialTimeout: HANDSHAKE_MS,
   // Disable libp2p's reconnection and address sorting, because redial.ts does both.
   reconnectRetries: 0,

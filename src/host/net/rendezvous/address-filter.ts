@@ -76,8 +76,8 @@ const isDirect = (address: Multiaddr): boolean => {
 }
 
 /**
- * Whether an address may be exchanged through the DHT. Private addresses are allowed only in an internal DHT, which is
- * recognised by its servers seeing this machine at a private IP (`seen`).
+ * Whether `ip` may be published to the DHT or dialled from a DHT record. A private IP is allowed only if the DHT runs
+ * on a private network, that is, if `seen` (this machine's IP as the DHT servers see it) is private too.
  */
 const mayPass = (ip: string | null, seen: string | null): boolean =>
   (seen !== null && !isPublic(seen)) || (ip !== null && isPublic(ip))
@@ -107,7 +107,7 @@ export class DhtConnectionGater implements ConnectionGater {
   denyDialMultiaddr = (address: Multiaddr): boolean => {
     const ip = ipOf(address)
     if (!this.#isOpen) return ip !== null && this.#isInside(ip)
-    // Deny host names, because they may resolve to any address, including one on the LAN.
+    // Never dial a host name (`ip` is null) from the untrusted DHT, because it could resolve to an address on our LAN.
     return ip === null || this.#isInside(ip) || !mayPass(ip, this.#seen)
   }
 }

@@ -88,11 +88,12 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
     const { seen } = outside
     gate.open(seen)
     const advertised = advertisedAddresses(own, outside)
-    // Publish before looking up, so that at least one of two simultaneously starting machines finds the other.
+    // Publish our addresses in the DHT before looking up other machines. If two machines start at the same time, at
+    // least one of them then finds the other.
     forRecord = advertised
     const provided = advertised.length === 0 ? 0 : provide(node.services.dht, options.place, signal)
-    // `provide` has already copied our addresses into the DHT record. Clear the list, so that libp2p does not also send
-    // them through its identify protocol, which would make servers expire them early.
+    // Our addresses are now in the DHT record, so hide them from libp2p again. libp2p would otherwise also send them in
+    // its identify protocol, and DHT servers forget addresses learned that way after 15 minutes.
     forRecord = []
     const keepers = await provided
     const selves = [options.key, ...options.former].map(peerIdFromPrivateKey)

@@ -23,7 +23,10 @@ import type { RoomClient } from './room-client.ts'
 const PORT = { ...relayRequest(PORT_PROTOCOL), timeoutMs: PORT_MS }
 const POLL_MS = 1_000
 const PAUSE_MIN_MS = KEEPALIVE_S * 1_000
-/** The maximum backoff after failed requests. It is long because UDP to the server may be blocked for good. */
+/**
+ * The maximum backoff between failed attempts to learn our public WireGuard port from a rendezvous server. It is long,
+ * because a firewall may block UDP permanently.
+ */
 const PAUSE_MAX_MS = 10 * 60_000
 
 interface ObservedPortOptions {
@@ -34,8 +37,8 @@ interface ObservedPortOptions {
 }
 
 /**
- * Keeps querying this machine's public WireGuard port while some peer is relayed by a rendezvous server and has no
- * direct path.
+ * Periodically asks a rendezvous server for this machine's public WireGuard port, which peers need for NAT traversal.
+ * It asks only while some peer is reachable solely through a rendezvous server's relay.
  */
 export async function watchObservedPort(
   { mesh, network, rooms, outside }: ObservedPortOptions,
@@ -48,8 +51,8 @@ export async function watchObservedPort(
   let [before, failures, askedAt] = ['', 0, Number.NEGATIVE_INFINITY]
   while (!ending.aborted) {
     const now = performance.now()
-    // This key changes when our addresses or rendezvous connections do. The machine may then be behind a different NAT
-    // router, so a change triggers a new query for our public WireGuard port.
+    // Detect changes in this machine's IP addresses or rendezvous connections. The machine may then be behind another
+    // NAT router, and must discover its public WireGuard port again.
     const networkKey = isWanted()
       ? [...network.addresses().map(String), ...rooms.connections].sort().join()
       : ''
@@ -82,13 +85,12 @@ export async function requestObservedPort(
     return await conversation.receive(textSchema, signal)
   } finally {
     await mesh.beacon(key, null)
-    // Close the stream of this port query. The rendezvous server allows only one such stream per connection, and would
-    // otherwise reject the next query.
+    // Close the stream, because a rendezvous server allows only one open port discovery request per connection.
     conversation.stream.abort(new Error('answered'))
   }
 }
 
-/** Returns the server's IPv4 endpoint. IPv6 is of no use here, because routers translate ports only for IPv4. */
+/** Resolves a rendezvous server to an IPv4 `ip:port`. Port discovery needs only IPv4, because IPv6 has no NAT. */
 async function ipv4Endpoint(addresses: readonly Multiaddr[]): Promise<string> {
   for (const address of addresses) {
     const [host, port] = address.getComponents()

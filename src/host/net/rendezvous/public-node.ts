@@ -45,7 +45,7 @@ export async function startPublicNode({ dht, ...options }: PublicNodeOptions): P
       identify: identify({ runOnConnectionOpen: !dht.clientMode }),
       ping: ping(),
       ownAddresses: ({ addressManager }) => addressManager,
-      // The default mapper drops private addresses, which a company-internal DHT needs.
+      // Keep peers' private IP addresses, which kad-dht drops by default. A DHT on a company network needs them.
       dht: kadDHT({ ...dht, peerInfoMapper: passthroughMapper }),
     },
   })

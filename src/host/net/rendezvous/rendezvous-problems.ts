@@ -33,8 +33,8 @@ export function rendezvousProblems(
       : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous, so that it relays their traffic'
     return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]
   }
-  // The message omits DHT entries whose addresses could not be reached. They may be old addresses of machines that are
-  // already connected, so they do not prove that more machines exist.
+  // Count only the machines that answered. An unreachable address in the DHT does not prove that another machine
+  // exists, because it may be an old address of a machine that is already connected.
   const message = `${reached}, and know ${met === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
   const hint =
     'start the other machines with the same token and the same rendezvous servers, and check that their clocks are correct to within a day'

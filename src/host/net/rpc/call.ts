@@ -10,7 +10,7 @@ import type { RequestType } from './exchange.ts'
 
 /** An RPC on the libp2p protocol that most peer RPCs share (protocol.ts). The response is a sequence of JSON items. */
 export interface PeerCall<Request, Item> {
-  /** The name of the call on the wire. */
+  /** The name of the RPC, which is sent in each request to select the handler. */
   readonly about: string
   readonly request: z.ZodType<Request>
   readonly item: z.ZodType<Item>
@@ -18,7 +18,7 @@ export interface PeerCall<Request, Item> {
   readonly itemsMax?: number
   /** How long `itemsFrom` waits for the complete response. The default is 8 seconds. */
   readonly timeoutMs?: number
-  /** Daemons make this call periodically, so it is not logged. */
+  /** Disables logging of each request. Set it for RPCs that daemons send periodically, which would flood the log. */
   readonly isRoutine?: true
   /** Only servers may make this call. Agents are less trusted, because anyone with the network token can become one. */
   readonly isForServers?: true

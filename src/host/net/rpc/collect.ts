@@ -22,7 +22,7 @@ export async function itemsFrom<Request extends object, Item>(
       if (items.length >= itemsMax) break
       items.push(item.parse(each))
     }
-    // Check the signal, because an aborted response ends without an error and would look complete.
+    // Discard the items if the RPC was aborted, because the response then ends early without an error.
     return signal.aborted ? null : items
   }
   // Race the RPC response against the abort signal. A handler that runs on this machine may ignore the signal, and the
@@ -54,7 +54,7 @@ export async function firstResponse<T>(
   return null
 }
 
-/** Returns the IDs of the reachable servers, starting with `first`. */
+/** Returns the IDs of the reachable servers other than `except`. The server with the ID `first` is listed first. */
 export const liveServers = (
   members: readonly Pick<StatusNode, 'id' | 'role' | 'alive'>[],
   { first, except }: { readonly first?: string | null; readonly except?: string },

@@ -40,7 +40,7 @@ export async function sendRequest<Request, Response>(
 ): Promise<Response> {
   const { response, conversation } = await startRequest(open, type, request, ending)
   const { stream } = conversation
-  // Close the stream, because open streams count against the stream limit and would block later requests.
+  // Close the stream once the response has arrived. libp2p limits open streams, so a leak would block later requests.
   await stream
     .close({ signal: AbortSignal.timeout(type.timeoutMs) })
     .catch((error) => stream.abort(asError(error)))

@@ -19,9 +19,9 @@ export interface PeersOptions extends PeerCallServerOptions {
 }
 
 /**
- * Streams the response to a call. The items are unparsed, so that the API can forward fields of newer releases.
- * collect.ts returns parsed items.
- * @param node a name or an ID prefix, or null for this machine
+ * Sends an RPC to a machine and streams the response items. The items are not validated, so that fields added by newer
+ * releases reach API clients unchanged. For validated items, use collect.ts.
+ * @param node a machine's name or ID prefix, or null for this machine
  */
 export type AskPeer = <Request extends object>(
   node: string | null,

@@ -26,11 +26,11 @@ export type PeerReply = z.infer<typeof replySchema>
 
 export const PEER_CALLS: RequestType<PeerRequest, PeerReply> = {
   protocol: '/muster/inquiry/1',
-  // The frame size limit is large enough for the longest log line after JSON escaping.
+  // RPC responses can carry log lines, so a frame must fit the longest line even after JSON escaping.
   codec: jsonCodec({ frameBytesMax: 64 * 1024 }),
   request: peerRequestSchema,
   response: replySchema,
-  // This many concurrent streams are enough to follow a few logs while a support archive is collected.
+  // The limit on concurrent RPCs per connection, enough to follow a few logs while collecting a support archive.
   streamsMax: 8,
   timeoutMs: 10_000,
 }

@@ -18,10 +18,10 @@ const OPEN_MAX = 32
 const REQUESTS_PER_SECOND = 1
 const REQUESTS_BURST = 30
 const REQUEST_MS = 10_000
-/** The bandwidth limit for RPC responses. A day of logs transfers in seconds, and most of the link stays free. */
+/** The bandwidth limit for RPC responses, which keeps large log transfers from saturating the network link. */
 const BYTES_PER_SECOND = 2 * 1024 * 1024
 const BYTES_BURST = 8 * 1024 * 1024
-/** The time limit of a response, sized for a long log on a slow link. Requests with `follow` have no limit. */
+/** The timeout for sending an RPC response, enough for a long log on a slow link. Following a log has no timeout. */
 const ANSWER_MS = 10 * 60_000
 const WARNING_INTERVAL_MS = 60_000
 const MEMBERSHIP_CHECK_MS = 1_000
@@ -126,7 +126,7 @@ export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
   }
 }
 
-/** Finds the handler of a request, and parses the request with the handler's schema. */
+/** Finds the handler for an incoming peer RPC by name, and validates the request against the handler's schema. */
 export function findHandler(
   handlers: readonly PeerCallHandler[],
   given: unknown,
@@ -159,7 +159,7 @@ async function refuse(conversation: TypedStream, error: unknown): Promise<void> 
   await ended(conversation.stream)
 }
 
-/** Waits for the caller to close the stream. Returns at once if the caller has already closed its sending side. */
+/** Waits for the RPC client to close the stream. Returns at once if the client has already closed its sending side. */
 const ended = async (stream: Stream): Promise<void> => {
   if (stream.remoteWriteStatus !== 'closed') await closedByPeer(stream, CLOSE_MS)
 }

@@ -9,7 +9,7 @@ const BACKOFF_MS = 30_000
 
 /** A conflict with a machine outside the cluster that uses the cluster's virtual IP. */
 interface Conflict {
-  /** The time before which this machine does not try to take the virtual IP. */
+  /** This server does not assign the virtual IP to itself before this time, to avoid a duplicate address. */
   readonly freeUntil: number
   /** The time until which the IP address conflict is reported. Each new detection extends this time. */
   readonly until: number

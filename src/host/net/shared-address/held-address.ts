@@ -13,7 +13,7 @@ const AGAIN_MS = [1_000, 2_000, 4_000, 8_000] as const
 const KERNEL_MS = 250
 
 type Outcome =
-  /** The virtual IP was already on the interface, or too little of the lease is left to assign it. */
+  /** Nothing was assigned, because the virtual IP is already present or this server's lease on it is about to end. */
   | { readonly kind: 'unchanged' }
   /** The virtual IP was assigned. `isLate` means that the lease expired meanwhile, so no ARP announcement was sent. */
   | { readonly kind: 'set'; readonly isLate: boolean }
@@ -41,7 +41,7 @@ export class HeldAddress {
     return this.#placed !== null && isOn(this.#placed.address)
   }
 
-  /** Takes over a virtual IP that an earlier daemon run left on the interface. */
+  /** Starts managing a virtual IP that is still assigned to a network interface from before the daemon restarted. */
   adopt(found: PlacedAddress): void {
     this.#placed ??= found
   }
@@ -94,6 +94,6 @@ export class HeldAddress {
   }
 }
 
-/** Whether a local interface has the address. Interfaces whose link is down do not count. */
+/** Whether the IP address is assigned to one of this machine's network interfaces whose link is up. */
 export const isOn = (address: string): boolean =>
   Object.values(networkInterfaces()).some((list) => list?.some((each) => each.address === address))

@@ -20,7 +20,7 @@ export async function removeKeptAddress(stateDirectory: string): Promise<string 
   return kept?.address ?? null
 }
 
-/** Manages the file that records a non-expiring address, so that a later daemon run can remove the address. */
+/** Reads and writes address.json, which records a permanently assigned virtual IP so that it can be removed later. */
 export function keptFile(directory: string) {
   const path = join(directory, 'address.json')
   let known: PlacedAddress | null = readJsonFile(path, keptSchema)

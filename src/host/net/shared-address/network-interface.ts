@@ -53,7 +53,7 @@ async function queryIp<T>(schema: z.ZodType<T>, ...args: string[]): Promise<T | 
 const asRange = (address: string): string => `${address}/${isIPv6(address) ? 128 : 32}`
 
 export type AddressPlace =
-  /** The virtual IP belongs on the interface named `card`. `isSet` means that muster has already assigned it. */
+  /** `card` names the network interface for the virtual IP. `isSet` is true if muster has already assigned it there. */
   | { readonly kind: 'card'; readonly card: string; readonly isSet: boolean }
   | { readonly kind: 'own'; readonly card: string }
   | { readonly kind: 'none' }
@@ -63,8 +63,8 @@ export async function placeOf(address: string): Promise<AddressPlace> {
   for (const { ifname, addr_info } of held) {
     const found = addr_info.find(({ local }) => local === address)
     if (ifname === undefined || found === undefined) continue
-    // Recognise muster's virtual IP by the `deprecated` flag that muster sets on it. For IPv6, the flag also stops the
-    // kernel from using the virtual IP as a source address.
+    // muster assigns its virtual IP as a /32 or /128 with the `deprecated` flag, which distinguishes it from the
+    // machine's own addresses. The flag also stops the kernel from choosing it as an IPv6 source address.
     const isShared = found.deprecated === true && found.prefixlen === (isIPv6(address) ? 128 : 32)
     return isShared ? { kind: 'card', card: ifname, isSet: true } : { kind: 'own', card: ifname }
   }
@@ -111,7 +111,7 @@ export class Renewals {
     this.#ip.stdin?.write(`${commandLine(address, device, seconds).join(' ')}\n`)
   }
 
-  /** Stops `ip`, and resolves once no queued renewal can still take effect. */
+  /** Stops the `ip -batch` process and waits for it to exit, so that it cannot renew the virtual IP afterwards. */
   async stop(): Promise<void> {
     const ip = this.#ip
     this.#ip = null
@@ -244,8 +244,8 @@ async function triggerArpRequest(address: string, device: string): Promise<void>
   const quiet = neighboursOf(address, networks).find((each) => !used.has(each))
   if (quiet === undefined) return
   await sendFrom(address, quiet)
-  // Delete the ARP cache entry that the packet created. The next announcement of the virtual IP again needs a
-  // destination that is not cached, because only then does the kernel broadcast an ARP request.
+  // Delete the ARP cache entry that the packet created, so that the next packet to this address also makes the kernel
+  // broadcast an ARP request. That broadcast is what announces the virtual IP.
   await runNetworkTool('ip', ['neighbour', 'delete', quiet, 'dev', device])
 }
 

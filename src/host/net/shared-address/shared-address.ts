@@ -40,7 +40,7 @@ export interface SharedAddress {
   apply(order: AddressOrder): void
   /** Calls `ask` to request a handover of the virtual IP, and waits for another server to take the address. */
   handOver(ask: () => void): Promise<void>
-  /** Stops the controller. With `keep`, the virtual IP stays assigned until its lease expires. */
+  /** Stops managing the virtual IP. If `keep` is true, the address stays assigned until its lease expires. */
   stop(keep: boolean): Promise<void>
 }
 
@@ -97,8 +97,8 @@ class AddressController implements SharedAddress {
     ask()
     const until = performance.now() + HAND_OVER_MS
     while (this.#held.placed !== null && performance.now() < until) await sleep(20)
-    // Wait until the other servers have been told that the virtual IP is free. Otherwise it would stay unassigned until
-    // its lease expires.
+    // Give the daemon time to tell the other servers that it has released the virtual IP. Otherwise they would have to
+    // wait for its lease to expire before taking over the address.
     await sleep(FLUSH_MS)
   }
 
@@ -150,8 +150,8 @@ class AddressController implements SharedAddress {
       address,
       canHold: fits && !this.#conflicts.isKeptFree && !this.#fails,
       isSet: this.#held.isOn,
-      // `done` confirms the last request to release the virtual IP, by its sequence number. Requests that only renew
-      // the IP's lease are not confirmed, because each would then trigger a needless status update.
+      // The sequence number of the last completed request to release the virtual IP. Lease renewals do not update this
+      // number, because each renewal would then trigger a status update.
       done: wanted === 'no' ? number : (this.#reported?.done ?? 0),
       problems: [...this.#problems, ...this.#conflicts.rivalProblems],
       ...(this.#isDhcp ? { isLeased: true } : {}),
@@ -180,8 +180,8 @@ class AddressController implements SharedAddress {
   async #hold(address: string, isFirst: boolean): Promise<void> {
     if (this.#place.kind !== 'card' || this.#conflicts.isKeptFree) return
     const { card } = this.#place
-    // Check for a conflict before the first assignment, and also if an IPv6 address has disappeared, because the kernel
-    // deletes an address that fails duplicate address detection.
+    // Check that no other machine uses the virtual IP before first assigning it. Check again if an IPv6 virtual IP has
+    // disappeared, because the kernel deletes an address that fails duplicate address detection.
     const mayBeTaken = isFirst || (this.#held.placed !== null && isIPv6(address))
     if (mayBeTaken && !isOn(address) && (await this.#conflicts.isTaken(address, card))) {
       this.#problems = this.#conflicts.strangerProblems

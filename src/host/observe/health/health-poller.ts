@@ -26,7 +26,7 @@ const FIRST_WAIT_MS = 3_000
 /** The timeout for app health, which takes seconds to compute in a cluster with thousands of pods. */
 const APPS_MS = 20_000
 export const APPS_MAX = 1_000
-/** The maximum number of machines polled per round. Machines with the oldest reports go first. */
+/** How many machines are asked for a health report in one poll. Those with the oldest reports are asked first. */
 const ASKED_MAX = 32
 /**
  * How long a machine's health report stays valid. A large cluster is polled in batches, and this time is then

@@ -23,10 +23,13 @@ import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
 import { machineHealth } from './machine.ts'
 import { readVolumes, readWorkloads } from './read-workloads.ts'
 
-/** Every method except `machine` throws a PeerCallError unless this machine runs a working Kubernetes API server. */
+/**
+ * Reads the health of this machine, and of the cluster's apps and volumes. All methods except `machine` need a working
+ * local Kubernetes API server, and throw a PeerCallError without one.
+ */
 export interface LocalHealth {
   machine(): Promise<MachineHealthReport>
-  /** @param isBrief saves API calls by explaining only why apps are down, and not why they are degraded */
+  /** Returns each app's health. `isBrief` saves API calls by diagnosing only apps that are down, not degraded ones. */
   apps(isBrief: boolean): Promise<readonly AppHealth[]>
   appWarnings(): Promise<AppWarnings>
   volumes(): Promise<readonly Volume[]>

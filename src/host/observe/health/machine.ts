@@ -28,7 +28,7 @@ export function disksOf(mounts: readonly Mount[], directory: string): string[] {
   for (const mount of mounts.toSorted(byDepth)) {
     const isDisk = mount.source.startsWith('/dev/') && (mount.root === '/' || mount.type === 'btrfs')
     const { isReadOnly, source, point } = mount
-    // The last condition skips a file system that is hidden because another file system is mounted over it.
+    // Skip read-only mounts, non-disk mounts that muster does not need, and mounts hidden by another mount.
     if (isReadOnly || !(isDisk || needed.has(mount)) || mountOf(mounts, point) !== mount) continue
     if (!disks.has(source)) disks.set(source, point)
   }

@@ -44,7 +44,7 @@ export class FactRedactor {
 
 /** Returns a secret and its two halves, so that the secret is also redacted when truncated output has only one half. */
 function withHalves(text: string): string[] {
-  // Redact a secret URL only as a whole. Its first half (scheme and host) could also occur in harmless URLs.
+  // Do not split a secret URL into halves, because redacting its scheme and host would also hide harmless URLs.
   if (text.includes('://')) return [text]
   const half = Math.ceil(text.length / 2)
   return [text, text.slice(0, half), text.slice(-half)]

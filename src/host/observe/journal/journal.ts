@@ -10,7 +10,7 @@ import { outputReader } from './output-reader.ts'
 import { Redactor } from './redactor.ts'
 
 export const LOG_LINES_MAX = 10_000
-/** The maximum number of lines buffered for a slow client. Further lines are dropped, and their count is reported. */
+/** How many lines are buffered for a slow client that follows a log. The client is told how many more were dropped. */
 const WAITING_MAX = 2_000
 
 export interface ProgramLog {

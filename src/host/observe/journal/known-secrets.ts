@@ -7,7 +7,7 @@ import { base58btc } from 'multiformats/bases/base58'
 const FILE_MAX = 256 * 1024
 /** The maximum number of files scanned for secrets. A server has about fifty. */
 const FILES_MAX = 1_000
-/** The minimum length of a word that is treated as a secret. Shorter words would match log text by chance. */
+/** Words in credential files are redacted from logs only from this length, because shorter ones occur by chance. */
 const WORD_MIN = 16
 
 export function encodingsOfBytes(bytes: Uint8Array): string[] {
@@ -51,7 +51,7 @@ export function secretWords(text: string): string[] {
   const keys = [...text.matchAll(PRIVATE_KEY)].map(([, body = '']) => body)
   const rest = text.replace(CERTIFICATE, '').replace(PRIVATE_KEY, '').replace(PUBLIC_FIELDS, '')
   const plain = rest.split(/[\s"',:=(){}[\]]+/).filter((word) => word.length >= WORD_MIN && !isName(word))
-  // Decode base64-encoded PEM data too, because a program may print a kubeconfig's key in decoded form.
+  // Kubeconfigs hold keys as base64-encoded PEM, which starts with `LS0t`. Redact the decoded keys from logs too.
   const coded = plain
     .filter((word) => word.startsWith('LS0t'))
     .map((word) => Buffer.from(word, 'base64').toString('utf8'))
@@ -62,6 +62,6 @@ export function secretWords(text: string): string[] {
   ]
 }
 
-/** Returns whether a word looks like a name or a path. Redacting those would make logs useless. */
+/** Whether a word from a credential file looks like a name or a path, and so should not be redacted from logs. */
 const isName = (word: string): boolean =>
   /^[a-z._-]+$/i.test(word) || /^[a-z0-9]+(?:[.-][a-z0-9]+)+$/.test(word) || /^(?:\/[\w.-]+){2,}$/.test(word)

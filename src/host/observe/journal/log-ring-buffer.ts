@@ -3,11 +3,11 @@ import type { Log, LogEvent } from '../../base/log/log.ts'
 import { type LogLine, lineOfEvent } from './log-line.ts'
 import { type LogReader, lastOf } from './log-reader.ts'
 
-/** The capacity of the ring buffer. It holds hours of events on an idle machine, in at most half a megabyte. */
+/** How many log events are kept in memory. That covers hours on an idle machine, in at most half a megabyte. */
 const EVENTS_MAX = 1_000
 
 export interface LogRingBuffer {
-  /** Returns a reader for the buffer. Lines older than the buffer's contents are read from `earlier`. */
+  /** Returns a reader for the log events in memory. It falls back to the `earlier` reader for older lines. */
   reader(earlier: Pick<LogReader, 'recent'> | null): LogReader
   stop(): void
 }

@@ -21,7 +21,7 @@ export function outputReader(source: LogSource, path: string): LogReader {
     const begin = Math.max(from, size - READ_MAX)
     const bytes = await bytesOf(file, begin, size)
     const end = bytes.lastIndexOf(LINE_FEED) + 1
-    // If older data was skipped, drop the first line, which may be incomplete.
+    // If only the tail of the new log data was read, drop its first line, which may be incomplete.
     const first = begin === from ? 0 : bytes.indexOf(LINE_FEED) + 1
     return { lines: await linesIn(bytes.subarray(first, end)), end: begin + end }
   }

@@ -82,7 +82,10 @@ export async function runChecks(config: PreflightConfig): Promise<PreflightResul
   return { routes, problems: (await Promise.all(CHECK_NAMES.map((name) => runCheck(name, config)))).flat() }
 }
 
-/** Runs one check. Unexpected errors are ignored, because the affected component reports them when it starts. */
+/**
+ * Runs one preflight check, and returns the problems found. Unexpected exceptions are ignored, because the checked
+ * component (such as the mesh or etcd) reports its own errors when it starts.
+ */
 export const runCheck = (name: CheckName, config: PreflightConfig): Promise<readonly HostProblem[]> =>
   CHECKS[name](config).catch(asProblem)
 
@@ -171,8 +174,8 @@ async function meshPort({ cluster, meshPort: port }: PreflightConfig): Promise<H
 }
 
 /**
- * The loopback address used to check that the datastore's ports are free before the mesh address exists. Nothing else
- * uses this address, so binding fails only if another program listens on the port on all addresses.
+ * An otherwise unused loopback address, on which muster test-binds etcd's ports before the mesh is up. Binding fails
+ * only if another program listens on the same port on all addresses.
  */
 const PROBE_ADDRESS = '127.0.0.86'
 

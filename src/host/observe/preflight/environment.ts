@@ -63,7 +63,7 @@ function controllersIn(root: string): readonly string[] | null {
   )
 }
 
-/** The earliest plausible time. A machine without an RTC battery starts in 1970 or at its image's build time. */
+/** A system clock before this date is certainly wrong, as on a machine without an RTC battery that boots in 1970. */
 const RELEASED = Date.UTC(2026, 0, 1)
 
 function clockProblems(root: string, now: number): HostProblem[] {
@@ -87,7 +87,7 @@ function checkWatchdog(root: string): CheckResult[] {
   if (!existsSync(join(root, 'sys/class'))) return []
   const all = globSync(join(root, 'sys/class/watchdog/watchdog*')).map((directory) => {
     const read = (name: string): string | null => readTextOrNull(join(directory, name))?.trim() ?? null
-    // Some kernels expose neither `identity` nor `state` in sysfs.
+    // Some kernels do not expose a watchdog's name and state in sysfs. Assume that such a watchdog is active.
     return { name: read('identity') ?? 'unknown', isOn: read('state') !== 'inactive' }
   })
   const real = all.filter(({ name }) => !NO_HARDWARE.test(name))

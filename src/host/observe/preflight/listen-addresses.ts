@@ -28,7 +28,7 @@ async function problemAt(address: Multiaddr): Promise<HostProblem | null> {
     return null
   } catch (error) {
     const isTaken = errorCode(error) === 'EADDRINUSE'
-    // A machine without IPv6 is fine, because the daemon skips `::` there.
+    // Failing to bind `::` on a machine without IPv6 is not a problem, because the daemon then listens only on IPv4.
     if (ip === '::' && !isTaken) return null
     const { message, hint } = listenError(error, [address])
     return { code: isTaken ? 'listen.port-taken' : 'listen.failed', severity: 'error', message, hint }

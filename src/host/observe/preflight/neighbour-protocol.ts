@@ -16,7 +16,7 @@ export type NeighbourPath = (typeof NEIGHBOUR_PATHS)[number]
 
 const reportSchema = z.object({
   name: z.string().regex(/^[A-Za-z0-9_.-]{1,64}$/),
-  /** The sender's wall-clock time in Unix milliseconds. */
+  /** The sending machine's wall-clock time in Unix milliseconds, which the recipient uses to detect clock skew. */
   now: z.number().int().min(0),
   /**
    * The sender's WireGuard UDP port, which the recipient probes to detect a firewall. Null once WireGuard has bound the

@@ -41,7 +41,7 @@ const EXCHANGE_MS = 5_000
  * peer's firewall drops the decrypted probe.
  */
 const TUNNEL_IDLE_MS = 30_000
-/** Each round probes up to this many peers, plus up to this many peers that have known problems. */
+/** How many peers each connectivity check covers, in rotation. Up to as many peers with known problems are added. */
 const PEERS_MAX = 8
 const PROBLEMS_MAX = 8
 
@@ -185,8 +185,8 @@ export function startPreflight(options: PreflightOptions): Preflight {
 
   const runLoop = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
     while (!ending.signal.aborted) {
-      // Rerun this machine's preflight checks only if they found a problem last time. The checks briefly bind ports,
-      // which could make a service that is just starting fail.
+      // Rerun the preflight checks only while they report problems. They briefly bind ports, which could make a
+      // starting service fail with "address already in use".
       if (own.length > 0) await recheck()
       await checkNewRoutes()
       const peers = network.connected()

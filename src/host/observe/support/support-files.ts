@@ -9,9 +9,9 @@ import type { LogLine } from '../journal/log-line.ts'
 import type { Redactor } from '../journal/redactor.ts'
 import type { CheckResult } from '../preflight/environment.ts'
 
-/** The number of lines per log. This covers several hours of an incident in a few hundred kilobytes. */
+/** How many lines of each log go into a support archive. That covers several hours in a few hundred kilobytes. */
 const LINES = 5_000
-/** The maximum number of characters per chunk. JSON escaping can expand each character to six bytes. */
+/** Support archive files are sent in chunks of this many characters, which fit an RPC frame even when JSON-escaped. */
 const PIECE_MAX = 8 * 1024
 
 /** A chunk of a file in the support archive. The chunks of one file are sent consecutively. */

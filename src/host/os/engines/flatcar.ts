@@ -70,7 +70,8 @@ export class FlatcarTool implements SlotTool {
       )
     }
     await this.#rejectOtherRebooters()
-    // Reset a pending automatic update, which would block this update.
+    // If Flatcar has installed an update by itself and is waiting for a reboot, reset that status. update_engine
+    // accepts no other update until then.
     if ((await this.#operation().catch(() => undefined)) === NEEDS_REBOOT)
       await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
     const payload = path === null ? [] : ['--to-payload', path]

@@ -90,7 +90,7 @@ export class KairosAgentTool implements SlotTool {
   }
 
   async arm(): Promise<void> {
-    // Reset the default boot entry, which an earlier rollback may have pointed at the passive slot.
+    // Make the active slot the boot loader's default again, in case an earlier rollback selected the passive slot.
     if (this.#isUki) await this.#run('bootctl', 'set-default', '')
     else await this.#agent('grubedit', 'set', 'saved_entry=cos')
     await this.#agent('bootentry', '--select', 'cos')

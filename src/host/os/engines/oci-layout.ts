@@ -7,7 +7,7 @@ import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import type { StageTarget } from '../slot-engine.ts'
 
 const CACHE_DIRECTORY = '/var/cache/muster'
-/** Extracts the archive into a private directory, because its layers contain files such as /etc/shadow. */
+/** A shell script that extracts a container archive into a mode 700 directory, as its layers contain /etc/shadow. */
 const UNPACK = `
 set -e
 mkdir -p "\${1%/*}"

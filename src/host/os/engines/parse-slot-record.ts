@@ -3,7 +3,10 @@ import type * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { SlotError } from '../slot-engine.ts'
 
-/** Parses slots.json. Throws if the file is invalid, because staging an image with unknown slot state is unsafe. */
+/**
+ * Parses slots.json, which records the OS image in each slot. Throws if the file is invalid, because an upgrade could
+ * otherwise overwrite the wrong slot.
+ */
 export function parseSlotRecord<T>(path: string, text: string, schema: z.ZodType<T>): T {
   try {
     return schema.parse(JSON.parse(text))

@@ -93,7 +93,7 @@ export class RpmOstreeTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // The boot does not have to be confirmed, because the booted deployment is already the default.
+    // rpm-ostree needs no confirmation of a successful boot, because the booted deployment is already the default.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
@@ -114,8 +114,8 @@ export class RpmOstreeTool implements SlotTool {
   }
 
   /**
-   * Stages a deployment, bypassing any update driver (such as Zincati on Fedora CoreOS) that would block it. rpm-ostree
-   * before 2021.3 has neither drivers nor the option to bypass them.
+   * Stages an rpm-ostree deployment. Passes --bypass-driver if it is supported (since 2021.3), because rpm-ostree
+   * otherwise refuses while an automatic updater such as Zincati manages the host.
    */
   async #deploy(words: readonly [string, ...string[]], ...options: readonly string[]): Promise<void> {
     const subcommand = subcommandFor(words[0])
@@ -129,7 +129,10 @@ export class RpmOstreeTool implements SlotTool {
   }
 }
 
-/** Returns rpm-ostree's target arguments. A branch is pinned to the commit that it had when the rollout began. */
+/**
+ * Returns the arguments that tell rpm-ostree what to install. A branch is followed by a commit hash, so that all
+ * machines in a rollout install the same commit.
+ */
 const argsFor = (ref: string, digest: string): readonly [string, ...string[]] =>
   /^[\w.-]+:/.test(ref) && !ref.startsWith('ostree-') && /^[0-9a-f]{64}$/.test(digest) ? [ref, digest] : [ref]
 

@@ -90,7 +90,7 @@ export class SnapperTool implements SlotTool {
       timeoutMs: STAGE_MS,
     })
     const { booted, next } = await this.facts()
-    // The default snapshot is unchanged if the repositories had no updates.
+    // If there were no package updates, transactional-update keeps the running snapshot as the default. Return null.
     return next.slot === booted ? null : next.slot
   }
 
@@ -127,9 +127,8 @@ export class SnapperTool implements SlotTool {
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    // If openSUSE's health-checker is installed (`confirmsItself`), assume that it caused the return to the old
-    // snapshot. Its state file cannot confirm this, because version 1.13 with systemd-boot empties the file after the
-    // next healthy boot.
+    // If openSUSE's health-checker is installed (`confirmsItself`), assume that it rolled back the upgrade. muster
+    // cannot verify this, because health-checker 1.13 with systemd-boot clears its state after the next healthy boot.
     if (!this.declares.confirmsItself) return null
     const { booted } = await this.facts()
     return {
@@ -139,7 +138,8 @@ export class SnapperTool implements SlotTool {
   }
 
   async rollback({ from }: ArmedSlot): Promise<void> {
-    // Skip the rollback if the previous snapshot is already the default, because snapper would fail (cmd-rollback.cc).
+    // Skip the rollback if the previous btrfs snapshot is already the default, because snapper treats that as an error
+    // (snapper: cmd-rollback.cc).
     if (from === null || (await this.facts()).next.slot !== from)
       await runOrThrow(this.#shell, 'transactional-update', ['rollback', from ?? 'last'], {
         timeoutMs: STAGE_MS,

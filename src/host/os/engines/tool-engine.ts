@@ -26,7 +26,10 @@ const name = z.string().max(256)
 const attempt = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER)
 const recordSchema = z.strictObject({
   version: z.literal(1),
-  /** The images that muster installed, newest last. `own` is the digest that the update tool reports. */
+  /**
+   * The OS images that muster installed, newest last. `digest` is muster's ID for an image, and `own` is the ID that
+   * the system's update tool (such as bootc or RAUC) reports for it.
+   */
   known: z
     .array(z.strictObject({ slot: name, own: name.nullable(), digest: name, version: name.nullable() }))
     .max(32),
@@ -198,8 +201,8 @@ export class ToolEngine implements SlotEngine {
   async arm({ attempt: number, digest }: TrialBoot): Promise<void> {
     const facts = await this.#facts()
     const { record, bootId, running } = facts
-    // Do nothing if this upgrade attempt's trial boot is already scheduled. If that boot has happened and failed
-    // (`isFallen`), this call is a retry with the same attempt number, and must schedule the boot again.
+    // Do nothing if the new image is already selected for the next boot. The exception is a retry after the image
+    // failed to boot (`isFallen`), which must select the image again.
     const isFallen = record.armed?.bootId !== bootId && trialOf(facts) === null
     if (record.armed?.attempt === number && record.armed.isSet && !isFallen) return
     const ready = readyIn(facts)
@@ -265,9 +268,9 @@ export class ToolEngine implements SlotEngine {
       }
     }
     if (armed.bootId === bootId || isTarget(facts, armed)) return null
-    // Ask the update tool why the new slot failed only if the slot was selected for booting (`isSet`). Otherwise a
-    // partly written slot, which is also marked as bad, would look like a failed boot. If selecting the slot reboots
-    // the machine (`armReboots`), assume that it was selected, because the reboot can prevent saving `isSet`.
+    // Ask the update tool why the new image failed only if the image was selected for booting, because the tool also
+    // marks a partly written slot as bad. With a tool that reboots as soon as it selects an image (`armReboots`),
+    // muster may have had no time to record the selection, so assume that it happened.
     const isSet = armed.isSet || this.declares.armReboots
     const why = (isSet ? await this.#tool.why(armed) : null) ?? (armed.isSet ? NO_REASON : NEVER_SET)
     return { from: armed.digest, attempt: armed.attempt, ...why }
@@ -325,8 +328,8 @@ function withEnd(
 }
 
 /**
- * Records a pending rollback as complete once the machine has rebooted into another image. If the failed image booted
- * again, clears the pending rollback, so that it is requested again.
+ * Updates the record of a requested OS rollback after a reboot. The rollback is complete if another image booted. If
+ * the failed image booted again, the request is cleared so that muster repeats the rollback.
  */
 function resolveRollback(record: Record, running: ToolSlot | null, bootId: string): Record {
   const { leaving } = record
@@ -340,7 +343,7 @@ function resolveRollback(record: Record, running: ToolSlot | null, bootId: strin
 const readyIn = ({ record: { staged, armed }, bootId }: Facts): Record['staged'] =>
   staged ?? (armed?.bootId === bootId && armed.isSet ? armed : null)
 
-/** Returns whether the slot still holds the image, according to the digest that the update tool reports. */
+/** Returns whether the system's update tool still reports the expected image digest (`own`) for the slot. */
 const isThere = (
   { slots }: ToolFacts,
   { slot, own }: { readonly slot: string; readonly own: string | null },

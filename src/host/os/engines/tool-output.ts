@@ -1,4 +1,4 @@
-/** Parses and validates the JSON output of an update tool. */
+/** Parses and validates the JSON output of an OS update tool, such as bootc or RAUC. */
 import * as z from 'zod'
 import { unexpectedOutput } from '../shell.ts'
 

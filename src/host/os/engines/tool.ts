@@ -27,14 +27,17 @@ export interface SlotTool {
   facts(): Promise<ToolFacts>
   /** Downloads the image or checks preconditions before this machine's rollout step, without changing a slot. */
   prefetch?(target: StageTarget): Promise<void>
-  /** Installs the target and returns its slot, or null if the target is already running. */
+  /** Installs an OS release and returns the name of its slot, or null if the machine already runs that release. */
   stage(target: StageTarget): Promise<string | null>
   /**
    * Hashes the state of the package repositories from which the target would be installed. Returns null if the target
    * is a fixed version, or the state is unknown.
    */
   origin?(target: StageTarget): Promise<ImageOrigin | null>
-  /** Returns the path of the slot's root file system. Null if it is inaccessible or is not meant to contain muster. */
+  /**
+   * Returns the path of the slot's root file system, so that muster can check that it would start there. Returns null
+   * if the slot is inaccessible, or if muster is installed outside the slots on this system.
+   */
   rootOf?(slot: string): Promise<string | null>
   /** Sets the slot to boot next. An implementation must change the boot loader's selection as its last step. */
   arm(armed: ArmedSlot): Promise<void>
@@ -42,6 +45,6 @@ export interface SlotTool {
   why(armed: ArmedSlot): Promise<FallbackCause | null>
   /** Makes the previous slot, `armed.from`, the default boot entry again. */
   rollback(armed: ArmedSlot, reason: string): Promise<void>
-  /** Reboots through the tool. Implemented only on systems that cannot be rebooted in any other way. */
+  /** Reboots the machine through the OS update tool. Only needed on systems without another way, such as Talos. */
   reboot?(): Promise<void>
 }

@@ -1,4 +1,4 @@
-/** Checks the preconditions for staging, confirming and rolling back an image. Repeating an operation is allowed. */
+/** Checks the preconditions for staging, confirming and rolling back an OS image. All three are idempotent. */
 import { SlotError, type SlotStatus } from '../slot-engine.ts'
 
 export interface TrialAttempts<A, E> {
@@ -32,8 +32,8 @@ export function toConfirm<A, E>(
 }
 
 /**
- * Returns the OS upgrade attempt to roll back, or null if it is already rolled back. A confirmed upgrade qualifies too,
- * because an operator can roll back the whole cluster.
+ * Returns the record of the OS upgrade with this attempt number, or null if it is already rolled back. Even an upgrade
+ * that succeeded on this machine can be rolled back, because an operator may undo the whole rollout.
  */
 export function toRollBack<A, E>({ armed, ended }: TrialAttempts<A, E>, attempt: number): A | E | null {
   if (ended?.attempt === attempt && ended.how === 'rolled-back') return null

@@ -9,8 +9,8 @@ export interface GuardedCommandDrain {
   /** Drains the machine for a cluster-wide command (`muster run --all`). @throws DrainError */
   drain(over: AbortSignal): Promise<void>
   /**
-   * Starts draining the node for a local `muster run`, without waiting. Returns the answer `later` until the drain has
-   * finished, which makes the CLI ask again.
+   * Starts draining this node for `muster run`, and returns at once. The CLI polls this method for as long as it
+   * answers `later`, which means that the drain is still running.
    */
   ask(attempt: number): CommandAnswer
   stop(): Promise<void>
@@ -43,7 +43,7 @@ export function startGuardedCommandDrain({
   pollMs = POLL_MS,
 }: GuardedCommandDrainOptions): GuardedCommandDrain {
   let local: { readonly attempt: number; readonly over: AbortController; answer: CommandAnswer } | null = null
-  /** The latest drain. Uncordoning waits for it, because an unfinished drain would cordon the node again. */
+  /** The most recent node drain. Await it before uncordoning, or it could cordon the node again afterwards. */
   let running: Promise<unknown> = Promise.resolve()
 
   const loop = new ControllerLoop({

@@ -45,7 +45,7 @@ export async function startGatedProcess(
   const known = child.pid === undefined ? null : processIdentity(child.pid)
   if (known === null) return null
   const lock = child.stdio[3] as Writable
-  // Ignore pipe errors. If the shell has died, its exit code reports the failure.
+  // Writing to this pipe fails if the child process has died. Ignore that, because its exit code reports the failure.
   lock.on('error', () => undefined)
   return {
     process: known,

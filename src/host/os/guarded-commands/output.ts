@@ -8,11 +8,14 @@ import { OutputLog } from '../../base/log/output-log.ts'
 const LINE_MAX = 4_096
 const LINES_MAX = 1_000
 
-/** The output is a `run` header followed by `line` items. A machine that has run no command sends nothing. */
+/**
+ * One item of the output of a `muster run --all` command on a machine. The first item (`run`) describes the command,
+ * and the rest are its output lines. There are no items if the machine has run no command.
+ */
 export const guardedCommandOutputSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('run'),
-    /** The command line, or null if an older muster release ran the command without recording it. */
+    /** The command that `muster run --all` executed, or null if an older muster release did not record it. */
     command: z.string().max(LINE_MAX).nullable(),
     /** The command's exit code, or null if the command is still running or was interrupted. */
     exitCode: z.number().int().nullable(),
@@ -27,7 +30,10 @@ export type GuardedCommandOutput = z.infer<typeof guardedCommandOutputSchema>
 
 export const guardedCommandDirectory = (stateDirectory: string): string => join(stateDirectory, 'errand')
 
-/** @param withoutSecrets redacts one line. It is called in line order, so it can track multi-line secrets. */
+/**
+ * Reads the output of the last `muster run --all` command on this machine.
+ * @param withoutSecrets redacts one line. It is called in line order, so it can track multi-line secrets.
+ */
 export async function readGuardedCommandOutput(
   directory: string,
   withoutSecrets: (line: string) => string,

@@ -19,20 +19,22 @@ import { isShuttingDown } from './watch.ts'
 
 export interface GuardedCommandRunner {
   apply(order: GuardedCommandOrder | null): void
-  /** Stops the runner and cancels a command that has not started yet. A running command continues. */
+  /** Stops handling `muster run --all`. A command that is waiting to start is cancelled, but a running one is not. */
   stop(): void
 }
 
 export interface GuardedCommandRunnerOptions {
   readonly directory: string
   readonly env: Readonly<Record<string, string | undefined>>
-  /** Whether `os.keys` requires signed updates. Commands are never signed, so the runner then rejects them. */
+  /**
+   * Whether this machine accepts only signed updates (`os.keys`). If so, it refuses the unsigned `muster run --all`.
+   */
   readonly takesSignedOnly: boolean
   begin(command: GuardedCommandBegin): Promise<CommandAnswer>
   onVerdict(attempt: number, failure: string | null): void
   withoutSecrets(text: string): string
   drain(over: AbortSignal): Promise<void>
-  /** Throws if the machine could not start again after a reboot. `drain` includes this check. */
+  /** Throws if this machine would not come back from a reboot by itself. `drain` already includes this check. */
   beforeReboot?(over: AbortSignal): Promise<void>
   watchHealth(): HealthChecks
   readonly pollMs?: number
@@ -42,12 +44,15 @@ export interface GuardedCommandRunnerOptions {
 
 const POLL_MS = 500
 const RETRY_MS = 1_000
-/** How long to wait for the health checks to pass after the command, because services take time to start. */
+/** How long a machine may take to pass its health checks after a `muster run --all` command has finished on it. */
 const HEALTH_WAIT_MS = 10 * 60_000
 const TAIL_MAX = 300
 const SIGNALLED = 128
 
-/** A wrapper script that saves the command's exit code. It traps SIGTERM so that it can do so during a shutdown. */
+/**
+ * A shell script that runs the user's command and writes its exit code to the file `$0`. It traps SIGTERM, so that the
+ * exit code is saved even during a system shutdown.
+ */
 const SAVE_EXIT_CODE = `trap : TERM HUP
 "$@"
 code=$?
@@ -159,7 +164,7 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
     log: OutputLog,
   ): string | null => {
     if (code === 0) return null
-    // Count the command as successful if a reboot killed it, because the command itself may have caused the reboot.
+    // Count the user's command as successful if a reboot killed it, because it may have run `reboot` itself.
     if (hasBooted && (code === null ? reboots : code > SIGNALLED)) return null
     const how =
       code === null

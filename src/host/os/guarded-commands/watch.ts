@@ -50,8 +50,8 @@ export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): G
     },
     ended: (process, code) => {
       codes.set(process, code)
-      // The exit code can arrive after muster has already reported that the process exited. In that case, watch the
-      // process once more, so that its exit is reported again with the code.
+      // If muster already reported this process's exit before the exit code was known, poll the process once more, so
+      // that the exit is reported again with the code.
       if (watched === process || isProcessAlive(process, root)) return
       watched = process
       void poll(process)
@@ -75,8 +75,8 @@ export async function isShuttingDown(root = '/'): Promise<boolean> {
   // until programs release their inhibitor locks, which can take half a minute or more.
   const ordered = await runProgram('busctl', ['get-property', ...LOGIND, 'PreparingForShutdown'], asking)
   if (ordered.stdout.trim() === 'b true') return true
-  // Check the output, because the exit code is non-zero for every state except `running`. If systemctl times out,
-  // assume a shutdown until the next poll.
+  // Use the state that systemctl prints, because its exit code does not distinguish `stopping` from `degraded`. If
+  // systemctl times out, assume that the machine is shutting down.
   const state = await runProgram('systemctl', ['is-system-running'], asking)
   return state.isTimedOut || state.stdout.trim() === 'stopping'
 }

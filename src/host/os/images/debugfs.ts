@@ -61,7 +61,7 @@ export async function headOf(image: string, file: string, bytes = HEAD_BYTES): P
   return stdout
 }
 
-/** Runs one debugfs request and returns its output. debugfs exits with 0 even if the request fails. */
+/** Runs one debugfs command on an ext image and returns its output. debugfs exits with 0 even if the command fails. */
 export const debugfs = (image: string, request: string): Promise<string> =>
   run(image, ['-R', request, image], '')
 

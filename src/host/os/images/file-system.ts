@@ -9,7 +9,7 @@ import { SlotError } from '../slot-engine.ts'
 
 const BLOCK_BYTES = 4_096
 const MIB = 1024 * 1024
-/** The size factor that leaves space for file system metadata and manual changes. */
+/** An image is 6 % larger than its files, to leave space for file system metadata and later manual changes. */
 const OVERHEAD = 1.06
 const SPARE_BYTES = 16 * MIB
 const SPARE_INODES = 1_024

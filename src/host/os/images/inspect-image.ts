@@ -67,7 +67,8 @@ const PE_MACHINES: Readonly<Record<number, string>> = {
 /** Returns a kernel's architecture as a `process.arch` value, or null if the header is not recognised. */
 export function kernelArchitecture(head: Uint8Array): string | null {
   const bytes = unpacked(Buffer.from(head))
-  // Detect x86 by boot flag and magic, and 64-bit by xloadflags (Linux: Documentation/arch/x86/boot.rst, 2.12+).
+  // An x86 kernel has the magic numbers 0xAA55 and `HdrS` in its header. Since boot protocol 2.12, bit 0 of
+  // `xloadflags` marks it as 64-bit (Linux: Documentation/arch/x86/boot.rst).
   if (
     bytes.length > 0x238 &&
     bytes.readUInt16LE(0x1fe) === 0xaa55 &&

@@ -34,7 +34,7 @@ export interface LayerPlan {
   readonly remove: readonly string[]
   /** The directories whose content from lower layers must be deleted (opaque whiteouts). */
   readonly empty: readonly string[]
-  /** The symlinks from lower layers that occur in this layer's paths, mapped to their target directories. */
+  /** Maps each lower-layer symlink that this image layer writes through to its target, such as lib64 to usr/lib64. */
   readonly through: ReadonlyMap<string, string>
 }
 
@@ -202,7 +202,10 @@ function resolveDirectory(tree: string, link: string): string | null {
   return at
 }
 
-/** Builds a tar option that rewrites `link` to its target in member names and hard links, but not in symlinks. */
+/**
+ * Builds a `tar --transform` option that extracts entries under the symlink `link` into its target directory `home`.
+ * The option also rewrites the targets of hard links, but not those of symlinks.
+ */
 const transformOption = ([link, home]: readonly [string, string]): string => {
   const quoted = link.replaceAll(/[\\^$.*[\],]/g, '\\$&')
   const to = home === '' ? '' : `${home.replaceAll(/[\\&,]/g, '\\$&')}/`
@@ -222,7 +225,7 @@ async function untar(
     env: { LC_ALL: 'C' },
     signal,
   })
-  // tar only warns if AppArmor stops it from setting file capabilities, and the image would then lack them.
+  // Fail if AppArmor stopped tar from setting file capabilities. tar only warns, but the OS image would be broken.
   if (result.ok && likelyDenial('tar', result.stderr)?.module === 'AppArmor')
     throw new Error(explainDenial('tar', result.stderr).slice(0, 500))
   if (result.ok) return

@@ -66,7 +66,10 @@ export function platformArchitecture(arch: string = process.arch): string {
   return names[arch] ?? arch
 }
 
-/** Selects the manifest for an architecture. A manifest without a platform is accepted only if there is no other. */
+/**
+ * Selects the manifest for a CPU architecture from an OCI image index. A manifest that names no platform is accepted
+ * only if it is the index's only entry.
+ */
 export function chooseManifest(
   manifests: readonly OciDescriptor[],
   what: string,

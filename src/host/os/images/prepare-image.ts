@@ -68,7 +68,7 @@ export async function prepareImage(wanted: PrepareRequest, options: PrepareOptio
   }
 }
 
-/** Throws if `os.keys` requires a signature and it is missing or malformed. Runs before any download. */
+/** Throws if OS images must be signed (`os.keys`) and the signature is missing or malformed. Needs no download. */
 function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { keys }: PrepareOptions): void {
   if (keys.length === 0) return
   const refuse = (what: string, hint: string): SlotError =>

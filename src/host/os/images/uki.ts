@@ -7,8 +7,9 @@ import { open } from 'node:fs/promises'
 import { SlotError } from '../slot-engine.ts'
 import { decompressZstdFrames } from './zstd.ts'
 
-/** The sizes of a PE section header and of a cpio entry header (cpio(5), "New ASCII Format"). */
+/** The size of a section header in a PE (EFI) executable. */
 const SECTION_BYTES = 40
+/** The size of an entry header in a cpio archive (cpio(5), "New ASCII Format"). */
 const ENTRY_BYTES = 110
 const HEADERS_BYTES = 4_096
 const END = 'TRAILER!!!'
@@ -62,7 +63,7 @@ async function sectionOf(
     const section = head.subarray(first + i * SECTION_BYTES, first + (i + 1) * SECTION_BYTES)
     if (section.length < SECTION_BYTES) break
     if (section.toString('latin1', 0, 8).replace(/\0+$/, '') !== wanted) continue
-    // Use the smaller of the section's virtual and raw sizes, because the raw size includes padding.
+    // A PE section header has two sizes, VirtualSize and SizeOfRawData. Use the smaller one, to exclude padding.
     return {
       start: section.readUInt32LE(20),
       bytes: Math.min(section.readUInt32LE(8), section.readUInt32LE(16)),

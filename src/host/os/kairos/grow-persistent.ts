@@ -27,8 +27,8 @@ const SYSFS_SECTOR_BYTES = 512
  */
 const GAIN_MIN_BYTES = 128 * MIB
 /**
- * A partition of at least this size is assumed to have been sized deliberately. A smaller partition is assumed to need
- * growing, because Kubernetes would not fit on it.
+ * muster enlarges the data partition's GPT entry only below this size, where Kubernetes would not fit. The user may
+ * have chosen a larger size deliberately.
  */
 const CHOSEN_MIN_BYTES = 1_024 * MIB
 /** The timeout for the resize tools, long enough for terabytes on a slow disk. */
@@ -97,7 +97,10 @@ const tableSchema = z.object({
   }),
 })
 
-/** Returns the partition's GPT entry. Null if the entry is not the last, or its offset differs from the kernel's. */
+/**
+ * Reads a partition's offset and size from the GPT on disk. Returns null if growing it would be unsafe: it is not the
+ * last partition, or the GPT and the kernel disagree about where it starts.
+ */
 async function lastEntry({ disk, device, start, sectorBytes }: Partition): Promise<Extent | null> {
   // Some sfdisk versions print a warning before the JSON if the disk is larger than its partition table says.
   const text = (await run('sfdisk', ['--json', disk])).replace(/^[^{]*/, '')

@@ -58,7 +58,7 @@ const REBOOTERS: readonly Rebooter[] = [
   {
     unit: 'rebootmgr.service',
     does: 'reboots in its own maintenance window when any program requests a reboot',
-    // Mask the unit, because `rebootmgrctl set-strategy off` lasts only until a reboot (rebootmgr: rebootmgrctl.1).
+    // Disable rebootmgr by masking its unit, because `rebootmgrctl set-strategy off` lasts only until a reboot.
     off: mask('rebootmgr.service'),
     isHarmless: async (shell) => {
       const texts = await Promise.all(REBOOTMGR_FILES.map((path) => shell.read(path)))
@@ -80,11 +80,11 @@ const REBOOTERS: readonly Rebooter[] = [
     does: 'reboots at once, without a shutdown, after an update from hawkBit',
     off: `sed -i 's/^ *post_update_reboot *=.*/post_update_reboot = false/' ${HAWKBIT_FILE} && systemctl restart ${HAWKBIT}`,
     isHarmless: async (shell) =>
-      // The updater treats 1, yes and true as enabled (rauc-hawkbit-updater: config-file.c).
+      // rauc-hawkbit-updater reboots after an update if this setting is 1, yes or true (see its config-file.c).
       !/^\s*post_update_reboot\s*=\s*(1|yes|true)\s*$/im.test((await shell.read(HAWKBIT_FILE)) ?? ''),
   },
   {
-    // This service checks for updates a few minutes after each boot (update_engine: update_check_scheduler.cc).
+    // Flatcar's updater looks for updates a few minutes after each boot (update_engine: update_check_scheduler.cc).
     unit: 'update-engine.service',
     does: 'writes Flatcar’s updates over this machine’s fallback partition, and the next reboot boots them',
     off: `sed -i '/^SERVER=/d' ${FLATCAR_FILE}; echo SERVER=disabled >>${FLATCAR_FILE}`,
@@ -122,7 +122,7 @@ const REBOOTERS: readonly Rebooter[] = [
     // kairos-agent starts this unit if the cloud-config has `phonehome:` (kairos-agent: internal/phonehome).
     unit: PHONE_HOME,
     does: 'upgrades and reboots whenever its server requests it, possibly on all machines at once',
-    // Delete the unit file first. kairos-agent writes it to /etc at each boot, where it prevents masking.
+    // `systemctl mask` fails if the unit file is in /etc, where kairos-agent writes it at each boot. Delete it first.
     off: `rm -f /etc/systemd/system/${PHONE_HOME}; ${mask(PHONE_HOME)}`,
     isHarmless: async (shell) => {
       const asked = ['config', 'get', 'phonehome.allowed_commands']
@@ -138,7 +138,7 @@ const REBOOTERS: readonly Rebooter[] = [
     does: 'refreshes the kernel and the base of Ubuntu Core, then reboots',
     off: 'snap refresh --hold',
     isHarmless: async (shell) =>
-      // snapd reboots only on Ubuntu Core. On other systems, snaps are not part of the boot.
+      // snapd reboots the machine only on Ubuntu Core, which is recognised by these kernel parameters.
       !/\bsnapd_recovery_mode=|\bsnap_core=/.test((await shell.read('/proc/cmdline')) ?? '') ||
       (await prints(shell, /\bforever\b/, 'snap', 'get', 'system', 'refresh.hold')),
   },
@@ -147,7 +147,7 @@ const REBOOTERS: readonly Rebooter[] = [
 const NO_OUTPUT = { exitCode: 1, stdout: '' }
 
 async function prints(shell: Shell, what: RegExp, program: string, ...args: string[]): Promise<boolean> {
-  // The unit may exist although the program is not installed. Treat that as empty output.
+  // Treat a program that cannot be run as printing nothing. Its systemd unit can exist even if it is not installed.
   const { stdout } = await shell.run(program, args).catch(() => NO_OUTPUT)
   return what.test(stdout)
 }

@@ -173,7 +173,10 @@ export class RolloutStepActions {
     await this.#becomeReady(attempt, status, null)
   }
 
-  /** Stages the image during the rollout step. Returns false if the image is already running or is rejected. */
+  /**
+   * Installs the new OS image during this machine's rollout step. Returns false if no reboot should follow, because the
+   * machine already runs that image or the image was rejected.
+   */
   async #stageInStep(attempt: number, target: OsRelease, { fetch }: StepContext): Promise<boolean> {
     const { engine, stagedImageError } = this.#options
     const { trial, bootId } = await engine.status()
@@ -275,8 +278,7 @@ export class RolloutStepActions {
       log('info', 'slots.disarmed', { attempt })
     } else if (state.kind === 'staging' || state.kind === 'ready')
       await this.#record.move(state, withdrawn(state))
-    // It is too late to cancel if muster has already requested the reboot (state `down`). In that case, record this
-    // machine's part of the rollout as finished (state `up`).
+    // A reboot that was already requested (state `down`) cannot be cancelled, so mark the rollout step as finished.
     else if (state.kind === 'down') await this.#record.move(state, { ...state, kind: 'up' })
   }
 
@@ -300,8 +302,8 @@ export class RolloutStepActions {
   }
 
   /**
-   * Marks the trial boot as failed, and selects the previous image for the next boot. Returns false if the machine is
-   * not in the trial boot of this upgrade attempt.
+   * Rejects the newly booted OS image, and selects the previous image for the next boot. Returns false if the machine
+   * is not running the unconfirmed image of this upgrade attempt.
    */
   async #failTrial(attempt: number, reason: string, { bootId }: SlotStatus): Promise<boolean> {
     const { engine, log } = this.#options

@@ -23,14 +23,14 @@ export class DiskReserve {
     this.#bytes = bytes
   }
 
-  /** Reserves disk space when a trial boot is scheduled, and frees it when the trial is over. Never throws. */
+  /** Reserves disk space before a new OS image boots, and frees it after confirmation or rollback. Never throws. */
   async follow({ trial }: Pick<SlotStatus, 'trial'>, isLeaving: boolean): Promise<void> {
     const isWanted = trial !== null || isLeaving
     if (isWanted === this.#isKept) return
     this.#isKept = isWanted
     if (!isWanted) await this.#free()
-    // Create the file that reserves disk space only before the reboot into the new image. Once that image is running,
-    // creating the file could use up the last free space.
+    // Reserve disk space only before the reboot into the new OS image. Afterwards, a faulty image may already be
+    // filling the disk, and the reservation could take the last free space.
     else if (trial?.isBooted === false) await this.#take().catch(() => this.#free())
   }
 

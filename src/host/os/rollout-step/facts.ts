@@ -34,7 +34,10 @@ export function drainedFor(
   return state.undoes !== null || armReboots || trial?.attempt === state.attempt ? state.attempt : null
 }
 
-/** Returns the attempt number of the scheduled trial boot, provided that it can be cancelled without a reboot. */
+/**
+ * Returns the attempt number of the OS upgrade that is selected for the next boot. Returns null if there is none, or if
+ * undoing the selection would need a reboot.
+ */
 export function armedIn(
   state: RolloutStepState,
   { trial, booted, next }: SlotStatus,
@@ -42,8 +45,8 @@ export function armedIn(
 ): number | null {
   if (rollbackReboots) return null
   if (trial !== null) return trial.isBooted ? null : trial.attempt
-  // If staging was interrupted, no trial boot is recorded, but the update tool may already have selected the new slot
-  // for the next boot. Treat that selection as a scheduled trial boot too.
+  // An interrupted installation may have selected the new slot for the next boot before muster could record that.
+  // Detect this case by comparing the next slot with the running slot.
   return state.kind === 'staging' && next.slot !== null && next.slot !== booted.slot ? state.attempt : null
 }
 

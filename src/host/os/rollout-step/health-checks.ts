@@ -7,7 +7,7 @@ import { anonymousFile, readTail } from '../../base/files/anonymous-file.ts'
 import type { HealthSettings } from '../slot-settings.ts'
 
 export interface HealthChecks {
-  /** Returns the failure from the latest run, or null if all checks passed. Starts a new run if one is due. */
+  /** Returns why the user's health checks last failed, or null if they all passed. Reruns them when they are due. */
   failure(): string | null
   stop(): Promise<void>
 }
@@ -113,6 +113,6 @@ function killGroup({ pid }: ChildProcess): void {
   try {
     process.kill(-pid, 'SIGKILL')
   } catch {
-    // The process group has already exited.
+    // Ignore the error, which means that the health check's processes have already exited.
   }
 }

@@ -21,7 +21,7 @@ const rolloutSchema = z.strictObject({
   isEmpty: z.boolean(),
   rebooted: inBootSchema.nullable().catch(null),
   givenUp: inBootSchema.nullable().default(null),
-  /** The last upgrade attempt that failed before the machine rebooted into the new image. */
+  /** The number and error of the last OS upgrade attempt that failed before the reboot into the new image. */
   refused: z.strictObject({ attempt: attemptSchema, reason: z.string() }).nullable().default(null),
   /** The upgrade attempt that was cancelled, recorded so that running the old image is not mistaken for a failure. */
   takenBack: attemptSchema.nullable().default(null),
@@ -140,8 +140,8 @@ function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
     return { kind: 'trial', attempt, digest: tried.digest, isOrdered, isCounted: false }
   if (emptied?.attempt === attempt) {
     const { bootId, isBack } = emptied
-    // For a rollback (`isBack`), `takenBack` is the number of the upgrade attempt that is being undone. Use 0 if it is
-    // missing, because older muster releases may not save it until the reboot.
+    // If this step is a rollback (`isBack`), `undoes` is the number of the upgrade that it reverts. It defaults to 0,
+    // because older muster releases may not save that number until the reboot.
     return { kind: isOrdered ? 'down' : 'ready', attempt, bootId, undoes: isBack ? (takenBack ?? 0) : null }
   }
   if (isOrdered) return { kind: 'up', attempt, bootId: rebooted.bootId, undoes: takenBack }

@@ -84,7 +84,7 @@ type Reached = Extract<RolloutStepState, { readonly kind: keyof Before }>
 
 export interface RolloutStepMemory {
   readonly state: RolloutStepState
-  /** The most recently staged image and the number of its rollout. */
+  /** The digest of the OS image that was last written to a slot, and the number of the rollout that requested it. */
   readonly image: { readonly number: number; readonly digest: string } | null
   /** Whether muster has drained this machine and has not uncordoned it yet. */
   readonly isEmpty: boolean
@@ -135,7 +135,7 @@ export class RolloutStepRecord {
     await this.#save({ ...this.#known, ...changes })
   }
 
-  /** Performs a state transition. `from` must be the current state, and only valid transitions compile. */
+  /** Moves the rollout step from its current state `from` to the state `to`. Invalid transitions are type errors. */
   async move<To extends Reached>(
     from: Extract<RolloutStepState, { readonly kind: Before[To['kind']] }>,
     to: To,
@@ -187,8 +187,7 @@ function onTrial(state: RolloutStepState, { attempt, digest, triesLeft }: Trial)
 
 /** Returns whether a fallback to the old OS image is a new failure, and not left over from an earlier rollout step. */
 function isNewFallback(state: RolloutStepState, { attempt }: Fallback, bootId: string | null): boolean {
-  // If the machine has not rebooted since the current upgrade began, an earlier upgrade must have caused the fallback
-  // to the old OS image.
+  // The current upgrade has not rebooted the machine yet, so the failed boot must belong to an earlier upgrade.
   if ('bootId' in state && state.bootId === bootId) return false
   if (state.kind === 'idle' || attempt > state.attempt) return true
   const isOver = state.kind === 'again' || state.kind === 'withdrawn' || state.kind === 'refused'
@@ -212,8 +211,8 @@ const reasonOf = ({ reason, evidence }: Fallback): string =>
   `${reason.replace('-', ' ')}${evidence === '' ? '' : `: ${evidence}`}`
 
 /**
- * Returns the state to save when this machine's OS upgrade or rollback is cancelled. For a rollback, the state gets the
- * attempt number of the original upgrade, so that a later boot of the old image does not count as its failure.
+ * Builds the state of a cancelled rollout step. For a cancelled rollback, it records the number of the upgrade that was
+ * being undone, so that a later boot of the old OS image is not reported as a failure of that upgrade.
  */
 export const withdrawn = (
   state: Exclude<RolloutStepState, { readonly kind: 'idle' }>,
@@ -222,7 +221,10 @@ export const withdrawn = (
   attempt: ('undoes' in state ? state.undoes : null) ?? state.attempt,
 })
 
-/** Returns the next state of the rollout step when no trial boot is running and none has just failed. */
+/**
+ * Advances the rollout step's state after a possible reboot, which is detected by a changed boot ID. The caller handles
+ * the cases in which a new OS image is still unconfirmed or has just failed.
+ */
 function afterBoot(state: RolloutStepState, bootId: string | null): RolloutStepState {
   switch (state.kind) {
     case 'staging':

@@ -59,8 +59,8 @@ fi
 `
 
 /**
- * A shell script that assembles the new root in a temporary mount namespace and runs the check in it. It copies
- * muster's files from /etc, because OSTree and others preserve local changes there. The Kairos layout does not.
+ * A shell script that mounts the new OS image under a temporary overlay, and test-runs muster in a chroot there. It
+ * copies muster's files from the host's /etc, because most systems keep /etc across upgrades. Kairos does not.
  */
 const CHROOT_SCRIPT = `
 set -e
@@ -188,7 +188,10 @@ const checkSchema = z.object({
     .default([]),
 })
 
-/** Finds fatal errors in the output of `muster config check --json`. The matched text is the same in all releases. */
+/**
+ * Finds the errors in the output of `muster config check --json` that disqualify a new OS image. They are recognised by
+ * their message text, which is the same in all muster releases.
+ */
 function errorsOf(text: string): readonly (readonly [Finding, string])[] {
   // If `muster config check` printed no JSON, assume that the configuration is valid. An invalid configuration is still
   // detected later, when muster starts in the new OS image.

@@ -4,7 +4,7 @@ import type { StatusNode } from '../../../core/status/status.ts'
 import { platformArchitecture } from '../images/oci.ts'
 
 /**
- * Returns a refusal if the command is an OS upgrade that has no image for this machine's architecture, or else null.
+ * Rejects an OS upgrade command that has no image for this machine's CPU architecture. Returns null otherwise.
  * @param self returns this machine's status. The check is skipped if the machine has no OS slots.
  */
 export function architectureMismatch(

@@ -81,7 +81,7 @@ async function fileOf(target: OsRelease, { ensure, signal, arch, progress }: Fet
   const { digest, size, source } = imageFor(target, arch)
   if (size !== null && size > ARTEFACT_BYTES_MAX) throw tooLarge(target.version ?? 'the image', size)
   return await ensure(
-    // An image built from a container has no URL, and is downloaded from the peers that have the built image.
+    // An OS image that a member converted from a container image has no URL, so it is downloaded from peers.
     { sha256: digest, size, url: isUrl(source) ? source : null, name: target.version ?? 'image' },
     { signal, ...(progress === undefined ? {} : { progress }) },
   )

@@ -22,7 +22,7 @@ import { checkNativeReference, nameOfNativeReference, nativeReference } from './
 import type { UploadRequest } from './upload-requests.ts'
 
 export interface OfferRequest {
-  /** A source that image-source.ts or native-reference.ts can parse, or `bundle:NAME`, or `upload:SHA256`. */
+  /** Where the OS image comes from, such as a URL, `oci:REFERENCE`, `ref:VERSION`, `bundle:NAME` or `upload:SHA256`. */
   readonly source: string
   /** The OCI names of the requested architectures. If empty, an image is built for this machine's architecture. */
   readonly architectures: readonly string[]
@@ -118,7 +118,7 @@ interface OfferedFile {
   readonly arch: string | null
 }
 
-/** A file in this machine's content store, which other machines can already download. */
+/** An OS image file that is stored on this machine and that other cluster members can already download from it. */
 interface SharedFile extends OfferedFile {
   readonly path: string
   readonly isContainer: boolean
@@ -186,8 +186,8 @@ async function offerNative(
   }
   const pinned = (await pin?.(ref)) ?? ref
   const { digest, version } = nameOfNativeReference(kind, pinned, new Date())
-  // Every machine must install the same OSTree commit. With plain ostree, the commit is part of the reference
-  // (`BRANCH@COMMIT`). With rpm-ostree, the reference stays unchanged and the commit is passed as `digest`.
+  // Every machine must install the same OSTree commit. Plain ostree gets the commit as part of the reference
+  // (`BRANCH@COMMIT`), whereas rpm-ostree gets it separately, in `digest`.
   const spec = kind === 'ostree' ? pinned : ref
   return { version, images: [{ digest, arch: null, size: null, source: `ref:${spec}`, signature: null }] }
 }
@@ -228,7 +228,7 @@ async function offerReference(
   return { version: found.version, images }
 }
 
-/** Verifies the signature before the rollout starts, because every machine would reject a bad signature later. */
+/** Verifies an OS image's signature up front, so that no rollout starts with an image that every machine rejects. */
 function checkSigned(
   name: string,
   chosen: readonly { readonly architecture: string; readonly digest: string }[],
@@ -252,8 +252,8 @@ function checkSigned(
 }
 
 /**
- * Builds the image and returns an error that asks the user to sign it. The image is kept, because builds are not
- * reproducible and a signature would not match a second build.
+ * Handles an upgrade that lacks a required signature: builds the OS image, and returns an error that asks the user to
+ * sign that file. The file is kept, because a second build would differ and would not match the signature.
  */
 async function unsigned({ source, architectures }: OfferRequest, options: OfferOptions): Promise<SlotError> {
   const { registries, env, signal, arch, backoffMs } = options
@@ -286,7 +286,7 @@ async function offerPrepared(
 ): Promise<ImageOffer> {
   const { content, keys, registries, env, signal, arch, backoffMs } = options
   const directory = join(options.directory, 'offered')
-  // Resolve the tag once, so that all architectures get the same release.
+  // Resolve the container tag to a digest once, so that the images for all CPU architectures have the same release.
   const root = reference === null ? null : (await resolveContainer(reference, options)).digest
   const pinned = reference === null || root === null ? null : sourceOf(reference, root)
   const prepare: Omit<PrepareOptions, 'arch'> = {
@@ -311,7 +311,7 @@ async function offerPrepared(
     const { sha256, size } = await content.adoptLocal(made.path)
     if (reference !== null || made.path.startsWith(`${directory}/`)) await rm(made.path, { force: true })
     version ??= made.version
-    // If the user named architectures, restrict each image to machines of its own architecture.
+    // Label the image with its CPU architecture only if the user listed architectures. Null matches every machine.
     const arch = architectures.length === 0 ? null : architecture
     images.push({ digest: sha256, arch, size, source: pinned, signature })
   }

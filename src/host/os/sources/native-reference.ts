@@ -2,13 +2,16 @@
 import { SlotError, type StageTarget } from '../slot-engine.ts'
 import type { SlotKind } from '../slot-settings.ts'
 
-/** The maximum length of a reference. The reference and a timestamp must fit in the rollout's `digest` field. */
+/** The maximum length of a `ref:…` upgrade source. It must fit in a rollout's `digest` field with a timestamp added. */
 const LENGTH_MAX = 200
-/** The maximum length of an OS version. It leaves room to append a date within the rollout's `version` field. */
+/** OS version strings are truncated to this length, so that they fit in a rollout's `version` with a date added. */
 const VERSION_MAX = 110
 
 interface NativeForm {
-  /** The valid syntax of a reference. It must exclude a leading hyphen, which the tool would parse as an option. */
+  /**
+   * Matches the version or branch names that the OS update tool accepts. It must reject a leading hyphen, which the
+   * tool would parse as an option.
+   */
   readonly form: RegExp
   readonly example: string
   /** Matches mutable references, such as branches, whose target can change over time. */
@@ -54,8 +57,8 @@ export function checkNativeReference(kind: SlotKind, ref: string): string {
 }
 
 /**
- * Returns the identifier by which machines tell whether they already run an OS release. It is the reference itself for
- * a fixed version, the commit for a pinned branch, and the reference plus a timestamp for other mutable references.
+ * Derives the ID (`digest`) and display version of the OS release in a `ref:…` source. Machines compare the ID to tell
+ * whether they already run the release. An unpinned branch gets a timestamp in its ID, so it always counts as new.
  */
 export function nameOfNativeReference(
   kind: SlotKind,

@@ -21,7 +21,7 @@ export type UploadRequest = z.infer<typeof uploadRequestSchema>
 export const uploadPieceSchema = z.object({
   sha256: sha256Schema,
   offset: z.coerce.number<number>().int().min(0).max(ARTEFACT_BYTES_MAX),
-  /** If set, the body contains only the blocks that the daemon reported as missing. */
+  /** Set for a delta upload, in which the request body has only the blocks that the daemon does not already have. */
   only: z.literal('lacking').optional(),
 })
 export type UploadPiece = z.infer<typeof uploadPieceSchema>
@@ -36,8 +36,8 @@ export const uploadAnswerSchema = outcomeOf(z.object({ bytes: z.number().int().m
 export const comparedSchema = z.object({
   bytes: z.number().int().min(0),
   /**
-   * A base64 bitmap of the blocks that the client must upload. It is null if the daemon has no installed OS images from
-   * which to reuse blocks.
+   * A base64 bitmap of the blocks that the client must upload, because the daemon did not find them in its installed OS
+   * images. Null if the daemon has no images to search.
    */
   lacks: z.string().nullable(),
 })

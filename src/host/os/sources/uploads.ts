@@ -42,7 +42,7 @@ type Upload = z.infer<typeof uploadSchema>
 export interface UploadsOptions {
   readonly directory: string
   readonly content: Pick<Content, 'find' | 'adoptPart' | 'ensure'>
-  /** Receives the checksums of the uploads that the shared content store must retain. */
+  /** Protects the uploaded files with these checksums from garbage collection. */
   keep(sha256s: readonly string[]): void
   /** Returns the paths of installed images, whose blocks the client does not need to upload. */
   readonly similar?: () => readonly string[]
@@ -110,8 +110,8 @@ export class Uploads {
       const piece = await unpacked(packed)
       if (only === 'lacking') {
         const compared = this.#compared.get(sha256)
-        // After a restart, the daemon no longer knows which blocks of this chunk it requested. Report no progress, so
-        // that the client sends the chunk's block IDs again.
+        // The client sent only the blocks that the daemon had asked for, but the daemon has lost that list, as after a
+        // restart. Return the unchanged upload size, which makes the client start this chunk again.
         if (compared?.offset !== offset) return part.bytes
         if (!compared.piece.fill(piece) || !compared.piece.isWhole)
           throw refused('the uploaded blocks are not the blocks that the machine requested')
@@ -145,7 +145,7 @@ export class Uploads {
     })
   }
 
-  /** Returns the complete uploaded file, downloading it first if it was uploaded to another member. */
+  /** Returns the path and size of a finished upload. If another member received the file, downloads it from there. */
   async whole(
     sha256: string,
     signal: AbortSignal,

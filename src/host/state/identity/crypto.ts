@@ -51,7 +51,7 @@ const SIGNATURE_LENGTH = 64
 const KEY_LENGTH = 32
 const NONCE_LENGTH = 12
 const TAG_LENGTH = 16
-/** The size of the public key cache, which is enough for all nodes of one network. */
+/** How many parsed node public keys are cached for signature verification. */
 const KEYS_MAX = 2_048
 
 function publicKeyCache(): (id: NodeId) => KeyObject | null {

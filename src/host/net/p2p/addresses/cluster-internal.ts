@@ -16,7 +16,7 @@ import {
 
 export type IsClusterInternal = (ip: string) => boolean
 
-/** Returns the pod and Service CIDRs, which each Kubernetes distribution configures differently. */
+/** Reads the pod and Service CIDRs from the cluster settings. k3s and k0s use different settings for them. */
 type CidrsOf = (settings: ClusterSettings) => Readonly<Record<string, readonly string[]>>
 
 export function clusterInternalBy(

@@ -6,7 +6,7 @@ import { formatAddress, portOf } from './addresses.ts'
 
 export function listenError(error: unknown, listen: readonly Multiaddr[]): NetworkError {
   const text = errorText(error)
-  // libp2p's message has one line for each address that failed.
+  // Find the addresses that could not be bound. libp2p's error message lists each of them on its own line.
   const failed = listen.filter((address) => text.includes(`  ${address.toString()}: `))
   const addresses = (failed.length > 0 ? failed : listen).map(formatAddress).join(', ')
   if (text.includes('EADDRINUSE')) {

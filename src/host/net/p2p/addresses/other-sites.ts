@@ -11,8 +11,8 @@ export const isPrivateIp = (ip: string): boolean =>
   ipaddr.isValid(ip) && LOCAL.has(ipaddr.process(ip).range())
 
 /**
- * For this long after startup, a server that has not connected yet is assumed to be at this site and still booting, as
- * after a power cut. After that, it is ignored when deciding whether all servers are remote.
+ * How long to wait after startup for servers to connect, because they may still be booting after a power cut. Until
+ * then, muster assumes that a server that has never connected is on this machine's LAN.
  */
 const RETURN_MS = 10 * 60_000
 
@@ -22,8 +22,8 @@ export class ServersElsewhere {
 
   /**
    * Whether all other servers are at other sites, and so cannot reach this machine's LAN address. For the first ten
-   * minutes, a server that has not connected yet counts as local. A wrong "local" can be corrected, because k3s can
-   * drop a node's LAN address later. A wrong "remote" cannot, because k3s cannot add the address later.
+   * minutes, a server that has not connected yet is assumed to be on this LAN. That is the safer guess, because k3s can
+   * remove a Node's LAN address later, but cannot add it.
    */
   allServersRemote(
     network: NetworkRoutes,
@@ -45,7 +45,7 @@ export class ServersElsewhere {
 type NetworkRoutes = Pick<Network, 'routeTo' | 'dialledAt'>
 
 function isElsewhere({ routeTo, dialledAt }: NetworkRoutes, peer: NodeId): boolean {
-  // A relayed connection implies different sites, because machines on one LAN could connect directly.
+  // A peer without a direct connection counts as being at another site, because LAN peers can connect directly.
   if (routeTo(peer)?.via !== null) return true
   const dialled = dialledAt(peer)
   const ip = dialled && ipOf(dialled)

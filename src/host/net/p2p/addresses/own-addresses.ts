@@ -32,7 +32,7 @@ export function linkLocalAddresses(
   own: readonly Multiaddr[],
   interfaces: Interfaces = networkInterfaces(),
 ): Multiaddr[] {
-  // All listen addresses share the port and peer ID, so copy them from any one: `/ip4/127.0.0.1/tcp/7946/p2p/12D3…`.
+  // Take the port and peer ID from any of this node's IPv4 multiaddrs, such as `/ip4/127.0.0.1/tcp/7946/p2p/12D3…`.
   const [, family, , ...rest] =
     own
       .map(String)

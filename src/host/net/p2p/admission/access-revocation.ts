@@ -36,7 +36,7 @@ export function startAccessRevocation(
     if (isRejected) formerToken.recordRejectedBy(remoteIp(detail), performance.now())
     else formerToken.met(remoteIp(detail))
   })
-  /** Returns the IPs of established connections, omitting those so new that the peer may still reject them. */
+  /** Returns the IPs of connected peers. Omits very new connections, where the peer may still reject our token. */
   const connectedIps = (): Set<string> => {
     const lasting = swarm
       .getConnections()

@@ -18,7 +18,7 @@ interface TimesSeen {
 export class FormerTokenDetector {
   /** The machines that this machine rejected for using an old token, by IP address. */
   readonly #rejected = new Map<string, TimesSeen>()
-  /** The machines that know this machine's token but rejected its connection, by IP address. */
+  /** The peers that rejected this machine because its network token is outdated, by IP address. */
   readonly #rejectedBy = new Map<string, TimesSeen>()
 
   recordRejected(ip: string, now: number): void {

@@ -17,7 +17,7 @@ export function watchHandshakes(
   ports: Pick<NetworkCallbacks, 'log' | 'count'>,
   onLost: (connection: { readonly timeline: object }, ip: string, error: unknown) => void,
 ): Strangers {
-  // These sets are keyed by the `timeline` object, which a raw connection and libp2p's wrapper share.
+  // Identify connections by their `timeline` property, which stays the same object when libp2p wraps a connection.
   const admitted = new WeakSet<object>()
   const denied = new WeakSet<object>()
   const throttle = new LogThrottle()

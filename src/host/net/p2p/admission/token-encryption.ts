@@ -138,8 +138,8 @@ class PrivateStream extends AbstractMessageStream {
   }
 
   override sendData(data: Exclude<Bytes, Uint8Array>): SendResult {
-    // On a connection that we dialled, we send first, so create the cipher now from the first pre-shared key. On an
-    // accepted connection, the cipher already exists and uses the key that the peer chose.
+    // For an outbound connection, create the cipher from the first pre-shared key on the first write. For an inbound
+    // connection, the cipher was already created from the key that the peer used.
     this.#outbound ??= new XSalsa20(this.#keys[0], this.#nonces.own)
     const canSendMore = this.#inner.send(this.#outbound.update(data))
     return { sentBytes: data.byteLength, canSendMore }

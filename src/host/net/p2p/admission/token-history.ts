@@ -70,7 +70,7 @@ export class TokenHistory {
     const { token } = this.#rotated
     if (token === null) return this.#network?.markTokenOutdated()
     const { psk, mdnsTag } = keyOf(token)
-    // Ignore write errors, because disk problems are already reported when the node's state is saved.
+    // Ignore a failure to save the network keys. A disk problem is reported when the node's state file is saved.
     void saveFormerKeys(this.#directory, [...this.#former, { psk, mdnsTag }]).catch(() => undefined)
     await this.#network?.renew(psk, mdnsTag)
   }

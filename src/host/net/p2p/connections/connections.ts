@@ -39,7 +39,7 @@ export interface Connections {
 interface ConnectionWatcher {
   opened?(peer: string, connection: Connection): void
   closed?(peer: string): void
-  /** Called when the peer reconnects by a worse route, such as a relay, a sign that the old connection is dead. */
+  /** Called when a connected peer reconnects by a worse route, such as a relay. Its old connection may be dead. */
   suspected?(peer: string): void
 }
 

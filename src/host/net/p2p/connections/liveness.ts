@@ -23,8 +23,8 @@ export const IDLE_DEAD_MS = 150_000
 
 const LATE_MS = 50
 /**
- * When this process has been stalled, for example by CPU overload, peers get extra time to reply: the length of the
- * stall plus a margin. This caps the margin, so that an overloaded machine still detects a dead peer within 20 s.
+ * After this process stalls, for example under CPU overload, peer timeouts are extended by the length of the stall plus
+ * at most this margin. The cap lets an overloaded machine still detect a dead peer within 20 s.
  */
 const EXCUSED_MAX_MS = 750
 

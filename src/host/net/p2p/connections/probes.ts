@@ -27,7 +27,7 @@ export class ConnectionProbes {
     this.#ping = ping
   }
 
-  /** Probes the connection to a peer and, if it is relayed, also the connection to the relay. */
+  /** Pings a peer to check that its connection is alive. If the connection is relayed, also pings the relay. */
   probe(peer: string, now: number, timeoutMs = DEAD_MS): void {
     const connection = this.#connections.to(peer)
     const relay = relayOf(connection?.remoteAddr)

@@ -20,7 +20,7 @@ interface StoredAddress {
 }
 
 export interface StoredPeer {
-  /** The peer ID. For a configured address without one, it is null until the first connection. */
+  /** The libp2p peer ID. Null if the user configured only an address and no connection to it has succeeded yet. */
   peer: string | null
   /** The address as configured, or null for a discovered peer. Configured addresses are retried forever. */
   readonly written: string | null

@@ -35,17 +35,15 @@ const PAUSE_MAX_MS = 10_000
 const RELAYED_PAUSE_MAX_MS = 60_000
 /** The redial delay as a fraction of the time for which the peer has been unreachable. */
 const BACKOFF_RATIO = 1 / 8
-/**
- * With many unreachable peers, the maximum delay between dials to each peer is this value times their number. The total
- * rate then settles at two dials per second.
- */
+/** The maximum redial backoff grows by this much per unreachable peer, which limits the total to two dials a second. */
 const PAUSE_PER_TARGET_MS = 500
 /** The machine with the larger ID delays its dial, so that two machines do not dial each other simultaneously. */
 const LARGER_ID_WAITS_MS = 400
 const DIALS_AT_ONCE = 16
 const DIALS_BESIDE_RELAYED = 8
 /**
- * The retry delay for a configured address that leads to this machine. It is retried because its DNS record may change.
+ * How long to wait before redialling a configured peer address that turned out to be this machine's own. The address
+ * may be a DNS name that later points to another machine.
  */
 const SELF_PAUSE_MS = 10 * 60_000
 
@@ -131,8 +129,8 @@ export function startRedial(
       return
     }
     ports.count('network.dial.failed', { kind: failure.kind })
-    // Reverse the order of the peer's addresses for the next dial, because this dial may have timed out before it tried
-    // the last ones. Addresses are sorted by oldest failure, so later addresses get earlier failure times.
+    // The dial may have timed out before it reached the peer's last addresses. Give those addresses slightly older
+    // failure times, so that the next dial tries them first.
     dialOrder(target).forEach((address, i) => {
       const entry = target.addresses.get(address.toString())
       if (entry !== undefined) entry.failedAt = now - i
@@ -165,8 +163,8 @@ export function startRedial(
     const isDue = ({ dialling, nextAt, addresses }: StoredPeer): boolean =>
       !dialling && nextAt <= now && addresses.size > 0
     const due = targets.all().filter(isDue)
-    // A configured peer address may have turned out to be this machine itself. Forget that result when the address is
-    // due for a retry, because its DNS name may now point to another machine.
+    // Also redial configured peer addresses that led to this machine itself last time, because a DNS name may now point
+    // to another machine.
     for (const target of due) if (target.peer === self) target.peer = null
     const absent = due.filter((target) => !isReached(target))
     const chosen = choosePeers(absent, {
@@ -242,8 +240,8 @@ export function startRedial(
     want: (peer) => {
       const now = performance.now()
       for (const target of targets.want(peer, now + WANTED_MS)) {
-        // Dial the requested peer at once, unless its last dial failed. Otherwise repeated requests would bypass the
-        // backoff for an unreachable peer.
+        // Dial the peer at once, unless its last dial failed. An unreachable peer keeps its backoff, however often
+        // callers ask for a connection.
         if (target.failure === null) sooner(target, now)
       }
       round()
@@ -267,9 +265,9 @@ export function startRedial(
 }
 
 interface DialBudget<T> {
-  /** How many more connections may be opened proactively. */
+  /** How many more peers this node may dial before it reaches its target number of connections. */
   readonly room: number
-  /** How many more dials may start now that try to replace a relayed connection with a direct one. */
+  /** How many more direct dials may be started now to peers that are connected only through a relay. */
   readonly relayedRoom: number
   readonly isRelayed: (target: T) => boolean
   readonly now: number

@@ -18,7 +18,7 @@ const SUSPECTS_MAX = 16
 const FAILURES_MAX = 3
 
 export interface CloneDetector {
-  /** Starts probing addresses that were announced with this machine's peer ID. */
+  /** Dials addresses announced under this machine's peer ID, to check whether another machine has a copy of its key. */
   seek(addresses: readonly string[]): void
   stop(): void
 }

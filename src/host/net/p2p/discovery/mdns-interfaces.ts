@@ -70,7 +70,7 @@ export function sendFromEach(
     // Open a temporary socket to send from this address. Enable multicast loopback only for the first address, so that
     // this machine receives its own query once, and not once per interface.
     const socket = multicastDNS({ interface: address, loopback: address === addresses[0] })
-    // Ignore send errors, because the address may just have been removed.
+    // Ignore mDNS send errors, because the source IP address may just have been removed from its interface.
     socket.on('error', () => undefined)
     send(socket, () => socket.destroy())
   }

@@ -12,7 +12,7 @@ import { CONNECTIONS_KEPT } from '../connections/connection-limit.ts'
 import { type MulticastInterfaces, multicastInterfaces, sendFromEach } from './mdns-interfaces.ts'
 import { mdnsGroupOn, openIpv6Mdns } from './mdns-ipv6.ts'
 
-/** The longest possible timer interval, which in effect disables libp2p's own periodic queries. */
+/** The longest interval that a timer supports. It disables libp2p's periodic mDNS queries, as muster sends its own. */
 const NEVER_MS = 2 ** 31 - 1
 /** The first mDNS query is repeated quickly, because machines that start together may not be listening yet. */
 const FIRST_PAUSE_MS = 250
@@ -39,7 +39,7 @@ const ANSWERS_WANTED = 6
 
 export interface MdnsDiscovery {
   begin(listener: MdnsListener): Promise<void>
-  /** Reopens the sockets and queries again after this machine's addresses have changed. */
+  /** Reopens the mDNS sockets and sends a new query. Call it after this machine's IP addresses have changed. */
   renew(): Promise<void>
   /** Switches to the mDNS service name that is derived from the new network token after a rotation. */
   retag(tag: string): Promise<void>
@@ -215,7 +215,7 @@ class MdnsQuerier implements MdnsDiscovery {
     return service
   }
 
-  /** Queries now and again shortly afterwards, as the first query may be lost or sent before a route exists. */
+  /** Sends an mDNS query and schedules a quick repeat, because the first may be lost or sent before a route exists. */
   async #startQuerying(): Promise<void> {
     clearTimeout(this.#timer)
     this.#pause = FIRST_PAUSE_MS

@@ -33,7 +33,7 @@ export class RoundTrips<Target extends object> {
     return known.told
   }
 
-  /** Pings now and returns the minimum of the recent samples, or Infinity if there are none. */
+  /** Pings the target, and returns its shortest recent round-trip time in ms, or Infinity if it has never replied. */
   async pingNow(target: Target): Promise<number> {
     const known = this.#knownOf(target, performance.now())
     await Promise.race([this.#measured(target, known), sleep(ANSWER_MS, undefined, { ref: false })])
@@ -69,8 +69,8 @@ function addSample(known: Samples, begunAt: number, now: number): void {
   known.samples.push(sample)
   if (known.samples.length > SAMPLES_MAX) known.samples.shift()
   const shortest = Math.min(...known.samples)
-  // Update the reported round-trip time (`told`) only after a significant change. Otherwise jitter would keep changing
-  // the status output and the timeouts that are derived from this value.
+  // Ignore small changes in the round-trip time. Otherwise jitter would keep changing the reported value (`told`), and
+  // with it the status output and the timeouts for this peer.
   if (known.told === null || differs(shortest, known.told)) known.told = shortest
   const isSettled = known.samples.length === SAMPLES_MAX && !differs(sample, known.told)
   known.nextAt = now + (isSettled ? STABLE_MS : SOON_MS)

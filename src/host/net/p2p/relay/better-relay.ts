@@ -1,14 +1,13 @@
 /** Decides when to switch to another relay. Switching interrupts traffic, so the new relay must be clearly better. */
 
-/** The route through a new relay must be faster by both this ratio and this absolute margin, to prevent flapping. */
+/** To prevent flapping, muster switches relays only if the round-trip time drops to this fraction of its old value. */
 const SHORTER_SHARE = 2 / 3
+/** A new relay must also shorten the round-trip time by this many milliseconds. */
 const SHORTER_MS = 10
 const STEADY_MS = 60_000
 /** How long to avoid a relay through which UDP did not work. */
 const AVOIDED_MS = 12 * 60 * 60_000
-/**
- * Stop trying other relays after UDP has failed through this many, because a local firewall is then the likely cause.
- */
+/** How many times to switch relays because UDP forwarding failed. After that, a local firewall is the likely cause. */
 const UDP_SWITCHES_MAX = 2
 
 export interface RelayRoute {

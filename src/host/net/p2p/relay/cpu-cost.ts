@@ -5,7 +5,10 @@
 
 /** The interval for sampling CPU usage. It is long enough to span dozens of the kernel's CPU time updates. */
 const SAMPLE_MS = 100
-/** Sampling intervals with fewer datagrams than this are ignored, because other work dominates their CPU time. */
+/**
+ * The minimum number of relayed datagrams needed to estimate the CPU time per datagram. With fewer, the daemon's other
+ * work would dominate the measurement.
+ */
 const DATAGRAMS_MIN = 100
 /**
  * The cap on the estimated CPU time for relaying one datagram, set to the real cost on a slow machine. The estimate is

@@ -21,12 +21,11 @@ const HANDSHAKE_MS = 10_000
 const LARGER_ID_WAITS_MS = 1_500
 const PAUSE_MIN_MS = 1_000
 const PAUSE_MAX_MS = 30_000
-/** The retry delay as a fraction of the time for which the peer has been unreachable. */
+/** The delay between attempts to reach a peer through a relay, as a fraction of how long it has been unreachable. */
 const BACKOFF_RATIO = 1 / 4
 /**
- * With many unreachable peers, the maximum delay between attempts to reach each through a relay is this value times
- * their number, which bounds the total request rate. Long delays do little harm, because most such peers are powered
- * off and will dial us when they boot.
+ * The maximum backoff for relayed dials grows by this much per unreachable peer, which bounds the total request rate.
+ * Long delays do little harm, because most unreachable peers are powered off and will dial us when they boot.
  */
 const PAUSE_PER_TARGET_MS = 5_000
 /**
@@ -67,7 +66,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
     nextAt.set(peer, now + pauseMs(now - absentSince, absent) * (0.75 + Math.random() / 2))
   }
 
-  /** Whether the peer still awaits its first direct dial. In a large cluster, dialling all peers takes a while. */
+  /** Whether the peer is still queued for its first direct connection attempt, as is common in a large cluster. */
   const waitsForItsDial = ({ addresses, dialling, failure }: StoredPeer): boolean =>
     addresses.size > 0 && !dialling && failure === null
 
@@ -106,8 +105,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
       return isAnyAway()
     },
     ROUND_MS,
-    // While all peers are connected, check for disconnected peers at this interval. A lost peer should be dialled
-    // through a relay after HEAD_START_MS, and slower polling would notice the loss too late for that.
+    // The polling interval while all peers are connected. A longer one would delay the fallback to a relay.
     HEAD_START_MS,
   )
 }

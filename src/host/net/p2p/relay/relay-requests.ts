@@ -1,4 +1,4 @@
-/** Defines the format of requests to a relay: a peer name as the request, and a short string as the response. */
+/** Defines the wire format for asking a relay to connect to a peer. Requests and responses are short strings. */
 import { peerIdFromString } from '@libp2p/peer-id'
 import * as z from 'zod'
 import type { RequestType } from '../../rpc/exchange.ts'

@@ -15,7 +15,7 @@ export function closeTogether(one: Stream, other: Stream): void {
   follow(other, one)
 }
 
-/** Forwards data in both directions. Call {@link closeTogether} first, so that errors propagate. */
+/** Pipes two streams into each other. Call {@link closeTogether} first, so that an error on one also ends the other. */
 export function splice(one: Stream, other: Stream, share: RelayShare): void {
   forward(one, other, share)
   forward(other, one, share)

@@ -27,7 +27,7 @@ export const MESSAGE_PROTOCOLS = [MESSAGE_PROTOCOL, '/muster/1']
 /** A stream counts as dead if a write makes no progress for this long, even if the connection looks open. */
 const STALL_MS = 5_000
 const OPEN_TIMEOUT_MS = 5_000
-/** Allows one active message stream per connection, plus streams that are being replaced. */
+/** The limit on incoming message streams per connection. A peer uses one, but older ones may still be closing. */
 const INBOUND_STREAMS_MAX = 4
 const TICK_MS = 1_000
 const EMPTY = new Uint8Array(0)
@@ -101,8 +101,8 @@ export async function startMessages({
   const receive = async (stream: Stream, connection: Connection): Promise<void> => {
     const peer = connection.remotePeer.toString()
     const allowance = allowanceOf(peer)
-    // Treat a new stream from the peer as an acknowledgement of all messages that we sent. They may have been lost with
-    // a previous connection, and waiting for their acknowledgement would make the new connection time out.
+    // A new stream proves that the peer is alive, so stop waiting for acknowledgements of our earlier messages. Those
+    // may have been lost with an old connection, and their timeout would close this healthy one.
     liveness.heard(peer, true, performance.now())
     try {
       const frames = new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX })
@@ -154,7 +154,7 @@ export async function startMessages({
   const closeDead = (peer: string, end: () => void): void => {
     warn('network.connection.silent', peer)
     end()
-    // Probe other connections, because the same outage may affect them.
+    // Ping some of the other peers, because the outage that killed this connection may have killed theirs too.
     probes.probeSome(performance.now())
   }
 

@@ -44,8 +44,8 @@ export const held = (): Record<string, string | null> => ({ [ENABLE]: 'yes', [TE
 export function triesLeft(env: GrubEnv, isBooted = false): number | null {
   const text = env.get(TRIES) ?? ''
   const left = /^\d{1,3}$/.test(text) ? Number(text) : null
-  // muster's GRUB configuration decrements the number of remaining attempts at each boot. If the number is still at its
-  // maximum after a boot, the machine uses Kairos' own GRUB configuration, which does not count attempts.
+  // If the machine has booted and the counter of remaining attempts was not decremented, GRUB is not counting. That
+  // happens with Kairos' own GRUB configuration, as only muster's configuration decrements the counter.
   return isBooted && left === TRIES_MAX ? null : left
 }
 
@@ -58,7 +58,7 @@ const ONE_BOOT_LEFT = '2'
 
 export interface AfterBoot {
   readonly changes: Readonly<Record<string, string | null>>
-  /** Whether the machine, which has booted a fallback slot, should reboot to try the active slot once more. */
+  /** Whether to reboot and retry the normal OS, after GRUB gave up on it and booted a fallback slot instead. */
   readonly isAgain: boolean
 }
 
@@ -78,8 +78,8 @@ export function afterBoot({ slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>, env
     return { changes, isAgain: stoodIn === undefined }
   }
   if (slot === 'passive') return { changes: { [PASSIVE]: null, [STOOD_IN]: null }, isAgain: false }
-  // After a fallback to the recovery slot, muster need not adjust the counters of failed boots. GRUB has already set
-  // them so that the active and passive slots each get one more attempt.
+  // GRUB fell back to the recovery system. Leave its failed-boot counters unchanged, because GRUB has already set them
+  // to give each of the two normal slots one more attempt.
   if (slot === 'recovery' && fell !== undefined)
     return { changes: { [STOOD_IN]: slot }, isAgain: stoodIn !== slot }
   return { changes: {}, isAgain: false }

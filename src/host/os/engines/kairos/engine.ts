@@ -39,7 +39,7 @@ export interface KairosEngineOptions {
   readonly layout: KairosLayout
   readonly disk: SlotDisk
   booted(): Promise<BootedSlot>
-  /** @throws SlotError if this machine's boot loader cannot boot the image */
+  /** Checks that this machine's boot loader can boot the OS image at this path, and throws a SlotError if not. */
   fits?(image: string): Promise<void>
   readonly stages?: KairosStages
 }
@@ -86,7 +86,8 @@ export class KairosEngine implements SlotEngine {
       const image = imageOf(uuid)
       const isTrial = name === 'active' && trial !== null && uuid === record.armed?.uuid
       const hasFailed = fallback !== null && image?.digest === fallback.from
-      // Mark an active slot that failed to boot as bad, so that an upgrade to the same image does not reuse it.
+      // If GRUB fell back to the passive slot, the active slot failed to boot. Report the active slot as bad, so that a
+      // later upgrade writes the image again instead of reusing it.
       const wasSkipped =
         booted.slot === 'passive' && assessment.fallbackTriggerOf(booted, facts.assessment) !== undefined
       const isBad = name === 'active' && (hasFailed || wasSkipped)
@@ -119,12 +120,13 @@ export class KairosEngine implements SlotEngine {
     await this.#disk.writable(async () => {
       await this.#clear(record)
       const [active, passive] = await this.#sizes()
-      // Disk usage peaks either while the active image is copied, or when the new image is written afterwards.
+      // Check for enough space for the larger of two peaks: while the running image is copied to the passive slot, and
+      // after the new image has been written too.
       await this.#checkSpace(
         Math.max(needsCopy ? active : 0, image.size + (needsCopy ? active - passive : 0)),
       )
     })
-    // Run the user's hooks after the disk space check, so that they do not run again each time that check fails.
+    // Run the user's pre-upgrade hooks only now, so that retries of a failing disk space check do not repeat them.
     await this.#stages.before()
     await this.#disk.writable(async () => {
       if (needsCopy) await this.#copyRunning(uuids.active ?? '')
@@ -154,8 +156,8 @@ export class KairosEngine implements SlotEngine {
         await this.#disk.copy(isInActive ? active : passive, transition)
         await this.#finish({ uuid, digest, version })
       }
-      // Copy the running image to the passive slot. If that is interrupted, the old passive image remains the fallback
-      // until the next call repeats the copy.
+      // Keep the running OS image as the fallback by copying it to the passive slot. An interrupted copy leaves the old
+      // passive image intact, and the next call repeats the copy.
       if (needsCopy) await this.#copyRunning(uuids.active ?? '')
     })
   }
@@ -181,8 +183,8 @@ export class KairosEngine implements SlotEngine {
     const uuid = uuidOfDigest(digest)
     const isSame = record.armed?.attempt === attempt
     const isWaiting = record.armed?.uuid === uuid && record.armed.bootId === booted.bootId
-    // An earlier call may already have installed the image as active.img. Install the image again only if it failed to
-    // boot and has since been staged again.
+    // This method may be retried after the new image is already in the active slot. The image then needs to be
+    // installed again only if it failed to boot and a fresh copy has been staged.
     const isAgain = fallbackOf(facts) !== null && (await this.#isStaged(record, digest))
     const swapped = (isSame || isWaiting) && uuids.active === uuid && !isAgain ? record.armed : null
     const isArmed = grubenv.get(assessment.SAVED_ENTRY) === assessment.ENTRY_ACTIVE
@@ -270,9 +272,9 @@ export class KairosEngine implements SlotEngine {
   }
 
   /**
-   * Marks this boot as successful for GRUB. Runs once per boot, before the daemon starts. It does not read slots.json,
-   * so that a corrupt record cannot make a working system fall back.
-   * @returns whether the machine should reboot to try its normal system once more
+   * Tells GRUB that this boot succeeded. Runs once per boot, before the daemon starts. It does not depend on
+   * slots.json, so that corruption of that file cannot make GRUB abandon a working OS.
+   * @returns true if the machine booted a fallback slot and should reboot to retry its normal OS
    */
   async cameUp(): Promise<boolean> {
     const { assessment: path, bootError } = this.#layout
@@ -423,7 +425,7 @@ export class KairosEngine implements SlotEngine {
 
   async #recovery({ recovery, images }: SlotRecord): Promise<SlotStatus['slots'][number]> {
     const image = images.find(({ digest }) => digest === recovery)
-    // Identify the recovery image from slots.json if possible, because the recovery partition is usually not mounted.
+    // Use the recovery image's recorded digest and version, because the recovery partition is usually not mounted.
     if (image !== undefined) {
       return { slot: 'recovery', digest: image.digest, version: image.version, state: 'good' }
     }
@@ -467,7 +469,7 @@ function fileOf(target: StageTarget): PreparedImage {
 
 const mebibytes = (bytes: number): number => Math.ceil(bytes / (1024 * 1024))
 
-/** Returns the running image if an upgrade has replaced its file during this boot, and otherwise null. */
+/** Returns the UUID of the running OS image if an upgrade has replaced its file on disk since boot, or else null. */
 function displacedIn({ armed, ended }: SlotRecord, bootId: string): { readonly uuid: string | null } | null {
   if (armed?.bootId === bootId) return armed.from
   return ended?.displaced?.bootId === bootId ? ended.displaced : null

@@ -17,7 +17,8 @@ export function parseEnvBlock(bytes: Uint8Array): GrubEnv {
   const text = Buffer.from(bytes).toString('latin1')
   const env = new Map<string, string>()
   if (!text.startsWith(HEADING)) return env
-  // A backslash can escape a newline. The sticky flag avoids a quadratic scan of the padding (seconds for 32 KiB).
+  // Match one line of GRUB's environment block, in which a backslash can escape a newline. The sticky flag (`y`) avoids
+  // quadratic run time on the `#` padding at the end of the block.
   const lines = /((?:[^\\\n]|\\[\s\S])*)\n/y
   lines.lastIndex = HEADING.length
   for (let match = lines.exec(text); match !== null; match = lines.exec(text)) {

@@ -39,7 +39,10 @@ export async function installedSlots(root: string): Promise<KairosEngineOptions>
   }
 }
 
-/** Whether the mount is encrypted. GRUB's environment file is then on COS_STATE (kairos-agent: bootentries.go). */
+/**
+ * Whether the mount is on a device-mapper device, and so presumably encrypted. If /oem is encrypted, Kairos keeps
+ * GRUB's environment file on the COS_STATE partition instead (kairos-agent: bootentries.go).
+ */
 function isEncryptedMount(root: string, point: string): boolean {
   const path = join(root, 'proc/self/mounts')
   const mounts = existsSync(path) ? readFileSync(path, 'utf8').split('\n') : []

@@ -13,7 +13,7 @@ export interface KairosLayout {
   readonly active: string
   readonly passive: string
   readonly transition: string
-  /** The temporary copy of the running image, which is then renamed to the passive image. */
+  /** The temporary path to which the running OS image is copied before it atomically replaces the passive image. */
   readonly copy: string
   /** The files of the recovery system. GRUB boots the image or the installer's squashfs, whichever exists. */
   readonly recovery: { readonly image: string; readonly squashed: string; readonly copy: string }

@@ -16,7 +16,10 @@ const knownImageSchema = z.strictObject({
 export const recordSchema = z.strictObject({
   version: z.literal(1),
   images: z.array(knownImageSchema).max(16),
-  /** The staged image. `sealed` is the SHA-256 of transition.img after its label and UUID were set. */
+  /**
+   * The OS image that is written to disk but not yet selected for booting. `sealed` is the file's SHA-256, which
+   * differs from `digest` because muster has set the file system's label and UUID.
+   */
   staged: z
     .strictObject({ digest: imageDigestSchema, uuid: uuidSchema, sealed: imageDigestSchema })
     .nullable(),
@@ -38,8 +41,8 @@ export const recordSchema = z.strictObject({
       how: z.enum(['confirmed', 'rolled-back']),
       reason: z.string().max(1_024).nullable(),
       /**
-       * The file system UUID of the running OS image, saved if a cancelled upgrade has already replaced that image's
-       * file on disk. It is valid only during the boot with this ID.
+       * Identifies the running OS image after a cancelled upgrade has replaced its file on disk, so that its UUID can
+       * no longer be read from that file. The entry is valid only until the next reboot.
        */
       displaced: z
         .strictObject({ bootId: bootIdSchema, uuid: uuidSchema.nullable() })
@@ -51,7 +54,7 @@ export const recordSchema = z.strictObject({
   recovery: imageDigestSchema.nullable().default(null),
 })
 export type SlotRecord = z.infer<typeof recordSchema>
-/** The number of images to remember, which covers all slots and several earlier images. */
+/** How many OS images are listed in slots.json, enough for those in all slots and several earlier ones. */
 const IMAGES_MAX = 16
 
 export const EMPTY_RECORD: SlotRecord = {

@@ -39,7 +39,7 @@ const TUNE_TIMEOUT_MS = 120_000
 const FREEZE_TIMEOUT_MS = 30_000
 
 export interface DiskOptions {
-  /** The mount point of the slot partition. A read-only mount is temporarily remounted for writes. */
+  /** The mount point of the partition with the OS images. If it is read-only, it is remounted during writes. */
   readonly mountPoint: string
   readonly oemPoint: string
   readonly recoveryPoint: string
@@ -87,7 +87,7 @@ async function digestOf(path: string): Promise<string> {
   return hash.digest('hex')
 }
 
-/** Copies a file and returns its SHA-256. Verification is the slowest part, so it runs in parallel with the sync. */
+/** Copies a file and returns its SHA-256. To save time, the copy is compared with the source while fsync runs. */
 async function copy(from: string, to: string): Promise<string> {
   await rm(to, { force: true })
   await copyFile(from, to)
@@ -160,15 +160,15 @@ export async function seal(path: string, { label, uuid }: Superblock): Promise<v
 
 async function whileWritable<T>(mountPoint: string, action: () => Promise<T>): Promise<T> {
   const mode = await mountMode(mountPoint)
-  // The path is a plain directory, not a partition that the boot loader reads, so it needs no remount.
+  // Nothing is mounted at this path, so there is no partition to remount read-write.
   if (mode === null) return await action()
   if (mode === 'ro') await remount(mountPoint)
   else await thaw(mountPoint)
   try {
     return await action()
   } finally {
-    // The read-only remount fails while the system runs from a deleted image file. The partition then stays writable
-    // until reboot.
+    // Restore the read-only mount. This fails if an upgrade has deleted the running OS image's file, because the file
+    // is still open. The partition then stays writable until the next reboot.
     if (mode === 'ro') await runProgram('mount', ['-o', 'remount,ro', mountPoint])
   }
 }

@@ -25,7 +25,10 @@ export const NO_STAGES: KairosStages = {
 const AGENT = 'kairos-agent'
 const directoriesSchema = z.array(z.string().regex(/^\/?[\w.@+-]+(\/[\w.@+-]+)*\/?$/)).nullish()
 
-/** Runs the chroot stage. The script gets its own mount namespace, so that a killed daemon leaves nothing mounted. */
+/**
+ * A shell script that runs the user's upgrade hooks in a chroot of the new OS image. It runs in its own mount
+ * namespace, so that nothing stays mounted if the daemon is killed.
+ */
 const CHROOT_SCRIPT = `
 set -e
 mount -o loop "$0" "$1"
@@ -44,7 +47,7 @@ exit $code
 
 export async function kairosStages(shell: Shell, point: string): Promise<KairosStages> {
   if (!(await shell.has(AGENT))) return NO_STAGES
-  // A failed hook throws only if the cloud-config enables strict mode, because kairos-agent otherwise exits with 0.
+  // kairos-agent exits with 0 even if a user's upgrade hook fails, unless the cloud-config sets `strict: true`.
   const run = (stage: string) => runOrThrow(shell, AGENT, ['run-stage', stage], { timeoutMs: STAGE_MS })
   return {
     before: async () => void (await run('before-upgrade')),
@@ -68,7 +71,7 @@ async function hasAgent(image: string): Promise<boolean> {
 }
 
 async function extraDirectories(shell: Shell): Promise<readonly string[]> {
-  // The key is quoted because the query uses jq syntax, in which a bare hyphen means subtraction.
+  // `kairos-agent config get` takes a jq expression, so a key with hyphens must be quoted.
   const text = await runOrThrow(shell, AGENT, ['config', 'get', 'upgrade."extra-dirs-rootfs"'])
   return directoriesSchema.parse(parse(text)) ?? []
 }

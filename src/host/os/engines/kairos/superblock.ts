@@ -18,7 +18,7 @@ const LABEL_AT = 0x78
 const LABEL_BYTES = 16
 const LENGTH = LABEL_AT + LABEL_BYTES
 
-/** Returns null if the file is missing, is too short, or is not an ext file system. */
+/** Reads an ext file system's label and UUID. Returns null if the file is missing or has no ext superblock. */
 export async function readSuperblock(path: string, begin = 0): Promise<Superblock | null> {
   const bytes = await nullIfMissing(readRange(path, begin + SUPERBLOCK_AT, LENGTH))
   return bytes === null || bytes.length < LENGTH ? null : parseSuperblock(bytes)

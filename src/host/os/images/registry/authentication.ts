@@ -65,8 +65,8 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       response.destroy()
       if (statusCode === 401 && renewed.has(host) && basicFor(host) === null) throw loginRequired(host)
       if (statusCode !== 401 || renewed.has(host) || renewed.size > REDIRECTS_MAX) throw httpError(response)
-      // The registry rejected the cached token, which may have expired. Retry without a token, because the Harbor
-      // registry says where to get a new token only in response to an anonymous request.
+      // If the registry rejected a cached bearer token, drop the token and retry anonymously. Harbor sends the URL of
+      // its token service only in response to anonymous requests.
       if (authorizations.delete(host)) continue
       renewed.add(host)
       authorizations.set(host, await login(host, response.headers['www-authenticate'] ?? '', scope))

@@ -11,9 +11,9 @@ export interface AuthChallenge {
 
 const TOKEN = String.raw`[\w!#$%&'*+.^${'`'}|~-]+`
 const QUOTED = String.raw`"(?:[^"\\]|\\.)*"`
-/** Matches one comma-separated element of the header. An unclosed quote extends to the end of the header. */
+/** Matches one comma-separated element of a WWW-Authenticate header. An unclosed quote extends to the header's end. */
 const ELEMENT = /(?:"(?:[^"\\]|\\.?)*(?:"|$)|[^",])+/g
-/** Matches a scheme, a parameter, or both. It accepts `realm=https://…`, because some servers omit the quotes. */
+/** Matches an HTTP authentication scheme, a parameter, or both, as in `Bearer realm="…"`. Some servers omit quotes. */
 const PART = new RegExp(
   String.raw`^(?:(?<scheme>${TOKEN})(?:\s+|$))?(?:(?<name>${TOKEN})\s*=\s*(?<value>${QUOTED}|[^\s"]+))?$`,
 )

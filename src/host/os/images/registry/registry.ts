@@ -20,7 +20,7 @@ export interface RegistryOptions {
   readonly reference: ImageReference
   /** The settings of registries and mirrors, keyed by host. */
   readonly registries: ReadonlyMap<string, RegistrySettings>
-  /** The download directory, which persists across daemon restarts. */
+  /** The directory for image layers pulled from the registry. It persists, so that pulls resume after a restart. */
   readonly work: string
   readonly env: Readonly<Record<string, string | undefined>>
   readonly signal: AbortSignal
@@ -33,7 +33,7 @@ const ACCEPTED = [
   'application/vnd.docker.distribution.manifest.list.v2+json',
   'application/vnd.docker.distribution.manifest.v2+json',
 ].join(', ')
-/** The maximum number of consecutive attempts that fail without progress. */
+/** A registry download is abandoned after this many consecutive attempts that fail without receiving data. */
 const TRIES_MAX = 4
 const BACKOFF_MS = 1_000
 /** The longest Retry-After to wait for. A longer delay is reported as an error: Docker Hub's can last for hours. */
@@ -192,7 +192,7 @@ async function saveResponse(
       await file.writeFile(bytes).catch((error: unknown) => {
         throw diskError(path, error)
       })
-      // Count bytes only after they are written, because a retry resumes from this count.
+      // Report progress only after the bytes are written to the file, because a retry resumes from the reported offset.
       onBytes(bytes.length)
     }
   } catch (error) {
