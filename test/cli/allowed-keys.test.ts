@@ -49,7 +49,7 @@ describe('a reader', () => {
     for (const words of refused) {
       const ran = await type(['--cluster', 'guest', ...words])
       expect([words, ran.code]).toEqual([words, 1])
-      expect(ran.stderr).toMatch(/you cannot .* with a reader’s key/)
+      expect(ran.stderr).toMatch(/you cannot .* with a read-only key/)
       expect(ran.stdout).not.toContain('hidden words')
     }
     expect([member.daemon.orders, member.daemon.addresses, member.daemon.backupsAsked]).toEqual([[], [], []])

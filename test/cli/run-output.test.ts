@@ -46,7 +46,7 @@ describe('muster rollout output', () => {
     expect([machines[0]?.lines.length, machines[0]?.lines.at(-1)]).toEqual([1_000, 'line 49999'])
   })
 
-  it('is refused to a reader’s key', async () => {
+  it('is refused to a read-only key', async () => {
     const member = await startMember()
     const { type, newKey } = laptop(lab().directory)
     const key = await newKey('guest.pem')
@@ -54,7 +54,7 @@ describe('muster rollout output', () => {
     const unasked = await type(['context', 'add', 'shop', member.address, '--key', key.file])
     expect(unasked).toMatchObject({ code: 2, stderr: expect.stringContaining(`--member ${member.id}`) })
     await type(['context', 'add', 'shop', member.address, '--key', key.file, '--member', member.id])
-    expect((await type(['--cluster', 'shop', 'act', 'output'])).stderr).toContain('with a reader’s key')
+    expect((await type(['--cluster', 'shop', 'act', 'output'])).stderr).toContain('with a read-only key')
     expect(member.daemon.questions).toEqual([])
   })
 })

@@ -108,7 +108,7 @@ it('from a laptop an operator applies the standard input, and a reader only list
   expect(applied.stdout, applied.stderr).toBe('afar is applied: 1 object')
   expect((await type(['--cluster', 'guest', 'app', 'list'])).stdout).toMatch(/^afar +applied /m)
   const denied = await type(['--cluster', 'guest', 'app', 'remove', 'afar', '--yes'])
-  expect([denied.exitCode, denied.stderr]).toEqual([1, expect.stringContaining('a reader’s key')])
+  expect([denied.exitCode, denied.stderr]).toEqual([1, expect.stringContaining('a read-only key')])
 })
 
 it('an app that takes the name of one whose objects k3s has kept says so first, through every machine', async () => {

@@ -191,7 +191,7 @@ function scenario(): void {
       'kubectl exec ds/web -- busybox true',
     ])
       expect((await as('reader', command)).stderr).toMatch(/forbidden/i)
-    expect((await as('reader', 'muster forward svc/web:80')).stderr).toContain('with a reader’s key')
+    expect((await as('reader', 'muster forward svc/web:80')).stderr).toContain('with a read-only key')
   })
 
   it('removing a key ends its sessions within seconds, and no other sessions', async ({ annotate }) => {

@@ -22,7 +22,7 @@ const HINTS: Readonly<Record<string, string>> = {
   admission:
     'open admits every machine that has the token; with approve, an operator admits each one with `muster node approve`',
   address: 'use an address that no machine has, outside the DHCP server’s range',
-  operators: 'copy each key as a whole from `muster operator new`; write a reader’s key as reader:12D3KooW…',
+  operators: 'copy each key as a whole from `muster operator new`; write a read-only key as reader:12D3KooW…',
   role: 'muster chooses the servers; with `server_preference: prefer` this machine becomes one if possible',
   'distribution.version': 'write the full name of the release; leave it out if kind is etcd',
   'distribution.kind':

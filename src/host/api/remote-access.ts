@@ -119,7 +119,7 @@ export function whyRemoteDenied(caller: RemoteCaller, route: Route | undefined):
   return {
     code: 'MUSTER_E_API_RIGHT',
     message: isForOperators
-      ? 'you cannot do this with a reader’s key, which gives only read-only access'
+      ? 'you cannot do this with a read-only key'
       : // Do not reword the start of this message: released clients recognise the error by that text.
         'this concerns only one machine, and is not available through remote access',
     hint: isForOperators

@@ -97,7 +97,7 @@ it('refuses everything but machines and the pods of Services, and refuses reader
       stdout: '',
       stderr: expect.stringContaining(message),
     })
-  expect((await site.muster(`reader forward rack-2:${port}`)).stderr).toContain('with a reader’s key')
+  expect((await site.muster(`reader forward rack-2:${port}`)).stderr).toContain('with a read-only key')
   expect((await run(['forward', `rack-2:${port}`])).stderr).toContain('needs a remote cluster')
   expect(connections).toBe(0)
   expect((await site.muster(`operator forward rack-2:${port} --port ${port}`)).stderr).toContain('EADDRINUSE')

@@ -95,7 +95,7 @@ describe('muster shutdown', () => {
     ])
     expect(added.code, added.stderr).toBe(0)
     const words = ['--cluster', 'shop', 'shutdown', '--yes']
-    expect((await here.type(words)).stderr).toContain('you cannot do this with a reader’s key')
+    expect((await here.type(words)).stderr).toContain('you cannot do this with a read-only key')
     member.lets({ operators: [key.id] })
     expect((await here.type(words)).code).toBe(0)
     expect(member.daemon.shutdowns).toHaveLength(1)
