@@ -89,3 +89,9 @@ it('a site without an open port gets a context with its rendezvous and all of it
   expect(site()).toMatchObject({ addresses: [], rendezvous: ['192.0.2.7:4002'] })
   expect(Object.keys(site()?.members ?? {})).toEqual(servers.map(({ id }) => id))
 })
+
+it('a context stops trusting the token once a cluster with a single server is complete', async () => {
+  cluster = { ...cluster, port: 0, rendezvous: ['192.0.2.7:4002'] }
+  await adviceAfter(member(1), { ...member(2), role: 'agent' }, { ...member(3), role: 'agent' })
+  expect(site()?.seen).toEqual(expect.any(String))
+})

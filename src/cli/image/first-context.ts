@@ -73,9 +73,11 @@ export class FirstContext {
   hear(member: ConnectedMember): void {
     this.#heard.set(member.id, member)
     void this.#writes.run(() =>
-      this.#trust(member).catch((error: unknown) => {
-        this.#failure = error
-      }),
+      this.#trust(member)
+        .then(() => this.#stopTrustingToken())
+        .catch((error: unknown) => {
+          this.#failure = error
+        }),
     )
   }
 
@@ -140,14 +142,9 @@ export class FirstContext {
       if (known.length > 0 && ![...this.#trusted.keys()].some((id) => known.includes(id))) return {}
       this.#trusted.set(member.id, member)
       const given = site?.addresses ?? (address === null ? [] : this.#at(address))
-      // Until `seen` is set, the CLI also trusts other machines with the token if no saved member answers. That is no
-      // longer needed once the saved members include the whole cluster, or a second server in case the first one fails.
-      const servers = [...this.#trusted.values()].filter(({ role }) => role === 'server')
-      const isComplete = servers.length > 1 || this.#trusted.size === token.expect
       const changed: Partial<ClusterContext> = {
         addresses: [...new Set([...given, ...this.#at(member.ip)])],
         ...(rendezvous.length > 0 && { rendezvous: [...rendezvous] }),
-        ...(rendezvous.length > 0 && isComplete && { seen: new Date().toISOString() }),
         key,
         network: token.network,
         members: { ...site?.members, [member.id]: { name: member.name, server: member.role === 'server' } },
@@ -155,6 +152,22 @@ export class FirstContext {
       }
       return { sites: new Map([[token.network, changed]]) }
     })
+  }
+
+  /**
+   * Sets `seen` in contexts.yaml once the whole cluster or a second server has joined. Until then, the CLI trusts any
+   * machine with the token if no saved member answers, because the only saved server may have failed.
+   */
+  async #stopTrustingToken(): Promise<void> {
+    const { token, rendezvous } = this.#cluster
+    const own = [...this.#heard.values()].filter(({ isInstalledHere }) => isInstalledHere)
+    const isComplete =
+      own.filter(({ role }) => role === 'server').length > 1 ||
+      own.length >= (token.expect ?? Number.POSITIVE_INFINITY)
+    if (rendezvous.length === 0 || this.#trusted.size === 0 || !isComplete || this.#site()?.seen !== null)
+      return
+    const seen = new Date().toISOString()
+    await changeContextsOf(this.#person, () => ({ sites: new Map([[token.network, { seen }]]) }))
   }
 
   #at = (host: string): string[] =>
@@ -201,7 +214,11 @@ export async function saveRelayedContext(
     return `None of the image’s operator keys is next to ${person.contexts}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${site}}`
   const addresses = address && port !== 0 ? [memberAddressText({ host: address, port })] : []
   await save({ ...(known === undefined && { addresses }), rendezvous: [...rendezvous], site, key, network })
-  return `${network} is now in ${person.contexts}. Once the machines run, try \`muster --cluster ${network} status\`.`
+  const replaced =
+    known?.site && known.site !== site
+      ? `, and replaces an entry for another token (site: ${known.site})`
+      : ''
+  return `${network} is now in ${person.contexts}${replaced}. Once the machines run, try \`muster --cluster ${network} status\`.`
 }
 
 /**

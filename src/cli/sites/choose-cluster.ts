@@ -93,7 +93,7 @@ export async function chooseCluster(
     )
   }
   const { remoteClusterOf } = await import('./remote-cluster.ts')
-  context.useRemoteCluster(remoteClusterOf(name, site, file))
+  context.useRemoteCluster(remoteClusterOf(name, site, file, context.printNote))
 }
 
 function pathOf(command: Command): string {

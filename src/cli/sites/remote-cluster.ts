@@ -8,7 +8,7 @@ import type { StatusDocument } from '../../core/status/status.ts'
 import { type ApiRequest, clientOver, type DaemonClient } from '../../host/api/client.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
 import { type MemberAddress, memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
-import { lookUpSite } from '../../host/api/remote/relay-client.ts'
+import { lookUpSite, RelayError } from '../../host/api/remote/relay-client.ts'
 import { type OperatorKey, readOperatorKey } from '../operator/operator-key.ts'
 import { type ClusterContext, changeContexts } from './contexts-file.ts'
 import { expandHome } from './contexts-path.ts'
@@ -33,6 +33,7 @@ export function remoteClusterOf(
   name: string,
   site: ClusterContext,
   path: string | null,
+  warn: (text: string) => void,
   key = readKeyOf(site),
 ): RemoteCluster & { learnt(): ClusterContext } {
   let known = site
@@ -73,10 +74,15 @@ export function remoteClusterOf(
       if (knowsMembers) return await refresh(signal)
     } catch (error) {
       if (!(error instanceof NoDaemonError)) throw error
+      if (error.cause instanceof RelayError && error.cause.answer?.kind === 'limit') throw error
     }
     const servers = await lookUpSite(name, site.site, rendezvous, await key.credentials())
     known = { ...known, members: unnamedServers(servers) }
     await refresh(signal)
+    if (knowsMembers)
+      warn(
+        `warning: no saved member of ${name} answers, so this computer now trusts these machines, which have its token: ${Object.keys(known.members).join(', ')}`,
+      )
   }
   let hasMembers: Promise<void> | null = null
   const client = clientOver({
@@ -101,7 +107,12 @@ export function remoteClusterOf(
     // not make the user's command fail.
     await changeContexts(path, ({ all }) =>
       all.has(name) ? { sites: new Map([[name, learntPart(known)]]) } : {},
-    ).catch(() => undefined)
+    ).catch(() => {
+      if (site.site !== undefined && site.seen === null)
+        warn(
+          `warning: ${path} cannot be written, so this computer keeps trusting any machine with the token of ${name}`,
+        )
+    })
   }
   /**
    * Fetches the cluster status. A member that reports no leader may be cut off from the other members, so in that case

@@ -70,7 +70,7 @@ async function sites({ json, watch }: Options, context: Context): Promise<void> 
   const leaving = io.leaving()
   const show = watch && io.stdout.isTTY === true ? redrawing(context) : print
   do {
-    const seen = await summarizeSites(contextsPath(io), leaving)
+    const seen = await summarizeSites(contextsPath(io), leaving, context.printNote)
     if (leaving.aborted) return
     if (json) return printJson({ apiVersion: 'muster/v1', sites: seen })
     show(textOf(seen, io.now(), terminal))
@@ -79,7 +79,11 @@ async function sites({ json, watch }: Options, context: Context): Promise<void> 
 }
 
 /** Queries all clusters, and returns their summaries with the worst state first. */
-export async function summarizeSites(path: string, leaving: AbortSignal): Promise<SiteSummary[]> {
+export async function summarizeSites(
+  path: string,
+  leaving: AbortSignal,
+  warn: (text: string) => void,
+): Promise<SiteSummary[]> {
   const { all, faulty } = readContexts(path)
   const learnt = new Map<string, ClusterContext>()
   const queue = [...all]
@@ -97,7 +101,7 @@ export async function summarizeSites(path: string, leaving: AbortSignal): Promis
         const key = keys.get(site.key) ?? readKeyOf(site)
         keys.set(site.key, key)
         // Pass null as the path of contexts.yaml, so that the file is not rewritten for each queried cluster.
-        const remote = remoteClusterOf(name, site, null, key)
+        const remote = remoteClusterOf(name, site, null, warn, key)
         seen.push(ofStatus(name, await remote.client.status(signal), remote.learnt()))
         learnt.set(name, remote.learnt())
       } catch (error) {

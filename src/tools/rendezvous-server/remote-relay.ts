@@ -95,15 +95,12 @@ export class RemoteRelay {
     }
   }
 
-  /** Reserves capacity for a server or site, if the client that asks for it has an `--operator` key. */
+  /** Records a server ID or site ID that an `--operator` key asks for, and moves the server to the reserved pool. */
   #reserve(client: Caller, id: NodeId): void {
     const { operators, limits } = this.#policy
     if (!operators.includes(client.id)) return
-    const servers = [...this.#online.get(id)]
-    // Also reserve the server's current site ID, so that the cluster's other servers can register.
-    for (const each of [id, ...servers.flatMap(({ announcement }) => announcement.sites[0]?.site ?? [])])
-      setBounded(this.#reservedIds, each, true, SERVERS_MAX * limits.maxMachines)
-    for (const server of servers) {
+    setBounded(this.#reservedIds, id, true, SERVERS_MAX * limits.maxMachines)
+    for (const server of this.#online.get(id)) {
       this.#public.delete(server)
       server.pool = this.#reserved
       server.pool.add(server)
@@ -112,8 +109,7 @@ export class RemoteRelay {
 
   async #register(caller: Caller, announcement: Announcement): Promise<void> {
     const { id, socket, address } = caller
-    const isReserved = [id, ...sitesOf(announcement)].some((each) => this.#reservedIds.has(each))
-    const pool = isReserved ? this.#reserved : this.#public
+    const pool = this.#reservedIds.has(id) ? this.#reserved : this.#public
     const evict = (server: Registration): void => this.#unregister(server, new Error('was replaced'))
     // A server may reconnect before its dead connection times out. At a limit, the new registration replaces the old.
     const [oldest, ...newer] = this.#online.get(id)
@@ -181,8 +177,12 @@ export class RemoteRelay {
     this.#forget(last.id)
     this.#offline.set(last.id, last)
     this.#index('add', last)
-    const [oldest = last.id] = this.#offline.keys()
-    if (this.#offline.size > this.#policy.limits.maxMachines) this.#forget(oldest)
+    if (this.#offline.size <= this.#policy.limits.maxMachines) return
+    // Forget strangers' servers first, so that an `--operator` key can still look up its own refused servers.
+    const isStranger = ({ id, announcement }: LastSeen): boolean =>
+      ![id, ...sitesOf(announcement)].some((each) => this.#reservedIds.has(each))
+    const [oldest = last] = this.#offline.values()
+    this.#forget((this.#offline.values().find(isStranger) ?? oldest).id)
   }
 
   #forget(id: NodeId): void {

@@ -344,11 +344,18 @@ it('a server reports the limit that keeps it out, until the limit is raised', as
 it('--operator admits a site although strangers from many networks have filled the rendezvous', async () => {
   const { startServer, status, registerFrom, operators, me } = await setUp({ maxMachines: 3 })
   for (const host of [1, 2, 3]) expect(await registerFrom(`127.0.0.${host}`)).toEqual({ kind: 'ok' })
-  await startServer()
+  const server = await startServer()
   expect(await status()).toMatchObject(failure(3, /--max-machines 3/))
   operators.push(me.id)
   await eventually(async () => expect(await status()).toMatchObject(SUCCESS))
-  expect(await registerFrom('127.0.0.4')).toEqual({ kind: 'limit', limit: '--max-machines 3' })
+  // The token alone gives no access to the reserved capacity.
+  const { registration } = await startServer()
+  await eventually(() => expect(registration.problems()).toHaveLength(1))
+  await Promise.all([registration.stop(), server.registration.stop()])
+  await eventually(async () => expect(await status()).toMatchObject(failure(3, /last seen/)))
+  for (let i = 0; i < 3; i++)
+    expect(await registerFrom('127.0.0.4')).toEqual({ kind: 'limit', limit: '--max-machines 3' })
+  expect(await status()).toMatchObject(failure(3, /last seen/))
 })
 
 it('--operator gives a site its own connections, even if a stranger shares its address', async () => {
@@ -394,7 +401,7 @@ it('a server that exceeds the rate of signature checks is told the limit', async
 
 it.each([
   [0, 'trusts', SUCCESS],
-  [1, 'trusts', SUCCESS],
+  [1, 'warns and trusts', { code: 0, stderr: expect.stringContaining('now trusts these machines') }],
   [2, 'does not trust', failure(3, /shop is offline/)],
 ])(
   'after `image serve` saw %i servers, its context %s another server with the token',

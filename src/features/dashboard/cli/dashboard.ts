@@ -114,7 +114,7 @@ function addClusters(
   const clusterOf = (name: string): Hono | null => {
     const site = readContexts(file).all.get(name)
     if (site === undefined) return null
-    const { client, key } = remoteClusterOf(name, site, file)
+    const { client, key } = remoteClusterOf(name, site, file, context.printNote)
     const own: Context = {
       ...context,
       connect: () => client,
@@ -126,7 +126,9 @@ function addClusters(
   }
   addAssets(routes, path, STYLE)
   routes.get(`${path}/`, async (request) =>
-    request.html(clustersPage(await summarizeSites(file, leaving), path, context.io.now())),
+    request.html(
+      clustersPage(await summarizeSites(file, leaving, context.printNote), path, context.io.now()),
+    ),
   )
   routes.all(`${path}/${CLUSTER_PATH}/:name/*`, async (request) => {
     const cluster = clusterOf(request.req.param('name'))

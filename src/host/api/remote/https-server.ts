@@ -9,7 +9,7 @@ import { createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { KeyedRateLimits, rateLimitKey } from '../../base/rate-limit.ts'
+import { KeyedRateLimits, networkOf, rateLimitKey } from '../../base/rate-limit.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ErrorDocument } from '../answer-schemas.ts'
 import { allRoutes, type RouteOptions } from '../handlers.ts'
@@ -121,7 +121,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
   secure.on('tlsClientError', (_, socket) => socket.destroy())
   const connections = new KeyedRateLimits(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST)
   const handshakes = new Handshakes(HANDSHAKES_MAX)
-  const accept = (socket: Socket, from = rateLimitKey(socket.remoteAddress ?? '')): void => {
+  const accept = (socket: Socket, from = networkOf(rateLimitKey(socket.remoteAddress ?? ''))): void => {
     socket.on('error', () => undefined)
     if (handshakes.countOf(from) >= HANDSHAKES_PER_IP || !connections.take(from, performance.now())) {
       socket.destroy()
