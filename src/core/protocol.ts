@@ -52,8 +52,8 @@ export const layerSchema = z.strictObject({
 export type ProposalLayer = z.infer<typeof layerSchema>
 
 /**
- * A proposed initial cluster state, with the Paxos rounds (`layers`) that justify it. In the first round, no node had
- * accepted a proposal. In each later round, this was the most recently accepted proposal.
+ * A proposed initial cluster state, with the signed promises of each Paxos round (`layers`). The promises prove that
+ * the first round was free to choose any state, and that each later round had to propose the same state again.
  */
 export const proposalSchema = z.strictObject({
   genesis: genesisSchema,

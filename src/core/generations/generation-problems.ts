@@ -1,6 +1,4 @@
-/**
- * Reports problems that involve `muster recover`: a split cluster, an unconfirmed recovery, or too many server changes.
- */
+/** Reports the status problems that `muster recover` causes or fixes, such as a cluster that has split in two. */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { GENERATION_BEHIND_MS } from '../base/timing.ts'

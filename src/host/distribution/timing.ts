@@ -74,8 +74,8 @@ export const KUBERNETES_END_GRACE_MS = 30_000
 /** How long a node keeps its chosen server before it probes the servers again. */
 export const TARGET_MS = 30_000
 /**
- * How long a node may be unready before muster restarts it with another server's address. A node that has joined
- * normally switches servers by itself, unless all the servers that it knew were replaced.
+ * How long a node may be unready before muster restarts its k3s or k0s with another server's address. Usually a
+ * node switches servers by itself, unless all the servers that it knew were replaced.
  */
 export const OWN_FAILOVER_MS = 60_000
 /** How long muster waits for k3s to remove a deleted Node's etcd member, before muster removes the member itself. */

@@ -21,7 +21,7 @@ export async function copyServer(server: string, copy: string, isSqlite: boolean
   } catch (error) {
     if (!['ENOENT', 'ELOOP'].includes(errorCode(error) ?? '')) throw error
     throw new BackupError(
-      `${server} cannot be copied: ${errorText(error)}`,
+      `the k3s directory ${server} cannot be copied: ${errorText(error)}`,
       'if the path is a symlink, mount the disk that it points to. Otherwise, run this command on a working server of the old cluster',
     )
   }
