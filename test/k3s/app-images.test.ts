@@ -5,6 +5,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { supplyAddOns } from '../../lab/k3s/with-add-ons.ts'
 import { writeImages } from '../../lab/kubernetes/images.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { CONFIG_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { type Cluster, logged, startAll, statusOf } from '../lab/cluster.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
@@ -80,11 +81,14 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
   it('runs, also on a machine that joins later, and after that one’s power cut', async () => {
     await save('1')
     await succeeds(apply('1'))
-    await startAll([later])
+    // Pin the token. With `expect: 1`, a machine that is slow to find the server would otherwise form its own cluster.
+    const token = await succeeds(server.muster(['token', 'pin', '--config', CONFIG_PATH]))
+    const upArguments = cluster.upWith('pinned', { token: token.trim() })
+    await later.startDaemon({ upArguments })
     await expect.poll(() => logged(later, 'app.images-imported'), { ...SOON, interval: 200 }).toHaveLength(1)
     await cluster.lab.powerOff(later)
     await cluster.lab.powerOn(later)
-    await startAll([later])
+    await later.startDaemon({ upArguments })
     await expect.poll(running, SOON).toEqual(['shop:1', 'shop:1'])
   })
 
