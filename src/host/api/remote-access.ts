@@ -75,14 +75,10 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
-  kubernetes: may('use Kubernetes with a short-lived certificate (read-only keys get the `view` role)', [
-    'no',
-    'no',
-    'yes',
-    'yes',
-    'no',
-    'no',
-  ]),
+  kubernetes: may(
+    'use Kubernetes with a short-lived certificate (read-only keys get a limited `view` role)',
+    ['no', 'no', 'yes', 'yes', 'no', 'no'],
+  ),
   forward: may('forward a port to a machine or Service', ['no', 'no', 'yes', 'no', 'no', 'no']),
   power: may('power off the cluster', ['yes', 'no', 'yes', 'no', 'no', 'no']),
   token: may('get the network token, which lets a machine join as an agent', [

@@ -9,9 +9,11 @@ import { chartManifest } from '../../../src/config/manifest/chart-manifest.ts'
 import { readManifest, valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { CHART_ROUTES } from '../../../src/features/apps/api.ts'
 import type { ReleaseReport } from '../../../src/features/apps/app-report.ts'
+import { noApiHere } from '../../../src/features/apps/apps.ts'
 import { chartSupplier } from '../../../src/features/apps/charts/archives.ts'
 import { chartProgress } from '../../../src/features/apps/charts/helm-job.ts'
 import { CONFIG_HASH } from '../../../src/features/apps/charts/release.ts'
+import { NO_OBJECTS_SHA256 } from '../../../src/features/apps/cli/remove.ts'
 import { PERMISSIONS } from '../../../src/host/api/remote-access.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
@@ -35,6 +37,7 @@ const config = (entry: string, kind?: string): string[] => [file('muster.yaml', 
 
 describe('muster app apply without Helm', () => {
   let release: ReleaseReport
+  const readRelease = vi.fn(async () => release)
   const apply = (...words: string[]) =>
     run(['app', 'apply', ...words, '--socket', lab().socket], { env: { PATH: lab().directory } })
   const useDistribution = (kind: string): void => {
@@ -59,7 +62,7 @@ describe('muster app apply without Helm', () => {
       isPolicyOverridden: false,
     }
     const others = daemon.featureRoutes()
-    daemon.featureRoutes = () => [...others, ...bindRoutes(CHART_ROUTES, { release: () => release })]
+    daemon.featureRoutes = () => [...others, ...bindRoutes(CHART_ROUTES, { release: readRelease })]
     daemon.onOrder = () => {
       const { name = '', text = '' } = daemon.manifestsTaken.at(-1) ?? {}
       daemon.appsNow = [{ name, sha256: sha256Hex(text), state: 'applied', reason: null, objects: [] }]
@@ -99,6 +102,19 @@ describe('muster app apply without Helm', () => {
       lab().socket,
     ])
     expect(stderr).toContain('Helm cannot move a release')
+  })
+
+  it('does not finish a repeated removal while the release exists or cannot be read', async () => {
+    const { daemon, socket } = lab()
+    daemon.appsNow = [
+      { name: 'till', sha256: NO_OBJECTS_SHA256, state: 'applied', reason: null, objects: [] },
+    ]
+    const remove = async () => (await run(['app', 'remove', 'till', '--yes', '--socket', socket])).stderr
+    release = { ...release, orphanNamespace: 'shop' }
+    expect(await remove()).toContain('could not uninstall')
+    readRelease.mockRejectedValueOnce(noApiHere('no answer'))
+    expect(await remove()).toContain('cannot read the Helm release')
+    expect(daemon.orders).toEqual([])
   })
 
   it('takes --version as the version of the chart', async () => {

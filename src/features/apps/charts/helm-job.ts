@@ -40,8 +40,7 @@ const PAUSED = 'muster.dev/paused'
 const PAUSE_AFTER_FAILURES = 3
 const REPEAT_MS = 60_000
 const PAUSE_MS = 10 * 60_000
-/** Helm errors that a retry fixes: the API server is down, or a server has not fetched the chart archive yet. */
-const TRANSIENT = new RegExp(`cluster unreachable|${STATIC_CHARTS}/\\S+ : 404`, 'i')
+const NO_ARCHIVE = new RegExp(`${STATIC_CHARTS}/\\S+ : 404`)
 
 const jobSchema = z.object({
   metadata: metadataSchema,
@@ -128,7 +127,10 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
       .split(/^\++ /m)
       .filter((command) => /^helm (install|upgrade|repo add) /.test(command))
       .flatMap((command) => /^Error: (.*)/ms.exec(command)?.[1] ?? [])[0]
-    if (message !== undefined && !TRANSIENT.test(message)) return { kind: 'failed', message: message.trim() }
+    if (NO_ARCHIVE.test(message ?? ''))
+      return { kind: 'pending', reason: 'a server does not have the chart archive yet' }
+    if (message !== undefined && !/cluster unreachable/i.test(message))
+      return { kind: 'failed', message: message.trim() }
   }
   const isRunning =
     isDeploying && pods.some(({ status }) => status.containerStatuses[0]?.state.running != null)

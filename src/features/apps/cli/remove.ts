@@ -96,11 +96,13 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
       `Kubernetes keeps trying; run \`muster app remove ${name}\` again after you have fixed the cause`,
       { name, reason },
     )
-  // k3s' Helm job also completes if `helm uninstall` fails, so look for the release. A repeated removal cannot tell
-  // whether the app was a chart, and must also work on machines that cannot read releases.
-  if (release !== null || app.sha256 === NO_OBJECTS_SHA256) {
-    const after = await releaseOf({ name }, context.connect(options)).catch((error: unknown) => {
+  // k3s' Helm job also completes if `helm uninstall` fails, so look for the release of any app that may be a chart.
+  if (release !== null || app.objects === null || app.sha256 === NO_OBJECTS_SHA256) {
+    const client = context.connect(options)
+    const after = await releaseOf({ name }, client).catch(async (error: unknown) => {
       if (release !== null || !(error instanceof CliError)) throw error
+      // Agents and older daemons cannot read releases, but must still be able to remove a plain manifest.
+      if (error.code !== 'MUSTER_E_OLDER' && (await client.status()).self.role === 'server') throw error
       context.printNote(
         `warning: if ${name} was a Helm chart, check with \`helm list -A\` that its release is gone`,
       )
