@@ -46,14 +46,17 @@ export async function release(commit: string): Promise<Released> {
   }
 }
 
-/** Uses this checkout's if the lock files name the same ones. */
+/** Links this checkout's node_modules if it has every package of the release in the same version, or else installs them. */
 async function bringPackages(source: string): Promise<void> {
-  const lockIn = (directory: string): string => {
-    const text = readFileSync(join(directory, 'package-lock.json'), 'utf8')
-    // What comes before the first package has muster's own version.
-    return text.slice(text.indexOf('"node_modules/'))
-  }
-  if (lockIn(source) === lockIn(ROOT)) symlinkSync(join(ROOT, 'node_modules'), join(source, 'node_modules'))
+  const packagesIn = (directory: string): Record<string, { integrity?: string }> =>
+    JSON.parse(readFileSync(join(directory, 'package-lock.json'), 'utf8')).packages
+  const installed = packagesIn(ROOT)
+  if (
+    Object.entries(packagesIn(source)).every(
+      ([path, { integrity }]) => installed[path]?.integrity === integrity,
+    )
+  )
+    symlinkSync(join(ROOT, 'node_modules'), join(source, 'node_modules'))
   else
     await execa('npm', ['ci', '--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund'], {
       cwd: source,
