@@ -14,6 +14,7 @@ import { IMAGE_MEBIBYTES, images, LINK_MEGABITS } from './bench/images.ts'
 import { k3sEgress, k3sFormation, k3sReplacement } from './bench/k3s.ts'
 import { paths } from './bench/paths.ts'
 import { pods } from './bench/pods.ts'
+import { previousRelease } from './bench/previous-release.ts'
 import { ready } from './bench/ready.ts'
 import { recovery } from './bench/recovery.ts'
 import { remote } from './bench/remote.ts'
@@ -32,6 +33,7 @@ const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
   ten: formationOfTen,
   failover,
   idle,
+  release: previousRelease,
   throughput,
   paths,
   remote,
