@@ -140,6 +140,8 @@ describe('the packages', () => {
         '*.cfg',
         '*.json',
         '*.txt',
+        '*.svg',
+        '*.png',
         '*Dockerfile',
         '*LICENSE',
       ])

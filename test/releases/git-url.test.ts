@@ -25,7 +25,7 @@ npx muster status --wait ready --timeout 4m || { cat log; exit 1; }
 const directory = mkdtempSync(join(tmpdir(), 'muster-git-'))
 afterAll(() => rmSync(directory, { recursive: true, force: true }))
 
-it('npx muster up runs where npm installed it from a git URL', async () => {
+it('npx muster up forms a cluster where npm installed it from a git URL', async () => {
   const repository = join(directory, 'muster.git')
   await execa('git', ['clone', '--quiet', '--bare', ROOT, repository])
   const project = join(directory, 'project')
@@ -36,5 +36,5 @@ it('npx muster up runs where npm installed it from a git URL', async () => {
   const machine = ['--mount', '--net', '--pid', '--fork', '--kill-child', 'sh', '-c', MACHINE]
   const { exitCode, all } = await execa('unshare', machine, { ...options, reject: false, all: true })
   expect(exitCode, all).toBe(0)
-  expect(all).toContain('ready')
+  expect(all).toContain('formed, 1 of 1')
 })
