@@ -116,7 +116,7 @@ export function restoreLines(volumes: readonly Volume[], backupAt: number): stri
       true,
     ),
     ...listed(
-      'These volumes are newer than the backup. Their data stays, but no app will use it:',
+      'These volumes are newer than the backup, or were restored or moved since. Their data stays, but an app may no longer use it:',
       newer,
       true,
     ),
