@@ -23,17 +23,17 @@ const TILL = TILL_APP.replace(/busybox cat \/proc\/sys.*/, () => WRITER)
   .replace('- http: {paths: [{path: /till', '- host: till.test\n      http: {paths: [{path: /')
 const QUIET_MS = 12_000
 
-const first = ({ servers }: RecoverySite): LabHost => servers[0] ?? assert.fail('there is no server')
+export const first = ({ servers }: RecoverySite): LabHost => servers[0] ?? assert.fail('there is no server')
 const run = (host: LabHost, line: string) => host.muster(line.split(' '), { timeoutMs: 2 * TIMEOUT_MS })
 
-async function muster(site: RecoverySite, line: string, host = first(site)): Promise<string> {
+export async function muster(site: RecoverySite, line: string, host = first(site)): Promise<string> {
   const running = run(host, line)
   const { stdout, stderr } = await running
   site.say(`${host.name}$ muster ${line}\n${stderr}\n${stdout}`)
   return await outputOf(running)
 }
 
-const kubectlOf =
+export const kubectlOf =
   (site: RecoverySite) =>
   (words: readonly string[], input = '') =>
     outputOf(first(site).exec([site.programs.k3s, 'kubectl', ...words], { input }))
@@ -45,7 +45,7 @@ const helm = (site: RecoverySite, ...words: string[]) =>
   )
 
 /** Requests a page from the client's machine. */
-const page = ({ lab }: RecoverySite, address: string, app: string, path = '') =>
+export const page = ({ lab }: RecoverySite, address: string, app: string, path = '') =>
   outputOf(
     (lab.hosts.at(-1) ?? assert.fail()).exec([
       'curl',
@@ -59,7 +59,7 @@ const page = ({ lab }: RecoverySite, address: string, app: string, path = '') =>
   )
 
 /** Does not retry, because the apps must answer with their data as soon as the recovery command has returned. */
-async function checkApps(
+export async function checkApps(
   site: RecoverySite,
   addresses = [ADDRESS, ...site.servers.map(({ address }) => address)],
 ): Promise<void> {
@@ -76,7 +76,7 @@ const lastFailure = ({ requests }: RecoverySite, from: number, apps: readonly st
   )
 
 /** Waits until the client's requests succeed, and returns the seconds from `from` to the last one that failed. */
-async function untilAnswering(site: RecoverySite, from: number, apps = APPS): Promise<number> {
+export async function untilAnswering(site: RecoverySite, from: number, apps = APPS): Promise<number> {
   await eventually(
     `${apps} answer`,
     () => (site.requests.at(-1)?.at ?? 0) > lastFailure(site, from, apps) + QUIET_MS,
@@ -92,7 +92,7 @@ async function form(hosts: readonly LabHost[], options: StartOptions = {}): Prom
 
 const backupsOn = async (host: LabHost): Promise<{ id: string; name: string; cluster: string }[]> =>
   JSON.parse(await outputOf(run(host, 'snapshot list --json'))).backups
-const tillOf = async (site: RecoverySite): Promise<{ machine: string; offSite: unknown }> =>
+export const tillOf = async (site: RecoverySite): Promise<{ machine: string; offSite: unknown }> =>
   JSON.parse(await outputOf(run(first(site), 'volume list --json'))).volumes[0]
 
 async function saveRows(site: RecoverySite): Promise<void> {
@@ -101,8 +101,8 @@ async function saveRows(site: RecoverySite): Promise<void> {
   await muster(site, 'volume save till')
 }
 
-/** Sets up the first cluster by commands only, and leaves the datastore backup to muster. */
-export async function openShop(site: RecoverySite): Promise<void> {
+/** Forms the first cluster, installs its apps and backs up the volume, with commands that the previous release has too. */
+export async function installApps(site: RecoverySite): Promise<void> {
   const { lab } = site
   await form(site.servers)
   await muster(site, `config set address ${ADDRESS} volume_backups 15m --yes`)
@@ -119,7 +119,14 @@ export async function openShop(site: RecoverySite): Promise<void> {
   lab.share('menu/templates/menu.yaml', MENU)
   await helm(site, 'install', 'menu', `${SHARED_PATH}/menu`)
   await untilAnswering(site, Date.now())
+  // On a busy computer, even a small volume can exceed the default pause.
+  await kubectlOf(site)(['annotate', 'pvc', 'till', 'muster.dev/backup-pause=30s'])
   await saveRows(site)
+}
+
+/** Sets up the first cluster, and leaves the datastore backup to muster. */
+export async function openShop(site: RecoverySite): Promise<void> {
+  await installApps(site)
   await eventually('the till is off site with its app', async () => (await tillOf(site)).offSite)
 }
 
