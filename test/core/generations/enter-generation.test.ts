@@ -148,7 +148,7 @@ describe('a server that has left its era', () => {
     const waits = (): string | undefined =>
       statusIn(stage, left).problems.find(({ code }) => code === 'era.leaving')?.message
     confirm(other)
-    expect(waits()).toMatch(/waits for host-2$/)
+    expect(waits()).toMatch(/waits for host-2 to confirm it too$/)
     expect(problemsIn(stage, left)).not.toContain('era.proposed')
     const { disk } = left
     confirm(other)

@@ -325,7 +325,7 @@ describe('a new era', () => {
     expect(waitsFor).toEqual(['host-0', 'host-1'])
     expect(recover(stage, a, id)).toBe(true)
     const waits = statusIn(stage, a).problems.find(({ code }) => code === 'era.leaving')
-    expect(waits?.message).toMatch(new RegExp(`and waits for ${b.claim.name}$`))
+    expect(waits?.message).toMatch(new RegExp(`and waits for ${b.claim.name} to confirm it too$`))
     stage.pass(3_000)
     expect(statusIn(stage, b).problems.map(({ code }) => code)).toContain('era.proposed')
     // The others come back too late: a server that has left neither votes nor signs there.
