@@ -108,7 +108,7 @@ export class RemoteRelay {
   }
 
   async #register(caller: Caller, announcement: Announcement): Promise<void> {
-    const { id, socket, address } = caller
+    const { id, address } = caller
     const pool = this.#reservedIds.has(id) ? this.#reserved : this.#public
     const evict = (server: Registration): void => this.#unregister(server, new Error('was replaced'))
     // A server may reconnect before its dead connection times out. At a limit, the new registration replaces the old.
