@@ -39,7 +39,9 @@ for own in usr var; do
   layer=${DISK_PATH}/$own
   mkdir -p $layer/upper $layer/work
   mount -t overlay overlay -o lowerdir=/$own,upperdir=$layer/upper,workdir=$layer/work /$own
-done`
+done
+# Container images have this file, which stops packages from restarting services. It is removed only from the overlay.
+rm -f /usr/sbin/policy-rc.d`
 
 const BUSYBOX = ['sh', 'env', 'readlink', 'sleep', 'cat', 'grep', 'tee', 'ip', 'tar']
 /** While this runs, with a LAN of its own. */
