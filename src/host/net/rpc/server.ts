@@ -144,7 +144,7 @@ export function findHandler(
 
 const NOT_SERVER = new PeerCallError(
   'MUSTER_E_NOT_SERVER',
-  'the request was refused:only a server may ask another machine for this information or action',
+  'the request was refused: only a server may ask another machine for this information or action',
   'run the command on a server',
 )
 const BUSY = new PeerCallError(
