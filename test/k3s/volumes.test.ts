@@ -75,6 +75,15 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect((await agent.muster(['volume', 'list', 'till'])).stderr).toContain('run the command on a server')
   })
 
+  it('is never shown without a backup while the daemon restarts', async () => {
+    await server.stop()
+    await server.startDaemon()
+    let output = ''
+    const statuses = async () => (output += await muster('status --wait ready'))
+    await expect.poll(statuses, SOON).toContain('volumes saved')
+    expect(output).not.toContain('not in the backup')
+  })
+
   it('goes back to an earlier time, and what it had is kept', async () => {
     const monday = new Date((await till()).backup?.at ?? 0).toISOString()
     await write(agent, 'tuesday')

@@ -39,7 +39,7 @@ export function volumesFeature(
     }),
     peerCalls: [...volumes.peerCalls, lendHandler(volumes), ...leftoverHandlers(volumes)],
     metrics: () => [...gaugesOf(volumes.ages())],
-    volumeAges: () => volumes.ages(),
+    volumeAges: () => volumes.loadAges(),
   }
 }
 

@@ -168,6 +168,13 @@ export class Volumes {
       }))
   }
 
+  /** Like `ages()`, but first reads the volumes if no pass has yet, so that they do not appear to lack backups. */
+  async loadAges(): Promise<VolumeAge[]> {
+    if (this.#scheduler.volumes === null) await this.list(true)
+    else this.#remember()
+    return this.ages()
+  }
+
   problems(): HostProblem[] {
     return this.#seen === null
       ? []

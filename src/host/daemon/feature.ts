@@ -99,7 +99,7 @@ interface FeatureHooks {
   readonly bundledSystem?: OfferOptions['bundled']
   readonly replicatedVolumes?: ReadReplicatedVolumes
   newestBackup?(): { readonly at: number | null } | null
-  volumeAges?(): readonly VolumeAge[]
+  volumeAges?(): Promise<readonly VolumeAge[]>
   recentEvents?(): readonly ClusterEvent[]
 }
 

@@ -86,7 +86,7 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
     ...controlPlaneOf(base, distribution),
     directory: config.stateDirectory,
     newestBackup: () => features.flatMap((each) => each.newestBackup?.() ?? [])[0] ?? null,
-    volumeAges: () => features.flatMap((each) => each.volumeAges?.() ?? []),
+    volumeAges: async () => (await Promise.all(features.map((each) => each.volumeAges?.() ?? []))).flat(),
     replicatedVolumes: replicatedVolumesOf(features),
     settings: () => core.planned()?.settings.k3s ?? null,
   })

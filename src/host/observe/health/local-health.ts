@@ -39,7 +39,7 @@ export interface LocalHealthOptions extends LocalControlPlane {
   readonly directory: string
   readonly replicatedVolumes: ReadReplicatedVolumes
   newestBackup(): MachineHealthReport['backup']
-  volumeAges?(): readonly VolumeAge[]
+  volumeAges?(): Promise<readonly VolumeAge[]>
   settings(): KubernetesSettings | null
 }
 
@@ -92,14 +92,14 @@ export function localHealth({
         unanswered: unansweredOf(index, own.status(), settings(), Date.now()),
         risks: risksOf(index),
         volumes: index.read.placement?.volumes.length ?? 0,
-        ...savedVolumesOf(volumeAges?.() ?? []),
+        ...savedVolumesOf((await volumeAges?.()) ?? []),
       }
     },
     async volumes() {
-      const saved = new Map(volumeAges?.().map(({ claim, at }) => [claim, at]))
-      const [volumes, replicated] = await withApi(own, (api) =>
-        Promise.all([readVolumes(api), replicatedVolumes(api)]),
+      const [volumes, replicated, ages] = await withApi(own, (api) =>
+        Promise.all([readVolumes(api), replicatedVolumes(api), volumeAges?.()]),
       )
+      const saved = new Map(ages?.map(({ claim, at }) => [claim, at]))
       const good = new Map(replicated.map((volume) => [volume.name, volume.good]))
       return volumes.map((volume) => {
         const [at = null, replicas] = [saved.get(volume.claim ?? ''), good.get(volume.name)]
