@@ -6,6 +6,7 @@ import { constants } from 'node:fs'
 import { join } from 'node:path'
 import { UNSEEN, WITHOUT_PARTS as WITHOUT_PARTS_OF_K0S } from '../k0s/in-namespaces.ts'
 import { installK3s } from '../k3s/install.ts'
+import { provision } from '../k3s/provision.ts'
 import { WITHOUT_PARTS } from '../k3s/without-kubelet.ts'
 import { ADMINS, type Admin } from '../kubernetes/administrator.ts'
 import type { LabHost } from '../machines/host.ts'
@@ -51,6 +52,7 @@ export function kubernetesOf(env: NodeJS.ProcessEnv): BenchKubernetes {
       await bring([more], '/var/lib/rancher/k3s/agent/images', lab.hosts)
       if (k3s === null)
         await installK3s(join(lab.directory, 'shared/k3s'), { version: VERSION, tempo: TEMPO })
+      else for (const host of lab.hosts) await provision(host, k3s)
     },
   }
 }

@@ -1,6 +1,5 @@
 /** Throughput between pods on two machines, compared with the mesh below. */
 import { join } from 'node:path'
-import { pauseImage } from '../k3s/pause.ts'
 import { withLibraries, writeImages } from '../kubernetes/images.ts'
 import { Pods } from '../kubernetes/pods.ts'
 import { installMissing } from '../machines/packages.ts'
@@ -43,11 +42,8 @@ function carried(bench: Bench, kubernetes: BenchKubernetes, name: string): Promi
       const [from, to] = lab.hosts
       if (from === undefined || to === undefined) throw new Error('two hosts are needed')
       const archive = join(lab.directory, 'iperf3.tar')
-      const pause = kind === 'k3s' ? [await pauseImage(from, program)] : []
-      const files = ['/usr/bin/busybox', ...(await withLibraries('/usr/bin/iperf3'))]
-      // Every pod has a pause container, and ends with it.
-      const command = ['/usr/bin/busybox', 'sleep', '2147483647']
-      await writeImages(archive, [{ names: [IMAGE, ...pause], files, command }])
+      const files = await withLibraries('/usr/bin/iperf3')
+      await writeImages(archive, [{ names: [IMAGE], files, command: ['/usr/bin/iperf3'] }])
       await kubernetes.prepare(lab, archive)
       await startAll(setting)
       const view = await watch

@@ -22,7 +22,7 @@ export const withKubelets = (binary: string): Pick<LabOptions, 'ownDirectories' 
 })
 
 /** Uses drop-in files, because they apply to servers and agents, whatever arguments a test gives to k3s. */
-async function provision(host: LabHost, binary: string): Promise<void> {
+export async function provision(host: LabHost, binary: string): Promise<void> {
   const names = [SLEEP_IMAGE, await pauseImage(host, binary)]
   await writeImages(join(host.place.stateDirectory, '../pause.tar'), [
     { names, files: [BUSYBOX], command: [BUSYBOX, 'sleep', '2147483647'] },

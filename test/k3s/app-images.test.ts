@@ -56,16 +56,10 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
   }
 
   beforeAll(async () => {
-    const ownDirectories = ['/etc', '/var/lib', '/var/log']
     cluster = await createK3sCluster({
       name: 'k3s-images',
       hosts: 3,
       expect: 1,
-      ownDirectories,
-      settings: {
-        args: ['--kubelet-arg=fail-cgroupv1=false'],
-        agent: { args: ['--kubelet-arg=fail-cgroupv1=false'] },
-      },
       more: { remote: {} },
     })
     ;[server, later] = [cluster.host(1), cluster.host(2)]
