@@ -55,5 +55,8 @@ it('takes a large manifest of this computer into the disk image, and finds anoth
 
 it('refuses a manifest of the system that would keep the machines from forming a cluster', async () => {
   const { code, stderr } = await make('faulty', 'services: {}\n')
-  expect([code, stderr]).toEqual([2, expect.stringContaining(`${IN_SYSTEM} of the system lacks apiVersion`)])
+  expect([code, stderr]).toEqual([
+    2,
+    expect.stringContaining(`${IN_SYSTEM} of the system is a Docker Compose file`),
+  ])
 }, 120_000)
