@@ -9,7 +9,7 @@ import type { Clock } from './clock.ts'
 /** For two preallocated segments of etcd's WAL, its database, and little else. */
 const SMALL_DISK_BYTES = 384 * 1024 * 1024
 const IMAGE = 'state.img'
-const NO_ROOM_TO_BEGIN = /cannot (make|use) the state directory [^:]*: ENOSPC/
+const NO_ROOM_TO_BEGIN = /cannot (create|use) the state directory [^:]*: ENOSPC/
 
 export interface CrewOptions {
   readonly lab: Lab
