@@ -12,6 +12,7 @@ import { configuration, newToken } from '../../lab/machines/configuration.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { findProgram } from '../../lab/machines/program.ts'
+import { LEVEL } from '../../src/core/base/levels.ts'
 import { deriveKeys, parseToken } from '../../src/core/base/token.ts'
 import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 import { openStateStore } from '../../src/host/state/store.ts'
@@ -55,7 +56,7 @@ async function forbidKeysOf(host: LabHost): Promise<void> {
   const copy = mkdtempSync(join(tmpdir(), 'muster-secrets-'))
   try {
     for (const file of ['state', 'identity']) cpSync(join(host.place.stateDirectory, file), join(copy, file))
-    const store = await openStateStore(copy, { version: 1, parse: (value) => value })
+    const store = await openStateStore(copy, { version: LEVEL, parse: (value) => value })
     const identity = await loadOrCreateIdentity(store)
     await store.close()
     forbid(`the identity of ${host.name}`, identity.privateKeyProtobuf.reveal())
