@@ -59,11 +59,11 @@ interface Report {
  * its paths only from WireGuard's next handshake, up to 145 s later.
  */
 const PATIENCE_MS = 180_000
-/** A little longer than others need to notice a silent node. */
+/** Slightly longer than it takes to detect an unreachable node. */
 const LASTING_MS = UNREACHABLE_AFTER_MS + 1_000
-/** For a server to return, generously. */
+/** A generous timeout for a server to return. */
 const CALM_MS = 15_000
-/** For an election, generously. */
+/** A generous timeout for an election. */
 const ELECTION_MS = 6_000
 const LOOK_MS = 100
 /** All machines exist from the start. */
@@ -149,7 +149,7 @@ class Nemesis {
       this.#baseline,
       this.#ledger,
     )
-    await this.#check('every fault was played, and moved something', () => {
+    await this.#check('every fault was injected, and had an effect', () => {
       const still = unmoved(counts)
       if (still.length > 0) throw new Error(`zero: ${still.join(', ')}`)
       return `${[...this.#played.values()].reduce((sum, count) => sum + count, 0)} faults`
@@ -205,7 +205,7 @@ class Nemesis {
       this.#options.seed,
     )
     try {
-      await this.#check('every fault could be played and ended', async () => {
+      await this.#check('every fault could be injected and ended', async () => {
         await Promise.all([
           this.#playLane(lanes, 'servers', schedule),
           this.#playLane(lanes, 'agents', schedule),
@@ -306,7 +306,7 @@ class Nemesis {
     })
   }
 
-  /** Logs and daemons, until the run is over. */
+  /** Watches the logs and daemons until the run ends. */
   async #look(): Promise<void> {
     for (;;) {
       const isLast = this.#isOver

@@ -1,4 +1,4 @@
-/** QEMU's arguments for a machine's processor, firmware, disk and screen. */
+/** QEMU's arguments for a machine's CPU, firmware, disk and screen. */
 import { copyFileSync, existsSync } from 'node:fs'
 import { join } from 'node:path'
 

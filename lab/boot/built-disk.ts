@@ -1,4 +1,4 @@
-/** A disk image of the real `muster image build`, and a look into its system. */
+/** Builds a disk image with `muster image build`, and inspects its root file system. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -10,7 +10,7 @@ import type { RemoteOperator } from './remote-operator.ts'
 const ROOT = join(import.meta.dirname, '../..')
 /** This checkout's command. */
 export const SOURCES = [process.execPath, join(ROOT, 'src/main.ts')] as const
-/** A build from the sources leaves it there. It starts much sooner. */
+/** The bundle that an image build from source leaves behind. It starts much faster than the sources. */
 export const BUNDLED = [process.execPath, join(ROOT, 'dist/muster.mjs')] as const
 
 export interface BuiltDisk {

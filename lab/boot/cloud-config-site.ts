@@ -1,6 +1,6 @@
 /**
- * A machine with a cloud-config that has all its keys, on two switches without a way out. Only the LAN has DHCP. The frames
- * of every cable are captured.
+ * A machine with a comprehensive cloud-config, on two isolated switches. Only the LAN has DHCP. All traffic is
+ * captured.
  */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -66,13 +66,13 @@ network:
 export interface CloudConfigSite extends AsyncDisposable {
   readonly machine: QemuMachine
   readonly token: string
-  /** Cuts the power, and switches the machine on with these cards. */
+  /** Cuts the power, and boots the machine with these network interfaces. */
   bootWith(cards: keyof typeof CARDS): Promise<void>
   /** Runs a script there, and returns its output. It fails if the machine's host key has changed. */
   ssh(script: string, user?: string): Promise<string>
-  /** Until the script succeeds, which includes the login as root. */
+  /** Retries the script over SSH as root until it succeeds. */
   waitFor(script: string): Promise<string>
-  /** What went over the cables in all boots, as tcpdump prints it. */
+  /** Returns tcpdump's output for the traffic of all boots. */
   captured(filter: string): Promise<string>
 }
 

@@ -1,7 +1,7 @@
 import { until } from '../machines/until.ts'
 import type { QemuMachine } from './qemu.ts'
 
-/** What a machine's console says from now on. Reading it costs the machine nothing, unlike a question. */
+/** Reads new console output. Unlike polling the status, this puts no load on the guest. */
 export class ConsoleListener {
   readonly #machine: QemuMachine
   readonly #since: number
@@ -23,8 +23,8 @@ export class ConsoleListener {
   }
 
   /**
-   * A machine lands on the new image or the old one, unless the leader halts the rollout before. The problem
-   * `os.halted` will not do: that of the rollout before is named once more when it goes.
+   * Waits for the log event that ends a machine's rollout step. The problem code `os.halted` is not sufficient,
+   * because the previous rollout's problem is logged again when it clears.
    */
   endOfTurn(): Promise<void> {
     return this.hear(/"event":"os\.(landed|halted)"/)

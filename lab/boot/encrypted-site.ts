@@ -34,7 +34,7 @@ export class Box {
     await this.qemu.powerOn()
   }
 
-  /** Waits for the text, behind the last one that was waited for. */
+  /** Waits for the text to appear after the previous match. */
   async shows(text: string): Promise<void> {
     const describe = (): string => this.qemu.console.slice(-3_000)
     await until(text, () => this.qemu.console.includes(text, this.#from), {
@@ -45,7 +45,7 @@ export class Box {
     this.#from = this.qemu.console.indexOf(text, this.#from) + text.length
   }
 
-  /** As root, also while the disk is shut. */
+  /** Runs a command as root, even while the disk is locked. */
   run(command: string): Promise<string> {
     return this.#shell.run(command.replaceAll('\n', ' '))
   }
@@ -82,7 +82,7 @@ export class EncryptedSite implements AsyncDisposable {
     return readFileSync(this.path(name), 'utf8').trim()
   }
 
-  /** Takes units out of the images, to spare the emulation. */
+  /** Masks systemd units in the images to save CPU time. */
   mask(...units: readonly string[]): void {
     const folder = this.path('files/etc/systemd/system')
     mkdirSync(folder, { recursive: true })
@@ -144,7 +144,7 @@ export class EncryptedSite implements AsyncDisposable {
     )
   }
 
-  /** @returns what ends it */
+  /** @returns a function that stops the Tang server */
   startTang(): () => Promise<void> {
     mkdirSync(this.path('tang'), { recursive: true })
     return this.#serve(

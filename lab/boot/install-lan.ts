@@ -79,7 +79,7 @@ export class InstallLan implements AsyncDisposable {
     return this.#lan.pid
   }
 
-  /** Makes it a switch of its own. */
+  /** Stops the site's DHCP server. */
   endDhcp(): void {
     this.#dhcp.kill()
   }

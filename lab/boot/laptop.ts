@@ -52,7 +52,7 @@ export class Laptop implements Disposable {
     return ['nsenter', `--mount=/proc/${this.#owner.pid}/ns/mnt`, ...network, '--', ...person, ...shell]
   }
 
-  /** What the pages say in words. @returns its output @throws if it fails */
+  /** Runs a script without a terminal. @returns its output @throws if it fails */
   async shell(script: string, input = ''): Promise<string> {
     const [program, ...args] = this.#asPerson(script)
     return (await execa(program, args, { input })).stdout

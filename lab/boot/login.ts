@@ -43,7 +43,7 @@ export class SerialLogin implements Disposable {
     this.#server.close()
   }
 
-  /** What was shown so far is of an earlier boot. */
+  /** Discards the output of earlier boots. */
   forget(): void {
     this.#unread = ''
   }

@@ -1,7 +1,4 @@
-/**
- * A person on another computer, with the command and a key: how tests talk to machines on which nobody can
- * log in.
- */
+/** Runs the CLI with an operator key, to control machines through the remote API. */
 import { join } from 'node:path'
 import { execa } from 'execa'
 import type { StatusDocument } from '../../src/core/status/status.ts'
@@ -9,7 +6,7 @@ import { until } from '../machines/until.ts'
 
 /** Emulated machines answer slowly. */
 const PATIENCE_MS = 3 * 3_600_000
-/** Each question starts a program on the same CPUs as the machines. */
+/** Polls rarely, because each poll competes with QEMU for the CPU. */
 const PAUSE_MS = 20_000
 const CLUSTER = 'lab'
 
@@ -65,12 +62,12 @@ export class RemoteOperator {
     return this.muster('--cluster', CLUSTER, ...args)
   }
 
-  /** Orders a rollout. @returns it when it is done or halted */
+  /** Starts a rollout. @returns its status when it is done or halted */
   async rollOut(...command: readonly string[]): Promise<StatusDocument['rollout']> {
     const nameOf = ({ rollout }: StatusDocument): string =>
       `${rollout?.number} ${rollout?.target} ${rollout?.isBack}`
     const before = nameOf(await this.until('an answer', () => true))
-    // A busy machine may not answer in time. An order that it did not take changes nothing.
+    // A busy machine may time out. Repeating a command that it did not accept is safe.
     await until('the order', () => this.order(...command).then(() => true), {
       timeoutMs: PATIENCE_MS,
       everyMs: PAUSE_MS,

@@ -40,7 +40,7 @@ export class SerialShell {
     ]
   }
 
-  /** Asks muster seldom, for each question keeps an emulated machine busy. */
+  /** Polls the status rarely, because each call is expensive in an emulated machine. */
   untilStatus(
     what: string,
     holds: (status: StatusDocument) => boolean,

@@ -19,7 +19,7 @@ export interface Session extends AsyncDisposable {
 
 /** Emulated machines take their time on a busy computer. */
 const PATIENCE_MS = 1_800_000
-/** Longer than a question counts as unread. */
+/** Exceeds the time during which a new prompt ignores input. */
 const READING_MS = 3_000
 /** No line of the tests wraps, so a line that is erased is one row. */
 const COLUMNS = 400

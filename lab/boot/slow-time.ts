@@ -19,7 +19,7 @@ export class SlowTime {
     return ['env', library, `FAKETIME=+0 x${1 / this.#factor}`, 'FAKETIME_DISABLE_SHM=1', ...argv]
   }
 
-  /** Real milliseconds in its own. */
+  /** Converts real milliseconds to slowed milliseconds. */
   of(realMs: number): number {
     return Math.round(realMs / this.#factor)
   }

@@ -1,11 +1,11 @@
-/** Prints the claims of a run, one line each, then how many held. */
+/** Prints one line for each check, and then the totals. */
 import { errorText } from '../../src/core/base/error-text.ts'
 
 export class Checks {
   #passed = 0
   #failed = 0
 
-  /** A claim fails if it throws or is false. A text is what was seen. @returns whether it holds */
+  /** A check fails if it throws or returns false. A returned string is printed. @returns whether it passed */
   async check(name: string, look: () => Promise<unknown>): Promise<boolean> {
     const start = performance.now()
     try {

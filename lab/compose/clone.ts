@@ -42,7 +42,7 @@ export class Clone {
     }
   }
 
-  /** Types the page's command that begins so. There is no shell, so the command works in any. */
+  /** Runs the documented command with this prefix. No shell is used, so the command must be portable. */
   type(beginning: string, values: Readonly<Record<string, string>> = {}) {
     const { text } = command(PAGE, beginning)
     this.typed.add(text)

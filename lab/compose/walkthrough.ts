@@ -10,7 +10,7 @@ import type { Checks } from './checks.ts'
 import { type Clone, PAGE, PROJECT } from './clone.ts'
 
 export interface ScenarioOptions {
-  /** Of the faults only the kill. */
+  /** Limits fault injection to killing the leader. */
   readonly isShort: boolean
   readonly hasPods: boolean
 }
@@ -26,20 +26,23 @@ export async function playPage(checks: Checks, clone: Clone, options: ScenarioOp
   const scenario = new Scenario(clone, options)
   const more: Claim[] = [
     ['k3s was downloaded once', () => scenario.downloadedOnce()],
-    ['a machine without its cable changes nothing, and comes back', () => scenario.pullCable()],
+    ['a disconnected machine changes nothing, and rejoins', () => scenario.pullCable()],
     ['a dead server is replaced under its name', () => scenario.replace()],
     ['two more machines join as agents', () => scenario.addTwo()],
   ]
   const claims: Claim[] = [
     ['one command builds the image, and ends when the shop answers', () => scenario.up()],
-    ['three servers have the names of their services, and no remark', () => scenario.hasNoRemark()],
+    ['three servers have the names of their services, and no problems', () => scenario.hasNoRemark()],
     ['kubectl works from the host', () => scenario.useKubectl()],
-    ['the page opens from the host, in one browser only', () => scenario.openPage()],
-    ['shop, kubectl and page outlive the leader, which comes back as itself', () => scenario.killLeader()],
+    ['the dashboard opens from the host, in one browser only', () => scenario.openPage()],
+    [
+      'shop, kubectl and dashboard survive the loss of the leader, which rejoins',
+      () => scenario.killLeader(),
+    ],
     ...(options.isShort ? [] : more),
     ['the token is in no log, image or setting of a container', () => scenario.keepsToken()],
     ['down keeps the cluster and its data', () => scenario.downAndUp()],
-    ['too little memory and too few rights are said in words', () => scenario.refuses()],
+    ['missing memory and capabilities are reported clearly', () => scenario.refuses()],
     ['the shop answered again within 15 s of the kill', () => scenario.answeredInTime()],
   ]
   let holds = true
@@ -48,7 +51,7 @@ export async function playPage(checks: Checks, clone: Clone, options: ScenarioOp
   if (!holds) console.log(await scenario.describe())
   await checks.check('down --volumes leaves nothing', () => scenario.leavesNothing())
   if (holds && !options.isShort)
-    await checks.check('every command of the page was typed', async () => {
+    await checks.check('every documented command was run', async () => {
       const left = commandsIn(PAGE).filter(({ place, text }) => place === 'block' && !clone.typed.has(text))
       assert.deepEqual(left, [])
     })
@@ -147,7 +150,7 @@ class Scenario {
 
   async openPage(): Promise<void> {
     const clone = this.#clone
-    // The page asks the machine that answered last. That shall be the one that is killed.
+    // The dashboard uses the machine that answered last. Select the leader, which the next step kills.
     const { nodes, cluster } = await this.#untilWell()
     const toLeader = `s/reached: node-./reached: ${nodes.find(({ id }) => id === cluster.leader)?.name}/`
     await clone.run(
@@ -168,7 +171,7 @@ class Scenario {
     page.catch((error) => {
       printed += error
     })
-    const address = await until('the page prints its address', () => /^(http\S+)\n/.exec(printed)?.[1], {
+    const address = await until('the dashboard prints its URL', () => /^(http\S+)\n/.exec(printed)?.[1], {
       describe: () => printed,
     })
     const opened = await clone.curl('--cookie-jar', 'cookies', address)

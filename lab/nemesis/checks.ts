@@ -58,7 +58,7 @@ export async function finalChecks(evidence: Evidence): Promise<Check[]> {
     await check('etcd is the datastore that was formed, and its members are the servers of the plan', () =>
       membership(evidence),
     ),
-    await check('the plan’s history has one act after the other, and one datastore', () => history(evidence)),
+    await check('the plan’s history has no overlapping locks, and one datastore', () => history(evidence)),
     await check('no daemon ended by itself', () =>
       none(crew.ended, `${witness.count('node.started')} starts`),
     ),

@@ -23,7 +23,7 @@ const ANSWERS: Readonly<Record<string, string>> = {
   'node.joining': 'newcomers admitted after a wipe',
 }
 
-/** Only a wiped node never returns. Other silences may be too short. */
+/** Only a wipe reliably causes these events. Other outages may be too short to detect. */
 const OF_WIPES: ReadonlySet<string> = new Set(['node.joining', 'problem.appeared node.silent'])
 
 export const baselineOf = (witness: Witness): Baseline =>

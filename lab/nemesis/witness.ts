@@ -14,8 +14,8 @@ export const RULES = {
   address: 'an address belongs to one node, for ever',
   leader: 'one leader in a term',
   plan: 'a certified plan never changes, and no node goes back',
-  acts: 'acts one at a time, each with one holder',
-  ownHand: 'never two servers down by our own hand',
+  acts: 'one disruption lock at a time, each with one holder',
+  ownHand: 'muster never stops two servers at once',
 } as const
 export type Rule = keyof typeof RULES
 

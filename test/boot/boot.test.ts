@@ -1,7 +1,7 @@
 /**
- * Slots on machines that really boot: GRUB with config/grub.cfg, a kernel, the engine on real partitions, and a power
- * that is cut for real. A boot takes 8 s of a quiet core. MUSTER_BOOT says how many there are: `ci` some ten of them,
- * `all` also a power cut in every step of an upgrade, and else in the steps in which the most can go wrong.
+ * Tests slots in QEMU with config/grub.cfg, a real kernel, real partitions and power cuts. A boot takes 8 s on an idle
+ * core. MUSTER_BOOT=ci runs about ten boots, and MUSTER_BOOT=all cuts the power at every step of an upgrade. By
+ * default, the power is cut only at the riskiest steps.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,11 +12,11 @@ import { until } from '../../lab/machines/until.ts'
 import type { PreparedImage, SlotStatus } from '../../src/host/os/slot-engine.ts'
 import { leaveOut } from '../left-out.ts'
 
-/** Images and disks of some hundred MiB: not into a memory file system. */
+/** The images take several hundred MiB, so they must not be stored on tmpfs. */
 const PARENT = '/var/tmp'
 const scale = process.env.MUSTER_BOOT ?? 'usual'
 
-/** What the gate leaves to the full run. */
+/** Declares a test that runs in the full run, but not in the gate. */
 function itUsually(name: string, test: () => Promise<void>): void {
   if (scale === 'ci') leaveOut(name, 'the full run')
   else it(name, test)
@@ -66,7 +66,7 @@ async function armed(on: QemuMachine, image: PreparedImage, attempt = 1): Promis
   return on.order({ verb: 'arm', attempt, digest: image.digest, stepwise: false })
 }
 
-itUsually('three upgrades in a row, each confirmed, each with what ran before in passive', async () => {
+itUsually('three consecutive upgrades each keep the previous image in the passive slot', async () => {
   await using on = await machine()
   let before = 'v1'
   for (const [attempt, image] of [v2, v1, v2].entries()) {
@@ -83,7 +83,7 @@ itUsually('three upgrades in a row, each confirmed, each with what ran before in
   expect((await on.reboot()).version).toBe('v2')
 })
 
-it('an init that ends: falls back by itself, and says why', async () => {
+it('falls back and reports the reason if init exits', async () => {
   await using on = await machine()
   await armed(on, panics)
   const { version, status } = await on.reboot()
@@ -96,7 +96,7 @@ it('an init that ends: falls back by itself, and says why', async () => {
   expect({ version: next.version, slot: next.status.booted.slot }).toEqual({ version: 'v2', slot: 'active' })
 })
 
-it('an image that GRUB cannot load: falls back by itself, and says why', async () => {
+it('falls back and reports the reason if GRUB cannot load the image', async () => {
   await using on = await machine()
   await armed(on, withoutKernel)
   const { version, status } = await on.reboot()
@@ -104,7 +104,7 @@ it('an image that GRUB cannot load: falls back by itself, and says why', async (
   expect(status.fallback?.reason).toBe('unreadable')
 })
 
-itUsually('the power is cut in the boot of a trial: one cut is forgiven, a second falls back', async () => {
+itUsually('a trial boot tolerates one power cut, and falls back after a second', async () => {
   await using on = await machine()
   await armed(on, v2)
   await on.cutPower()
@@ -116,7 +116,7 @@ itUsually('the power is cut in the boot of a trial: one cut is forgiven, a secon
   expect(twice).toMatchObject({ version: 'v1', status: { fallback: { reason: 'died' } } })
 })
 
-itUsually('a rollback lasts', async () => {
+itUsually('a rollback persists across reboots', async () => {
   await using on = await machine()
   await armed(on, v2)
   await on.reboot()
@@ -128,7 +128,7 @@ itUsually('a rollback lasts', async () => {
   }
 })
 
-itUsually('active broken: passive; both broken: recovery, which can bring a new active', async () => {
+itUsually('damaged slots fall back to passive and then recovery, which can install an image', async () => {
   await using on = await machine()
   await on.order({ verb: 'spoil', slot: 'active', how: 'unreadable' })
   const passive = await on.reboot()
@@ -146,7 +146,7 @@ const started = (on: QemuMachine): string =>
   [...on.console.matchAll(/\] Command line: .*?\/cOS\/(\w+)\.img/g)].map(([, slot]) => slot).join(' ')
 
 itUsually(
-  'a system that panics long after its trial gives way to passive, and one without a root to recovery',
+  'a confirmed system that panics falls back to passive, and a missing root to recovery',
   async () => {
     await using on = await machine()
     await on.order({ verb: 'spoil', slot: 'active', how: 'panics' })
@@ -185,7 +185,7 @@ const STEPS = [
   'write grubenv',
   'write muster/slots.json',
 ]
-/** From the first to the last, passive boots: it has what ran. */
+/** A power cut in this range of steps boots the passive slot, which holds the previous system. */
 const PASSIVE = [9, 12] as const
 const SAMPLES: Readonly<Record<string, readonly number[]>> = {
   ci: [12],
@@ -197,7 +197,7 @@ describe('the power is cut', () => {
   const sample = SAMPLES[scale] ?? []
   const chosen = STEPS.map((step, i) => ({ step, i })).filter(({ i }) => sample.includes(i))
 
-  it.each(chosen)('before step $i, $step: boots, and the upgrade can be had again', async ({ i }) => {
+  it.each(chosen)('before step $i, $step: boots, and the upgrade can be repeated', async ({ i }) => {
     await using on = await machine()
     const seen = await upgradeUntil(on, i)
     expect(seen).toEqual(STEPS.slice(0, i + 1))
@@ -214,7 +214,7 @@ describe('the power is cut', () => {
     }
   })
 
-  itUsually('while an image is written: boots, and the upgrade can be had again', async () => {
+  itUsually('while an image is written: boots, and the upgrade can be repeated', async () => {
     await using on = await machine()
     await upgradeUntil(on, 5)
     await on.limitWrites(Math.round(v2.size / 40))

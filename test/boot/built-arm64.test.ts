@@ -16,7 +16,7 @@ afterAll(async () => {
 })
 
 it(
-  'an arm64 machine boots a disk that was built here, and founds a cluster of one',
+  'an arm64 machine boots a cross-built disk, and forms a single-node cluster',
   async () => {
     await using programs = await startArm64Programs(directory)
     const builder = new RemoteOperator([...programs.inside, ...SOURCES], directory)

@@ -1,6 +1,6 @@
 /**
- * The system for real machines, built by an installed muster for a person behind sudo, with a stand-in for k3s from a
- * mirror on loopback. Nothing boots here.
+ * Builds the full image for physical machines with an installed muster under sudo. A mirror on loopback serves a stub
+ * for k3s. The image is inspected, but not booted.
  */
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -51,7 +51,7 @@ afterAll(() => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-it('has k3s, firmware, microcode, what volumes need, and the person’s packages', async () => {
+it('contains k3s, firmware, microcode, storage tools, and the user’s packages', async () => {
   expect(await textIn(system, '/usr/bin/k3s')).toBe(K3S.trimEnd())
   const firmware = ['rtl_nic', 'i915', 'intel-ucode', 'amd-ucode'].map((name) => `/usr/lib/firmware/${name}`)
   for (const path of [
@@ -64,20 +64,20 @@ it('has k3s, firmware, microcode, what volumes need, and the person’s packages
     expect(await findInode(system, path), path).not.toBeNull()
 })
 
-it('has the person’s files with their modes, and the folders above them with their own', async () => {
+it('preserves the modes of the user’s files and of the system’s directories', async () => {
   expect(await debugfs(system, 'stat /etc/password')).toMatch(/Mode: +0600.*User: +0 /s)
   expect(await debugfs(system, 'stat /etc')).toMatch(/Mode: +0755/)
   expect(await debugfs(system, 'stat /')).toMatch(/Mode: +0755/)
 })
 
-it('leaves disk image, key and context to the person, and nothing of the work', () => {
+it('gives the image, key and context to the sudo user, and deletes temporary files', () => {
   const theirs = ['lab.img', 'lab.pem', 'contexts.yaml'].map((name) => statSync(join(directory, name)))
   expect(theirs.map(({ uid, mode }) => [uid, mode & 0o777])).toEqual(Array(3).fill([NOBODY, 0o600]))
   expect(readdirSync(join(directory, 'work'))).toEqual([])
 })
 
 it(
-  'keeps that disk image if the next build fails, and replaces it with the same key if it does not',
+  'a failed rebuild keeps the image, and a successful rebuild replaces it and reuses the key',
   async () => {
     const [text, key] = [cloudConfig, join(directory, 'lab.pem')].map((path) => readFileSync(path, 'utf8'))
     const { ino } = statSync(built.file)

@@ -1,6 +1,6 @@
 /**
- * The real `muster image build` in this checkout, and one machine as PCs are sold, with Secure Boot and Microsoft's keys.
- * The system is that for virtual machines and has no Kubernetes, which saves minutes. built-whole.test.ts builds the rest.
+ * Runs `muster image build` from this checkout, and boots the image with Secure Boot and Microsoft's keys. To save
+ * time, the image is for virtual machines and has no Kubernetes. built-whole.test.ts builds the full image.
  */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -40,7 +40,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-it('the system has nothing of the computer that built it, and nothing that machines must not share', async () => {
+it('the image contains no settings of the build host and no machine identity', async () => {
   const system = await systemOf(built)
   const paths = [
     ...['hostname', 'resolv.conf', '.resolv.conf.systemd-resolved.bak'],
@@ -58,7 +58,7 @@ describe('its netplan and cloud-init', () => {
     return () => execa('umount', ['--lazy', root()])
   }, SLOW_MS)
 
-  it.each(JUDGED)('judge %j', async (text, fault) => {
+  it.each(JUDGED)('validate %j', async (text, fault) => {
     const file = join(directory, 'judged.yaml')
     writeFileSync(file, HEAD + text)
     const { review, machineErrors } = readDiskConfig(file, true, {})
@@ -70,7 +70,7 @@ describe('its netplan and cloud-init', () => {
 })
 
 it(
-  'a machine boots it with Secure Boot, founds a cluster of one, and obeys the key that the build made',
+  'a machine boots with Secure Boot, forms a cluster, and accepts the generated operator key',
   async () => {
     const hardware = { memoryMiB: 1_024, diskGiB: 12, firmware: 'Secure Boot' } as const
     rack = await Rack.of(directory, built.file, new RemoteOperator(BUNDLED, directory), {

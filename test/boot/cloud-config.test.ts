@@ -1,6 +1,6 @@
 /**
- * A cloud-config on a machine that really boots the system of `muster image build`. The tests go on from each other.
- * MUSTER_BOOT_ROOT names the root of a system that is built already.
+ * Tests a cloud-config on a QEMU machine that boots the image of `muster image build`. Each test depends on the
+ * previous tests. Set MUSTER_BOOT_ROOT to a prebuilt root file system to skip the build.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ let directory: string
 let site: CloudConfigSite
 let name: string
 
-/** Waits in the machine, for a login is expensive there. @returns the characters on the monitor, row by row */
+/** Polls inside the guest, because each SSH login is slow. @returns the text on the screen */
 const shows = (text: string): Promise<string> =>
   site.waitFor(`for _ in $(seq 30); do
     all=$(fold -w "$(stty -F /dev/tty1 size | cut -d ' ' -f 2)" /dev/vcs1)
@@ -32,7 +32,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-describe('a machine whose cards the cloud-config names', () => {
+describe('a machine whose network interfaces are listed in the cloud-config', () => {
   beforeAll(async () => {
     await site.bootWith('named')
     name = await site.waitFor('until test -s /run/cloud-init/result.json; do sleep 5; done; hostname')
@@ -61,7 +61,7 @@ describe('a machine whose cards the cloud-config names', () => {
     expect(screen).toContain(`${name} login:`)
   })
 
-  it('looks for the others in its VLAN, and from an address of its own choice where there is no DHCP', async () => {
+  it('sends mDNS queries on its VLAN, and from a link-local address without DHCP', async () => {
     await expect
       .poll(() => site.captured('src net 169.254.0.0/16 and udp port 5353'), {
         timeout: SLOW_MS,
@@ -71,7 +71,7 @@ describe('a machine whose cards the cloud-config names', () => {
     expect(await site.captured('vlan 7 and udp port 5353')).toContain('198.51.100.1.5353')
   })
 
-  it('says on its screen why muster refuses its configuration', async () => {
+  it('shows a configuration error on its screen', async () => {
     await site.ssh(
       "sed -i 's/^  distribution:/  distrbution:/' /oem/90_custom.yaml; ! systemctl restart muster",
     )
@@ -80,14 +80,14 @@ describe('a machine whose cards the cloud-config names', () => {
     expect(screen).toContain('hint: did you mean muster.distribution?')
   })
 
-  it('lets people log in at that screen', async () => {
+  it('allows a console login', async () => {
     await site.machine.type('anna\n')
     await shows('Password:')
     await site.machine.type('sesame\n')
     await shows(`anna@${name}`)
   })
 
-  it('joins a Wi-Fi with a card that appears after the boot', async () => {
+  it('joins a Wi-Fi network with a hotplugged interface', async () => {
     const access = [
       'network={',
       'ssid="Shop"',
@@ -111,7 +111,7 @@ describe('a machine whose cards the cloud-config names', () => {
   })
 })
 
-describe('the same machine with a card that no entry names, after Bob was taken out of the file', () => {
+describe('the same machine with an unlisted interface, after Bob was removed from the file', () => {
   beforeAll(async () => {
     await site.ssh("sed -i '/name: bob/d; s/^hostname: shop/hostname: other/' /oem/90_custom.yaml && sync")
     await site.bootWith('unnamed')
@@ -121,13 +121,13 @@ describe('the same machine with a card that no entry names, after Bob was taken 
     expect(await site.waitFor('hostname')).toBe(name)
   })
 
-  it('lets Anna into her own home, and Bob no more', async () => {
+  it('keeps Anna’s home directory, and rejects Bob’s login', async () => {
     expect(await site.ssh('stat -c %U ~', 'anna')).toBe('anna')
     await expect(site.ssh('true', 'bob')).rejects.toThrow('Permission denied')
   })
 })
 
-it('the machine has asked no metadata service', async () => {
+it('the machine has not contacted a metadata service', async () => {
   expect(await site.captured('udp port 67')).toContain('Request from')
   expect(await site.captured('host 169.254.169.254 or tcp dst port 80 or tcp dst port 443')).toBe('')
   expect(await site.captured('udp port 53 or udp port 5355')).not.toMatch(

@@ -1,4 +1,4 @@
-/** The disk of `muster image make`, as the programs see it that boot from it. */
+/** Checks the partitions and files of a disk from `muster image make`, without booting it. */
 import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -37,7 +37,7 @@ beforeAll(async () => {
   directory = mkdtempSync('/var/tmp/muster-disk-')
   machineTree(join(directory, 'root'))
   writeFileSync(join(directory, 'shop.yaml'), CONFIG, { mode: 0o600 })
-  // As on Debian 13, whose mke2fs gives a file system more than older systems can mend.
+  // Debian 13's mke2fs enables features that older versions of e2fsck do not support.
   writeFileSync(join(directory, 'mke2fs.conf'), DEBIAN_13)
   vi.stubEnv('MKE2FS_CONFIG', join(directory, 'mke2fs.conf'))
   disk = join(directory, 'shop.img')
@@ -61,7 +61,7 @@ async function partitions(path: string): Promise<readonly Partition[]> {
 const read = async (partition: string, request: string): Promise<string> =>
   (await execa('debugfs', ['-R', request, `${disk}?offset=${begins.get(partition)}`])).stdout
 
-it('is private, and has the partitions of Kairos, the one that grows at its end', () => {
+it('has mode 0600 and the Kairos partitions, with the persistent partition last', () => {
   expect(made).toMatchObject({ file: disk, bytes: statSync(disk).size, system: { version: '1.2' } })
   expect(statSync(disk).mode & 0o777).toBe(0o600)
   expect([...begins.keys()]).toEqual(['bios', 'efi', 'oem', 'recovery', 'state', 'persistent'])
@@ -79,7 +79,7 @@ it('has no feature of ext4 that GRUB 2.06 or e2fsprogs 1.46 do not know', async 
   }
 })
 
-it('has the system in its slots under the name that upgrades know, and the cloud-config for root alone', async () => {
+it('records the image’s digest for upgrades, and lets only root read the cloud-config', async () => {
   const record = recordSchema.parse(JSON.parse(await read('state', 'cat /muster/slots.json')))
   const uuid = uuidOfDigest(made.system.digest)
   expect(record.images).toEqual([{ uuid, digest: made.system.digest, version: '1.2' }])
@@ -89,7 +89,7 @@ it('has the system in its slots under the name that upgrades know, and the cloud
   expect(await read('oem', 'stat /90_custom.yaml')).toMatch(/Mode: {2}0600[\s\S]*User: +0 /)
 })
 
-it('grows on a larger disk as its initrd does that', async () => {
+it('can be grown on a larger disk with the initrd’s sfdisk command', async () => {
   const larger = join(directory, 'larger.img')
   await execa('cp', ['--sparse=always', disk, larger])
   await execa('truncate', ['-s', '8G', larger])

@@ -16,7 +16,7 @@ kind: Secret
 metadata: {name: till, namespace: default}
 stringData: {password: ${PASSWORD}}`
 const BOOKS = '/var/lib/rancher/k3s/storage/*/index.html'
-/** They keep nothing on the disk, and cost the emulation much. */
+/** These add-ons store nothing on the disk, and are slow to emulate. */
 const SPARED = ['traefik', 'servicelb', 'coredns'].map((name) => `--disable=${name}`)
 
 const k3s = fileIn(process.env, 'K3S_BIN')
@@ -53,12 +53,12 @@ function play(program: string, archives: string): void {
     expect(sold).toMatch(/^[\da-f-]{36}$/)
   })
 
-  step('the kubelet lets go of the mounts of the pod that made the volume', async () => {
+  step('the kubelet unmounts the volumes of the provisioner’s helper pod', async () => {
     await a.until('[ $(ls /var/lib/kubelet/pods | wc -l) = 2 ]')
     expect(await a.run('grep -c kube-api-access /proc/1/mountinfo')).toBe('2')
   })
 
-  step('the raw disk has no key of Kubernetes, no Secret, and nothing of the volume', async () => {
+  step('the raw disk exposes no Kubernetes key, Secret or volume data', async () => {
     const keys = await a.run(
       `cd /var/lib/rancher/k3s/server; grep -rq ${PASSWORD} db && sed -sn 2p tls/server-ca.key tls/client-admin.key &&
       sed -n 's/.*client-key-data: //p' /etc/rancher/k3s/k3s.yaml && cat token /etc/rancher/node/password && sync`,
@@ -69,7 +69,7 @@ function play(program: string, archives: string): void {
     expect(await a.qemu.readableOf([harmless, PASSWORD, sold, ...keys.split('\n')])).toEqual([harmless])
   })
 
-  step('after that power cut tang opens the disk, and the app goes on with its data', async () => {
+  step('after a power cut, Tang unlocks the disk and the app resumes with its data', async () => {
     await a.powerOn()
     await a.shows('login:')
     await a.until(`[ $(cat ${BOOKS} | wc -l) -gt 1 ]`)

@@ -1,4 +1,4 @@
-/** Three machines in QEMU whose disks open each other. One has Secure Boot. encrypted-tang.test.ts has cloud-init, too. */
+/** Three QEMU machines unlock each other's disks. One uses Secure Boot. encrypted-tang.test.ts covers cloud-init. */
 import { randomUUID } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
@@ -54,7 +54,7 @@ beforeAll(async () => {
 }, SLOW_MS)
 afterAll(() => site[Symbol.asyncDispose]())
 
-step('a cut while a disk is encrypted loses nothing, and neither does one while it is bound', async () => {
+step('machines survive power cuts while their disks are being encrypted or bound', async () => {
   const moments = new Map([
     [a, '[ -e /dev/mapper/muster-data ]'],
     [b, '[ ! -e /oem/encrypted/new ]'],
@@ -72,7 +72,7 @@ step('a cut while a disk is encrypted loses nothing, and neither does one while 
   await ready('a', 'b', 'c')
 })
 
-step('the machines have all of their disks, and no failed unit', async () => {
+step('the data partition fills the disk, and no unit has failed', async () => {
   expect(await c.run('dmesg | grep -i "secure boot"')).toContain('enabled')
   expect(await a.run('systemctl --failed --no-legend; cat /run/muster-cloud-config/faults')).toBe('')
   expect(Number(await a.run('df --output=size -m /var/lib/rancher | tail -n 1'))).toBeGreaterThan(6_000)
@@ -94,7 +94,7 @@ step('no secret is on a raw disk', async () => {
   for (const box of [a, b, c]) expect(await box.qemu.readableOf([harmless, ...secrets])).toEqual([harmless])
 })
 
-step('all three open after a power cut, with new addresses', async () => {
+step('all three disks unlock after a power cut, with new IP addresses', async () => {
   await site.renumber()
   await all((box) => box.powerOn().then(() => box.shows('disk: unlocked')))
   await all((box) => box.until('[ ! -e /run/muster-disk/shut ]'))
@@ -102,7 +102,7 @@ step('all three open after a power cut, with new addresses', async () => {
   expect(await a.run(`journalctl --directory=/var/log/journal --grep=${SECRETS.log}`)).toContain(SECRETS.log)
 })
 
-step('one alone stays shut and says for whom it waits, which is no failed boot', async () => {
+step('a lone machine stays locked, names its unlock servers, and counts no failed boot', async () => {
   await cutAll()
   await a.powerOn()
   await a.shows('The disk of a is locked. It waits for')
@@ -120,7 +120,7 @@ step('two come up without the third, and then neither may be removed', async () 
 })
 
 step(
-  'a revoked machine stays shut on its own LAN, and the recovery key opens it at its keyboard',
+  'a revoked machine stays locked on its own LAN, until the recovery key is typed at its console',
   async () => {
     await site.person.order('node', 'revoke', 'c', '--yes')
     for (const box of [a, b]) await boundTo(1, box)
@@ -136,7 +136,7 @@ step(
   },
 )
 
-step('the status says who could not start, and the recovery key opens that machine by SSH', async () => {
+step('the status reports a locked-out machine, and the recovery key unlocks it over SSH', async () => {
   await b.qemu.cutPower()
   await site.person.until('a warning', ({ problems }) =>
     problems.some(({ code }) => code === 'disk.locked-out.a'),

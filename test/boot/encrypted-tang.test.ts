@@ -1,4 +1,4 @@
-/** A cluster of one in QEMU, whose disk a tang server opens: upgrades, recovery, shutdown and the reset in the boot menu. */
+/** Tests upgrades, recovery, shutdown and factory reset of one QEMU machine whose disk a Tang server unlocks. */
 
 import { randomUUID } from 'node:crypto'
 import { appendFileSync } from 'node:fs'
@@ -30,7 +30,7 @@ const untilProblems = (...codes: string[]) =>
 const upgrade = (...more: string[]) =>
   site.person.rollOut('upgrade', site.path('next.img'), '--accept-downtime', '--yes', ...more)
 
-/** As the boot menu would. */
+/** Selects a boot menu entry for the next boot only. */
 const bootOnce = (entry: string) =>
   a.run(`grub-editenv /run/muster-disk/clear/grubenv set next_entry=${entry} && sync`)
 
@@ -43,7 +43,7 @@ beforeAll(async () => {
 }, SLOW_MS)
 afterAll(() => site[Symbol.asyncDispose]())
 
-step('until its server answers the disk is not yet protected, and the status says so', async () => {
+step('the status reports the disk as unprotected until the Tang server responds', async () => {
   await site.person.meet([site.addressOf('a')])
   await untilProblems('disk.unprotected.a')
   endTang = site.startTang()
@@ -52,7 +52,7 @@ step('until its server answers the disk is not yet protected, and the status say
   await a.run('test -e /etc/ssl/certs/cloud-init-ca-cert-1.pem')
 })
 
-step('it refuses a system that brings a private file, though that says nothing of encryption', async () => {
+step('an image with a private file is rejected, even if it does not configure encryption', async () => {
   const system = site.path('private.img')
   await site.person.muster('image', 'extract', site.path('shop.img'), system)
   appendFileSync(system, trailerOf({ write_files: [PRIVATE] }))
@@ -63,7 +63,7 @@ step('it refuses a system that brings a private file, though that says nothing o
   expect(await a.qemu.readableOf([PRIVATE.content])).toEqual([])
 })
 
-step('an upgrade does not reboot it while the server is away', async () => {
+step('an upgrade does not reboot the machine while the Tang server is down', async () => {
   await endTang()
   await untilProblems('disk.locked-out.a')
   expect(await upgrade('--with-config')).toMatchObject({
@@ -73,7 +73,7 @@ step('an upgrade does not reboot it while the server is away', async () => {
   endTang = site.startTang()
 })
 
-step('a new system that reaches no keeper gives way to the last one', async () => {
+step('a new image that reaches no unlock server falls back to the previous image', async () => {
   await site.person.order('rollout', 'resume', '--yes')
   await a.shows('disk: no unlock server has unlocked the disk')
   await a.shows('disk: unlocked')
@@ -104,7 +104,7 @@ step(
   },
 )
 
-step('recovery opens the disk, and repairs a lost superblock in it', async () => {
+step('recovery unlocks the disk, and repairs a lost superblock', async () => {
   await bootOnce('recovery')
   await a.run(
     'fsfreeze --freeze /usr/local; dd if=/dev/zero of=/dev/mapper/muster-data bs=4k count=1 oflag=direct,sync',
@@ -118,7 +118,7 @@ step('recovery opens the disk, and repairs a lost superblock in it', async () =>
   expect(await a.run(`cat ${VOLUME}`)).toBe('sold')
 })
 
-step('without a keeper, recovery takes the recovery key', async () => {
+step('recovery accepts the recovery key if no unlock server is reachable', async () => {
   await endTang()
   await bootOnce('recovery')
   await a.powerOn()

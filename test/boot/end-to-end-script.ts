@@ -1,4 +1,6 @@
-/** What the scenarios take from the pages. It is apart so that `npm test` can tell that they still have it. */
+/**
+ * The documented commands that the end-to-end tests run. This separate module lets `npm test` check that they exist.
+ */
 import { command, shownFile } from '../../lab/manual/pages.ts'
 
 const TUTORIAL = 'docs/getting-started.md'

@@ -1,6 +1,6 @@
 /**
- * The tutorial's way from a blank machine to an app, with the real k3s and its own add-ons in the image, and through a power cut.
- * The machine stands on a switch with a DHCP server and no way out. Its clock is slowed, so k3s keeps its own timeouts.
+ * Follows the tutorial from a blank machine to an app on the real k3s, and then cuts the power. The machine is on an
+ * isolated LAN with a DHCP server. Its clock is slowed, so that k3s can use its default timeouts.
  */
 import { constants, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,7 +23,7 @@ import { stepsOf } from './steps.ts'
 
 /** The laptop's terminal and the machine's console. They stay after the run. */
 const RECORDS = join(import.meta.dirname, '../../dist/end-to-end-with-app')
-/** As in the page's file. */
+/** The shared address in the documented machines.yaml. */
 const ADDRESS = '192.0.2.10'
 const STEP_MS = 2 * 3_600_000
 const PATIENTLY = { timeoutMs: STEP_MS, everyMs: 15_000 }
@@ -34,7 +34,7 @@ const images = fileIn(process.env, 'K3S_IMAGES', constants.R_OK)
 if (k3s === null || images === null) leaveOut('from a blank machine to an app', 'K3S_BIN and K3S_IMAGES')
 else describe('from a blank machine to an app', () => play(k3s, images))
 
-/** The page's file, with this k3s and its images, and a key for whoever has to look into the machine. */
+/** Returns the documented machines.yaml with the tested k3s, its images, and an SSH key for debugging. */
 function machinesFile(token: string, release: object, sshKey: string): string {
   const file = parseDocument(filled(SHOP_FILE, { 'muster1…': token }))
   const distribution = { ...release, args: [WITHOUT_METRICS] }
@@ -82,7 +82,7 @@ function play(program: string, archives: string): void {
       () => laptop.shell(`curl -fsS --max-time 60 http://${ADDRESS}${path}`),
       PATIENTLY,
     )
-  /** In the machine's time, or the command would give up too soon. */
+  /** Runs a command with the guest's slowed clock, so that it does not time out early. */
   const typeSlowly = (line: string): Promise<string> =>
     until(line, () => laptop.type(`${time.inside([]).map(shellWord).join(' ')} ${line}`), PATIENTLY)
 

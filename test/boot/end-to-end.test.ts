@@ -1,8 +1,7 @@
 /**
- * The tutorial's way from a PC as it is sold to next month's upgrade, typed by a person who is not root. The PC has Secure Boot
- * on and Windows on its NVMe disk. It stands on a switch with a DHCP server and no way out, and gets a static address.
- *
- * To take less than an hour without KVM there is one machine, no Kubernetes, and the kernel for virtual machines.
+ * Follows the tutorial as a non-root user, from installation to an OS upgrade. The PC has Secure Boot enabled and
+ * Windows on its NVMe disk. It gets a static address on an isolated LAN with a DHCP server. To finish within an hour
+ * without KVM, the test uses one machine, no Kubernetes, and the kernel for virtual machines.
  */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -24,7 +23,7 @@ const RECORDS = join(import.meta.dirname, '../../dist/end-to-end')
 const ADDRESS = '192.0.2.11'
 const SERIAL = 'S5GXNF0R'
 const STEP_MS = 3_600_000
-/** Each look starts a program on the cores that emulate the machine. */
+/** Polls rarely, because each poll competes with QEMU for the CPU. */
 const PATIENTLY = { timeoutMs: STEP_MS, everyMs: 30_000 }
 const SSH = `ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new ${ADDRESS}`
 
@@ -67,7 +66,7 @@ const whenReady = (): Promise<StatusDocument> =>
     PATIENTLY,
   )
 
-/** The page's file, with an account and a static address. */
+/** Returns the documented machines.yaml with an account and a static address. */
 function shopFile(token: string, sshKey: string): string {
   const file = parseDocument(filled(SHOP_FILE, { 'muster1…': token }))
   file.setIn(['muster', 'distribution'], { kind: 'none' })
@@ -86,7 +85,7 @@ async function build(line: string): Promise<string> {
   return shown
 }
 
-step('the image and a key are built, and belong to the person', async () => {
+step('the build creates an image and a key that the user owns', async () => {
   const shown = await laptop.type(filled(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))
   const sshKey = await laptop.shell('ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub')
   await laptop.shell('umask 077 && cat >machines.yaml', shopFile(/muster1\w+/.exec(shown)?.[0] ?? '', sshKey))
@@ -107,20 +106,20 @@ step('the laptop asks before it deletes Windows, and follows the machine into th
   expect(await serving.end()).toBe(0)
 })
 
-step('the person reaches the cluster without a further step', async () => {
+step('the user reaches the cluster without further setup', async () => {
   const { nodes } = await whenReady()
   expect(await laptop.type('muster --cluster shop-12 status')).toContain(nodes[0]?.name)
   expect(await laptop.shell(`find . ! -user ${PERSON}`)).toBe('')
 })
 
-step('the machine takes an SSH login, and Secure Boot is on', async () => {
+step('the machine accepts an SSH login, and Secure Boot is on', async () => {
   const login = `${SSH} 'id -un && cat /sys/kernel/security/lockdown && sudo dmesg | grep -i "secure boot"'`
   const shown = await until('a login', () => laptop.type(login), PATIENTLY)
   expect(shown).toMatch(new RegExp(`^${PERSON}$[\\s\\S]*Secure boot enabled`, 'm'))
   await machine.screenshot(join(RECORDS, 'installed.png'))
 })
 
-step('next month’s build upgrades it from the laptop, and it keeps its name, keys and files', async () => {
+step('a rebuilt image upgrades the machine, which keeps its name, keys and files', async () => {
   const [before] = (await status()).nodes
   await laptop.shell(`${SSH} 'echo kept >note'`)
   const [rebuild = '', upgrade = ''] = SCENARIO.upgrade.text.split(' && ')

@@ -1,10 +1,7 @@
 /**
- * From three blank machines, one of them with UEFI, to a cluster that answers at one address: they install themselves over
- * the network, and form their cluster with the fake k3s. The machine that has the address loses power, and all three are
- * upgraded, while a client asks there all the time. The system is one like Kairos', with musl and busybox.
- *
- * It takes 45 minutes on two cores, and so is for the night. What it plays is in CI in two parts: the installation, with a small
- * system (install.test.ts), and the address, on machines in namespaces (test/k3s/address.test.ts).
+ * Three blank machines, one with UEFI, install a Kairos-like system over the network and form a cluster with the fake
+ * k3s. A client polls the shared address while its holder loses power, and while all machines are upgraded. The test
+ * takes 45 minutes on two cores. install.test.ts and test/k3s/address.test.ts cover the two halves separately.
  */
 import { createHash } from 'node:crypto'
 import { createReadStream, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -30,9 +27,9 @@ const FIRMWARE = ['BIOS', 'BIOS', 'UEFI'] as const
 const ADDRESS = '192.0.2.9'
 const DISK_GIB = 5
 const SLOW_MS = 8 * 3_600_000
-/** So many answers in a row, and the address is there. */
+/** The shared address counts as available after this many consecutive responses. */
 const STEADY = 5
-/** By the machines' clocks; as for those in namespaces. */
+/** The longest allowed outage in guest time. The namespace tests use the same limit. */
 const GAP_MAX_MS = 30_000
 const time = new SlowTime(3)
 
@@ -40,7 +37,7 @@ let directory: string
 let lan: InstallLan
 let person: RemoteOperator
 let image: string
-/** The next system, where machines get it. */
+/** The URL of the upgrade image. */
 let next: string
 
 const inLan = (argv: readonly string[]): readonly [string, ...string[]] => [
@@ -70,7 +67,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-/** Has the laptop give out the next version of the system. @returns what `muster upgrade` takes */
+/** Serves the next OS version from the laptop. @returns the argument for `muster upgrade` */
 async function publish(root: string): Promise<string> {
   writeFileSync(join(root, 'etc/issue'), 'shop v2\n')
   const path = join(directory, 'v2.img')

@@ -1,6 +1,6 @@
 /**
- * A machine that 0.1.0 installed, with that release's Debian 12, GRUB and small slots, takes the system of
- * `muster image build`, and goes back. Nobody logs in: the person is elsewhere, with this checkout's command.
+ * Upgrades a machine that 0.1.0 installed (Debian 12, its GRUB and small slots) to the image of `muster image build`,
+ * and rolls it back. The test uses only this checkout's CLI and the remote API.
  */
 import { once } from 'node:events'
 import { createReadStream, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
@@ -18,9 +18,9 @@ import type { StatusDocument } from '../../src/core/status/status.ts'
 import { sha256Of } from '../../src/host/base/files/checksum.ts'
 
 const SLOW_MS = 4 * 3_600_000
-/** One in each kind of place that machines keep. */
+/** One file in each kind of persistent directory. */
 const FILES = ['/var/lib/longhorn/replica', '/home/notes', '/usr/local/orders']
-/** Every turn of a rollout ends with this check, whichever system runs then. */
+/** This health check runs after every rollout step, on both the old and the new system. */
 const HAS_ITS_DATA = FILES.map((path) => `grep -qxF "$(cat /proc/sys/kernel/hostname)" ${path}`).join(' && ')
 
 const ending = new AsyncDisposableStack()
@@ -57,7 +57,7 @@ beforeAll(async () => {
 }, SLOW_MS)
 afterAll(() => ending.disposeAsync())
 
-/** Orders a rollout. @returns the status when it is done */
+/** Starts a rollout. @returns the status after it has finished */
 async function rolledOut(...command: readonly string[]): Promise<StatusDocument> {
   await rack.ready()
   expect(await person.rollOut(...command)).toMatchObject({ state: 'done', reason: null })
@@ -65,7 +65,7 @@ async function rolledOut(...command: readonly string[]): Promise<StatusDocument>
 }
 
 it(
-  'upgrades to the new system and goes back, with its data and name',
+  'upgrades to the new system and rolls back, keeping its data and name',
   async () => {
     onTestFailed(() => void process.stderr.write(rack.screens))
     await rack.powerOn()
@@ -73,7 +73,7 @@ it(
     const installed = await rolledOut('act', 'run', '--all', '--accept-downtime', '--', 'sh', '-c', write)
     expect(installed.nodes[0]?.os).toMatchObject({ version: '12' })
 
-    // That release takes no file from the laptop. The LAN forwards this one port.
+    // 0.1.0 does not accept uploaded images. The LAN forwards only this port.
     const source = `http://${REGISTRY}:443/system.img@sha256:${await sha256Of(system)}`
     const upgraded = await rolledOut(
       'upgrade',

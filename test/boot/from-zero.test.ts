@@ -1,8 +1,7 @@
 /**
- * From a container image to a cluster that has upgraded itself, without anybody logging in: machines of one disk, which
- * `muster image make` made. A person is elsewhere, with the command and a key. With MUSTER_BOOT=all there are three
- * machines, else one. The system is one like Kairos', with musl and busybox; with MUSTER_BOOT_SYSTEM=debian it is that of
- * config/debian, which takes three times as long.
+ * Converts a container image to a disk with `muster image make`, forms a cluster, and upgrades it through the remote
+ * API. MUSTER_BOOT=all uses three machines instead of one. The system is Kairos-like, with musl and busybox.
+ * MUSTER_BOOT_SYSTEM=debian uses config/debian instead, which takes three times as long.
  */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -81,7 +80,7 @@ async function debian({ deb }: MusterBuild): Promise<Buffer> {
   return readFileSync(root)
 }
 
-/** What is built on the common root: `FROM` it, with two files. */
+/** Returns a container layer that adds two files to the base image. */
 function ownLayer(version: string): Buffer {
   const tree = join(directory, `own-${version}`)
   mkdirSync(join(tree, 'etc/ssl'), { recursive: true })
@@ -100,7 +99,7 @@ it(
 
     const upgrade = ['upgrade', `docker://${REGISTRY}/os/test:v2`, '--named', 'v2', '--health-deadline', '2h']
     if (IS_ALONE) upgrade.push('--accept-downtime')
-    // A busy machine may not answer in time. An order that it did not take changes nothing.
+    // A busy machine may time out. Repeating a command that it did not accept is safe.
     await until('the order', () => person.order(...upgrade, '--yes'), {
       timeoutMs: SLOW_MS,
       everyMs: PAUSE_MS,

@@ -91,7 +91,7 @@ it('installs on a blank disk, begins again after a power cut, and boots the syst
   await onScreen(machine, IS_UP)
 })
 
-it('leaves a disk alone on which there is something, says what, and takes it when a person names the machine', async () => {
+it('reports a disk’s existing data, and overwrites it only with --wipe', async () => {
   const photos = await zeros('photos', '2G')
   await execa('mke2fs', ['-q', '-F', '-t', 'ext4', '-L', 'photos', photos])
   {
@@ -126,14 +126,14 @@ it('asks at the machine’s own screen, and deletes Windows only after a yes', a
   await answers('(2 GB). Delete it? [y/N]', 'y\n', IS_UP)
 })
 
-it('installs the same image anew for --wipe, once, although the stick stays in and comes first', async () => {
+it('reinstalls only once with --wipe, although the USB stick remains first in the boot order', async () => {
   await using machine = await machineWith(image, await stickFor('anew', '--wipe', CARD))
   await machine.powerOn()
   await onScreen(machine, IS_UP)
   expect(machine.console.match(/Installed\./g)).toHaveLength(1)
 })
 
-it('leaves a disk alone that is too small, and says so', async () => {
+it('reports a disk that is too small, and does not write to it', async () => {
   const small = await zeros('small', '512M')
   await using machine = await machineWith(small, await stickFor('small'), uefi(directory))
   await machine.powerOn()
@@ -162,7 +162,7 @@ async function switchedOn(lan: InstallLan, disk: string, devices: readonly strin
   return machine
 }
 
-it('machines with BIOS and UEFI install themselves over the network, beside the DHCP server that is there', async () => {
+it('BIOS and UEFI machines install over the network, alongside an existing DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 3)
   await using laptop = await lan.serve(image)
   const disk = await zeros('empty', '2G')
@@ -194,7 +194,7 @@ it('machines with BIOS and UEFI install themselves over the network, beside the 
   expect(saidOf(3)).toContain('has a CPU or firmware type that the image does not support')
 })
 
-it('the terminal asks for each machine in turn, and only the one with a yes loses its disk', async () => {
+it('the terminal prompts for each machine, and only the confirmed disk is erased', async () => {
   await using lan = await InstallLan.of(directory, 2)
   await using laptop = await lan.serveAtTerminal(image)
   const windows = await makeWindowsDisk(join(directory, 'sold.img'), 2e9)
@@ -225,7 +225,7 @@ it('the terminal asks for each machine in turn, and only the one with a yes lose
   expect(laptop.text.split('\n').filter((row) => row.split('52:54:').length > 2)).toEqual([])
 })
 
-it('on a switch of their own too, where a named machine gets the same image anew, and another one boots its existing system', async () => {
+it('with --dhcp, blank and --wipe machines are installed, and another boots its existing system', async () => {
   await using lan = await InstallLan.of(directory, 3)
   lan.endDhcp()
   await using laptop = await lan.serve(
@@ -244,7 +244,7 @@ it('on a switch of their own too, where a named machine gets the same image anew
   expect(laptop.text).toContain(`--wipe ${InstallLan.interfaceOf(3)}`)
 })
 
-it('writes a stick itself, and asks first where there is something on it, or somebody uses it', async () => {
+it('writes a USB stick, requires --overwrite if it has data, and refuses a mounted device', async () => {
   const { stdout: device } = await execa('losetup', ['--find', '--show', await zeros('stick', '300M')])
   try {
     expect(await makeStick(device)).toMatchObject({

@@ -1,4 +1,4 @@
-/** The machine's keys of cloud-configs from line 3 on, each with the fault that the real programs find, or null. */
+/** Cloud-config fragments that start at line 3, each with the expected netplan or cloud-init error, or null. */
 import { BOND_AND_WIFI, HEAD, SSH_KEY } from '../config/machine/examples.ts'
 
 const card = (...lines: string[]): string => ['network:\n  ethernets:\n    a:', ...lines].join('\n      ')

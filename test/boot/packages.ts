@@ -1,4 +1,4 @@
-/** Before the machines that boot: the Debian packages that these need. */
+/** Installs the Debian packages that the boot tests need. */
 import { installMissing } from '../../lab/machines/packages.ts'
 
 export const setup = (): Promise<void> => installMissing('boot', (line) => process.stderr.write(`${line}\n`))

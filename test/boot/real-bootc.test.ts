@@ -75,7 +75,7 @@ function play(base: string): void {
   let lan: Lan
   let machine: QemuMachine
   let founded: StatusDocument
-  /** Where the console was when the present test began. */
+  /** Reads the console output since the start of the current test. */
   let listener: ConsoleListener
 
   beforeAll(async () => {
@@ -131,7 +131,7 @@ function play(base: string): void {
     expect(await shell.run('cat /usr/share/shop/version')).toBe(version)
   }
 
-  it('founds a cluster of one, and knows the image that it runs', async () => {
+  it('forms a single-node cluster, and reports the running image', async () => {
     await machine.powerOn()
     await listener.hear(/slots\.found/)
     founded = await statusWhen(
@@ -147,7 +147,7 @@ function play(base: string): void {
     await expectToRun('v2')
   })
 
-  it('goes back', async () => {
+  it('rolls back', async () => {
     await shell.run(`muster rollout rollback ${ORDER}`)
     await listener.endOfTurn()
     await expectToRun('v1')

@@ -54,7 +54,7 @@ function play(base: string): void {
   let lan: Lan
   let machine: QemuMachine
   let founded: StatusDocument
-  /** Where the console was when the present test began. */
+  /** Reads the console output since the start of the current test. */
   let listener: ConsoleListener
 
   beforeAll(async () => {
@@ -84,7 +84,7 @@ function play(base: string): void {
     setVersion(root, 'v2')
     await makeSlotImage(root, at('images/v2'))
     setVersion(root, 'v3')
-    // Its muster runs, so that the image is taken. Its kernel finds no root, and panics.
+    // muster runs in this image, so the image is accepted. Its kernel finds no root, and panics.
     rmSync(join(root, 'boot/initrd'))
     writeFileSync(join(root, 'boot/initrd'), 'no archive')
     await makeSlotImage(root, at('images/v3'))
@@ -118,7 +118,7 @@ function play(base: string): void {
     return statusWhen('the end of the rollout', ({ rollout }) => rollout?.state !== 'running')
   }
 
-  it('founds a cluster of one from a `p2p:` block, and grows /usr/local', async () => {
+  it('forms a single-node cluster from a `p2p:` block, and grows /usr/local', async () => {
     await machine.powerOn()
     await listener.hear(/daemon\.started/)
     founded = await ready()

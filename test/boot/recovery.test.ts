@@ -93,7 +93,7 @@ it('comes up without a network, and its watchdog is on', async () => {
   identity = await person.run('md5sum </usr/local/muster/identity')
 })
 
-it('is reset by the watchdog when its kernel stands still', async () => {
+it('is reset by the watchdog when its kernel hangs', async () => {
   const shown = watchConsole()
   await person.run('date -s 2031-05-05T12:00Z; systemctl stop muster-boot; sync')
   person.type('echo 0 >/proc/sys/kernel/panic; echo c >/proc/sysrq-trigger')
@@ -102,7 +102,7 @@ it('is reset by the watchdog when its kernel stands still', async () => {
   await machine.cutPower()
 })
 
-it('loses a superblock: recovery repairs it, and the system runs again, with its data and its time', async () => {
+it('recovery repairs a lost superblock, and the system restarts with its data and clock', async () => {
   const shown = watchConsole()
   await destroy('persistent', 4_096)
   await machine.powerOn()
@@ -116,7 +116,7 @@ it('loses a superblock: recovery repairs it, and the system runs again, with its
   expect(await person.run(`systemctl start muster; ${COUNTS}`)).toBe('')
 })
 
-it('waits for ever in its boot: the deadline ends that, and recovery stays, with the machine’s identity', async () => {
+it('a hanging boot times out into recovery, which keeps the machine’s identity', async () => {
   const shown = watchConsole()
   // As after two such boots, the last of which recovery had asked for.
   const counts = '# GRUB Environment Block\\nmuster_active=2\\nmuster_stood_in=recovery\\n'
@@ -133,7 +133,7 @@ it('waits for ever in its boot: the deadline ends that, and recovery stays, with
   expect(await person.run('muster boot restore --yes')).toContain('the active system was reinstalled')
 })
 
-it('loses both partitions for good: recovery says so, and the cloud-config’s account logs in', async () => {
+it('recovery reports two destroyed partitions, and the cloud-config’s account can log in', async () => {
   const shown = watchConsole()
   const counts = '# GRUB Environment Block\\nmuster_active=3\\nmuster_stood_in=recovery\\n'
   await person.run('mount /dev/disk/by-label/COS_STATE /mnt')

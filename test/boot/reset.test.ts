@@ -21,7 +21,7 @@ vi.setConfig({ testTimeout: SLOW_MS, hookTimeout: SLOW_MS })
 
 const MAC = '52:54:00:00:00:07'
 const CABLE = 'ip tuntap add cable mode tap; ip address add 198.51.100.1/24 dev cable; ip link set cable up'
-/** Each life of the machine leaves a volume with its name, as local-path would. */
+/** Each installation creates a local-path volume directory that contains its host name. */
 const configWith = (token: string): string => `#cloud-config
 network:
   version: 2
@@ -36,7 +36,7 @@ let directory: string
 let cluster: Cluster
 let server: LabHost
 let machine: QemuMachine
-/** The nodes that the machine has been. */
+/** The machine's node identities, oldest first. Each reset adds one. */
 const lives: StatusNode[] = []
 
 async function diskWith(token: string): Promise<string> {
@@ -66,7 +66,7 @@ beforeAll(async () => {
   expect(await server.exec(['sh', '-ec', CABLE])).toMatchObject({ exitCode: 0 })
   await server.startDaemon()
   await untilReady([server])
-  // With `--expect 1` a slow machine would found a cluster of its own.
+  // With `--expect 1` a slow machine would form its own cluster.
   const { stdout: pinned } = await server.muster(['token', 'pin', '--config', CONFIG_PATH])
   const card = [
     '-netdev',
@@ -140,7 +140,7 @@ async function chooseReset(): Promise<() => string> {
   return shown
 }
 
-it('the cluster shows a machine in recovery as such, with what that found', async () => {
+it('the status shows a machine in recovery, with the result of its file system check', async () => {
   await choose('recovery', 'up')
   const code = `node.recovery.${lives[0]?.name}`
   const { message } = await until(
@@ -174,7 +174,7 @@ it('`muster node reset` erases a machine, which loses power meanwhile, and it jo
   expect((await server.status())?.nodes).toHaveLength(2)
 })
 
-it('the boot menu names the volumes, and erases nothing without the word', async () => {
+it('the boot menu lists the volumes, and erases nothing without confirmation', async () => {
   const shown = await chooseReset()
   expect(shown().match(/shop\/\S+/g)).toEqual([`shop/${lives[1]?.name}`])
   expect(shown()).toContain(`muster node remove ${lives[1]?.name}`)
@@ -182,7 +182,7 @@ it('the boot menu names the volumes, and erases nothing without the word', async
   await untilShown(shown, 'Nothing was erased')
 })
 
-it('after the word the machine is erased, and joins the same cluster as a new one', async () => {
+it('after confirmation the machine is erased, and rejoins as a new node', async () => {
   const shown = await chooseReset()
   expect(shown()).toContain(`shop/${lives[1]?.name}`)
   await machine.type('erase\n')

@@ -1,4 +1,4 @@
-/** Machines as they are sold, with Secure Boot on and Microsoft's keys, install themselves in each of the ways. */
+/** Tests each installation method with Secure Boot enabled and Microsoft's keys. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -67,7 +67,7 @@ async function expectInstalled(machine: QemuMachine, said = IS_SECURE): Promise<
   expect(machine.console.match(/Loading muster's installer/g)).toHaveLength(1)
 }
 
-it('beside the site’s DHCP server', async () => {
+it('installs over the network alongside an existing DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image)
   await using machine = await switchedOn(AS_SOLD, lan.card(1), lan)
@@ -76,7 +76,7 @@ it('beside the site’s DHCP server', async () => {
   expect(laptop.text).not.toContain('Secure Boot off')
 })
 
-it('on a switch of their own', async () => {
+it('installs over the network with --dhcp', async () => {
   await using lan = await InstallLan.of(directory, 1)
   lan.endDhcp()
   await using _ = await lan.serve(image, '--dhcp')
@@ -84,7 +84,7 @@ it('on a switch of their own', async () => {
   await expectInstalled(machine)
 })
 
-it('from a stick, which also serves a machine with a BIOS', async () => {
+it('installs from a USB stick, which also boots with a BIOS', async () => {
   const stick = await stickOf(image)
   await using machine = await switchedOn(AS_SOLD, stick)
   await expectInstalled(machine)
@@ -92,7 +92,7 @@ it('from a stick, which also serves a machine with a BIOS', async () => {
   await expectInstalled(older, IS_UP)
 })
 
-it('but refuse a GRUB that is not signed, and the laptop says so', async () => {
+it('the firmware rejects an unsigned GRUB, and the laptop reports it', async () => {
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image, '--unsigned')
   expect(laptop.text).toContain('machines need Secure Boot off')
@@ -102,7 +102,7 @@ it('but refuse a GRUB that is not signed, and the laptop says so', async () => {
   await laptop.until('That program is not signed')
 })
 
-it('with arm64 too, from this computer’s stick and network', async () => {
+it('installs arm64 machines from a USB stick and over the network', async () => {
   const board: Board = { ...AS_SOLD, arch: 'arm64' }
   const arm = await makeImage('arm64')
   await using first = await switchedOn(board, await stickOf(arm))

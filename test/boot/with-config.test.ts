@@ -58,7 +58,7 @@ async function build(
   await new RemoteOperator([process.execPath, main], folder).muster('image', 'build', file, ...options)
 }
 
-/** @returns what ends the machines */
+/** @returns a function that stops the machines */
 async function start({ folder, machines }: Site, name: string): Promise<() => Promise<void>> {
   person = new RemoteOperator(BUNDLED, folder)
   const hardware = { firmware: 'UEFI', memoryMiB: 1_024, diskGiB: 16, hasPlainProcessor: true } as const
@@ -96,14 +96,14 @@ describe('a machine that 0.2.0 installed', { timeout: SLOW_MS }, () => {
     return await start(site, 'installed')
   }, SLOW_MS)
 
-  it('takes accounts, time, files and network, and loses a colleague', async () => {
+  it('applies accounts, time zone, files and network, and removes an account', async () => {
     await done('upgrade', disk('next'), ...UPGRADE, '--health-deadline', '2h')
     await holdsOnAll(
       `${IS_NEXT} && muster config check >/tmp/said && cat /tmp/said && ! grep 'not checked' /tmp/said`,
     )
   })
 
-  it('goes back to 0.2.0, with the file that it had', async () => {
+  it('rolls back to 0.2.0 and its previous cloud-config', async () => {
     await done('rollout', 'rollback', '--accept-downtime')
     await holdsOnAll(
       'muster --version | grep 0.2.0 && test -s /etc/authorized-keys/bob && test ! -e /etc/till',
@@ -118,7 +118,7 @@ describe('a server and an agent', { timeout: SLOW_MS }, () => {
     return await start(pair, 'next')
   }, SLOW_MS)
 
-  it('get little of a rebuild, and the command says what it changes', async () => {
+  it('receive only the delta of a rebuild, and the command lists the changes', async () => {
     await rack.ready()
     const { stdout, stderr } = await person.run([
       '--cluster',
@@ -136,7 +136,7 @@ describe('a server and an agent', { timeout: SLOW_MS }, () => {
     expect(Number(/sent (\d+) MiB of changes .*\(100 %\)/.exec(stderr)?.[1])).toBeLessThan(50)
   })
 
-  it('fall back from a network in which they lose each other', async () => {
+  it('fall back from a network configuration that disconnects them', async () => {
     const rollout = await person.rollOut('upgrade', disk('offline'), ...UPGRADE, '--health-deadline', '5m')
     expect(rollout).toMatchObject({
       state: 'halted',
