@@ -119,7 +119,9 @@ describe('k3s', () => {
   })
 
   itNeeds(['node'], 'ends some seconds after it began with another range of pods than its data', async () => {
-    const start = ['server', '--cluster-init', ...SHARED_SECRETS]
+    // Flannel also rejects the Node's pod CIDR, and would shut k3s down before the controller manager does.
+    const withoutFlannel = ['--flannel-backend=none', '--disable-network-policy']
+    const start = ['server', '--cluster-init', ...SHARED_SECRETS, ...withoutFlannel]
     d.start('server', start.slice(1))
     await d.untilReady()
     if (testedK3s.has.includes('real'))
