@@ -128,7 +128,8 @@ describeNeeds(['node'], 'a server and an agent of k3s', () => {
 
   it('and sees what comes as it comes', async () => {
     const file = '/run/lab/disk/followed'
-    const command = `exec /run/lab/shared/muster logs ${server.name} --k3s --follow >${file}`
+    // The real k3s may have logged more than the default number of lines since the test wrote its last line.
+    const command = `exec /run/lab/shared/muster logs ${server.name} --k3s --lines 10000 --follow >${file}`
     const follower = agent.spawn(['sh', '-c', command])
     const seen = async (): Promise<string> => (await agent.exec(['cat', file])).stdout
     await untilSeen([server, agent], 'the last line', async () => (await seen()).includes('the last line'))
