@@ -1,8 +1,16 @@
 import { afterAll, beforeAll, describe, expect } from 'vitest'
-import { DistributionNode } from './distribution-node.ts'
+import { withoutKubelet } from '../../lab/k3s/without-kubelet.ts'
+import { DistributionNode, MANAGED_K3S, type ManagedProgram, settings } from './distribution-node.ts'
 import { createMachines, K3S, type K3sMachines } from './machines.ts'
 import { type LabServiceManager, openrcManager, systemdManager } from './service-managers.ts'
-import { itNeeds } from './tested-program.ts'
+import { itNeeds, testedK3s } from './tested-program.ts'
+
+/** The test's systemd mounts cgroup v2, which lacks the kubelet's controllers on a host that uses cgroup v1. */
+function k3sWithoutKubelet(): ManagedProgram {
+  if (testedK3s.binary === null) return MANAGED_K3S
+  const server = { ...settings().server, args: [...withoutKubelet(testedK3s.binary).serverArguments] }
+  return { ...MANAGED_K3S, settings: () => settings({ server }) }
+}
 
 describe.each([
   ['systemd', systemdManager],
@@ -17,7 +25,7 @@ describe.each([
   beforeAll(async () => {
     machines = await createMachines(`k3s-${name}`, 1)
     manager = await start(machines.lab)
-    a = new DistributionNode(machines.at(1))
+    a = new DistributionNode(machines.at(1), name === 'systemd' ? k3sWithoutKubelet() : MANAGED_K3S)
   })
   afterAll(async () => {
     await machines.lab.destroy()
