@@ -1,4 +1,4 @@
-/** As a client on the LAN has it. */
+/** Measures the availability of the shared address from a client on the LAN. */
 import { join } from 'node:path'
 import { describe, expect } from 'vitest'
 import { type Answers, Asker } from '../../lab/machines/asker.ts'
@@ -14,18 +14,18 @@ import { itNeeds } from './tested-program.ts'
 
 const ADDRESS = '10.77.9.9'
 const URL = `https://${ADDRESS}:6443/ping`
-/** Answers in a row until it counts as there again. */
+/** The number of consecutive responses after which the address counts as available. */
 const STEADY = 10
 
-describe('three servers with one address', () => {
+describe('three servers with a shared address', () => {
   itNeeds(
     ['node'],
-    'answer there again seconds after its holder lost power, and nearly always during an upgrade of all',
+    'fail the address over within seconds of a power cut, and keep it available during an OS upgrade',
     async ({ onTestFinished }) => {
       const more = { address: ADDRESS, os: SLOTS_SETTINGS }
       const cluster = await createK3sCluster({ name: 'k3s-address', hosts: 3, more })
       const { lab } = cluster
-      // Without the client and the origin, which come later.
+      // Copy the list, because the client and the web server are added later.
       const hosts = [...lab.hosts]
       onTestFinished(() => lab.destroy())
       const make = (version: string) =>
@@ -36,7 +36,7 @@ describe('three servers with one address', () => {
       await serversOf(cluster, hosts)
       const client = await lab.addHost()
       await using asker = new Asker(URL, (argv) => client.place.inside(argv))
-      /** What the servers did about the address, and failed requests. */
+      /** Returns the servers' log lines about the address, and the client's failed requests. */
       const diagnostics = (): string => {
         const lines = hosts.flatMap((host) =>
           host
@@ -58,7 +58,7 @@ describe('three servers with one address', () => {
       if (holder === undefined) throw new Error(`${named} is none of the servers`)
       asker.begin()
       await machines.cutPower(holder)
-      await until('somebody notices', () => asker.answers.failed > 0)
+      await until('a request fails', () => asker.answers.failed > 0)
       await answered()
       tell('power cut', asker.answers)
       expect(asker.answers.longestGapMs, diagnostics()).toBeLessThan(30_000)

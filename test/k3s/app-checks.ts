@@ -1,4 +1,4 @@
-/** What `muster app` does alike with k3s and with k0s, on real daemons. */
+/** Tests of `muster app` on real daemons, shared by k3s and k0s. */
 import { createHash } from 'node:crypto'
 import { expect, it } from 'vitest'
 import * as z from 'zod'
@@ -67,7 +67,7 @@ export function appChecks(of: () => AppCluster): void {
       )
     })
 
-  it('an app is there when the command returns, and its next version deletes only after a yes', async () => {
+  it('an app exists when the command returns, and an update deletes objects only after confirmation', async () => {
     await done(apply('shop-1.4.yaml', joined(map('hours'), CLAIM)))
     expect([await isThere(`${MAPS}/hours`), await isThere(STOCK)]).toEqual([true, true])
 
@@ -87,7 +87,7 @@ export function appChecks(of: () => AppCluster): void {
     expect((await of().server.status())?.rollout).toBeNull()
   })
 
-  it('a refused manifest fails the command, and is a problem everywhere until the former text is back', async () => {
+  it('a rejected manifest fails the command, and every machine reports it until it is reverted', async () => {
     const refused = await apply('shop.yaml', joined(map('hours', 'default', '0-24'), deployment('typo')))
     expect(refused.exitCode).toBe(1)
     expect(refused.stderr).toMatch(
@@ -100,7 +100,7 @@ export function appChecks(of: () => AppCluster): void {
     await untilProblem('shop', null)
   })
 
-  it('every member lists an app whose object was deleted as incomplete, and the same text brings it back', async () => {
+  it('every member lists an app with a deleted object as incomplete, and reapplying restores the object', async () => {
     await done(apply('menu.yaml', map('menu')))
     await of().call('DELETE', `${MAPS}/menu`)
     for (const host of of().members)
@@ -114,7 +114,7 @@ export function appChecks(of: () => AppCluster): void {
     expect(await isThere(`${MAPS}/menu`)).toBe(true)
   })
 
-  it('a manifest is applied by itself once what it lacked exists', async () => {
+  it('a manifest is applied automatically once its missing namespace exists', async () => {
     const refused = await apply('late.yaml', map('late', 'later'))
     expect([refused.exitCode, refused.stderr]).toEqual([
       1,
@@ -137,7 +137,7 @@ export function appChecks(of: () => AppCluster): void {
     expect(await isThere('/api/v1/namespaces/back/configmaps/first')).toBe(true)
   })
 
-  it('removing deletes the objects, also those of a manifest that was never applied whole', async () => {
+  it('removing an app deletes its objects, even if its manifest was only partly applied', async () => {
     const secret =
       'apiVersion: v1\nkind: Secret\nmetadata: {name: key, namespace: default}\ndata: {key: "sesame!"}\n'
     const refused = await apply('till.yaml', joined(deployment('till'), secret))
@@ -156,7 +156,7 @@ export function appChecks(of: () => AppCluster): void {
     expect((await done(apply('till.yaml', map('till'), '--dry-run'))).stdout).not.toContain('earlier app')
   })
 
-  it('a web page that came into the plan by its checksum is a problem', async () => {
+  it('an HTML page that is configured as a manifest is reported as a problem', async () => {
     const { server } = of()
     const curl = [
       'curl',

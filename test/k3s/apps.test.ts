@@ -75,25 +75,29 @@ spec:
   expect((await apps.call('GET', '/api/v1/namespaces/default/configmaps/tills')).status).toBe(404)
 })
 
-itNeeds(['real'], 'an object that another app has taken over is said to stay, and stays', async () => {
-  const uid = async () =>
-    JSON.parse((await apps.call('GET', '/api/v1/namespaces/default/configmaps/moved')).text).metadata.uid
-  await applies('former', `${map('former')}---\n${map('moved')}`)
-  const before = await uid()
-  await applies('heir', map('moved'))
-  const { stderr } = await apps.server.muster(['app', 'apply', '-', '--name', 'former', '--yes'], {
-    input: map('former'),
-  })
-  expect(stderr).toContain('Kubernetes keeps what another app has taken over')
-  expect(await uid()).toBe(before)
-})
+itNeeds(
+  ['real'],
+  'an object that another app has taken over is kept, and the command reports that',
+  async () => {
+    const uid = async () =>
+      JSON.parse((await apps.call('GET', '/api/v1/namespaces/default/configmaps/moved')).text).metadata.uid
+    await applies('former', `${map('former')}---\n${map('moved')}`)
+    const before = await uid()
+    await applies('heir', map('moved'))
+    const { stderr } = await apps.server.muster(['app', 'apply', '-', '--name', 'former', '--yes'], {
+      input: map('former'),
+    })
+    expect(stderr).toContain('Kubernetes keeps what another app has taken over')
+    expect(await uid()).toBe(before)
+  },
+)
 
 const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
-/** On the laptop. */
+/** Runs muster on the laptop. */
 const type = (words: string[], input = ''): Promise<ExecResult> =>
   cluster.host(3).muster(words, { env, input, timeoutMs: PATIENCE_MS })
 
-/** Lets a new key in, and gives the laptop a context of this name that asks this member. */
+/** Authorises a new key, and adds a context on the laptop that connects to `member`. */
 async function addContext(name: string, member: LabHost, ...right: string[]): Promise<void> {
   const key = join(directory, `${name}.pem`)
   const { stdout } = await type(['operator', 'new', key])
@@ -101,7 +105,7 @@ async function addContext(name: string, member: LabHost, ...right: string[]): Pr
   await type(['context', 'add', name, member.address, '--key', key, '--yes'])
 }
 
-it('from a laptop an operator applies the standard input, and a reader only lists', async () => {
+it('from a laptop, an operator can apply standard input, and a read-only key can only list apps', async () => {
   await addContext('boss', apps.server)
   await addContext('guest', apps.server, '--read-only')
   const applied = await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'afar'], map('afar'))
@@ -111,7 +115,7 @@ it('from a laptop an operator applies the standard input, and a reader only list
   expect([denied.exitCode, denied.stderr]).toEqual([1, expect.stringContaining('a read-only key')])
 })
 
-it('an app that takes the name of one whose objects k3s has kept says so first, through every machine', async () => {
+it('every machine warns if a new app reuses the name of an app whose objects still exist', async () => {
   expect(
     (await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'kept'], map('kept'))).exitCode,
   ).toBe(0)

@@ -16,10 +16,10 @@ import {
 import { expectVoters, FIRST_VERSION, K3S_LAB, K3sMachine, PATIENCE_MS } from './machines.ts'
 import { testedK3s } from './tested-program.ts'
 
-/** For machines that do not download one. */
+/** The path of the fake k3s, for machines that do not download k3s. */
 export const PROGRAM = '/run/lab/shared/k3s'
 
-/** Below `distribution:`. On some hosts the real program can run no kubelet. */
+/** Returns the `distribution:` settings for the tested k3s, merged with `more`. */
 export function settings(more: Readonly<Record<string, unknown>> = {}): Readonly<Record<string, unknown>> {
   const { args: given, ...without } = testedK3s.settings
   const { args = [], ...rest } = more as { args?: readonly string[] }
@@ -27,7 +27,7 @@ export function settings(more: Readonly<Record<string, unknown>> = {}): Readonly
   return { bin: testedK3s.binary ?? PROGRAM, ...without, ...rest, ...(all.length > 0 ? { args: all } : {}) }
 }
 
-/** Powered on, with the program, without daemons. */
+/** Creates running machines that have k3s, but does not start their daemons. */
 export async function createK3sCluster(options: ClusterOptions): Promise<Cluster> {
   const cluster = await createCluster({
     distribution: 'k3s',
@@ -43,14 +43,14 @@ export async function createK3sCluster(options: ClusterOptions): Promise<Cluster
 export const machineOf = (cluster: Cluster, host: LabHost): K3sMachine =>
   new K3sMachine(cluster.lab, host, testedK3s.binary ?? PROGRAM)
 
-/** Once all these machines are ready. */
+/** Waits until all these machines are ready, and returns the servers. */
 export async function serversOf(cluster: Cluster, hosts: readonly LabHost[]): Promise<K3sMachine[]> {
   const view = await untilView(hosts, 'all ready', (seen) => isReady(seen, hosts.length), PATIENCE_MS)
   const found = hosts.filter((host) => view.get(host.index)?.self.role === 'server')
   return found.map((host) => machineOf(cluster, host))
 }
 
-/** One datastore with so many voters, and a Node for exactly these machines. */
+/** Expects one datastore with `count` voters, and Nodes for exactly these machines. */
 export async function expectOneCluster(
   cluster: Cluster,
   hosts: readonly LabHost[],
@@ -89,7 +89,7 @@ export async function expectOneCluster(
   return all
 }
 
-/** By their logs, each was stopped since then, and only when the one before was healthy again. */
+/** Checks in the logs that each server stopped after `since`, and only once the previous one was healthy. */
 export function expectRollingStop(hosts: readonly LabHost[], since: string): void {
   const times = hosts.flatMap((host) => {
     const endings = logged(host, 'datastore.ending').filter(({ at }) => at > since)
@@ -97,7 +97,7 @@ export function expectRollingStop(hosts: readonly LabHost[], since: string): voi
     const healthy = logged(host, 'datastore.healthy').map(({ at }) => at)
     return endings.map(({ at }) => ({ from: at, to: healthy.find((later) => later > at) ?? 'never' }))
   })
-  // All machines share one clock, and its times sort as texts.
+  // All machines share one clock, and ISO timestamps sort as strings.
   const inOrder = times.toSorted((a, b) => (a.from < b.from ? -1 : 1))
   for (const [i, { from }] of inOrder.entries()) expect(from > (inOrder[i - 1]?.to ?? '')).toBe(true)
 }

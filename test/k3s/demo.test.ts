@@ -2,7 +2,7 @@ import { expect } from 'vitest'
 import { play } from '../lab/demo.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
-itNeeds(['real'], 'the demo forms a cluster of the real program', async () => {
+itNeeds(['real'], 'the demo forms a cluster with the real k3s', async () => {
   const mode = ['--distribution', 'k3s', '--k3s-bin', testedK3s.binary ?? '']
   expect(await play(...mode)).toContain('a key written on one node is read on another')
 })

@@ -1,7 +1,4 @@
-/**
- * A machine with nothing of muster but its distribution module. The test gives the orders, in place of a
- * plan.
- */
+/** A machine that runs only muster's distribution module. The test sends the orders that a plan would produce. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
@@ -22,14 +19,14 @@ export const AGENT_SECRET = new Uint8Array(32).fill(9)
 const DAEMON = join(import.meta.dirname, 'distribution-daemon.ts')
 export const STATE = `${DISK_PATH}/muster`
 
-/** Settings of all tests. */
+/** Returns the default settings for tests, merged with `more`. */
 export function settings(more: Partial<KubernetesSettings> = {}): KubernetesSettings {
   const plain = plainKubernetes()
   const args = [...testedK3s.serverArguments]
   return { ...plain, server: { ...plain.server, args }, ...more }
 }
 
-/** With more arguments for servers. */
+/** Returns the default settings with additional server arguments. */
 export const serverArguments = (...args: string[]): KubernetesSettings => {
   const base = settings()
   return { ...base, server: { ...base.server, args: [...base.server.args, ...args] } }
@@ -37,7 +34,7 @@ export const serverArguments = (...args: string[]): KubernetesSettings => {
 
 type AnyNode = Pick<DistributionNode, 'self' | 'facts'>
 
-/** The plan's part of an order. @param first the cluster's founder */
+/** Returns the fields of an order that come from the plan. `first` is the bootstrap server. */
 export function planOf(
   first: AnyNode,
   node: AnyNode,
@@ -61,9 +58,9 @@ interface WorkloadResult {
 
 interface DaemonOptions {
   readonly drainTimeoutMs?: number
-  /** Null for the machine's own. */
+  /** If null, the daemon detects the machine's service manager. */
   readonly serviceManager?: ServiceManager | null
-  /** Leads commands to the service manager's namespaces. */
+  /** The command prefix that enters the service manager's namespaces. */
   readonly within?: readonly string[]
 }
 
@@ -89,14 +86,14 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
   readonly machine: Machine
   readonly #program: ManagedProgram
   readonly self: DatastoreMember
-  /** Of the last started daemon. */
+  /** The log events of the most recently started daemon. */
   events: string[] = []
   facts: DistributionFacts | null = null
-  /** Of all its daemons, to search for secrets. */
+  /** The output of all daemon runs, which tests search for secrets. */
   output = ''
   #daemon: ChildProcess | null = null
   #errors = ''
-  /** Wait for the end of a drain or uncordon. */
+  /** The callbacks of pending drain and uncordon requests. */
   #ended: ((result: WorkloadResult) => void)[] = []
   #kubeconfigs: ((text: string) => void)[] = []
 
@@ -194,13 +191,13 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     this.#tell(JSON.stringify(order, asNumbers))
   }
 
-  /** Without a daemon the caller would wait for ever. */
+  /** Sends a line to the daemon. Throws if no daemon runs, because the caller would wait forever. */
   #tell(line: string): void {
     if (this.#daemon === null) throw new Error(`${this.self.name} has no daemon`)
     this.#daemon.stdin?.write(`${line}\n`)
   }
 
-  /** As before and after a reboot. */
+  /** Drains or uncordons the Node, as muster does before and after a reboot. */
   changeWorkload(change: WorkloadResult['change']): Promise<WorkloadResult> {
     const { promise, resolve } = Promise.withResolvers<WorkloadResult>()
     this.#ended.push(resolve)
@@ -208,7 +205,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     return promise
   }
 
-  /** For the administrator and this address; or the error. */
+  /** Returns the administrator's kubeconfig for this address, or the error message. */
   kubeconfig(address: string): Promise<string> {
     const { promise, resolve } = Promise.withResolvers<string>()
     this.#kubeconfigs.push(resolve)
@@ -229,7 +226,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     )
   }
 
-  /** By facts about the latest order. */
+  /** Waits until the daemon reports a healthy datastore. */
   untilHealthy(): Promise<DistributionFacts> {
     return this.until('healthy', ({ healthy }) => healthy)
   }
@@ -238,25 +235,25 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     return this.until('ready', ({ ready }) => ready)
   }
 
-  /** @returns its message and hint */
+  /** Waits for a problem, and returns its message and hint. */
   async untilProblem(code: string): Promise<string> {
     const { problems } = await this.until(code, (facts) => facts.problems.some((each) => each.code === code))
     const found = problems.find((each) => each.code === code)
     return `${found?.message} (${found?.hint})`
   }
 
-  /** Without warnings about a real program's old release. */
+  /** Returns the current problem codes, except for warnings about an old release. */
   problemCodes(): string[] {
     const codes = this.facts?.problems.map(({ code }) => code) ?? []
     return codes.filter((code) => !code.endsWith('.old-release'))
   }
 
-  /** The last lines. */
+  /** Returns the last lines of the k3s or k0s log. */
   programLog(): string {
     return this.machine.read(`disk/muster/${this.#program.kind}.log`).split('\n').slice(-15).join('\n')
   }
 
-  /** The program runs on, as when muster is replaced. */
+  /** Kills the daemon and leaves k3s or k0s running, as during an update of muster. */
   async killDaemon(): Promise<void> {
     await this.#end(async (daemon) => {
       for (const pid of await scriptPids(this.machine.host, 'distribution-daemon.ts')) signal(pid, 'SIGKILL')

@@ -34,7 +34,7 @@ describeNeeds(['node'], 'a node', () => {
       servers: [server.self],
     })
     await agent.untilReady()
-    // A server that takes itself for the only Node evicts nothing.
+    // A server that sees no other Node skips eviction.
     await server.until('it has seen the agent', ({ nodes }) => nodes.length === 2)
   })
   afterAll(async () => {
@@ -60,9 +60,12 @@ describeNeeds(['node'], 'a node', () => {
 
   /** Retries, as before a real reboot: kubelets often change the Node at the same time. */
   const restored = (each: DistributionNode) =>
-    each.machine.until('it is as it was', async () => (await each.changeWorkload('uncordon')).fault === null)
+    each.machine.until(
+      'the uncordon succeeds',
+      async () => (await each.changeWorkload('uncordon')).fault === null,
+    )
 
-  itNeeds([], 'is cordoned, loses what runs elsewhere too, and keeps the rest', async () => {
+  itNeeds([], 'is cordoned and drained, except for DaemonSet, static and unmanaged pods', async () => {
     for (const each of [server, agent]) {
       const { self } = each
       await make('web', self.name, 'ReplicaSet')
@@ -77,7 +80,7 @@ describeNeeds(['node'], 'a node', () => {
       expect(await each.changeWorkload('drain')).toEqual({ change: 'drain', mustUncordon: true, fault: null })
       expect(await node(self.name)).toEqual({ isCordoned: true, isMarked: true })
       expect(await pods()).toEqual(['alone', 'elsewhere', 'log', ...mirrors])
-      // As after a daemon that was killed meanwhile.
+      // A daemon that was killed during a drain repeats the drain.
       expect(await each.changeWorkload('drain')).toMatchObject({ mustUncordon: true, fault: null })
       await restored(each)
       expect(await node(self.name)).toEqual({ isCordoned: false, isMarked: false })
@@ -87,7 +90,7 @@ describeNeeds(['node'], 'a node', () => {
     }
   })
 
-  itNeeds([], 'that a person had cordoned stays so', async () => {
+  itNeeds([], 'stays cordoned if an operator cordoned it', async () => {
     const { name } = agent.self
     await call('PATCH', `/api/v1/nodes/${name}`, { spec: { unschedulable: true } })
     expect(await agent.changeWorkload('drain')).toMatchObject({ fault: null })
@@ -115,7 +118,7 @@ describeNeeds(['node'], 'a node', () => {
     await restored(agent)
   })
 
-  itNeeds([], 'says which pod a budget keeps, and does not wait for ever', async () => {
+  itNeeds([], 'times out and names the pod whose eviction a disruption budget blocks', async () => {
     await agent.killDaemon()
     agent.start(undefined, { drainTimeoutMs: 1_000 })
     agent.apply('run', {
@@ -137,7 +140,7 @@ describeNeeds(['node'], 'a node', () => {
     expect(await node(agent.self.name)).toEqual({ isCordoned: false, isMarked: false })
   })
 
-  itNeeds([], 'may do so with its own Node and pods alone', async () => {
+  itNeeds([], 'can cordon only its own Node and evict only its own pods', async () => {
     const { name } = agent.self
     await make('theirs', server.self.name, null)
     const agentDirectory = '/var/lib/rancher/k3s/agent'

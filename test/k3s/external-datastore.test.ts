@@ -18,7 +18,7 @@ const HOOKS_LOG = `${DISK_PATH}/hooks.log`
 const EIP = '10.77.0.200'
 const said = (when: string): string => `echo "${when} $MUSTER_ROLE $MUSTER_NODE" >>${HOOKS_LOG}`
 
-describe('three machines with a datastore somewhere else', () => {
+describe('three machines with an external datastore', () => {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-elsewhere-'))
   let cluster: Cluster
   let hosts: readonly LabHost[]
@@ -59,7 +59,7 @@ describe('three machines with a datastore somewhere else', () => {
   const hooksOf = async (host: LabHost): Promise<string[]> =>
     (await host.exec(['cat', HOOKS_LOG])).stdout.trim().split('\n')
 
-  itNeeds([], 'are servers of one cluster, none of which keeps a datastore', async () => {
+  itNeeds([], 'are servers of one cluster, without embedded etcd', async () => {
     const tokens = await Promise.all(machines().map((machine) => machine.token()))
     expect(new Set(tokens).size).toBe(1)
     for (const machine of machines()) {
@@ -72,34 +72,38 @@ describe('three machines with a datastore somewhere else', () => {
     expect((await historyOf(host)).filter(({ cause }) => cause === 'initialised')).toHaveLength(1)
   })
 
-  itNeeds([], 'keep its address to themselves', async () => {
+  itNeeds([], 'do not show the datastore’s URL in their status or logs', async () => {
     for (const host of hosts) {
       const status = JSON.stringify(await statusOf(host))
       expect(status + host.log()).not.toContain(`${elsewhere.address}:2379`)
     }
   })
 
-  itNeeds([], 'ran what was to be run before and after, once, in this order, and never again', async () => {
-    const expected = (host: LabHost): string[] =>
-      ['before', 'after'].map((when) => `${when} server ${host.name}`)
-    // A node is ready a moment before its last hook has run.
-    for (const host of hosts) {
-      await untilSeen(hosts, 'both have run', async () => (await hooksOf(host)).length >= 2)
-      expect(await hooksOf(host)).toEqual(expected(host))
-    }
-    const [machine] = machines()
-    if (machine === undefined) throw new Error('there are three')
-    const before = await machine.pids()
-    await machine.kill()
-    await untilSeen(hosts, 'it runs again, and is ready', async () => {
-      const [pid] = await machine.pids()
-      return pid !== undefined && !before.includes(pid) && (await machine.isReady())
-    })
-    await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), PATIENCE_MS)
-    expect(await hooksOf(machine.host)).toEqual(expected(machine.host))
-  })
+  itNeeds(
+    [],
+    'run the before and after hooks in order, and do not repeat them when k3s restarts',
+    async () => {
+      const expected = (host: LabHost): string[] =>
+        ['before', 'after'].map((when) => `${when} server ${host.name}`)
+      // A node is ready a moment before its last hook has run.
+      for (const host of hosts) {
+        await untilSeen(hosts, 'both have run', async () => (await hooksOf(host)).length >= 2)
+        expect(await hooksOf(host)).toEqual(expected(host))
+      }
+      const [machine] = machines()
+      if (machine === undefined) throw new Error('there are three')
+      const before = await machine.pids()
+      await machine.kill()
+      await untilSeen(hosts, 'it runs again, and is ready', async () => {
+        const [pid] = await machine.pids()
+        return pid !== undefined && !before.includes(pid) && (await machine.isReady())
+      })
+      await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), PATIENCE_MS)
+      expect(await hooksOf(machine.host)).toEqual(expected(machine.host))
+    },
+  )
 
-  itNeeds(['node'], 'have the images of the origin, which their nodes imported', async () => {
+  itNeeds(['node'], 'download and import the image archive', async () => {
     for (const host of hosts) {
       expect(logged(host, 'content.fetched')).toHaveLength(1)
       await expectAirgapImage(machineOf(cluster, host))
@@ -119,7 +123,7 @@ describe('three machines with a datastore somewhere else', () => {
     }
   })
 
-  itNeeds([], 'go on when one of them is gone, and take it again', async () => {
+  itNeeds([], 'stay ready while one server is off, and let it rejoin', async () => {
     const [gone, ...rest] = hosts
     if (gone === undefined) throw new Error('there are three')
     await cluster.lab.powerOff(gone)

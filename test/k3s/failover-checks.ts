@@ -1,4 +1,4 @@
-/** What k3s and k0s have in common when a machine dies. The fakes run no controllers, so the test makes the objects. */
+/** Failover tests shared by k3s and k0s. The fakes run no controllers, so the tests create the objects. */
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
@@ -7,7 +7,7 @@ import { PATIENCE_MS } from './machines.ts'
 
 export interface FailingCluster {
   readonly cluster: Cluster
-  /** It stays on. */
+  /** A server that stays powered on. */
   readonly server: LabHost
   readonly victim: LabHost
   call(method: string, path: string, body?: object): Promise<{ status: number; text: string }>
@@ -56,12 +56,15 @@ export function failoverChecks(failing: () => FailingCluster): void {
     const { server, victim } = failing()
     await makePod('web', victim, 'ReplicaSet', { volumes: [{ name: 'pages', configMap: { name: 'pages' } }] })
     await victim.kill9()
-    // Twice the wait, and two rounds of probes.
+    // Wait for twice `failover_after`, plus two rounds of probes.
     const isLong = async () =>
       (await statusOf(server)).nodes.some(
         ({ name, lastSeenMs }) => name === victim.name && (lastSeenMs ?? 0) > 20_000,
       )
-    await until('it has been silent for long', isLong, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
+    await until('the machine has been unreachable for 20 s', isLong, {
+      timeoutMs: PATIENCE_MS,
+      everyMs: 1_000,
+    })
     expect(eventsOf('failover.begun')).toEqual([])
     expect(await podStates()).toEqual({ web: 'ready: True' })
   })
@@ -114,7 +117,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
     expect((await read(`${LEASES}/kube-scheduler`)).spec.holderIdentity).toBe(`${server.name}_5c2f`)
   })
 
-  it('lets pods onto the machine again when it is back', async () => {
+  it('removes the taint when the machine returns', async () => {
     const { cluster, victim } = failing()
     await cluster.lab.powerOn(victim)
     await victim.startDaemon()

@@ -12,7 +12,7 @@ beforeAll(async () => {
 })
 afterAll(() => machines.lab.destroy())
 
-/** With a daemon. Gone after the test. */
+/** Adds a machine that is stopped and powered off after the test. */
 async function fresh({ onTestFinished }: TestContext): Promise<DistributionNode> {
   const node = new DistributionNode(await machines.add())
   onTestFinished(async () => {
@@ -22,34 +22,30 @@ async function fresh({ onTestFinished }: TestContext): Promise<DistributionNode>
   return node
 }
 
-describe.concurrent('an initialiser', () => {
+describe.concurrent('the bootstrap server', () => {
   // Each killed start delays the next, so several machines share the stages.
   const STAGES = [
     ['start', 'listening', 'voter'],
     ['bootstrapped', 'etcd-started', 'api-ready'],
   ] as const
   for (const stages of STAGES) {
-    itNeeds(
-      ['fake'],
-      `that is killed at the stages ${stages.join(', ')} goes on where it was`,
-      async (test) => {
-        const node = await fresh(test)
-        const crash = { do: 'crash', times: 1 }
-        await node.machine.injectFailures({
-          stages: Object.fromEntries(stages.map((stage) => [stage, crash])),
-        })
-        node.start().apply('initialise')
-        const facts = await node.until(
-          'well again',
-          ({ healthy, problems }) => healthy && problems.length === 0,
-        )
-        expect(facts).toMatchObject({ dataEpoch: 1, voter: true })
-        expect(await node.machine.voters()).toEqual([node.self.name])
-      },
-    )
+    itNeeds(['fake'], `resumes after crashes at the stages ${stages.join(', ')}`, async (test) => {
+      const node = await fresh(test)
+      const crash = { do: 'crash', times: 1 }
+      await node.machine.injectFailures({
+        stages: Object.fromEntries(stages.map((stage) => [stage, crash])),
+      })
+      node.start().apply('initialise')
+      const facts = await node.until(
+        'well again',
+        ({ healthy, problems }) => healthy && problems.length === 0,
+      )
+      expect(facts).toMatchObject({ dataEpoch: 1, voter: true })
+      expect(await node.machine.voters()).toEqual([node.self.name])
+    })
   }
 
-  itNeeds([], 'whose power is cut before it is done founds the datastore of the same epoch', async (test) => {
+  itNeeds([], 'bootstraps the datastore in the same epoch after a power cut', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     await node.until('it runs', ({ running }) => running)
@@ -64,7 +60,7 @@ describe.concurrent('an initialiser', () => {
 
   itNeeds(
     [],
-    'that the plan gave up moves its data aside and joins whom the next epoch named',
+    'moves its data aside and joins the next epoch’s server after the plan replaces it',
     async (test) => {
       const node = await fresh(test)
       node.start().apply('initialise')
@@ -83,7 +79,7 @@ describe.concurrent('an initialiser', () => {
     },
   )
 
-  itNeeds([], 'whose muster forgot everything finds its datastore again by its marker', async (test) => {
+  itNeeds([], 'recognises its datastore by the marker file after muster’s state is lost', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     const { clusterId } = await node.untilHealthy()
@@ -96,7 +92,7 @@ describe.concurrent('an initialiser', () => {
     expect(node.facts?.clusterId).toBe(clusterId)
   })
 
-  itNeeds([], 'does not start beside data of another cluster', async (test) => {
+  itNeeds([], 'does not run with the data of another cluster', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     await node.untilHealthy()
@@ -106,8 +102,8 @@ describe.concurrent('an initialiser', () => {
   })
 })
 
-describe.concurrent('what a person said wrongly is one problem that says where:', () => {
-  /** k3s has founded no cluster, and there is no other problem. */
+describe.concurrent('a misconfiguration is reported as one problem that names its source:', () => {
+  /** Expects that k3s is not healthy, and that this is the only problem. */
   async function expectOnly(node: DistributionNode, code: string, ...words: string[]): Promise<void> {
     const text = await node.untilProblem(code)
     for (const word of words) expect(text).toContain(word)
@@ -124,7 +120,7 @@ describe.concurrent('what a person said wrongly is one problem that says where:'
   })
 
   it.for(['--cluster-init', '--server=https://10.77.0.99:6443', '--token=x', '--node-ip=10.0.0.1'])(
-    'a flag that is muster’s to say: %s',
+    'a flag that is reserved for muster: %s',
     async (flag, test) => {
       const node = await fresh(test)
       initialise(node, serverArguments(flag))
@@ -133,27 +129,27 @@ describe.concurrent('what a person said wrongly is one problem that says where:'
     },
   )
 
-  it('a range of pods that overlaps the machines’ own', async (test) => {
+  it('a pod CIDR that overlaps the machines’ network', async (test) => {
     const node = await fresh(test)
     initialise(node, serverArguments('--cluster-cidr=10.77.0.0/16'))
     await expectOnly(node, 'k3s.range-overlap', '10.77.0.0/16', '--cluster-cidr')
     expect(node.facts?.dataPresent).toBe(false)
   })
 
-  it('a range that is none', async (test) => {
+  it('an invalid CIDR', async (test) => {
     const node = await fresh(test)
     initialise(node, serverArguments('--cluster-cidr=many'))
     await expectOnly(node, 'k3s.bad-argument', 'many')
   })
 
-  it('a checksum that the program does not have', async (test) => {
+  it('a binary with the wrong checksum', async (test) => {
     const node = await fresh(test)
     const arch = process.arch === 'x64' ? 'amd64' : process.arch === 'arm64' ? 'arm64' : 'arm'
     initialise(node, settings({ artefacts: [{ arch, url: null, sha256: '0'.repeat(64) }] }))
     await expectOnly(node, 'k3s.wrong-checksum', K3S, '0'.repeat(64))
   })
 
-  it('a program for another architecture', async (test) => {
+  it('a binary for another architecture', async (test) => {
     const node = await fresh(test)
     const machine = process.arch === 'arm64' ? '\\076' : '\\267'
     const elf = `\\177ELF\\002\\001\\001\\000\\000\\000\\000\\000\\000\\000\\000\\000\\002\\000${machine}\\000`
@@ -166,13 +162,13 @@ describe.concurrent('what a person said wrongly is one problem that says where:'
     await expectOnly(node, 'k3s.wrong-architecture', '/run/lab/disk/other')
   })
 
-  it('no program where one should be', async (test) => {
+  it('a missing binary', async (test) => {
     const node = await fresh(test)
     node.start('/run/lab/disk/nothing').apply('initialise')
     await expectOnly(node, 'k3s.no-binary', '/run/lab/disk/nothing')
   })
 
-  it('a version that the program is not', async (test) => {
+  it('a binary with the wrong version', async (test) => {
     const node = await fresh(test)
     initialise(node, settings({ version: 'v1.20.0+k3s1' }))
     await expectOnly(node, 'k3s.wrong-version', 'v1.20.0+k3s1', await node.machine.version())
@@ -190,7 +186,7 @@ describe.concurrent('what a person said wrongly is one problem that says where:'
     other.kill('SIGKILL')
   })
 
-  it('a datastore that has another authority than the plan says', async (test) => {
+  it('a datastore whose CA differs from the CA in the plan', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     await node.untilHealthy()

@@ -32,7 +32,7 @@ describe('servers that the distribution runs', () => {
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds([], 'initialise once, and say so in no file that outlives a reboot', async () => {
+  itNeeds([], 'initialise once, and do not write cluster-init to a persistent file', async () => {
     a.start().apply('initialise')
     const facts = await a.untilHealthy()
     expect(facts.clusterId).toMatch(/^[0-9a-f]{64}$/)
@@ -43,7 +43,7 @@ describe('servers that the distribution runs', () => {
     expect(await a.machine.voters()).toEqual(['node-1'])
   })
 
-  itNeeds([], 'join two at once, of whom but one is a learner at any moment', async () => {
+  itNeeds([], 'join concurrently, with at most one etcd learner at a time', async () => {
     for (const joiner of [b, c]) joiner.start().apply('join', known(joiner, [a]))
     await expectOneByOne(a.machine, 3, () => a.programLog())
     for (const joiner of [b, c]) expect((await joiner.untilHealthy()).clusterId).toBe(a.facts?.clusterId)
@@ -55,7 +55,7 @@ describe('servers that the distribution runs', () => {
     )
   })
 
-  itNeeds([], 'have configurations that name another server, and none that says cluster-init', async () => {
+  itNeeds([], 'are configured with another server’s URL, and without cluster-init', async () => {
     for (const server of [a, b, c]) {
       // At first the initialiser had no other server to name.
       await eventually(async () => expect(await configOf(server)).toMatch(/^server: /m))
@@ -67,7 +67,7 @@ describe('servers that the distribution runs', () => {
     }
   })
 
-  itNeeds([], 'keep their secrets from everybody else, and in files of their own', async () => {
+  itNeeds([], 'keep secrets in private files, and out of arguments, environments and logs', async () => {
     const secrets = [SECRET, AGENT_SECRET].map((bytes) => Buffer.from(bytes).toString('hex'))
     for (const { machine, output } of [a, b, c]) {
       const { stdout } = await machine.host.exec([
@@ -95,11 +95,11 @@ describe('servers that the distribution runs', () => {
     }
   })
 
-  itNeeds([], 'do not notice when a daemon dies: the next takes over what runs', async () => {
+  itNeeds([], 'keep running when the daemon is killed, and are adopted by the next daemon', async () => {
     await expectTakenOver(b, known(b, [a, b, c]))
   })
 
-  itNeeds([], 'start k3s again that was killed, and it is the same member', async () => {
+  itNeeds([], 'restart a killed k3s as the same etcd member', async () => {
     const before = (await a.machine.members()).map(({ name }) => name).sort()
     await b.machine.kill()
     await b.until('down', ({ ready }) => !ready)
@@ -107,7 +107,7 @@ describe('servers that the distribution runs', () => {
     expect((await a.machine.members()).map(({ name }) => name).sort()).toEqual(before)
   })
 
-  itNeeds(['node'], 'have agents, which go on through another server when theirs is gone', async () => {
+  itNeeds(['node'], 'let an agent reconnect through another server when its server is down', async () => {
     const agent = (members: readonly DistributionNode[]): Partial<KubernetesOrder> => ({
       ...known(d, members),
       role: 'agent',
@@ -127,7 +127,7 @@ describe('servers that the distribution runs', () => {
 
   itNeeds(
     ['node'],
-    'remove who left from Kubernetes and from the datastore, and take the name anew',
+    'delete the Node and etcd member of a removed server, and allow its name to be reused',
     async () => {
       await c.stop()
       for (const server of [a, b]) server.apply('run', known(server, [a, b], { gone: ['node-3'] }))
@@ -149,38 +149,31 @@ describe('servers that the distribution runs', () => {
     },
   )
 
-  itNeeds(
-    ['versions'],
-    'change to the next version one by one, and lose no write that was acknowledged',
-    async () => {
-      const servers = [a, b, c]
-      const urls = servers.map(({ self }) => `https://${self.address}:6443`)
-      const writer = await a.machine.write('upgrade', urls)
-      await writer.untilWritten(20)
-      for (const server of servers) {
-        await server.machine.install('next')
-        const next = await server.machine.version()
-        const settings = { ...server.order('run').settings, version: next }
-        server.apply(
-          'run',
-          known(server, servers, { settings, revision: 2, prepare: { revision: 2, settings } }),
-        )
-        await server.until(
-          'of the next version, and ready',
-          ({ ready, version }) => ready && version === next,
-        )
-        const others = servers.filter((other) => other !== server)
-        for (const other of others) await other.untilReady()
-        await writer.untilWritten(writer.written + 20)
-      }
-      const count = await writer.end()
-      const text = (await a.machine.raw('/api/v1/namespaces/default/configmaps')) ?? ''
-      const names = new Set([...text.matchAll(/"name":"(upgrade-\d+)"/g)].map(([, name]) => name))
-      for (let number = 1; number <= count; number++) expect(names).toContain(`upgrade-${number}`)
-    },
-  )
+  itNeeds(['versions'], 'upgrade one at a time, and lose no acknowledged write', async () => {
+    const servers = [a, b, c]
+    const urls = servers.map(({ self }) => `https://${self.address}:6443`)
+    const writer = await a.machine.write('upgrade', urls)
+    await writer.untilWritten(20)
+    for (const server of servers) {
+      await server.machine.install('next')
+      const next = await server.machine.version()
+      const settings = { ...server.order('run').settings, version: next }
+      server.apply(
+        'run',
+        known(server, servers, { settings, revision: 2, prepare: { revision: 2, settings } }),
+      )
+      await server.until('of the next version, and ready', ({ ready, version }) => ready && version === next)
+      const others = servers.filter((other) => other !== server)
+      for (const other of others) await other.untilReady()
+      await writer.untilWritten(writer.written + 20)
+    }
+    const count = await writer.end()
+    const text = (await a.machine.raw('/api/v1/namespaces/default/configmaps')) ?? ''
+    const names = new Set([...text.matchAll(/"name":"(upgrade-\d+)"/g)].map(([, name]) => name))
+    for (let number = 1; number <= count; number++) expect(names).toContain(`upgrade-${number}`)
+  })
 
-  itNeeds(['fake'], 'take in a joiner that is killed at any stage, once, under one name', async () => {
+  itNeeds(['fake'], 'add a joining server exactly once, even if it crashes at each stage', async () => {
     const e = all[4]
     if (e === undefined) throw new Error('there is no fifth machine')
     // Each killed start delays the next, so several machines share the stages.
@@ -203,12 +196,12 @@ describe('servers that the distribution runs', () => {
     }
   })
 
-  itNeeds(['fake'], 'remove who left where the leader among the k3s leads, and does nothing', async () => {
+  itNeeds(['fake'], 'remove a server even if the k3s leader never finalizes its Node', async () => {
     const e = all[4]
     if (e === undefined) throw new Error('there is no fifth machine')
     e.start().apply('join', known(e, [a, b, c]))
     await e.untilHealthy()
-    await a.machine.until('k3s has marked its node for itself', async () =>
+    await a.machine.until('k3s has added its finalizer to the Node', async () =>
       (await a.machine.raw('/api/v1/nodes/node-5'))?.includes('wrangler.cattle.io/node'),
     )
     for (const { machine } of [a, b, c]) await machine.injectFailures({ finishes: false })

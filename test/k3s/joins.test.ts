@@ -27,7 +27,7 @@ describe('a server that joins', () => {
 
   itNeeds(
     ['fake'],
-    'asks for its vote by itself, and an end before that does not count any more',
+    'requests its own promotion to voter, which clears the problem from an earlier exit',
     async () => {
       await first.machine.injectFailures({ promotes: false })
       const taken = { do: 'exit', times: 1, words: 'listen tcp 0.0.0.0:6443: bind: address already in use' }

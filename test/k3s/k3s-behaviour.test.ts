@@ -1,5 +1,6 @@
 /**
- * What muster relies on. With the fake this checks the fake; with the real program, muster's assumptions.
+ * Tests the k3s behaviour that muster relies on. A run on the real k3s verifies muster's assumptions, and a run on the
+ * fake verifies the fake.
  */
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import {
@@ -33,7 +34,7 @@ describe('k3s', () => {
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds([], 'refuses a flag of the command line that it does not know, in its own words', async () => {
+  itNeeds([], 'rejects an unknown command-line flag', async () => {
     for (const role of ['server', 'agent']) {
       const { exitCode, stderr, stdout } = await a.run([role, '--no-such-flag'])
       expect(exitCode).toBe(1)
@@ -41,11 +42,11 @@ describe('k3s', () => {
     }
   })
 
-  itNeeds([], 'says its version', async () => {
+  itNeeds([], 'prints its version', async () => {
     expect((await a.run(['--version'])).stdout).toMatch(/^\S+ version v\d+\.\d+\.\d+\+k3s\d+ \(/)
   })
 
-  itNeeds([], 'unpacks itself into the data directory that ctr is told, and then refuses that', async () => {
+  itNeeds([], 'extracts itself into the --data-dir given to ctr, and then rejects that flag', async () => {
     const { exitCode } = await a.run(['ctr', '--data-dir', '/var/lib/elsewhere'])
     expect(exitCode).toBe(1)
     const { stdout } = await a.host.exec(['readlink', '/var/lib/elsewhere/data/current'])
@@ -57,7 +58,7 @@ describe('k3s', () => {
     'becomes a cluster of one with cluster-init, and answers /ping before it is ready',
     async () => {
       const start = (): void => a.start('server', ['--cluster-init', ...SHARED_SECRETS])
-      // The fake stops on the way: it would be ready at once.
+      // Make the fake hang during startup, because it would otherwise be ready at once.
       const isFake = testedK3s.has.includes('fake')
       if (isFake) await a.injectFailures({ stages: { 'etcd-started': { do: 'hang', times: 1 } } })
       start()
@@ -65,8 +66,8 @@ describe('k3s', () => {
       await a.until('it answers /ping', async () => (await a.host.exec(ping)).stdout === 'pong')
       expect(await a.isReady()).toBe(false)
       if (isFake) {
-        // Killed before that stage, it would stop again at its next start.
-        await a.until('it stands still', () => a.log().includes('told to hang at etcd-started'))
+        // If the fake were killed before that stage, it would hang at its next start.
+        await a.until('k3s hangs', () => a.log().includes('told to hang at etcd-started'))
         await a.kill()
         start()
       }
@@ -75,14 +76,14 @@ describe('k3s', () => {
     },
   )
 
-  itNeeds([], 'writes a full token, whose pin is the hash of what /cacerts says', async () => {
+  itNeeds([], 'writes a full token that contains the hash of /cacerts', async () => {
     token = await a.token()
     pin = /^K10([0-9a-f]{64})::server:server-secret$/.exec(token)?.[1] ?? ''
     const { stdout } = await a.host.exec(['sh', '-c', 'curl -sk https://127.0.0.1:6443/cacerts | sha256sum'])
     expect(stdout.split(' ')[0]).toBe(pin)
   })
 
-  itNeeds([], 'does not let a joiner in that pins another authority, or has the wrong password', async () => {
+  itNeeds([], 'rejects a joining server with the wrong CA hash or password', async () => {
     const bad = [
       [
         `K10${'0'.repeat(64)}::server:server-secret`,
@@ -101,7 +102,7 @@ describe('k3s', () => {
     expect(await a.members()).toHaveLength(1)
   })
 
-  itNeeds([], 'refuses a joiner whose ranges are others', async () => {
+  itNeeds([], 'rejects a joining server with a different cluster CIDR', async () => {
     const { exitCode, stderr } = await b.run([
       'server',
       serverAt(a),
@@ -118,25 +119,29 @@ describe('k3s', () => {
     await b.wipe()
   })
 
-  itNeeds(['node'], 'ends some seconds after it began with another range of pods than its data', async () => {
-    // Flannel also rejects the Node's pod CIDR, and would shut k3s down before the controller manager does.
-    const withoutFlannel = ['--flannel-backend=none', '--disable-network-policy']
-    const start = ['server', '--cluster-init', ...SHARED_SECRETS, ...withoutFlannel]
-    d.start('server', start.slice(1))
-    await d.untilReady()
-    if (testedK3s.has.includes('real'))
-      await d.until('its Node has a pod CIDR', async () =>
-        (await d.raw('/api/v1/nodes/node-4'))?.includes('"podCIDR"'),
-      )
-    await d.stop()
-    const { exitCode, stderr } = await d.run([...start, '--cluster-cidr=10.99.0.0/16'])
-    expect(exitCode).toBe(1)
-    expect(stderr).toContain('k3s is up and running')
-    expect(stderr).toContain('is out the range of cluster cidr 10.99.0.0/16')
-    await d.wipe()
-  })
+  itNeeds(
+    ['node'],
+    'exits shortly after startup if the cluster CIDR excludes the pod CIDR of a Node',
+    async () => {
+      // Flannel also rejects the Node's pod CIDR, and would shut k3s down before the controller manager does.
+      const withoutFlannel = ['--flannel-backend=none', '--disable-network-policy']
+      const start = ['server', '--cluster-init', ...SHARED_SECRETS, ...withoutFlannel]
+      d.start('server', start.slice(1))
+      await d.untilReady()
+      if (testedK3s.has.includes('real'))
+        await d.until('its Node has a pod CIDR', async () =>
+          (await d.raw('/api/v1/nodes/node-4'))?.includes('"podCIDR"'),
+        )
+      await d.stop()
+      const { exitCode, stderr } = await d.run([...start, '--cluster-cidr=10.99.0.0/16'])
+      expect(exitCode).toBe(1)
+      expect(stderr).toContain('k3s is up and running')
+      expect(stderr).toContain('is out the range of cluster cidr 10.99.0.0/16')
+      await d.wipe()
+    },
+  )
 
-  itNeeds([], 'has SQLite alone, and makes an etcd of that with cluster-init', async () => {
+  itNeeds([], 'uses SQLite by default, and migrates to etcd with --cluster-init', async () => {
     const kept = '/api/v1/namespaces/default/configmaps'
     const isThere = async (file: string): Promise<boolean> =>
       (await d.host.exec(['test', '-e', `/var/lib/rancher/k3s/server/db/${file}`])).exitCode === 0
@@ -154,7 +159,7 @@ describe('k3s', () => {
     await d.wipe()
   })
 
-  itNeeds([], 'takes two servers that join at once one after the other, as learners first', async () => {
+  itNeeds([], 'adds two concurrently joining servers one at a time, as learners first', async () => {
     const join = [`--token=${token}`, '--agent-token=agent-secret']
     for (const machine of [b, c]) machine.start('server', [serverAt(a), ...join])
     await expectOneByOne(a, 3, () => a.log())
@@ -163,7 +168,7 @@ describe('k3s', () => {
     for (const machine of [b, c]) expect(await machine.token()).toBe(token)
   })
 
-  itNeeds(['node'], 'says of every server’s node that it is ready, and a voter', async () => {
+  itNeeds(['node'], 'sets the Ready and EtcdIsVoter conditions on every server’s Node', async () => {
     await a.until('three voters in their conditions', async () => {
       const nodes = await a.nodes()
       return (
@@ -173,7 +178,7 @@ describe('k3s', () => {
     })
   })
 
-  itNeeds([], 'says who the members are at /db/info to who has the server token only', async () => {
+  itNeeds([], 'requires the server token to list the etcd members at /db/info', async () => {
     const info = (user: string) =>
       d.host.exec([
         'curl',
@@ -186,12 +191,12 @@ describe('k3s', () => {
       expect((await info(user)).stdout).not.toContain('peerURLs')
   })
 
-  itNeeds([], 'lets nobody read the API without a certificate of its own authority', async () => {
+  itNeeds([], 'rejects anonymous API requests', async () => {
     const { stdout } = await a.host.exec(['curl', '-sk', 'https://127.0.0.1:6443/api/v1/nodes'])
     expect(JSON.parse(stdout)).toMatchObject({ kind: 'Status', code: 401 })
   })
 
-  itNeeds(['node'], 'takes an agent through any server, which then knows them all', async () => {
+  itNeeds(['node'], 'lets an agent join through any server and discover the other servers', async () => {
     d.start('agent', [serverAt(b), `--token=K10${pin}::node:agent-secret`])
     await a.until('node-4 ready', async () =>
       (await a.nodes()).some(({ name, conditions }) => name === 'node-4' && conditions.Ready === 'True'),
@@ -203,20 +208,20 @@ describe('k3s', () => {
     })
   })
 
-  itNeeds(['node'], 'keeps an agent’s node ready when the server that it was told of is gone', async () => {
+  itNeeds(['node'], 'keeps an agent’s Node ready when its configured server is down', async () => {
     await b.stop()
     await a.until('node-2 not ready', async () =>
       (await a.nodes()).some(({ name, conditions }) => name === 'node-2' && conditions.Ready !== 'True'),
     )
     expect((await a.nodes()).find(({ name }) => name === 'node-4')?.conditions.Ready).toBe('True')
-    // It has only its saved list: the server in its arguments does not answer.
+    // The agent must use its saved server list, because the server in its arguments is down.
     await d.kill()
     d.start('agent', [serverAt(b), `--token=K10${pin}::node:agent-secret`])
     const before = d.log().length
     await d.until('registered again', () => d.log().slice(before).includes('Successfully registered node'))
   })
 
-  itNeeds([], 'comes back from its log alone, whatever it is told of cluster-init and servers', async () => {
+  itNeeds([], 'restarts from its etcd data, and ignores --cluster-init and --server', async () => {
     const before = (await a.members()).map(({ name }) => name).sort()
     if (await b.isRunning()) await b.kill()
     b.start('server', [
@@ -230,7 +235,7 @@ describe('k3s', () => {
     expect(await b.token()).toBe(token)
   })
 
-  itNeeds([], 'does not serve data with another server token', async () => {
+  itNeeds([], 'fails to start on existing data with a different server token', async () => {
     await b.kill()
     const { exitCode, stderr } = await b.run(['server', `--token=K10${pin}::server:other`])
     expect(exitCode).toBe(1)
@@ -239,28 +244,24 @@ describe('k3s', () => {
     await b.untilReady()
   })
 
-  itNeeds([], 'makes a snapshot that ls shows', async () => {
+  itNeeds([], 'saves and lists a snapshot', async () => {
     expect((await a.run(['etcd-snapshot', 'save', '--name=before'])).exitCode).toBe(0)
     expect((await a.run(['etcd-snapshot', 'ls'])).stdout).toMatch(/^before-node-1-\d+/m)
   })
 
-  itNeeds(
-    ['node'],
-    'refuses a wiped server of a known name, and takes it when its node was deleted',
-    async () => {
-      await c.kill()
-      await c.wipe()
-      const join = [serverAt(a), `--token=${token}`, '--agent-token=agent-secret']
-      const { stderr } = await c.run(['server', ...join])
-      expect(stderr).toContain('duplicate node name found, please use a unique name for this node')
-      await c.wipe()
-      expect((await a.call('DELETE', '/api/v1/nodes/node-3')).status).toBe(200)
-      await a.until('its member is gone, too', async () => (await a.members()).length === 2)
-      c.start('server', join)
-      await c.untilReady()
-      await expectVoters(a, ['node-1', 'node-2', 'node-3'])
-    },
-  )
+  itNeeds(['node'], 'rejects a wiped server with a known name until its Node is deleted', async () => {
+    await c.kill()
+    await c.wipe()
+    const join = [serverAt(a), `--token=${token}`, '--agent-token=agent-secret']
+    const { stderr } = await c.run(['server', ...join])
+    expect(stderr).toContain('duplicate node name found, please use a unique name for this node')
+    await c.wipe()
+    expect((await a.call('DELETE', '/api/v1/nodes/node-3')).status).toBe(200)
+    await a.until('its member is gone, too', async () => (await a.members()).length === 2)
+    c.start('server', join)
+    await c.untilReady()
+    await expectVoters(a, ['node-1', 'node-2', 'node-3'])
+  })
 
   itNeeds(['node'], 'refuses a wiped agent of a known name until its node is deleted', async () => {
     await d.kill()
@@ -271,25 +272,21 @@ describe('k3s', () => {
     await d.until('taken', () => d.log().includes('Successfully registered node'))
   })
 
-  itNeeds(
-    ['node'],
-    'takes a removed member that starts again in as a new one: nothing keeps it out',
-    async () => {
-      const before = (await a.members()).find(({ node }) => node === 'node-2')?.name
-      expect((await a.call('DELETE', '/api/v1/nodes/node-2')).status).toBe(200)
-      await b.until('it knows that it is removed', () =>
-        /this node has been removed from the cluster.* please restart k3s/i.test(b.log()),
-      )
-      await b.kill()
-      b.start('server', [serverAt(a), `--token=${token}`, '--agent-token=agent-secret'])
-      await b.untilReady()
-      const after = (await a.members()).find(({ node }) => node === 'node-2')?.name
-      expect(after).toMatch(/^node-2-/)
-      expect(after).not.toBe(before)
-    },
-  )
+  itNeeds(['node'], 'lets a removed server rejoin as a new etcd member when it restarts', async () => {
+    const before = (await a.members()).find(({ node }) => node === 'node-2')?.name
+    expect((await a.call('DELETE', '/api/v1/nodes/node-2')).status).toBe(200)
+    await b.until('it knows that it is removed', () =>
+      /this node has been removed from the cluster.* please restart k3s/i.test(b.log()),
+    )
+    await b.kill()
+    b.start('server', [serverAt(a), `--token=${token}`, '--agent-token=agent-secret'])
+    await b.untilReady()
+    const after = (await a.members()).find(({ node }) => node === 'node-2')?.name
+    expect(after).toMatch(/^node-2-/)
+    expect(after).not.toBe(before)
+  })
 
-  itNeeds([], 'ends without a majority where it leads the others, and is ready with one again', async () => {
+  itNeeds([], 'exits on the leader when quorum is lost, and is ready again when quorum returns', async () => {
     const all = [a, b, c]
     await machines.lab.cut(...all.map(({ host }) => [host]))
     for (const machine of all) await machine.until('not ready', async () => !(await machine.isReady()))
@@ -309,7 +306,7 @@ describe('k3s', () => {
 
   itNeeds(
     [],
-    'forgets all others when a person resets it, only once, and goes on with its data',
+    'removes the other members with --cluster-reset, keeps its data, and rejects a second reset',
     async () => {
       const { status } = await a.call('POST', '/api/v1/namespaces/default/configmaps', {
         kind: 'ConfigMap',

@@ -7,7 +7,7 @@ import { itNeeds, testedK3s } from './tested-program.ts'
 
 const ADDRESS = '10.77.9.9'
 const SHARED = '/run/lab/shared'
-/** For curl, by their names in the kubeconfig. */
+/** Maps the credential files for curl to their kubeconfig keys. */
 const FILES = {
   ca: 'certificate-authority-data',
   crt: 'client-certificate-data',
@@ -27,7 +27,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-/** By the word of all. */
+/** Waits until these servers agree on which server has the shared address, and returns that server. */
 async function holderNow(asked: readonly LabHost[]): Promise<LabHost> {
   const view = await untilView(
     asked,
@@ -43,8 +43,8 @@ async function holderNow(asked: readonly LabHost[]): Promise<LabHost> {
 }
 
 /**
- * Reads from the datastore through the shared address, and accepts only a certificate that names it. @returns
- * when answers came, milliseconds
+ * Repeatedly lists ConfigMaps through the shared address, with certificate verification. Returns the timestamps of the
+ * successful responses, in milliseconds.
  */
 async function answersDuring(seconds: number): Promise<number[]> {
   const script = `end=$(($(date +%s) + ${seconds}))
@@ -74,7 +74,7 @@ itNeeds([], 'kubectl reaches Kubernetes at the shared address, and its certifica
   expect((await answersDuring(2)).length).toBeGreaterThan(0)
 })
 
-itNeeds([], 'and again within seconds after its holder lost its power', async () => {
+itNeeds([], 'kubectl reaches the shared address again after its server loses power', async () => {
   const holder = await holderNow(servers)
   const asking = answersDuring(testedK3s.binary === null ? 20 : 60)
   await untilSeen(servers, 'the client asks', async () => (await client.processes('curl')).length > 0)

@@ -18,16 +18,16 @@ import { type UntilOptions, until } from '../../lab/machines/until.ts'
 import { eventually } from '../eventually.ts'
 import { testedK3s } from './tested-program.ts'
 
-/** Of each wait. For the real program, and for a busy machine. */
+/** The timeout of each wait. It allows for the real k3s and for a busy host. */
 export const PATIENCE_MS = testedK3s.binary === null ? 300_000 : 1_200_000
 export const OLD_VERSION = 'v1.21.3+k3s1'
 export const FIRST_VERSION = 'v1.33.10+k3s1'
 export const NEXT_VERSION = 'v1.34.1+k3s1'
 
-/** The old one lacks features that muster uses elsewhere. */
+/** The versions of the fake k3s. The old version lacks some features that muster uses. */
 const VERSIONS = { old: OLD_VERSION, first: FIRST_VERSION, next: NEXT_VERSION } as const
 
-/** Each machine has its own, so that tests can upgrade it. */
+/** The path of the k3s binary. Each machine has its own copy, so that tests can upgrade it. */
 export const K3S = `${DISK_PATH}/bin/k3s`
 const CLIENT = join(import.meta.dirname, '../../lab/kubernetes/kube-client.ts')
 
@@ -50,7 +50,7 @@ export class K3sMachines {
     return new K3sMachine(this.lab, host)
   }
 
-  /** With k3s, powered on. */
+  /** Adds a running machine with k3s installed. */
   async add(): Promise<K3sMachine> {
     const machine = this.at((await this.lab.addHost()).index)
     await machine.install('first')
@@ -86,7 +86,7 @@ export class K3sMachine {
     return join(this.#lab.directory, `host-${this.host.index}`)
   }
 
-  /** As an upgrade does. A running k3s stays. */
+  /** Replaces the k3s binary, without restarting a running k3s. */
   async install(which: 'old' | 'first' | 'next'): Promise<void> {
     const path = join(this.#directory, 'disk/bin/k3s')
     if (testedK3s.binary === null) {
@@ -100,7 +100,7 @@ export class K3sMachine {
     await this.host.exec(['sync', K3S])
   }
 
-  /** Of the program's file. */
+  /** Returns the version of the installed binary. */
   async version(): Promise<string> {
     return /^\S+ version (\S+)/.exec((await this.run(['--version'])).stdout)?.[1] ?? ''
   }
@@ -119,7 +119,7 @@ export class K3sMachine {
     ])
   }
 
-  /** Until it exits, for starts that must fail. */
+  /** Runs k3s and waits for it to exit. */
   run(args: readonly string[], timeoutMs = PATIENCE_MS): Promise<ExecResult> {
     const more = args[0] === 'server' ? testedK3s.serverArguments : []
     return this.host.exec([this.#program, ...args, ...more], { timeoutMs })
@@ -143,7 +143,7 @@ export class K3sMachine {
     return all.flat()
   }
 
-  /** Like a new disk, but with the program. */
+  /** Deletes the data, configuration and log of k3s, but keeps the binary. */
   async wipe(): Promise<void> {
     for (const own of await readdir(join(this.#directory, 'own')).catch(() => [])) {
       const path = own.replaceAll('_', '/')
@@ -157,7 +157,7 @@ export class K3sMachine {
     return this.read('disk/k3s.log')
   }
 
-  /** Below the machine's directory on the host; empty where it is missing. */
+  /** Reads a file in the machine's directory on the host. Returns an empty string if the file is missing. */
   read(path: string): string {
     try {
       return readFileSync(join(this.#directory, path), 'utf8')
@@ -166,14 +166,14 @@ export class K3sMachine {
     }
   }
 
-  /** For the fake; see lab/kubernetes/stages.ts. */
+  /** Makes the fake k3s fail as described in lab/kubernetes/stages.ts. */
   async injectFailures(orders: object): Promise<void> {
     const directory = '/var/lib/rancher/k3s'
     const script = `mkdir -p ${directory} && rm -f ${directory}/fake.done && cat > ${directory}/fake.json && sync ${directory}/fake.json`
     await this.host.exec(['sh', '-c', script], { input: JSON.stringify(orders) })
   }
 
-  /** Null where this API server refuses or does not answer. */
+  /** Gets a path from this machine's API server. Returns null if the request fails. */
   raw(path: string): Promise<string | null> {
     return rawAs(this.host, ADMINS.k3s, path)
   }
@@ -182,7 +182,7 @@ export class K3sMachine {
     return callApi(this.host, method, path, body === undefined ? {} : { body })
   }
 
-  /** One config map after the other through these servers, until `end`. */
+  /** Starts a client that keeps creating ConfigMaps through these servers until its `end` is called. */
   async write(prefix: string, servers: readonly string[]): Promise<K3sWriter> {
     return K3sWriter.start(this.host, prefix, servers, '/etc/rancher/k3s/k3s.yaml')
   }
@@ -204,7 +204,7 @@ export class K3sMachine {
     })
   }
 
-  /** According to etcd. Learners give no list, and count as no voters. */
+  /** Lists the etcd members. Throws on a learner, because learners do not serve this request. */
   async members(): Promise<readonly ListedMember[]> {
     const keys = '/var/lib/rancher/k3s/server/tls/etcd'
     const { stdout, exitCode, stderr } = await this.host.exec(
@@ -228,7 +228,7 @@ export class K3sMachine {
     return text === null ? [] : Nodes.parse(JSON.parse(text)).items
   }
 
-  /** As k3s writes it for joiners. */
+  /** Returns the join token that k3s has written for servers. */
   async token(): Promise<string> {
     return (await this.host.exec(['cat', '/var/lib/rancher/k3s/server/token'])).stdout.trim()
   }
@@ -239,7 +239,7 @@ export class K3sMachine {
   }
 }
 
-/** From this host, by default to its own k3s. */
+/** Calls the Kubernetes API from this host. Without a kubeconfig, it calls the local k3s. */
 export async function callApi(
   host: LabHost,
   method: string,
@@ -255,7 +255,7 @@ export async function callApi(
   return z.object({ status: z.number(), text: z.string() }).parse(JSON.parse(stdout))
 }
 
-/** In the host's numbering. */
+/** Returns the PIDs of a Node.js script on a lab machine, in the test's PID namespace. */
 export async function scriptPids(host: LabHost, name: string): Promise<number[]> {
   const { stdout } = await host.exec(['pgrep', '--full', name])
   const pids = host.place.outer(new Set(stdout.split('\n').filter(Boolean).map(Number)))
@@ -295,7 +295,7 @@ export class K3sWriter {
     await until(`${count} writes`, () => this.written >= count, { timeoutMs: PATIENCE_MS })
   }
 
-  /** @returns how many were acknowledged */
+  /** Stops the client, and returns the number of acknowledged writes. */
   async end(): Promise<number> {
     for (const pid of await scriptPids(this.#host, 'kube-client.ts')) signal(pid, 'SIGTERM')
     await this.#ended
@@ -311,7 +311,7 @@ export const expectVoters = (
 
 export interface ListedMember {
   readonly name: string
-  /** Empty before its first start. */
+  /** The node name, which is empty until the member has started. */
   readonly node: string
   readonly isLearner: boolean
 }
@@ -329,7 +329,7 @@ const List = z.object({
 export interface ListedNode {
   readonly name: string
   readonly version: string
-  /** In the mesh. */
+  /** The Node's InternalIP. */
   readonly address: string | null
   readonly conditions: Readonly<Record<string, string>>
 }

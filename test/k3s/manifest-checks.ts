@@ -1,4 +1,4 @@
-/** k3s and k0s alike never get a former manifest back, on three servers with real daemons. */
+/** Checks on three servers with real daemons that k3s and k0s never reapply an outdated manifest. */
 import { createHash } from 'node:crypto'
 import { expect, it } from 'vitest'
 import type { AdminResponse } from '../../lab/kubernetes/administrator.ts'
@@ -27,10 +27,10 @@ const shop = (version: number): string =>
     (_, at) => `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: since-${at + 1}, namespace: default}\n`,
   ).join('---\n')
 
-/** Every machine's own file goes on naming this one. */
+/** The initial settings. Each machine's configuration file keeps this first version of the manifest. */
 export const FIRST_DAY = { manifests: [{ name: 'shop', content: shop(1) }] }
 
-/** Each look starts processes on the machines. */
+/** Polls only once per second, because each poll starts processes on the machines. */
 const slowly = <T>(what: string, look: () => Promise<T>) =>
   until(what, look, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
 
@@ -45,7 +45,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
     slowly(`version ${version} is placed`, async () =>
       (await Promise.all(hosts.map(fileOn))).every((text) => text === shop(version).trim()),
     )
-  /** An object that was deleted and made again has another. */
+  /** Returns the UID of this version's object. The UID changes if the object is deleted and recreated. */
   const uidOf = async (server: LabHost, version: number): Promise<string> => {
     let uid: string | undefined
     await slowly(`the object of version ${version} is there`, async () => {
@@ -77,7 +77,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
     if (other === undefined) throw new Error('there is only one server')
     return [leader, other]
   }
-  /** From when its API answers, the program sees no other version than this one. */
+  /** Powers on a server, and expects no other manifest version on its disk once its API responds. */
   const powerOn = async (host: LabHost, version: number): Promise<void> => {
     await of().cluster.lab.powerOn(host)
     await host.startDaemon()
@@ -90,7 +90,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
     await untilView(of().hosts, 'all ready', (seen) => isReady(seen, of().hosts.length), PATIENCE_MS)
   }
 
-  it('the manifest of the founding is applied', async () => {
+  it('the manifest from the initial configuration is applied', async () => {
     await untilPlaced(of().servers, 1)
     await uidOf((await leaderAndOther())[0], 1)
   })
@@ -107,7 +107,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
       expect((await host.exec(['test', '-e', stored])).exitCode === 0, host.name).toBe(servers.includes(host))
   })
 
-  it('a killed daemon leaves its program without a manifest, and the objects stay', async () => {
+  it('the manifest file is withdrawn when the daemon is killed, and its objects remain', async () => {
     const [leader, other] = await leaderAndOther()
     const uid = await uidOf(leader, 2)
     for (const server of [leader, other]) await server.kill9()
@@ -120,11 +120,11 @@ export function manifestChecks(of: () => ManifestCluster): void {
 
   it('a power cut in a paused rollout deletes nothing, and a rollback leaves the manifest alone', async () => {
     const [leader, other] = await leaderAndOther()
-    // The leader's turn is the last, and never comes while a turn before it lasts.
+    // The leader's rollout step is the last, and cannot begin while an earlier step runs.
     await muster(leader, 'config', 'set', 'distribution.env.MOTTO', 'paused', '--yes')
     await muster(leader, 'rollout', 'pause')
     const uid = await update(other, 3)
-    await leader.untilStatus('no turn lasts', ({ act }) => act === null, PATIENCE_MS)
+    await leader.untilStatus('the disruption lock is free', ({ act }) => act === null, PATIENCE_MS)
     expect((await statusOf(leader)).rollout).toMatchObject({ state: 'paused', number: 1 })
     await untilPlaced(of().servers, 3)
     await of().cluster.lab.powerOff(leader)

@@ -3,9 +3,9 @@ import { startAll } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
 
 it.each([
-  ['IPv6 alone', 'fd77::'],
-  ['addresses that they gave themselves', '169.254.7.'],
-])('three machines with %s make one cluster of k3s', async (_, network) => {
+  ['only IPv6 addresses', 'fd77::'],
+  ['IPv4 link-local addresses', '169.254.7.'],
+])('three machines with %s form one k3s cluster', async (_, network) => {
   const cluster = await createK3sCluster({ name: 'k3s-bare', hosts: 3 })
   try {
     for (const host of cluster.lab.hosts) {

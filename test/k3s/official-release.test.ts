@@ -1,4 +1,4 @@
-/** Machines with the token alone. A web server of the lab has k3s' releases. The tests build on each other. */
+/** The machines have no k3s, and download it from a mirror in the lab. The tests build on each other. */
 import { statSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -19,7 +19,7 @@ describeNeeds(['node'], 'machines without k3s, of which one has internet', () =>
   let hosts: LabHost[]
   let first: Omit<Release, 'file'>
   let later: Omit<Release, 'file'>
-  /** Of musters that were tested with the one release, or the other. */
+  /** The environments that make the first or the later k3s release muster's default. */
   let env: { first: Record<string, string>; later: Record<string, string> }
 
   async function muster(...words: string[]): Promise<void> {
@@ -71,15 +71,19 @@ describeNeeds(['node'], 'machines without k3s, of which one has internet', () =>
     expect(origin.sent()).toBeLessThan(1.5 * statSync(first.path).size)
   })
 
-  itNeeds([], 'give their version to a machine whose muster was tested with a later one', async () => {
-    const late = await cluster.lab.addHost()
-    hosts.push(late)
-    await late.startDaemon({ env: env.later })
-    await untilAllRun(first.version)
-    expect(logged(late, 'content.origin.asked')).toEqual([])
-  })
+  itNeeds(
+    [],
+    'make a new machine run the cluster’s version, although its muster defaults to a later one',
+    async () => {
+      const late = await cluster.lab.addHost()
+      hosts.push(late)
+      await late.startDaemon({ env: env.later })
+      await untilAllRun(first.version)
+      expect(logged(late, 'content.origin.asked')).toEqual([])
+    },
+  )
 
-  itNeeds(['versions'], 'upgrade by the version alone, and roll that back', async () => {
+  itNeeds(['versions'], 'upgrade when given only a version number, and roll back offline', async () => {
     await muster('k3s', 'upgrade', later.version)
     await untilAllRun(later.version)
     expect(downloaders(later.version)).toHaveLength(1)
@@ -93,14 +97,14 @@ describeNeeds(['node'], 'a machine whose first configuration names a version tha
   let cluster: Cluster
   afterAll(() => cluster?.lab.destroy())
 
-  itNeeds([], 'says so, and starts once the hint is followed', async () => {
+  itNeeds([], 'reports the error, and starts once the hint is followed', async () => {
     const settings = { bin: undefined, version: MISTYPED }
     cluster = await createK3sCluster({ name: 'k3s-mistyped', hosts: 1, settings })
     const origin = await OriginServer.start(cluster.lab)
     const host = cluster.host(1)
     const { path, version } = await k3sBinary(cluster, testedK3s.binary, FIRST_VERSION)
     await host.startDaemon({ env: await origin.publishK3s(path, version) })
-    await host.untilStatus('it names the cause and the cure', ({ problems }) =>
+    await host.untilStatus('the status names the cause and the fix', ({ problems }) =>
       problems.some(
         ({ message, hint }) => message.includes('404') && hint.includes('muster k3s upgrade VERSION'),
       ),

@@ -21,7 +21,7 @@ import { writeAirgapArchive } from './objects.ts'
 import { downloadSettings, publishRelease, type Release } from './releases.ts'
 import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 
-describeNeeds(['node'], 'three machines that reach no internet', () => {
+describeNeeds(['node'], 'three machines without internet access', () => {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-offline-'))
   let cluster: Cluster
   let machines: SlotMachines
@@ -40,7 +40,7 @@ describeNeeds(['node'], 'three machines that reach no internet', () => {
   })
   const host = (index: number): LabHost => cluster.host(index)
 
-  /** From the office to the site. @returns the bundle's path on all machines */
+  /** Builds a bundle in the office, copies it to the site, and returns its path on the machines. */
   async function carry(name: string, config: string, ...more: string[]): Promise<string> {
     const made = await office.muster(['bundle', 'make', config, '--output', `${DISK_PATH}/${name}`, ...more])
     expect(made.exitCode, made.stderr).toBe(0)
@@ -81,31 +81,35 @@ describeNeeds(['node'], 'three machines that reach no internet', () => {
     await cluster?.lab.destroy()
   })
 
-  itNeeds([], 'form a cluster with what one of them is given, once it has room for that', async () => {
-    const path = await carry('first.tar', CONFIG_PATH)
-    const content = `${STATE_PATH}/content`
-    await host(1).exec(['sh', '-c', `mkdir -p ${content} && mount -t tmpfs -o size=1m tmpfs ${content}`])
-    for (const each of hosts) await machines.start(each)
-    const full = await untilSeen(hosts, 'the daemon answers', async () => {
-      const answer = await load(host(1), path)
-      return answer.exitCode === 3 ? null : answer
-    })
-    expect(full).toMatchObject({ exitCode: 1, stderr: expect.stringContaining('not enough space') })
-    await host(1).exec(['umount', '--lazy', content])
-    const loaded = await load(host(1), path)
-    expect(loaded.exitCode, loaded.stderr).toBe(0)
+  itNeeds(
+    [],
+    'form a cluster from a bundle that one machine loads once it has enough disk space',
+    async () => {
+      const path = await carry('first.tar', CONFIG_PATH)
+      const content = `${STATE_PATH}/content`
+      await host(1).exec(['sh', '-c', `mkdir -p ${content} && mount -t tmpfs -o size=1m tmpfs ${content}`])
+      for (const each of hosts) await machines.start(each)
+      const full = await untilSeen(hosts, 'the daemon answers', async () => {
+        const answer = await load(host(1), path)
+        return answer.exitCode === 3 ? null : answer
+      })
+      expect(full).toMatchObject({ exitCode: 1, stderr: expect.stringContaining('not enough space') })
+      await host(1).exec(['umount', '--lazy', content])
+      const loaded = await load(host(1), path)
+      expect(loaded.exitCode, loaded.stderr).toBe(0)
 
-    await expectOneCluster(cluster, hosts, 3)
-    for (const each of hosts) {
-      const archive = await each.exec(['sha256sum', '/var/lib/rancher/k3s/agent/images/airgap.tar'])
-      expect(archive.stdout).toContain(images.checksum)
-    }
-    const fetched = [host(2), host(3)].flatMap((each) => logged(each, 'content.fetched'))
-    expect(fetched.length).toBeGreaterThan(0)
-    expect(fetched.every(({ fromOrigin }) => fromOrigin === 0)).toBe(true)
-  })
+      await expectOneCluster(cluster, hosts, 3)
+      for (const each of hosts) {
+        const archive = await each.exec(['sha256sum', '/var/lib/rancher/k3s/agent/images/airgap.tar'])
+        expect(archive.stdout).toContain(images.checksum)
+      }
+      const fetched = [host(2), host(3)].flatMap((each) => logged(each, 'content.fetched'))
+      expect(fetched.length).toBeGreaterThan(0)
+      expect(fetched.every(({ fromOrigin }) => fromOrigin === 0)).toBe(true)
+    },
+  )
 
-  itNeeds(['versions'], 'get the next version out of a second file', async () => {
+  itNeeds(['versions'], 'upgrade k3s from a second bundle', async () => {
     const [, config = ''] = cluster.upWith('next', told(next))
     const path = await carry('next.tar', config)
     const loaded = await load(host(2), path)
@@ -125,7 +129,7 @@ describeNeeds(['node'], 'three machines that reach no internet', () => {
     )
   })
 
-  itNeeds([], 'boot the next operating system out of a third', async () => {
+  itNeeds([], 'upgrade the operating system from a third bundle', async () => {
     const system = makeSystem(join(cluster.lab.directory, 'shared/os-v2.img'), { version: 'v2', diesOn: [] })
     const path = await carry('system.tar', CONFIG_PATH, '--os', `${SHARED_PATH}/os-v2.img`)
     expect(system.version).toBe('v2')
@@ -137,7 +141,7 @@ describeNeeds(['node'], 'three machines that reach no internet', () => {
       hosts,
       'all run v2, and are ready',
       (view) => hosts.every((each) => machines.running(each) === 'v2') && isReady(view, hosts.length),
-      // For three servers, one after the other.
+      // The three servers reboot one at a time.
       3 * PATIENCE_MS,
     )
   })

@@ -22,20 +22,20 @@ const NAMES = 'lab.test/names:1'
 const DNSMASQ = '/usr/sbin/dnsmasq'
 
 export interface PodTestSetup {
-  /** Powered on, without daemons. */
+  /** Creates running machines, but does not start their daemons. */
   create(): Promise<Cluster>
-  /** By default all with the same configuration. */
+  /** Starts the daemons. By default, all use the same configuration. */
   start?(cluster: Cluster, common: Pick<ConfigurationOptions, 'settings'>): Promise<void>
   settings(more: { readonly images: readonly ({ readonly name: string } & Published)[] }): object
   readonly admin: Admin
   readonly kubectl: readonly string[]
   /** Archives of the program's own images. */
   readonly bundles: readonly string[]
-  /** Null where an archive has the pause image. */
+  /** Returns the name of the pause image to build, or null if an archive contains it. */
   pause(host: LabHost): Promise<string | null>
-  /** Of the Service in front of the pods. */
+  /** The cluster IP of the Service in front of the pods. */
   readonly webAddress: string
-  /** Of dnsmasq in CoreDNS' place; null where an archive has CoreDNS. */
+  /** The cluster IP of the dnsmasq that replaces CoreDNS, or null if an archive contains CoreDNS. */
   readonly dnsAddress: string | null
 }
 
@@ -115,7 +115,7 @@ export function itConnectsPods(ground: PodTestSetup): void {
       await pods.looks(`${name} runs`, () => pods.addressOf(name))
   })
 
-  it('tell a server what they logged, and do there what a person says', async () => {
+  it('support kubectl logs and exec', async () => {
     for (const name of webs()) {
       await pods.looks(
         `${name} has logged its name`,
@@ -134,7 +134,7 @@ export function itConnectsPods(ground: PodTestSetup): void {
         )
   })
 
-  it('reach whoever is behind a Service, by its address and by its name', async () => {
+  it('reach all endpoints of a Service by its cluster IP and DNS name', async () => {
     for (const from of webs()) {
       for (const what of [ground.webAddress, 'web', 'web.default.svc.cluster.local']) {
         const answers = new Set<string>()
@@ -150,7 +150,7 @@ export function itConnectsPods(ground: PodTestSetup): void {
     }
   })
 
-  it('send full packets that leave their machine in one piece', async () => {
+  it('send MTU-sized packets without fragmentation', async () => {
     const [from = '', to = ''] = webs()
     const pieces = async (): Promise<string[]> =>
       Promise.all(hosts.map(async (host) => (await host.exec(['nstat', '-asz', 'IpFragCreates'])).stdout))

@@ -14,7 +14,7 @@ export interface Release {
 
 export const ARCHITECTURE = process.arch === 'x64' ? 'amd64' : process.arch
 
-/** @param version of the fake; a real program replaces it */
+/** Publishes the real binary `given`, or a fake of `version` if `given` is null. */
 export async function publishRelease(
   { program, given, version }: { program: ProgramInfo; given: string | null; version: string },
   { cluster, origin, scratch }: { cluster: Cluster; origin: OriginServer; scratch: string },

@@ -19,16 +19,16 @@ const Rollout = z.looseObject({
     .default({}),
 })
 
-/** Half a day from now, by this machine's clock. */
+/** Returns a maintenance window that begins in about twelve hours, in local time. */
 function laterToday(): string {
   const hour = (new Date().getHours() + 12) % 24
   return `${String(hour).padStart(2, '0')}:00-${String(hour).padStart(2, '0')}:30`
 }
 
-describe('a Rollout, created as kubectl does', () => {
+describe('a Rollout created through the Kubernetes API', () => {
   itNeeds(
     [],
-    'is refused where it would cost the quorum, and with that accepted is a rollout, which a person ends, and begins again',
+    'is rejected until downtime is accepted, and can then be aborted, restarted and completed',
     async ({ onTestFinished }) => {
       const cluster = await createK3sCluster({ name: 'k3s-rollout', hosts: 1, more: { os: SLOTS_SETTINGS } })
       const { lab } = cluster
@@ -73,7 +73,7 @@ describe('a Rollout, created as kubectl does', () => {
       await until('Refused')
       expect(seen).toContain('accept the downtime')
 
-      // Outside of its maintenance hours it gets the image, and stays up.
+      // Outside the maintenance window, the machine downloads the image but does not reboot.
       await server.call('PATCH', `${PATH}/os`, { spec: { acceptDowntime: true, window: laterToday() } })
       await until('Running')
       await server.until('it has the image', async () => {

@@ -32,7 +32,7 @@ describe.each([
     await manager.end()
   })
 
-  itNeeds(['night'], `${name} starts k3s by itself from when it is a member`, async () => {
+  itNeeds(['night'], `the ${name} service is enabled only after k3s has become a member`, async () => {
     await manager.boot(a.machine)
     a.start(K3S, { serviceManager: null, within: manager.within() }).apply('initialise')
     await a.untilHealthy()
@@ -44,34 +44,30 @@ describe.each([
     expect((await a.machine.host.exec(['test', '-e', START])).exitCode).toBe(1)
   })
 
-  itNeeds(
-    ['night'],
-    `${name} starts k3s again that was killed, and the next muster takes it over`,
-    async () => {
-      const clusterId = a.facts?.clusterId ?? null
-      const before = await a.machine.pids()
-      await a.killDaemon()
-      await a.machine.kill()
-      await a.machine.until('another process', async () => {
-        const pids = await a.machine.pids()
-        return pids.length > 0 && pids.every((pid) => !before.includes(pid))
-      })
+  itNeeds(['night'], `${name} restarts a killed k3s, and the next daemon adopts it`, async () => {
+    const clusterId = a.facts?.clusterId ?? null
+    const before = await a.machine.pids()
+    await a.killDaemon()
+    await a.machine.kill()
+    await a.machine.until('another process', async () => {
       const pids = await a.machine.pids()
-      a.start(K3S, { serviceManager: null, within: manager.within() }).apply('run', { clusterId })
-      await a.untilReady()
-      expect(a.events).toContain('datastore.adopted')
-      expect(await a.machine.pids()).toEqual(pids)
-    },
-  )
+      return pids.length > 0 && pids.every((pid) => !before.includes(pid))
+    })
+    const pids = await a.machine.pids()
+    a.start(K3S, { serviceManager: null, within: manager.within() }).apply('run', { clusterId })
+    await a.untilReady()
+    expect(a.events).toContain('datastore.adopted')
+    expect(await a.machine.pids()).toEqual(pids)
+  })
 
-  itNeeds(['night'], `no boot by ${name} starts k3s before muster says that it may run`, async () => {
+  itNeeds(['night'], `${name} does not start k3s at boot until muster permits it`, async () => {
     const clusterId = a.facts?.clusterId ?? null
     await a.killDaemon()
     await manager.stopUnit(a.machine)
     // A boot begins with an empty /run.
     expect((await a.machine.host.exec(['rm', `${RUN}/may-run`])).exitCode).toBe(0)
     manager.startUnit(a.machine)
-    await a.machine.until('its unit waits for the word', async () => {
+    await a.machine.until('the service waits for the may-run file', async () => {
       const { stdout } = await a.machine.host.exec(['pgrep', '-x', 'sleep'])
       return stdout !== ''
     })

@@ -10,16 +10,16 @@ import type { Lab } from '../../lab/machines/lab.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import type { K3sMachine } from './machines.ts'
 
-/** With or without k3s. */
+/** A lab machine, which need not have k3s. */
 export type ServiceMachine = Pick<K3sMachine, 'host' | 'until'>
 
 export interface LabServiceManager {
-  /** Leads commands to the service manager's namespaces. */
+  /** Returns the command prefix that enters the service manager's namespaces. */
   within(): readonly string[]
   boot(machine: ServiceMachine): Promise<void>
-  /** A boot would start k3s. */
+  /** Whether the k3s service starts at boot. */
   isEnabled(machine: ServiceMachine): Promise<boolean>
-  /** Like a boot, without waiting. */
+  /** Starts the k3s service as a boot does, without waiting for it. */
   startUnit(machine: ServiceMachine): void
   stopUnit(machine: ServiceMachine): Promise<void>
   end(): Promise<void>
@@ -31,7 +31,7 @@ async function shell(machine: ServiceMachine, script: string): Promise<string> {
   return stdout
 }
 
-/** In place of OpenRC's own init. The network exists. */
+/** Replaces OpenRC's init, and declares that the network is already up. */
 const OPENRC_BOOT = `
 mount -t overlay overlay -o lowerdir=${SHARED_PATH}/openrc/usr:/usr /usr
 cp -a ${SHARED_PATH}/openrc/etc/. /etc/
@@ -77,7 +77,7 @@ async function unpackOpenrc(into: string): Promise<void> {
   }
 }
 
-/** Masked units would load modules, set sysctls or clear directories, all on the host. */
+/** Masks the units that would load modules, set sysctls or clear directories on the host. */
 const SYSTEMD_UNITS = `
 rm -rf /etc/systemd/system
 mkdir -p /etc/systemd/system

@@ -9,7 +9,7 @@ interface Asked {
   members(): Promise<readonly { readonly isLearner: boolean }[]>
 }
 
-/** So many voters, and never more than one learner. */
+/** Waits for `count` etcd voters, and expects at most one learner at any time. */
 export async function expectOneByOne(machine: Asked, count: number, log: () => string): Promise<void> {
   const learners: number[] = []
   const look = async (): Promise<boolean> => {

@@ -1,4 +1,7 @@
-/** Rule 15, on whole daemons. The fake runs no controllers, so the test makes the pods. */
+/**
+ * Tests cluster shutdown (protocol rule 15) with complete daemons. The fake runs no controllers, so the test creates
+ * the pods.
+ */
 import { afterAll, beforeAll, expect } from 'vitest'
 import * as z from 'zod'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -49,7 +52,7 @@ describeNeeds(['node'], 'three servers and an agent', () => {
   }
   const untilAsUsual = async (): Promise<void> => {
     await expectOneCluster(cluster, hosts, 3)
-    await untilView(hosts, 'no machine is held any more', (view) =>
+    await untilView(hosts, 'no machine reports a shutdown', (view) =>
       [...view.values()].every(({ problems }) => !problems.some(({ code }) => code.startsWith('shutdown.'))),
     )
   }
@@ -72,7 +75,7 @@ describeNeeds(['node'], 'three servers and an agent', () => {
     expect([exitCode, stderr]).toEqual([1, expect.stringContaining('only a server')])
   })
 
-  itNeeds([], 'go off in order, and come back in another as they were', async () => {
+  itNeeds([], 'power off in order, and recover their state when powered on in another order', async () => {
     const call = machineOf(cluster, server(0)).call.bind(machineOf(cluster, server(0)))
     for (const [name, on, kind, namespace] of [
       ['web', agent, 'ReplicaSet', 'default'],
@@ -115,23 +118,27 @@ describeNeeds(['node'], 'three servers and an agent', () => {
     await call('PATCH', `/api/v1/nodes/${server(2).name}`, { spec: { unschedulable: null } })
   })
 
-  itNeeds([], 'go off although the leader has just died, which does not obey the order later', async () => {
-    const { cluster: seen, nodes } = await statusOf(agent)
-    const leader = hosts.find(({ name }) => name === nodes.find(({ id }) => id === seen.leader)?.name)
-    const other = servers.find((host) => host !== leader)
-    if (leader === undefined || other === undefined) return expect.fail('one of the servers leads')
-    await cluster.lab.powerOff(leader)
-    const { exitCode, stdout } = await shutDown(other, 3)
-    expect(stdout).toContain('the backup is')
-    expect(stdout).toContain(`${leader.name} did not answer`)
-    expect(exitCode).toBe(0)
-    await powerOn(...hosts)
-    await untilAsUsual()
-    expect(buttons.off).toHaveLength(3)
-    expect(await cordoned(other)).toEqual([])
-  })
+  itNeeds(
+    [],
+    'power off after the leader has failed, and the leader does not shut down when it returns',
+    async () => {
+      const { cluster: seen, nodes } = await statusOf(agent)
+      const leader = hosts.find(({ name }) => name === nodes.find(({ id }) => id === seen.leader)?.name)
+      const other = servers.find((host) => host !== leader)
+      if (leader === undefined || other === undefined) return expect.fail('one of the servers leads')
+      await cluster.lab.powerOff(leader)
+      const { exitCode, stdout } = await shutDown(other, 3)
+      expect(stdout).toContain('the backup is')
+      expect(stdout).toContain(`${leader.name} did not answer`)
+      expect(exitCode).toBe(0)
+      await powerOn(...hosts)
+      await untilAsUsual()
+      expect(buttons.off).toHaveLength(3)
+      expect(await cordoned(other)).toEqual([])
+    },
+  )
 
-  itNeeds([], 'go off without a quorum', async () => {
+  itNeeds([], 'power off without a quorum', async () => {
     for (const host of [server(1), server(2)]) await cluster.lab.powerOff(host)
     const { exitCode, stdout } = await shutDown(server(0), 2)
     expect(stdout).toContain('no backup: too few servers are on')

@@ -23,7 +23,7 @@ describeNeeds(['node'], 'a server and an agent of k3s', () => {
   let cluster: Cluster
   let server: LabHost
   let agent: LabHost
-  /** By kind. */
+  /** Maps a description of each secret to its value. */
   const secrets = new Map<string, string>()
 
   const forbid = (what: string, bytes: Uint8Array): void => {
@@ -90,8 +90,8 @@ describeNeeds(['node'], 'a server and an agent of k3s', () => {
     const { stdout: kubeconfig } = await server.muster(['kubeconfig'])
     secrets.set('the credentials of a kubeconfig', /client-key-data: (\S+?)=*$/m.exec(kubeconfig)?.[1] ?? '')
 
-    // A machine knows its own secrets and the cluster's. Of an operator's key members know only the form, so
-    // it stands there in full.
+    // A machine can redact its own secrets and the cluster's by value. It recognises an operator key only by the PEM
+    // format, so the test logs the whole key.
     for (const host of lab.hosts) {
       const others = lab.hosts.filter((other) => other !== host).map(({ name }) => ` of ${name}`)
       const isKnown = (what: string): boolean =>
@@ -117,7 +117,7 @@ describeNeeds(['node'], 'a server and an agent of k3s', () => {
     }
   }
 
-  it('the agent reads the server’s log of k3s, and muster’s', async () => {
+  it('the agent reads the server’s k3s and muster logs, with secrets redacted', async () => {
     const ran = await agent.muster(['logs', server.name, '--all', '--lines', '10000'])
     expect(ran.exitCode, ran.stderr).toBe(0)
     expect(ran.stdout).toContain('daemon.started')
@@ -126,7 +126,7 @@ describeNeeds(['node'], 'a server and an agent of k3s', () => {
     expectNothingIn(ran.stdout)
   })
 
-  it('and sees what comes as it comes', async () => {
+  it('the agent follows the server’s k3s log', async () => {
     const file = '/run/lab/disk/followed'
     // The real k3s may have logged more than the default number of lines since the test wrote its last line.
     const command = `exec /run/lab/shared/muster logs ${server.name} --k3s --lines 10000 --follow >${file}`
@@ -138,7 +138,7 @@ describeNeeds(['node'], 'a server and an agent of k3s', () => {
     follower.kill()
   })
 
-  it('an archive of both has everything but secrets', async () => {
+  it('the support archive contains the diagnostics of both machines, and no secrets', async () => {
     const ran = await agent.muster(['support', '/run/lab/disk/archive.tar.gz'])
     expect([ran.exitCode, ran.stdout]).toEqual([
       0,

@@ -26,16 +26,16 @@ export type Capability =
   | 'images'
 
 export interface TestedProgram {
-  /** Null for the fake. */
+  /** The path of the real binary, or null for the fake. */
   readonly binary: string | null
-  /** Null without a next version. */
+  /** The path of the binary to upgrade to, or null if there is none. */
   readonly next: string | null
-  /** Of its own images; null where its kubelets need none, or pull them. */
+  /** The path of the release's image archives, or null if kubelets need no images or pull them. */
   readonly images: string | null
   readonly has: readonly Capability[]
-  /** Without a kubelet, which machines in namespaces cannot always run. */
+  /** The server arguments that disable what the lab cannot run, such as add-ons or the kubelet. */
   readonly serverArguments: readonly string[]
-  /** The same for `distribution:`. */
+  /** The equivalent of `serverArguments` for the `distribution:` settings. */
   readonly settings: { readonly flannel?: 'none'; readonly args: readonly string[] }
 }
 
@@ -102,7 +102,7 @@ function meets({ has }: TestedProgram, needs: readonly Capability[], name: strin
 
 export const itNeeds = itNeedsOn(testedK3s)
 
-/** Without its needs, a suite's machines are not made either. */
+/** Skips the whole suite, including its setup, if a capability is missing. */
 export const describeNeedsOn =
   (on: TestedProgram) =>
   (needs: readonly Capability[], name: string, tests: () => void): void => {

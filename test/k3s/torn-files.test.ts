@@ -1,4 +1,4 @@
-/** The worst that a power cut can leave of each kind of file. A sweep of true cuts hits these only by chance. */
+/** Empties each kind of file that a power cut can truncate. Random power cuts hit these cases only by chance. */
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { DistributionNode } from './distribution-node.ts'
 import { createMachines, type K3sMachines } from './machines.ts'

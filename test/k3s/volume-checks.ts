@@ -1,4 +1,4 @@
-/** What the tests of volumes share. */
+/** Helpers for the volume tests. */
 import { expect } from 'vitest'
 import { askText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'

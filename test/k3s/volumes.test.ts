@@ -1,6 +1,6 @@
 /**
- * Backups of a volume between whole daemons, with the real restic. No pod uses it, so the fake can play all of it;
- * volumes-with-app.test.ts has the pods and the bucket. Each test builds on those before it.
+ * Tests volume backups with complete daemons and the real restic. No app uses the volume, so all tests also run on the
+ * fake k3s. volumes-with-app.test.ts covers pods and S3. The tests build on each other.
  */
 import { cpSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -84,7 +84,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(output).not.toContain('not in the backup')
   })
 
-  it('goes back to an earlier time, and what it had is kept', async () => {
+  it('is restored to an earlier time, and its previous data is kept', async () => {
     const monday = new Date((await till()).backup?.at ?? 0).toISOString()
     await write(agent, 'tuesday')
     await muster('volume save till')
@@ -94,7 +94,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await sh(agent, `cat ${PATH}/books ${PATH}.aside-*/books`)).toBe('monday\ntuesday')
   })
 
-  it('comes back on another machine if its own is lost, whose old copy is put aside when it returns', async () => {
+  it('is restored elsewhere if its machine is lost, and the stale copy is moved aside when that machine returns', async () => {
     await write(agent, 'wednesday')
     await muster('volume save till')
     await write(agent, 'stale')
@@ -110,10 +110,10 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
 
   itNeeds(
     ['fake'],
-    'stays where it was if the power goes during a move, and loses nothing when that is typed again',
+    'stays on its machine after a power cut during a move, and loses no data when the move is repeated',
     async () => {
       await write(server, 'thursday')
-      // The move stays at the step at which Kubernetes has no such volume, as long as this pod does not go.
+      // This pod's finalizer blocks the move at the step where the PersistentVolume is deleted.
       const pod = {
         metadata: { name: 'till', finalizers: ['lab.test/hold'], ownerReferences: [{ kind: 'ReplicaSet' }] },
         spec: {
@@ -175,7 +175,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await type('--cluster shop volume list')).toMatch(new RegExp(`default/till +${agent.name}`))
   })
 
-  it('is an event and a metric when its backup is late', async () => {
+  it('raises an event and a metric when its backup is overdue', async () => {
     await muster('volume save till')
     const stored = JSON.parse((await callApi(server, 'GET', RECORD)).text)
     const record = JSON.parse(stored.data.record)
@@ -190,7 +190,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await metrics()).toContain('muster_volumes_late 0')
   })
 
-  it('has problems that go when their hints are followed', async () => {
+  it('reports problems that clear when their hints are followed', async () => {
     await write(agent, 'thursday')
     await muster('volume save till')
     await annotate({ 'muster.dev/backup': 'lvie' })
@@ -199,7 +199,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await problems()).toEqual(['volume.annotation.default/till', 'volume.not-copied.default/till'])
     await annotate({ 'muster.dev/backup': null })
 
-    // A new disk, on which the kubelet has made the directory.
+    // Simulate a new disk, on which the kubelet has created an empty directory.
     await sh(agent, `rm -r ${PATH}/../.muster ${PATH}/books`)
     expect((await tries('volume save till')).stderr).toContain('is not the directory that was saved before')
     expect(await problems()).toContain('volume.failed.default/till')
@@ -226,7 +226,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect([await books(agent), await problems()]).toEqual(['', []])
   })
 
-  it('says when its backups cannot be read back, until that repository is moved aside', async () => {
+  it('reports corrupt backups until the repository is moved aside', async () => {
     const repository = '/var/lib/usb/volumes/*/default/till'
     await sh(
       server,
@@ -240,7 +240,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     await muster('volume save till')
   })
 
-  it('is back after a fire, on machines with other names', async () => {
+  it('is restored on machines with other names after the loss of all machines', async () => {
     await write(agent, 'friday')
     await muster('volume save till')
     await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +1 of 1 volumes/)
@@ -258,7 +258,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await books((await till()).machine === server.name ? server : agent)).toBe('friday')
   })
 
-  it('is moved off a machine that a person removes, if they say yes', async () => {
+  it('is moved off a machine that is being removed, if the operator confirms', async () => {
     if ((await till()).machine !== agent.name) await muster(`volume move till --to ${agent.name} --yes`)
     // Each answer waits for its question.
     const answers = `for asked in 1 2; do until [ "$(grep -c 'y/N' /run/typed)" = $asked ]; do sleep 0.5; done; echo y; done`
