@@ -1,5 +1,5 @@
 /**
- * First on the cluster's own machines, then on new ones, with one file left of the old ones. The tests build
+ * Restores a backup on the original machines, and then on new machines from the backup file alone. The tests build
  * on each other.
  */
 
@@ -26,7 +26,7 @@ const FILE = `${SHARED_PATH}/last.backup`
 describe('three controllers with k0s and a worker', () => {
   let whole: K0sCluster
   let authority: string
-  /** Of the machine that made the backup. */
+  /** The mesh address of the machine that saved the backup. */
   let address: string | null
 
   beforeAll(async () => {
@@ -38,7 +38,7 @@ describe('three controllers with k0s and a worker', () => {
   const authorityOf = async (host: LabHost): Promise<string> =>
     (await host.exec(['sha256sum', '/var/lib/k0s/pki/ca.crt'])).stdout
 
-  /** On a controller with another address than the backup's. */
+  /** Restores the backup on a controller whose address differs from that of the controller that saved it. */
   async function restore(backup: string): Promise<readonly LabHost[]> {
     const { hosts } = whole
     const found = await Promise.all(
@@ -52,7 +52,7 @@ describe('three controllers with k0s and a worker', () => {
     return expectControllers(whole, 3)
   }
 
-  itNeeds([], 'go back to a backup that another of them made', async () => {
+  itNeeds([], 'restore a backup that another controller saved', async () => {
     const [by] = await expectControllers(whole, 3)
     if (by === undefined) throw new Error('there are three controllers')
     address = (await statusOf(by)).self.address
@@ -70,7 +70,7 @@ describe('three controllers with k0s and a worker', () => {
       expect(await callAs(host, ADMINS.k0s, 'GET', `${NOTES}/too-late`)).toMatchObject({ status: 404 })
   })
 
-  itNeeds([], 'are there again from that backup when all of them burn, with other machines', async () => {
+  itNeeds([], 'restore that backup on new machines after the loss of all machines', async () => {
     const { hosts, cluster } = whole
     await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
     for (const host of hosts) {

@@ -17,7 +17,7 @@ import { VERSION } from './machines.ts'
 import { itNeeds, testedK0s } from './tested-program.ts'
 
 const NEXT_VERSION = 'v1.37.0+k0s.0'
-/** It shows on k0s' command line. */
+/** An additional argument that is visible on the k0s command line. */
 const OTHER = '--api-server-stop-timeout=15s'
 
 describe('four machines that fetch k0s', () => {
@@ -57,7 +57,7 @@ describe('four machines that fetch k0s', () => {
   const controllersAre = (count: number, isSo?: (view: LabView) => boolean) =>
     expectControllers(whole, count, isSo)
 
-  itNeeds([], 'are three controllers and a worker, one of which made the datastore', async () => {
+  itNeeds([], 'become three controllers and a worker, and initialise the datastore once', async () => {
     const [controller] = await controllersAre(3)
     for (const host of whole.hosts) {
       const initialised = (await historyOf(host)).filter(({ cause }) => cause === 'initialised')
@@ -68,7 +68,7 @@ describe('four machines that fetch k0s', () => {
 
   itNeeds(
     ['versions'],
-    'change to the next version and other settings in turn, and lose no write that was acknowledged',
+    'roll out the next version and new settings one at a time, and lose no acknowledged write',
     async () => {
       const controllers = await controllersAre(3)
       const [by] = controllers
@@ -98,7 +98,7 @@ describe('four machines that fetch k0s', () => {
     },
   )
 
-  itNeeds(['node'], 'let a worker take the place of a controller, which then is a worker', async () => {
+  itNeeds(['node'], 'promote a worker, and demote a controller', async () => {
     const controllers = await controllersAre(3)
     const [by, , last] = controllers
     const worker = whole.hosts.find((host) => !controllers.includes(host))

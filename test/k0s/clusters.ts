@@ -12,20 +12,20 @@ import { type Cluster, type ClusterOptions, createCluster, untilView } from '../
 import { K0sMachine, VERSION } from './machines.ts'
 import { agentArguments, testedK0s } from './tested-program.ts'
 
-/** For machines that do not download one. */
+/** The k0s binary for machines that do not download it. */
 const PROGRAM = testedK0s.binary ?? `${SHARED_PATH}/k0s`
 export const NOTES = '/api/v1/namespaces/default/configmaps'
 
 export interface K0sCluster {
   readonly cluster: Cluster
-  /** Without the machine that serves images. */
+  /** The cluster's machines, without the image server. */
   readonly hosts: readonly LabHost[]
-  /** Below `distribution:`, for all machines. */
+  /** The keys under `distribution:` that all machines share. */
   readonly settings: Readonly<Record<string, unknown>>
   readonly origin: OriginServer | null
 }
 
-/** Powered on, with the program, without daemons. */
+/** Creates running machines with k0s installed, but does not start their daemons. */
 export async function createK0sCluster({ settings: more, ...options }: ClusterOptions): Promise<K0sCluster> {
   const { args } = testedK0s.settings
   const own = { bin: PROGRAM, ...(args.length > 0 ? { args, agent: { args: agentArguments } } : {}), ...more }
@@ -42,7 +42,7 @@ export async function createK0sCluster({ settings: more, ...options }: ClusterOp
   return { cluster, hosts, settings, origin }
 }
 
-/** One datastore with so many voters, and every machine ready. */
+/** Waits until all machines are ready and etcd has `count` voters, and returns the controllers. */
 export async function expectControllers(
   { cluster, hosts }: Pick<K0sCluster, 'cluster' | 'hosts'>,
   count: number,

@@ -42,7 +42,7 @@ describe('controllers that the distribution runs', () => {
   })
   afterAll(() => lab.destroy())
 
-  itNeeds([], 'initialise once, and have a token from then on, so that nothing makes another', async () => {
+  itNeeds([], 'initialise once, then restart with a join token to prevent a second cluster', async () => {
     a.start().apply('initialise')
     const facts = await a.untilHealthy()
     expect(facts.clusterId).toMatch(/^[0-9a-f]{64}$/)
@@ -62,13 +62,13 @@ describe('controllers that the distribution runs', () => {
     expect(stdout).toContain(`--token-file\n${STATE}/join-token`)
   })
 
-  itNeeds([], 'invite others by tokens that follow from the plan’s secrets', async () => {
+  itNeeds([], 'create bootstrap tokens derived from the plan’s secrets', async () => {
     const names = await a.machine.names(SECRETS)
     for (const { id } of Object.values(TOKENS)) expect(names).toContain(`bootstrap-token-${id}`)
   })
 
-  itNeeds([], 'join two at once, of whom but one is a learner at any moment', async () => {
-    // Like the real one, whose API server takes its time once etcd votes.
+  itNeeds([], 'join concurrently, with at most one etcd learner at a time', async () => {
+    // Imitate the real k0s, whose API server starts some time after its etcd member becomes a voter.
     const later = { stages: { voter: { do: 'wait', ms: 5_000, times: 1 } } }
     if (testedK0s.binary === null) await b.machine.injectFailures(later)
     for (const joiner of [b, c]) joiner.start().apply('join', known(joiner, [a]))
@@ -85,7 +85,7 @@ describe('controllers that the distribution runs', () => {
 
   itNeeds(
     ['node'],
-    'have workers, which go on when the controller that they joined through is gone',
+    'have workers, which keep running when the controller that they joined through is gone',
     async () => {
       const order = { ...known(d, [b, a, c]), role: 'agent' as const, secret: null }
       d.start().apply('run', order)
@@ -104,7 +104,7 @@ describe('controllers that the distribution runs', () => {
     },
   )
 
-  itNeeds(['node'], 'let nobody in as a controller with a worker’s token', async () => {
+  itNeeds(['node'], 'reject a controller that joins with a worker token', async () => {
     const token = `${STATE}/join-token`
     const { stderr, exitCode } = await d.machine.run(
       'controller',
@@ -128,7 +128,7 @@ describe('controllers that the distribution runs', () => {
     expect([await ask(TOKENS.agent), await ask(TOKENS.server)]).toEqual(['401', '200'])
   })
 
-  itNeeds([], 'keep their secrets from everybody else, and in files of their own', async () => {
+  itNeeds([], 'keep secrets in private files, and out of logs, arguments and the environment', async () => {
     const workers = testedK0s.has.includes('node') ? [d] : []
     for (const { machine, output } of [a, b, c, ...workers]) {
       const { stdout } = await machine.host.exec([
@@ -150,7 +150,7 @@ describe('controllers that the distribution runs', () => {
     }
   })
 
-  itNeeds([], 'do not notice when a daemon dies: the next takes over what runs', async () => {
+  itNeeds([], 'keep running when the daemon dies, and are adopted by the next daemon', async () => {
     await expectTakenOver(b, known(b, [a, b, c]))
   })
 
@@ -172,7 +172,7 @@ describe('controllers that the distribution runs', () => {
     expect(await d.kubeconfig('mesh')).toContain('only a server that runs k0s')
   })
 
-  itNeeds([], 'take new tokens where secrets are rotated, without a restart', async () => {
+  itNeeds([], 'switch to rotated tokens without a restart', async () => {
     const servers = [a, b, c]
     const before = await Promise.all(servers.map(({ machine }) => machine.pids()))
     const [secret, agentSecret] = [new Uint8Array(32).fill(17), new Uint8Array(32).fill(19)]
@@ -193,7 +193,7 @@ describe('controllers that the distribution runs', () => {
     await runAll(servers, { ...back, otherSecret: secret, otherAgentSecret: agentSecret })
   })
 
-  itNeeds(['node'], 'remove who left from Kubernetes and from etcd, and take the name anew', async () => {
+  itNeeds(['node'], 'remove a former member from Kubernetes and etcd, and reuse its name', async () => {
     await c.stop()
     const two = { revision: 3, prepare: { revision: 3, settings: a.order('run').settings } }
     for (const server of [a, b]) server.apply('run', known(server, [a, b], { ...two, gone: ['node-3'] }))
@@ -214,7 +214,7 @@ describe('controllers that the distribution runs', () => {
 
   itNeeds(
     ['fake', 'night'],
-    'take in a joiner whose start was cut off once its etcd was in the list',
+    'admit a controller that crashed just after its etcd member was added',
     async () => {
       await d.stop()
       await d.machine.wipe()

@@ -3,8 +3,8 @@ import { startAll } from '../lab/cluster.ts'
 import { createConfigMap, createK0sCluster, expectConfigMaps, expectControllers } from './clusters.ts'
 import { itNeeds } from './tested-program.ts'
 
-describe('one machine that expects no other, with k0s', () => {
-  itNeeds([], 'grows to three controllers, and to five, on the datastore that it began', async (test) => {
+describe('a single-machine k0s cluster', () => {
+  itNeeds([], 'grows to three controllers, then to five, and keeps its datastore', async (test) => {
     const { cluster, hosts, settings } = await createK0sCluster({
       name: 'k0s-growth',
       hosts: 5,
@@ -13,7 +13,7 @@ describe('one machine that expects no other, with k0s', () => {
     })
     test.onTestFinished(() => cluster.lab.destroy())
     const [first] = hosts
-    // No other machine can be missing yet.
+    // The first machine has no peers to wait for.
     await first?.startDaemon({ upArguments: cluster.upWith('first', { settings, more: { settle: '0s' } }) })
     await expectControllers({ cluster, hosts: hosts.slice(0, 1) }, 1)
     await createConfigMap(first, 'first-day')

@@ -32,7 +32,7 @@ describe('four machines with k0s, three of them controllers', () => {
 
   const controllers = () => expectControllers({ ...whole, hosts }, 3)
 
-  itNeeds([], 'are as they were after a power cut of all', async () => {
+  itNeeds([], 'keep their roles and data after a power cut of all machines', async () => {
     const before = await controllers()
     await createConfigMap(before[0], 'before-the-cut')
     const { lab } = whole.cluster
@@ -44,7 +44,7 @@ describe('four machines with k0s, three of them controllers', () => {
     await expectConfigMaps(after, 'before-the-cut')
   })
 
-  itNeeds([], 'have three controllers again when one is dead for good', async () => {
+  itNeeds([], 'replace a permanently lost controller', async () => {
     const [by, dead] = await controllers()
     if (dead === undefined) throw new Error('there are three controllers')
     await whole.cluster.lab.powerOff(dead)
@@ -54,7 +54,7 @@ describe('four machines with k0s, three of them controllers', () => {
     await expectConfigMaps(now, 'before-the-cut')
   })
 
-  itNeeds([], 'take new tokens, which let a newcomer in, and send a member away', async () => {
+  itNeeds([], 'rotate their tokens, admit a new machine, and remove a controller', async () => {
     const [by, , last] = await controllers()
     const { stdout } = await runMuster(by, 'token', 'rotate', '--yes', '--json')
     const { token } = z.object({ token: z.string() }).parse(JSON.parse(stdout))
@@ -73,7 +73,11 @@ describe('four machines with k0s, three of them controllers', () => {
     await controllers()
     if (last === undefined) throw new Error('there are three controllers')
     await runMuster(by, 'node', 'remove', last.name, '--yes')
-    await last.untilStatus('it knows that it is out', ({ self }) => self.role === 'pending', PATIENCE_MS)
+    await last.untilStatus(
+      'the machine has seen its removal',
+      ({ self }) => self.role === 'pending',
+      PATIENCE_MS,
+    )
     hosts = hosts.filter((host) => host !== last)
     await expectConfigMaps(await controllers(), 'before-the-cut')
     await untilSeen(

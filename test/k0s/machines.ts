@@ -34,7 +34,7 @@ const managedK0s = (shelf: string): ManagedProgram => ({
 
 export type K0sNode = DistributionNode<K0sMachine>
 
-/** Powered on, with the program, without a daemon. */
+/** Creates running machines with k0s installed, but does not start a daemon. */
 export async function createMachines(
   name: string,
   count: number,
@@ -74,12 +74,12 @@ export class K0sMachine {
     await this.#bringImages()
   }
 
-  /** Runs a command of k0s to its end. */
+  /** Runs a k0s command, and waits for it to exit. */
   run(...args: string[]): Promise<ExecResult> {
     return this.host.exec([K0S, ...args], { timeoutMs: PATIENCE_MS })
   }
 
-  /** Below the machine's directory on the host; empty where it is missing. */
+  /** Reads a file in the machine's directory on the host. Returns an empty string if the file is missing. */
   read(path: string): string {
     try {
       return readFileSync(join(this.#directory, path), 'utf8')
@@ -95,10 +95,10 @@ export class K0sMachine {
   async kill(): Promise<void> {
     for (const pid of await this.pids()) signal(pid, 'SIGKILL')
     const isGone = async () => (await this.pids()).length === 0
-    await until(`${this.host.name}: its end`, isGone, { timeoutMs: PATIENCE_MS })
+    await until(`${this.host.name}: k0s has exited`, isGone, { timeoutMs: PATIENCE_MS })
   }
 
-  /** Like a new disk, but with the program. */
+  /** Deletes the data of k0s and muster, but keeps the k0s binary. */
   async wipe(): Promise<void> {
     await this.host.exec(['sh', '-c', `rm -rf ${DATA} /etc/k0s ${DISK_PATH}/muster`])
     await this.#bringImages()
@@ -111,13 +111,13 @@ export class K0sMachine {
     if (exitCode !== 0) throw new Error(stderr)
   }
 
-  /** For the fake; see lab/kubernetes/stages.ts. */
+  /** Injects failures into the fake k0s. See lab/kubernetes/stages.ts. */
   async injectFailures(orders: object): Promise<void> {
     const script = `mkdir -p ${DATA} && rm -f ${DATA}/fake.done && cat > ${DATA}/fake.json`
     await this.host.exec(['sh', '-c', script], { input: JSON.stringify(orders) })
   }
 
-  /** Null where this API server refuses or does not answer. */
+  /** Returns the response body, or null if the API server rejects the request or does not answer. */
   raw(path: string): Promise<string | null> {
     return rawAs(this.host, ADMINS.k0s, path)
   }
@@ -127,7 +127,7 @@ export class K0sMachine {
     return text === null ? [] : Items.parse(JSON.parse(text)).items.map(({ metadata }) => metadata.name)
   }
 
-  /** According to etcd. Learners give no list. */
+  /** Lists the etcd members. This fails on a learner. */
   async members(): Promise<z.infer<typeof List>['members']> {
     const { stdout, stderr, exitCode } = await this.host.exec(
       [

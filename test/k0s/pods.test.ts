@@ -1,4 +1,4 @@
-/** With k0s' own network and DNS. */
+/** Tests the pod network with the CNI and DNS that k0s bundles. */
 import { ADMINS } from '../../lab/kubernetes/administrator.ts'
 import { itConnectsPods } from '../k3s/pods.ts'
 import { createCluster } from '../lab/cluster.ts'

@@ -9,8 +9,8 @@ import {
 } from './clusters.ts'
 import { itNeeds } from './tested-program.ts'
 
-describe('three controllers with k0s, two of which burn', () => {
-  itNeeds([], 'are recovered from by a person on the third', async ({ onTestFinished }) => {
+describe('three controllers with k0s, two of which are lost', () => {
+  itNeeds([], 'are recovered on the remaining controller', async ({ onTestFinished }) => {
     const whole = await createK0sCluster({ name: 'k0s-recover', hosts: 3, more: { promote: 'any' } })
     const { lab } = whole.cluster
     onTestFinished(() => lab.destroy())

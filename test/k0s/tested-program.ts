@@ -2,7 +2,7 @@
 import { UNSEEN, WITHOUT_PARTS } from '../../lab/k0s/in-namespaces.ts'
 import { describeNeedsOn, itNeedsOn, testedProgram } from '../k3s/tested-program.ts'
 
-/** For a controller that is no worker. */
+/** The arguments for a controller without a kubelet. */
 const ALONE = ['--enable-worker=false', UNSEEN]
 
 export const testedK0s = testedProgram(
@@ -11,7 +11,7 @@ export const testedK0s = testedProgram(
   () => ({ serverArguments: ALONE, settings: { args: ALONE } }),
   [UNSEEN, WITHOUT_PARTS],
 )
-/** For workers. */
+/** The arguments for workers. */
 export const agentArguments: readonly string[] = testedK0s.binary === null ? [] : [UNSEEN]
 export const itNeeds = itNeedsOn(testedK0s)
 export const describeNeeds = describeNeedsOn(testedK0s)

@@ -11,29 +11,29 @@ import { testedK0s } from './tested-program.ts'
 
 itNeedsOn(testedK0s)(
   ['fake'],
-  'a second controller saves a lost one’s volume, and a third gets it',
+  'a lost controller’s volume is restored on a third controller from the backup on the second',
   async (test) => {
     const made = await createK0sCluster({ name: 'k0s-volumes', hosts: 3 })
     const { cluster } = made
     test.onTestFinished(() => cluster.lab.destroy())
     await startAll(made.hosts)
     await expectControllers(made, 3)
-    const [lost, keeper, heir] = [cluster.host(1), cluster.host(2), cluster.host(3)]
+    const [lost, backupServer, target] = [cluster.host(1), cluster.host(2), cluster.host(3)]
     const volume = localVolume('till', lost.name, 'default')
     const { path } = volume.spec.local
     await succeeds(lost.exec(['sh', '-ec', `mkdir -p ${path}; echo monday >${path}/books`]))
     const claim = { metadata: { name: 'till' } }
-    await callAs(heir, ADMINS.k0s, 'POST', '/api/v1/namespaces/default/persistentvolumeclaims', claim)
-    await callAs(heir, ADMINS.k0s, 'POST', '/api/v1/persistentvolumes', volume)
-    const till = () => listedOn(heir, 'default/till')
-    await expect.poll(till, SOON).toMatchObject({ places: [keeper.name] })
+    await callAs(target, ADMINS.k0s, 'POST', '/api/v1/namespaces/default/persistentvolumeclaims', claim)
+    await callAs(target, ADMINS.k0s, 'POST', '/api/v1/persistentvolumes', volume)
+    const till = () => listedOn(target, 'default/till')
+    await expect.poll(till, SOON).toMatchObject({ places: [backupServer.name] })
 
     await cluster.lab.powerOff(lost)
     await expect.poll(till, SOON).toMatchObject({ isAlive: false })
-    await expect.poll(() => listedOn(keeper, 'default/till'), SOON).toMatchObject({ isAlive: false })
+    await expect.poll(() => listedOn(backupServer, 'default/till'), SOON).toMatchObject({ isAlive: false })
     await succeeds(
-      heir.muster(['volume', 'restore', 'till', '--on', heir.name, '--yes'], { timeoutMs: PATIENCE_MS }),
+      target.muster(['volume', 'restore', 'till', '--on', target.name, '--yes'], { timeoutMs: PATIENCE_MS }),
     )
-    expect(await succeeds(heir.exec(['cat', `${path}/books`]))).toBe('monday')
+    expect(await succeeds(target.exec(['cat', `${path}/books`]))).toBe('monday')
   },
 )

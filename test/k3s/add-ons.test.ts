@@ -55,7 +55,7 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
       outputOf(client.exec(['curl', '-fsS', '--max-time', '5', `http://${address}${path}`])),
     )
 
-  /** Waits until it has so many pods, all of them new and ready. */
+  /** Waits until the add-on has `count` updated and ready pods, and returns their machines. */
   const machinesOf = (name: keyof typeof ADD_ONS, count: number) =>
     eventually(`${name} has ${count} pods`, async () => {
       const status = JSON.parse(await get(`deploy/${name}`, '.status'))
@@ -64,7 +64,7 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
       return machines.length === count && new Set(machines)
     })
 
-  it('shows the example’s page at the shared address, and to a pod that asks by name', async () => {
+  it('serves the example app at the shared address, and to pods by its Service name', async () => {
     await apply('shop', EXAMPLE_APP)
     expect(await page('/')).toBe('Welcome to the shop.')
     const byName = () => kubectl('exec deploy/shop -- busybox wget -qO- http://shop')
@@ -76,14 +76,14 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
     expect((await machinesOf('coredns', 2)).size).toBe(2)
   })
 
-  it('leaves the Helm job the failure policy that k3s chose', async () => {
+  it('keeps the failure policy that k3s set for the Helm job', async () => {
     const ofJob = await get('job/helm-install-traefik', '..env[?(@.name=="FAILURE_POLICY")].value')
     expect(ofJob).toBe(await get('helmchart/traefik', '.spec.failurePolicy'))
   })
 
   it('has no Pending add-on when two servers get a taint, and serves an app from a volume', async () => {
     await kubectl(`taint node ${cluster.host(2).name} ${cluster.host(3).name} dedicated=db:NoExecute`)
-    // A change of the plan makes the leader look at once.
+    // A change of the plan makes the leader reconcile the add-ons immediately.
     await apply('till', TILL_APP)
     expect(await machinesOf('traefik', 1)).toEqual(new Set([cluster.host(1).name]))
     expect(await machinesOf('coredns', 1)).toEqual(new Set([cluster.host(1).name]))
@@ -93,7 +93,7 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
     expect(await page('/till/')).toMatch(/^[\da-f-]{36}$/)
   })
 
-  it('leaves a person’s own Traefik as it is', async () => {
+  it('does not modify a Traefik that the user installed', async () => {
     const spec = JSON.parse(await get('helmchart/traefik', '.spec'))
     spec.valuesContent += '\nadditionalArguments: [--accesslog]'
     const metadata = { name: 'traefik', namespace: 'kube-system' }

@@ -10,7 +10,7 @@ import { describeNeeds, testedK3s } from './tested-program.ts'
 
 const K3S = testedK3s.binary ?? PROGRAM
 
-describeNeeds(['containerd'], 'pods of a server and of an agent at home', () => {
+describeNeeds(['containerd'], 'pods of a server and of an agent behind NAT', () => {
   let hosts: readonly LabHost[] = []
   itConnectsPods({
     create: async () => {
@@ -38,7 +38,7 @@ describeNeeds(['containerd'], 'pods of a server and of an agent at home', () => 
     dnsAddress: '10.43.0.10',
   })
 
-  it('do not take what is sent to some other machine that has the agent’s address at another home', async () => {
+  it('do not get the agent’s private address as an external IP, because another LAN may use it', async () => {
     const [server, agent] = hosts
     const told = await Promise.all(
       [server, agent].map(

@@ -1,5 +1,5 @@
 /**
- * New machines with the same token restore the data, although their k3s was founded with another CA and other
+ * New machines with the same network token restore a backup, although their k3s has a different CA and different
  * tokens.
  */
 import { copyFileSync } from 'node:fs'
@@ -13,71 +13,67 @@ import { itNeeds } from './tested-program.ts'
 
 const DATA = '/api/v1/namespaces/default/configmaps'
 
-describe('three servers and an agent with k3s, all of which burn', () => {
-  itNeeds(
-    ['node', 'rotation'],
-    'are there again from a backup, with other machines',
-    async ({ onTestFinished }) => {
-      const cluster = await createK3sCluster({ name: 'k3s-backups', hosts: 4 })
-      const { lab } = cluster
-      onTestFinished(() => lab.destroy())
-      const hosts = [...lab.hosts]
-      await startAll(hosts)
-      const [server] = await expectOneCluster(cluster, hosts, 3)
-      if (server === undefined) throw new Error('there is no server')
-      const written = await server.call('POST', DATA, {
-        metadata: { name: 'kept' },
-        data: { motto: 'one token' },
-      })
-      expect(written.status).toBe(201)
-      const authority = (await statusOf(server.host)).cluster.id
-      const addresses = new Map(
-        await Promise.all(hosts.map(async (host) => [host, (await statusOf(host)).self.address] as const)),
-      )
-      const saved = await server.host.muster(['snapshot', 'save', 'last'], { timeoutMs: PATIENCE_MS })
-      expect(saved.exitCode, saved.stderr).toBe(0)
-      copyFileSync(
-        join(server.host.place.stateDirectory, 'backups/last.backup'),
-        join(lab.directory, 'shared/last.backup'),
-      )
+describe('three servers and an agent with k3s, all of which are lost', () => {
+  itNeeds(['node', 'rotation'], 'are restored from a backup on new machines', async ({ onTestFinished }) => {
+    const cluster = await createK3sCluster({ name: 'k3s-backups', hosts: 4 })
+    const { lab } = cluster
+    onTestFinished(() => lab.destroy())
+    const hosts = [...lab.hosts]
+    await startAll(hosts)
+    const [server] = await expectOneCluster(cluster, hosts, 3)
+    if (server === undefined) throw new Error('there is no server')
+    const written = await server.call('POST', DATA, {
+      metadata: { name: 'kept' },
+      data: { motto: 'one token' },
+    })
+    expect(written.status).toBe(201)
+    const authority = (await statusOf(server.host)).cluster.id
+    const addresses = new Map(
+      await Promise.all(hosts.map(async (host) => [host, (await statusOf(host)).self.address] as const)),
+    )
+    const saved = await server.host.muster(['snapshot', 'save', 'last'], { timeoutMs: PATIENCE_MS })
+    expect(saved.exitCode, saved.stderr).toBe(0)
+    copyFileSync(
+      join(server.host.place.stateDirectory, 'backups/last.backup'),
+      join(lab.directory, 'shared/last.backup'),
+    )
 
-      const burn = async (): Promise<readonly K3sMachine[]> => {
-        await Promise.all(hosts.map((host) => lab.powerOff(host)))
-        for (const host of hosts) {
-          lab.wipe(host)
-          await lab.powerOn(host)
-        }
-        await startAll(hosts)
-        return expectOneCluster(cluster, hosts, 3)
-      }
-      // k3s exits on a machine with another address than the backup's.
-      let first: K3sMachine | undefined
-      while (first === undefined) {
-        for (const machine of await burn()) {
-          const { address } = (await statusOf(machine.host)).self
-          if (address !== addresses.get(machine.host)) first = machine
-        }
-      }
-      expect((await statusOf(first.host)).cluster.id).not.toBe(authority)
-      expect((await first.call('GET', `${DATA}/kept`)).status).toBe(404)
-
-      const order = ['snapshot', 'restore', `${SHARED_PATH}/last.backup`, '--yes', '--why', 'fire']
-      const restored = await first.host.muster(order, { timeoutMs: PATIENCE_MS })
-      expect(restored.exitCode, restored.stderr).toBe(0)
-      await untilSeen(hosts, 'the datastore was restored', async () =>
-        (await historyOf(first.host)).some(({ cause }) => cause === 'restored'),
-      )
-      await expectOneCluster(cluster, hosts, 3)
+    const replaceAllMachines = async (): Promise<readonly K3sMachine[]> => {
+      await Promise.all(hosts.map((host) => lab.powerOff(host)))
       for (const host of hosts) {
-        const machine = machineOf(cluster, host)
-        if ((await statusOf(host)).self.role === 'server')
-          expect(await machine.raw(`${DATA}/kept`)).toContain('one token')
-        expect(logged(host, 'datastore.exited')).toEqual([])
+        lab.wipe(host)
+        await lab.powerOn(host)
       }
-      for (const { name, address } of await first.nodes()) {
-        const host = hosts.find((one) => one.name === name)
-        expect(address).toBe(host && (await statusOf(host)).self.address)
+      await startAll(hosts)
+      return expectOneCluster(cluster, hosts, 3)
+    }
+    // Restore on a server whose address differs from its address in the backup, because that can make k3s exit.
+    let first: K3sMachine | undefined
+    while (first === undefined) {
+      for (const machine of await replaceAllMachines()) {
+        const { address } = (await statusOf(machine.host)).self
+        if (address !== addresses.get(machine.host)) first = machine
       }
-    },
-  )
+    }
+    expect((await statusOf(first.host)).cluster.id).not.toBe(authority)
+    expect((await first.call('GET', `${DATA}/kept`)).status).toBe(404)
+
+    const order = ['snapshot', 'restore', `${SHARED_PATH}/last.backup`, '--yes', '--why', 'fire']
+    const restored = await first.host.muster(order, { timeoutMs: PATIENCE_MS })
+    expect(restored.exitCode, restored.stderr).toBe(0)
+    await untilSeen(hosts, 'the datastore was restored', async () =>
+      (await historyOf(first.host)).some(({ cause }) => cause === 'restored'),
+    )
+    await expectOneCluster(cluster, hosts, 3)
+    for (const host of hosts) {
+      const machine = machineOf(cluster, host)
+      if ((await statusOf(host)).self.role === 'server')
+        expect(await machine.raw(`${DATA}/kept`)).toContain('one token')
+      expect(logged(host, 'datastore.exited')).toEqual([])
+    }
+    for (const { name, address } of await first.nodes()) {
+      const host = hosts.find((one) => one.name === name)
+      expect(address).toBe(host && (await statusOf(host)).self.address)
+    }
+  })
 })

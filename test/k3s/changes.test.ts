@@ -27,16 +27,16 @@ describe(`${COUNT} machines that fetch k3s`, () => {
   let first: Release
   let next: Release
 
-  /** With this release, and more arguments for servers. */
+  /** Returns a configuration with this release and additional server arguments. */
   const told = (release: Release, ...args: string[]) => ({
     settings: settings({ ...downloadSettings(release), args, bin: undefined }),
   })
 
-  /** The machine's own, without a passing lack of a leader. */
+  /** Returns the machine's k3s and datastore errors. Other errors, such as a missing leader, may be transient. */
   const errorsOf = ({ problems }: StatusDocument) =>
     problems.filter(({ severity, code }) => severity === 'error' && /^(k3s|datastore)\./.test(code))
 
-  /** As a person on this server. */
+  /** Runs `muster config apply` on this server. */
   async function apply(server: K3sMachine, name: string, file: ReturnType<typeof told>): Promise<void> {
     const [, path = ''] = cluster.upWith(name, file)
     const { exitCode, stderr } = await server.host.muster(['config', 'apply', path, '--yes', '--why', name])
@@ -87,20 +87,20 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     return found
   }
 
-  /** According to one of them. */
+  /** Returns the hosts in `some` that `by` lists as members. */
   async function membersOf(by: LabHost, some: readonly LabHost[]): Promise<LabHost[]> {
     const { nodes } = await statusOf(by)
     return some.filter(({ name }) => nodes.some((node) => node.name === name && node.role !== 'pending'))
   }
 
-  itNeeds([], 'have it from each other, whoever asked the origin', async () => {
+  itNeeds([], 'share the downloaded binary with each other', async () => {
     await untilRun(first)
     const fetched = hosts.flatMap((host) => logged(host, 'content.fetched'))
     expect(fetched).toHaveLength(hosts.length)
     expect(fetched.filter(({ fromPeers }) => fromPeers !== 0).length).toBeGreaterThan(0)
   })
 
-  itNeeds(['node'], 'take no address of pods for a way to each other', async () => {
+  itNeeds(['node'], 'do not use pod network addresses as WireGuard endpoints', async () => {
     await untilRun(first)
     for (const host of hosts) {
       const own = await host.exec(['ip', '-o', 'address', 'show', 'dev', 'flannel.1'])
@@ -112,7 +112,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     }
   })
 
-  itNeeds(['node'], 'get the network of pods back after the interface of the mesh was lost', async () => {
+  itNeeds(['node'], 'restore the pod network after the mesh interface is deleted', async () => {
     await untilRun(first)
     const agent = hosts.find((host) => servers.every((each) => each.host !== host))
     if (agent === undefined) throw new Error('there are two agents')
@@ -122,7 +122,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
       await host.exec(['sh', '-c', 'ip link delete muster0 && ip link delete flannel.1'])
     const hasDevice = async (host: LabHost): Promise<boolean> =>
       (await host.exec(['ip', 'link', 'show', 'dev', 'flannel.1'])).exitCode === 0
-    await untilSeen(lost, 'both have it again', async () =>
+    await untilSeen(lost, 'both have flannel.1 again', async () =>
       (await Promise.all(lost.map(hasDevice))).every((has) => has),
     )
     await untilRun(first)
@@ -130,32 +130,28 @@ describe(`${COUNT} machines that fetch k3s`, () => {
       expect((await statusOf(host)).problems.map(({ code }) => code)).not.toContain('k3s.pods-cut-off')
   })
 
-  itNeeds(
-    [],
-    'let a person in from another machine, by what any server gives them, and no agent',
-    async () => {
-      const laptop = await cluster.lab.addHost()
-      const name = 'api.shop-12.example'
-      await laptop.exec(['sh', '-c', `echo '${server(2).host.address} ${name}' >>/etc/hosts`])
-      const kubeconfig = '/run/kubeconfig'
-      for (const [by, words, reached] of [
-        [server(1).host, [], server(1).host.address],
-        [server(0).host, ['--address', name], name],
-      ] as const) {
-        const given = await by.muster(['kubeconfig', ...words])
-        expect(given.exitCode, given.stderr).toBe(0)
-        expect(given.stdout).toContain(`server: https://${reached}:6443`)
-        await laptop.exec(['sh', '-c', `cat >${kubeconfig}`], { input: given.stdout })
-        expect(await callApi(laptop, 'GET', '/readyz', { kubeconfig })).toEqual({ status: 200, text: 'ok' })
-      }
-      for (const agent of hosts.filter((host) => servers.every((each) => each.host !== host))) {
-        const refused = await agent.muster(['kubeconfig'])
-        expect(refused).toMatchObject({ exitCode: 1, stderr: expect.stringContaining('only a server') })
-      }
-    },
-  )
+  itNeeds([], 'print a kubeconfig for remote use on any server, but not on agents', async () => {
+    const laptop = await cluster.lab.addHost()
+    const name = 'api.shop-12.example'
+    await laptop.exec(['sh', '-c', `echo '${server(2).host.address} ${name}' >>/etc/hosts`])
+    const kubeconfig = '/run/kubeconfig'
+    for (const [by, words, reached] of [
+      [server(1).host, [], server(1).host.address],
+      [server(0).host, ['--address', name], name],
+    ] as const) {
+      const given = await by.muster(['kubeconfig', ...words])
+      expect(given.exitCode, given.stderr).toBe(0)
+      expect(given.stdout).toContain(`server: https://${reached}:6443`)
+      await laptop.exec(['sh', '-c', `cat >${kubeconfig}`], { input: given.stdout })
+      expect(await callApi(laptop, 'GET', '/readyz', { kubeconfig })).toEqual({ status: 200, text: 'ok' })
+    }
+    for (const agent of hosts.filter((host) => servers.every((each) => each.host !== host))) {
+      const refused = await agent.muster(['kubeconfig'])
+      expect(refused).toMatchObject({ exitCode: 1, stderr: expect.stringContaining('only a server') })
+    }
+  })
 
-  itNeeds([], 'run on as they are when told of a program that has another checksum', async () => {
+  itNeeds([], 'keep running when the new binary has the wrong checksum', async () => {
     await untilRun(first)
     const before = await untilSeen(hosts, 'k3s runs on each of them', async () => {
       const all = await pids()
@@ -166,7 +162,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     await apply(server(0), 'wrong-checksum', told(wrong))
     const view = await untilView(
       hosts,
-      'everybody says what is wrong',
+      'every machine reports an error',
       (seen) =>
         seen.size === hosts.length && [...seen.values()].every((status) => errorsOf(status).length > 0),
     )
@@ -191,7 +187,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
 
   itNeeds([], 'lose no more than one server to a flag that k3s does not know', async () => {
     await apply(server(0), 'unknown-flag', told(first, '--no-such-flag=1'))
-    const view = await untilView(hosts, 'somebody says what is wrong', (seen) =>
+    const view = await untilView(hosts, 'a machine reports the unknown flag', (seen) =>
       [...seen.values()].some((status) => errorsOf(status).some(({ code }) => code === 'k3s.unknown-flag')),
     )
     const faulty = [...view.values()].filter((status) => errorsOf(status).length > 0)
@@ -212,7 +208,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
 
   itNeeds(
     ['versions'],
-    'change to the next version while somebody writes, and lose no write that was acknowledged',
+    'upgrade to the next version while a client writes, and lose no acknowledged write',
     async () => {
       const before = await viewOf(hosts)
       const addresses = servers.map(({ host }) => before.get(host.index)?.self.address ?? '')
@@ -243,40 +239,40 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     },
   )
 
-  itNeeds(
-    ['node'],
-    'are four servers when one is promoted, and three when one is demoted, which can leave',
-    async () => {
-      const by = server(0)
-      const spare = hosts.find((host) => servers.every((each) => each.host !== host))
-      if (spare === undefined) throw new Error('there are two agents')
-      const order = async (verb: string, host: LabHost, ...more: string[]): Promise<void> => {
-        const { exitCode, stderr } = await by.host.muster(['node', verb, host.name, ...more], {
-          timeoutMs: PATIENCE_MS,
-        })
-        expect(exitCode, stderr).toBe(0)
-      }
-      await order('promote', spare)
-      await expectOneCluster(cluster, hosts, 4)
-      const { host: demoted } = server(2)
-      await order('demote', demoted, '--yes')
-      servers = await expectOneCluster(cluster, hosts, 3)
-      expect(servers.map(({ host }) => host)).not.toContain(demoted)
-      await order('remove', demoted, '--yes')
-      await demoted.untilStatus('it knows that it is out', ({ self }) => self.role === 'pending', PATIENCE_MS)
-      const rest = hosts.filter((host) => host !== demoted)
-      servers = await expectOneCluster(cluster, rest, 3)
-      await untilSeen(
-        rest,
-        'its k3s has ended',
-        async () => (await machineOf(cluster, demoted).pids()).length === 0,
-      )
-    },
-  )
+  itNeeds(['node'], 'promote an agent, then demote and remove a server', async () => {
+    const by = server(0)
+    const spare = hosts.find((host) => servers.every((each) => each.host !== host))
+    if (spare === undefined) throw new Error('there are two agents')
+    const order = async (subcommand: string, host: LabHost, ...more: string[]): Promise<void> => {
+      const { exitCode, stderr } = await by.host.muster(['node', subcommand, host.name, ...more], {
+        timeoutMs: PATIENCE_MS,
+      })
+      expect(exitCode, stderr).toBe(0)
+    }
+    await order('promote', spare)
+    await expectOneCluster(cluster, hosts, 4)
+    const { host: demoted } = server(2)
+    await order('demote', demoted, '--yes')
+    servers = await expectOneCluster(cluster, hosts, 3)
+    expect(servers.map(({ host }) => host)).not.toContain(demoted)
+    await order('remove', demoted, '--yes')
+    await demoted.untilStatus(
+      'the machine has seen its removal',
+      ({ self }) => self.role === 'pending',
+      PATIENCE_MS,
+    )
+    const rest = hosts.filter((host) => host !== demoted)
+    servers = await expectOneCluster(cluster, rest, 3)
+    await untilSeen(
+      rest,
+      'its k3s has ended',
+      async () => (await machineOf(cluster, demoted).pids()).length === 0,
+    )
+  })
 
   itNeeds(
     ['node', 'rotation'],
-    'have other tokens when a person rotates them, which let a newcomer in',
+    'rotate their tokens, and admit a new machine with the new token',
     async () => {
       const members = hosts.filter((host) => servers.every((each) => each.host !== host))
       const by = server(0)

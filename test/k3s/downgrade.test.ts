@@ -1,4 +1,4 @@
-/** One server whose file names no version. The tests build on each other, and need fakes of chosen versions. */
+/** One server without a configured k3s version. The tests run in order, and need fakes of specific versions. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { installK3s } from '../../lab/k3s/install.ts'
@@ -38,7 +38,7 @@ describeNeeds(['fake'], 'a server that was upgraded from a file', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('stays as it is with the first day’s file, and with the version that it runs', async () => {
+  it('does not restart when the initial configuration or the running version is applied', async () => {
     const pids = await machineOf(cluster, cluster.host(1)).pids()
     const [, file = ''] = cluster.upWith('first-day', {})
     expect((await muster('config', 'apply', file)).stdout).toContain('nothing to change')
@@ -55,15 +55,15 @@ describeNeeds(['fake'], 'a server that was upgraded from a file', () => {
     expect((await statusOf(cluster.host(1))).problems.map(({ code }) => code)).not.toContain('config.differs')
   })
 
-  it('goes back to its own binary by a rollback', async () => {
+  it('rolls back to its original binary', async () => {
     await change(FIRST_VERSION, 'rollout', 'rollback', '--settings')
   })
 
-  it('does not if that is of an older minor version, and an upgrade ends the rollout', async () => {
+  it('refuses to roll back to an older minor version, and an upgrade completes the rollout', async () => {
     await upgrade(NEXT_VERSION)
     const pids = await machineOf(cluster, cluster.host(1)).pids()
     await muster('rollout', 'rollback', '--settings')
-    await until('it says why', ({ problems }) =>
+    await until('the status reports the older minor version', ({ problems }) =>
       problems.some(({ message }) => message.includes('older minor version')),
     )
     await change(NEXT_VERSION, 'k3s', 'upgrade', `/run/lab/shared/k3s-${NEXT_VERSION}`)

@@ -6,8 +6,8 @@ import { itNeeds } from './tested-program.ts'
 
 const NOTE = '/api/v1/namespaces/default/configmaps'
 
-describe('one machine that expects no other', () => {
-  itNeeds([], 'grows to three servers, and to five, on the datastore that it began', async (test) => {
+describe('a single-machine cluster', () => {
+  itNeeds([], 'grows to three servers, then to five, and keeps its datastore', async (test) => {
     const cluster = await createK3sCluster({
       name: 'k3s-growth',
       hosts: 5,
@@ -18,7 +18,7 @@ describe('one machine that expects no other', () => {
     const { hosts } = cluster.lab
     const [first] = hosts
     if (first === undefined) throw new Error('there are five machines')
-    // No other machine can be missing yet.
+    // The first machine has no peers to wait for.
     await first.startDaemon({ upArguments: cluster.upWith('first', { more: { settle: '0s' } }) })
     await expectOneCluster(cluster, [first], 1)
     const genesis = genesisOf(await untilView([first], 'it has a genesis', (view) => view.size === 1))

@@ -22,13 +22,13 @@ const Imported = z.object({
   distribution: z.object({ args: z.array(z.string()).default([]) }).nullable(),
 })
 
-/** Writes the configuration file for all machines. */
+/** Writes the token to a shared file, and returns the arguments of the import command. */
 const importing = ({ lab, token }: Cluster, file: string): string[] => [
   ...['snapshot', 'import', file, '--k3s', program, '--json'],
   ...['--token-file', lab.share('token', token)],
 ]
 
-/** With size and time. */
+/** Lists the k3s server's files with their sizes and modification times. */
 const filesOf = async ({ host }: K3sMachine): Promise<string> =>
   (await host.exec(['find', SERVER, '-type', 'f', '-printf', '%p %s %T@\n'])).stdout
 
@@ -36,7 +36,7 @@ const Endpoints = z.object({
   subsets: z.array(z.object({ addresses: z.array(z.object({ ip: z.string() })) })).default([]),
 })
 
-/** Where the Service `kubernetes` sends pods. */
+/** Returns the endpoint addresses of the Service `kubernetes`. */
 async function apiAddressesOf(machine: K3sMachine): Promise<string[]> {
   const { subsets } = Endpoints.parse(JSON.parse((await machine.raw(`${DATA}/endpoints/kubernetes`)) ?? '{}'))
   return subsets.flatMap(({ addresses }) => addresses.map(({ ip }) => ip))
@@ -45,7 +45,7 @@ async function apiAddressesOf(machine: K3sMachine): Promise<string[]> {
 describe('a k3s that muster did not start', () => {
   itNeeds(
     ['rotation'],
-    'goes on as a cluster of muster, with its machine and with new ones',
+    'is imported into a muster cluster of its original machine and two new machines',
     async (test) => {
       const cluster = await createK3sCluster({ name: 'k3s-import', hosts: 3, settings: { args: [RANGE] } })
       const { lab } = cluster
@@ -57,7 +57,7 @@ describe('a k3s that muster did not start', () => {
 
       old.start('server', [RANGE, '--node-ip', old.host.address])
       await old.untilReady()
-      // Only a Node tells the old cluster's arguments.
+      // The old cluster's arguments can be read only from a Node annotation.
       const hasNode = testedK3s.has.includes('node')
       if (hasNode) await old.until('its node is there', async () => (await old.nodes()).length === 1)
       const motto = { metadata: { name: 'motto' }, data: { said: 'by the old cluster' } }
@@ -104,7 +104,7 @@ describe('a k3s that muster did not start', () => {
         expect(await machine.raw(`${DATA}/secrets/secret`)).not.toBeNull()
         expect(await machine.raw(`${DAEMON_SETS}/sleeper`)).toContain('sleeper')
       }
-      // The old server's address must not stay behind: pods would try it in turn with the others.
+      // The old server's address must be removed, or some API requests from pods would still go there.
       const meshed = await Promise.all(hosts.map(async (host) => (await statusOf(host)).self.address))
       await server.until('the Service lists the new servers', async () => {
         const listed = await apiAddressesOf(server)
@@ -116,7 +116,7 @@ describe('a k3s that muster did not start', () => {
 
   itNeeds(
     [],
-    'gives its etcd while it runs, and when one of its members is all that is left',
+    'can be imported from a running etcd, and from the data of a single stopped member',
     async (test) => {
       const cluster = await createK3sCluster({ name: 'k3s-import-etcd', hosts: 2 })
       test.onTestFinished(() => cluster.lab.destroy())

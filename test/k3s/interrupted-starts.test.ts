@@ -1,4 +1,4 @@
-/** No configuration names a role or an address. */
+/** Forms clusters despite varying start orders and power cuts, without configured roles or addresses. */
 import { describe, expect, it, type TestContext } from 'vitest'
 import { blankLog } from '../../lab/machines/etcd-log.ts'
 import { type LabHost, pathOn } from '../../lab/machines/host.ts'
@@ -29,10 +29,10 @@ describeNeeds(['node'], 'five machines that expect five', () => {
   const [first, last] = (process.env.K3S_ROUNDS ?? (isLong ? '1-10' : '1-2')).split('-')
   const rounds = Array.from({ length: Number(last) - Number(first) + 1 }, (_, i) => Number(first) + i)
 
-  it.for(rounds)('started shaken (%i) make one init, three servers and two agents', async (round, test) => {
+  it.for(rounds)('form one cluster with three servers in start order %i', async (round, test) => {
     const cluster = await make(test, { name: `k3s-five-${round}`, hosts: 5 })
     const { hosts } = cluster.lab
-    // Another order each time, and other gaps, all shorter than a start.
+    // Vary the start order and the delays in each round. All delays are shorter than a k3s startup.
     const order = hosts.toSorted((a, b) => ((a.index * 7 + round * 3) % 5) - ((b.index * 7 + round * 3) % 5))
     if (round % 2 === 1) await startAll(order)
     else for (const host of order) await host.startDaemon()
@@ -41,7 +41,7 @@ describeNeeds(['node'], 'five machines that expect five', () => {
   })
 })
 
-/** In order. An initialiser never passes `member-added`. */
+/** The startup stages of k3s, in order. The server that initialises the datastore skips `member-added`. */
 const STAGES = ['start', 'member-added', 'etcd-started', 'api-ready'] as const
 const ALL_STAGES = [...STAGES, 'voter'] as const
 type Stage = (typeof ALL_STAGES)[number]
@@ -61,13 +61,13 @@ class Standstills {
     return new Standstills(cluster)
   }
 
-  /** The next machine that stops where none did before. */
+  /** Waits until a machine hangs at a stage that it has not reached before. */
   async next(): Promise<{ readonly host: LabHost; readonly stage: Stage }> {
     const { hosts } = this.#cluster.lab
     const look = (): { host: LabHost; stage: Stage } | null => {
       for (const host of hosts) {
         const before = this.#seen.get(host) ?? []
-        // A power cut takes the end of the log, but the fake syncs this count before it logs.
+        // A power cut loses the end of the log, but the fake syncs this count before it logs.
         const done = machineOf(this.#cluster, host).read('own/_var_lib/upper/rancher/k3s/fake.done')
         const stage = stagesIn(done)[before.length]
         if (stage === undefined || !this.#logOf(host).includes(`told to hang at ${stage}`)) continue
@@ -77,7 +77,7 @@ class Standstills {
       return null
     }
     const describe = (): string => hosts.map((host) => `\n--- ${host.name}\n${this.#logOf(host)}`).join('')
-    return until('somebody stands still', look, { timeoutMs: PATIENCE_MS, everyMs: 50, describe })
+    return until('k3s hangs on a machine', look, { timeoutMs: PATIENCE_MS, everyMs: 50, describe })
   }
 
   async end(): Promise<void> {
@@ -94,7 +94,7 @@ const stagesIn = (lines: string): Stage[] =>
 
 itNeeds(
   ['fake'],
-  'a single machine that loses power before its etcd has members begins anew',
+  'a single machine that loses power before its etcd has members initialises etcd again',
   async (test) => {
     const cluster = await make(test, { name: 'k3s-blank-log', hosts: 1 })
     const { lab } = cluster
@@ -114,7 +114,7 @@ itNeeds(
 describe('three machines', () => {
   itNeeds(
     ['fake'],
-    'whose initialiser loses power before, in and after its init, and each joiner at every stage, have one datastore',
+    'form one datastore although each server loses power at every startup stage',
     async (test) => {
       const cluster = await make(test, { name: 'k3s-cuts', hosts: 3 })
       const { lab } = cluster
@@ -124,7 +124,7 @@ describe('three machines', () => {
       const isThrough = (): boolean => {
         const all = [...cuts.values()].map((stages) => stages.join())
         const joiners = all.filter((stages) => stages === STAGES.join())
-        // Both, because the second may have stopped before the first is cut off for the last time.
+        // Wait for both joining servers, because the second may hang before the first has had its last power cut.
         return all.includes('start,etcd-started,api-ready') && joiners.length === lab.hosts.length - 1
       }
       while (!isThrough()) {
@@ -141,7 +141,7 @@ describe('three machines', () => {
 
   itNeeds(
     ['fake', 'night'],
-    'whose initialiser is wiped in its init, and comes back with its address, have the datastore of another',
+    'initialise the datastore on another server if the first server is wiped during initialisation',
     async (test) => {
       const more = { promote: 'any', replace_after: '5s' }
       const cluster = await make(test, { name: 'k3s-wiped', hosts: 3, more })

@@ -37,7 +37,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
   const others = (...without: readonly LabHost[]): LabHost[] =>
     hosts.filter((host) => !without.includes(host))
 
-  /** Until all of them show these problems. */
+  /** Waits until all the given machines report these problems. */
   const untilSaid = (by: readonly LabHost[], ...codes: string[]) =>
     untilView(
       by,
@@ -61,7 +61,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
   const nameOf = async (host: LabHost): Promise<string> => (await statusOf(host)).self.name
   const causes = async (): Promise<string[]> => (await historyOf(server(0))).map(({ cause }) => cause)
 
-  itNeeds([], 'leave a server alone that comes and goes', async () => {
+  itNeeds([], 'do not replace a flapping server', async () => {
     const flapping = server(1)
     for (let time = 1; time <= 2; time++) {
       await cluster.lab.powerOff(flapping)
@@ -80,48 +80,48 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
     expect(await causes()).not.toContain('replace-dead')
   })
 
-  itNeeds(
-    [],
-    'replace one that is dead for good: three healthy servers, its member and its node are gone',
-    async () => {
-      const dead = server(1)
-      // So far, a slow reboot does not count as a death.
-      const [, path = ''] = cluster.upWith('soon', { more: { promote: 'any', replace_after: '5s' } })
-      const applied = await server(0).muster(['config', 'apply', path, '--yes'])
-      expect(applied.exitCode, applied.stderr).toBe(0)
-      await cluster.lab.powerOff(dead)
-      hosts = others(dead)
-      servers = await expectOneCluster(cluster, hosts, 3)
-      expect(await causes()).toEqual(
-        expect.arrayContaining(['replace-dead', 'datastore-left', 'left', 'promote']),
-      )
-      // Its disk does not know that it was replaced.
-      await on(dead)
-      const isAgent = ({ self }: StatusDocument): boolean => self.role === 'agent' && self.stage === 'ready'
-      await dead.untilStatus('it is an agent', isAgent, PATIENCE_MS)
-      const removed = await server(0).muster(['node', 'remove', dead.name, '--yes'])
-      expect(removed.exitCode, removed.stderr).toBe(0)
-      await dead.untilStatus('it knows that it is out', ({ self }) => self.role === 'pending', PATIENCE_MS)
-      await expectOneCluster(cluster, hosts, 3)
-      await untilSeen(
-        hosts,
-        'its k3s has ended',
-        async () => (await machineOf(cluster, dead).pids()).length === 0,
-      )
-      await cluster.lab.powerOff(dead)
-    },
-  )
+  itNeeds([], 'replace a permanently lost server, and remove its etcd member and Node', async () => {
+    const dead = server(1)
+    // Shorten `replace_after` only now, so that a slow reboot in the previous test cannot cause a replacement.
+    const [, path = ''] = cluster.upWith('soon', { more: { promote: 'any', replace_after: '5s' } })
+    const applied = await server(0).muster(['config', 'apply', path, '--yes'])
+    expect(applied.exitCode, applied.stderr).toBe(0)
+    await cluster.lab.powerOff(dead)
+    hosts = others(dead)
+    servers = await expectOneCluster(cluster, hosts, 3)
+    expect(await causes()).toEqual(
+      expect.arrayContaining(['replace-dead', 'datastore-left', 'left', 'promote']),
+    )
+    // The replaced machine boots with stored state in which it is still a server.
+    await on(dead)
+    const isAgent = ({ self }: StatusDocument): boolean => self.role === 'agent' && self.stage === 'ready'
+    await dead.untilStatus('it is an agent', isAgent, PATIENCE_MS)
+    const removed = await server(0).muster(['node', 'remove', dead.name, '--yes'])
+    expect(removed.exitCode, removed.stderr).toBe(0)
+    await dead.untilStatus(
+      'the machine has seen its removal',
+      ({ self }) => self.role === 'pending',
+      PATIENCE_MS,
+    )
+    await expectOneCluster(cluster, hosts, 3)
+    await untilSeen(
+      hosts,
+      'its k3s has ended',
+      async () => (await machineOf(cluster, dead).pids()).length === 0,
+    )
+    await cluster.lab.powerOff(dead)
+  })
 
   itNeeds(
     [],
-    'change nothing when two of three are dead, say so, and are whole again when one is back',
+    'report the lost quorum and change nothing while two servers are down, and recover when one returns',
     async () => {
       const [survivor, one, two] = [server(0), server(1), server(2)]
       const before = (await statusOf(survivor)).cluster.planIndex
       const pids = await machineOf(cluster, survivor).pids()
       const dead = await Promise.all([one, two].map((host) => nameOf(host)))
       await Promise.all([one, two].map((host) => cluster.lab.powerOff(host)))
-      await untilView([survivor], 'both problems, each naming both of the dead', (seen) => {
+      await untilView([survivor], 'both problems, each naming both lost servers', (seen) => {
         const problems = seen.get(survivor.index)?.problems ?? []
         return ['leader.none', 'datastore-lost'].every((code) =>
           problems.some(
@@ -132,8 +132,8 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
           ),
         )
       })
-      // After this grace a single one would be replaced.
-      await untilView([survivor], 'both dead for long', (seen) => {
+      // After this grace period, a single lost server would have been replaced.
+      await untilView([survivor], 'both servers are unreachable for 15 s', (seen) => {
         const nodes = seen.get(survivor.index)?.nodes ?? []
         return nodes.filter(({ lastSeenMs }) => (lastSeenMs ?? 0) > 15_000).length === 2
       })
@@ -145,7 +145,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
         planIndex: before,
       })
       expect(status.act).toBeNull()
-      // Without a quorum, a server that led exits, and is restarted.
+      // Without a quorum, a k3s that held a leader lease exits, and muster restarts it.
       const machine = machineOf(cluster, survivor)
       if (!machine.read('disk/state/k3s/k3s.log').includes('leaderelection lost'))
         expect(await machine.pids()).toEqual(pids)
@@ -153,7 +153,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
       await on(one)
       await untilView(
         [survivor, one],
-        'a leader of two, and a datastore that serves',
+        'two servers have a leader and a healthy datastore',
         (seen) =>
           seen.size === 2 &&
           commonLeader(seen) !== null &&
@@ -168,45 +168,45 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
     },
   )
 
+  itNeeds([], 'admit a server that lost only muster’s state as a new node of the same cluster', async () => {
+    const forgetful = server(1)
+    const before = await statusOf(forgetful)
+    await cluster.lab.powerOff(forgetful)
+    renameSync(forgetful.place.stateDirectory, `${forgetful.place.stateDirectory}.lost`)
+    await on(forgetful)
+    servers = await expectOneCluster(cluster, hosts, 3)
+    const after = await statusOf(forgetful)
+    expect(after.self.id).not.toBe(before.self.id)
+    expect(after.cluster.id).toBe(genesis)
+  })
+
   itNeeds(
     [],
-    'take a server that lost muster’s state, not its datastore, for another node, which founds nothing',
+    'form no new cluster when all have lost muster’s state, and report what to restore',
     async () => {
-      const forgetful = server(1)
-      const before = await statusOf(forgetful)
-      await cluster.lab.powerOff(forgetful)
-      renameSync(forgetful.place.stateDirectory, `${forgetful.place.stateDirectory}.lost`)
-      await on(forgetful)
-      servers = await expectOneCluster(cluster, hosts, 3)
-      const after = await statusOf(forgetful)
-      expect(after.self.id).not.toBe(before.self.id)
-      expect(after.cluster.id).toBe(genesis)
+      await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
+      const kept = (host: LabHost): string => `${host.place.stateDirectory}.kept`
+      for (const host of hosts) renameSync(host.place.stateDirectory, kept(host))
+      await on(...hosts)
+      const view = await untilSaid(hosts, 'datastore.orphan', 'founding.datastore-found')
+      for (const { cluster: seen, self, problems } of view.values()) {
+        expect(seen.id).toBeNull()
+        expect(self.role).toBe('pending')
+        expect(problems.find(({ code }) => code === 'datastore.orphan')?.hint).toContain(
+          'restore this machine’s muster state directory',
+        )
+      }
+      for (const host of hosts) expect(await machineOf(cluster, host).pids()).toEqual([])
+      await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
+      for (const host of hosts) {
+        renameSync(host.place.stateDirectory, `${host.place.stateDirectory}.empty`)
+        renameSync(kept(host), host.place.stateDirectory)
+      }
+      await on(...hosts)
+      await expectOneCluster(cluster, hosts, 3)
+      const whole = await viewOf(hosts)
+      expect(isReady(whole, hosts.length)).toBe(true)
+      for (const { cluster: seen } of whole.values()) expect(seen.id).toBe(genesis)
     },
   )
-
-  itNeeds([], 'found nothing when all of them lost muster’s state, and say what to restore', async () => {
-    await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
-    const kept = (host: LabHost): string => `${host.place.stateDirectory}.kept`
-    for (const host of hosts) renameSync(host.place.stateDirectory, kept(host))
-    await on(...hosts)
-    const view = await untilSaid(hosts, 'datastore.orphan', 'founding.datastore-found')
-    for (const { cluster: seen, self, problems } of view.values()) {
-      expect(seen.id).toBeNull()
-      expect(self.role).toBe('pending')
-      expect(problems.find(({ code }) => code === 'datastore.orphan')?.hint).toContain(
-        'restore this machine’s muster state directory',
-      )
-    }
-    for (const host of hosts) expect(await machineOf(cluster, host).pids()).toEqual([])
-    await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
-    for (const host of hosts) {
-      renameSync(host.place.stateDirectory, `${host.place.stateDirectory}.empty`)
-      renameSync(kept(host), host.place.stateDirectory)
-    }
-    await on(...hosts)
-    await expectOneCluster(cluster, hosts, 3)
-    const whole = await viewOf(hosts)
-    expect(isReady(whole, hosts.length)).toBe(true)
-    for (const { cluster: seen } of whole.values()) expect(seen.id).toBe(genesis)
-  })
 })

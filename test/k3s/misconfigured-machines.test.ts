@@ -13,13 +13,13 @@ const TAKEN = 2380
 /** ELF header for another architecture: 62 is amd64, 183 arm64. */
 const FOREIGN = `\\177ELF\\002\\001\\001\\000\\000\\000\\000\\000\\000\\000\\000\\000\\002\\000\\${process.arch === 'arm64' ? '076' : '267'}\\000`
 
-describeNeeds(['node'], 'four machines, each with a mistake of its own', () => {
+describeNeeds(['node'], 'four misconfigured machines', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
   let founders: readonly LabHost[]
   let agent: LabHost
 
-  /** The machine's own, without a passing lack of a leader. */
+  /** Returns the machine's k3s and datastore errors. Other errors, such as a missing leader, may be transient. */
   const errorsOf = (view: LabView, host: LabHost) =>
     (view.get(host.index)?.problems ?? []).filter(
       ({ severity, code }) => severity === 'error' && /^(k3s|datastore)\./.test(code),
@@ -57,28 +57,24 @@ describeNeeds(['node'], 'four machines, each with a mistake of its own', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  itNeeds(
-    [],
-    'say that a port is taken, and how to find who has it, and found nothing before that',
-    async () => {
-      const view = await untilView(
-        hosts,
-        'each founder says so',
-        (seen) => founders.every((host) => errorsOf(seen, host).length > 0),
-        PATIENCE_MS,
-      )
-      for (const host of founders) {
-        expect(errorsOf(view, host)).toMatchObject([
-          { code: 'datastore.port-taken', hint: expect.stringContaining(`ss -tlnp sport = :${TAKEN}`) },
-        ])
-        expect(await machineOf(cluster, host).pids()).toEqual([])
-      }
-      for (const { cluster: seen } of view.values()) expect(seen.id).toBeNull()
-      await Promise.all(founders.map(freePort))
-    },
-  )
+  itNeeds([], 'report a port conflict with a hint, and form no cluster until the port is free', async () => {
+    const view = await untilView(
+      hosts,
+      'each future server reports an error',
+      (seen) => founders.every((host) => errorsOf(seen, host).length > 0),
+      PATIENCE_MS,
+    )
+    for (const host of founders) {
+      expect(errorsOf(view, host)).toMatchObject([
+        { code: 'datastore.port-taken', hint: expect.stringContaining(`ss -tlnp sport = :${TAKEN}`) },
+      ])
+      expect(await machineOf(cluster, host).pids()).toEqual([])
+    }
+    for (const { cluster: seen } of view.values()) expect(seen.id).toBeNull()
+    await Promise.all(founders.map(freePort))
+  })
 
-  itNeeds([], 'get the program from a server where their own is of no use', async () => {
+  itNeeds([], 'download k3s from a server if the local binary has the wrong architecture', async () => {
     await expectOneCluster(cluster, hosts, 3)
     const own = await agent.exec(['head', '-c', '4', OTHER])
     expect(own.stdout).toContain('ELF')

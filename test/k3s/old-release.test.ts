@@ -3,7 +3,7 @@ import { DistributionNode, planOf } from './distribution-node.ts'
 import { createMachines, type K3sMachines, OLD_VERSION } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
-describe('servers with a k3s of 2021', () => {
+describe('servers with k3s 1.21', () => {
   let machines: K3sMachines
   let a: DistributionNode
   let b: DistributionNode
@@ -19,11 +19,11 @@ describe('servers with a k3s of 2021', () => {
 
   itNeeds(
     ['fake'],
-    'join each other, also where one runs on without its etcd, and say which releases can change their tokens',
+    'form a cluster although the first join fails, and report which releases can rotate tokens',
     async () => {
       for (const { machine } of [a, b]) {
         await machine.install('old')
-        // Such a k3s names its etcd member after the host: here all have the same name.
+        // k3s 1.21 names its etcd member after the hostname, so give both machines the same hostname.
         await machine.host.exec(['hostname', 'kairos'])
       }
       a.start().apply('initialise')
@@ -35,7 +35,7 @@ describe('servers with a k3s of 2021', () => {
       for (const server of [a, b]) server.apply('run', planOf(a, server, [a, b]))
       for (const server of [a, b]) {
         const { version } = await server.until(
-          'ready, and both members called as the plan calls them',
+          'ready, with both etcd members named as in the plan',
           ({ ready, members }) =>
             ready &&
             members
@@ -51,12 +51,12 @@ describe('servers with a k3s of 2021', () => {
     },
   )
 
-  itNeeds(['fake'], 'make the snapshot that comes before new settings', async () => {
+  itNeeds(['fake'], 'save a snapshot before a settings change', async () => {
     a.apply('run', planOf(a, a, [a, b], { snapshot: 'muster-1-abc' }))
     await a.until('its snapshot', ({ snapshot }) => snapshot === 'muster-1-abc')
   })
 
-  itNeeds(['fake'], 'are emptied of pods before a reboot', async () => {
+  itNeeds(['fake'], 'are drained before a reboot', async () => {
     const pod = {
       apiVersion: 'v1',
       kind: 'Pod',

@@ -1,4 +1,4 @@
-/** The older k3s may not read the newer one's data, so the datastore goes back to its snapshot. */
+/** An older k3s may be unable to read newer data, so an OS rollback can also restore a datastore snapshot. */
 import { join } from 'node:path'
 import { describe, expect } from 'vitest'
 import { installK3s } from '../../lab/k3s/install.ts'
@@ -14,10 +14,10 @@ import { itNeeds } from './tested-program.ts'
 
 const DATA = '/api/v1/namespaces/default/configmaps'
 
-describe('three servers whose images bring k3s', () => {
+describe('three servers whose OS images contain k3s', () => {
   itNeeds(
     ['fake'],
-    'go back with their datastore: what was written before the upgrade is there, and nothing since',
+    'roll back the OS, and restore the datastore to its state before the upgrade',
     async ({ onTestFinished }) => {
       const cluster = await createK3sCluster({
         name: 'k3s-return',
@@ -26,7 +26,7 @@ describe('three servers whose images bring k3s', () => {
         more: { os: SLOTS_SETTINGS },
       })
       const { lab } = cluster
-      // Without the machine that serves images.
+      // Copy the list before the image server is added to it.
       const hosts = [...lab.hosts]
       onTestFinished(() => lab.destroy())
       const make = (version: string) =>

@@ -1,4 +1,4 @@
-/** dnsmasq takes CoreDNS' place, whose image would come from a registry. */
+/** Tests the pod network. dnsmasq replaces CoreDNS, whose image would need a registry. */
 import { pauseImage } from '../../lab/k3s/pause.ts'
 import { ADMINS } from '../../lab/kubernetes/administrator.ts'
 import { createK3sCluster, PROGRAM, settings } from './clusters.ts'

@@ -7,7 +7,7 @@ import { itNeeds } from './tested-program.ts'
 
 const DATA = '/api/v1/namespaces/default/configmaps'
 
-describe('three servers, two of which burn', () => {
+describe('three servers, two of which are lost', () => {
   let cluster: Cluster
   let hosts: LabHost[]
 
@@ -22,7 +22,7 @@ describe('three servers, two of which burn', () => {
   const left = (): LabHost => cluster.host(1)
   const lost = (): LabHost[] => hosts.filter((host) => host !== left())
 
-  itNeeds([], 'are not recovered from while a majority is there', async () => {
+  itNeeds([], 'refuse `muster recover` while they have a quorum', async () => {
     const written = await machineOf(cluster, left()).call('POST', DATA, {
       metadata: { name: 'kept' },
       data: { motto: 'one token' },
@@ -37,7 +37,7 @@ describe('three servers, two of which burn', () => {
 
   itNeeds(
     [],
-    'are recovered from by a person on the third: a datastore of one member, with what was written',
+    'recover on the remaining server, as a single-member datastore with the existing data',
     async () => {
       const before = await statusOf(left())
       await Promise.all(lost().map((host) => cluster.lab.powerOff(host)))
@@ -67,8 +67,8 @@ describe('three servers, two of which burn', () => {
     },
   )
 
-  // They start as agents.
-  itNeeds(['node'], 'come back as new machines, and are servers of the same datastore', async () => {
+  // The new machines start as agents, which need a kubelet.
+  itNeeds(['node'], 'promote two replacement machines to servers of the same datastore', async () => {
     for (const host of lost()) {
       cluster.lab.wipe(host)
       await cluster.lab.powerOn(host)

@@ -1,6 +1,6 @@
 /**
- * k3s deletes what a manifest no longer has. So the first day's manifest must never meet restored data, which may
- * have claims of volumes from a later one. The tests build on each other.
+ * k3s deletes objects that are removed from a manifest. The initial manifest must therefore never be applied to
+ * restored data, which may have volume claims from a later version. The tests build on each other.
  */
 import { copyFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -36,10 +36,10 @@ const Claim = z.object({
   metadata: z.object({ uid: z.string(), deletionTimestamp: z.undefined().optional() }),
 })
 
-describe('three servers with k3s, whose files have the first day’s manifest', () => {
+describe('three servers with k3s, whose configuration files have the initial manifest', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
-  /** Of the claim in the backup. One that was deleted and made again has another. */
+  /** The UID of the claim in the backup. A claim that was deleted and recreated has a different UID. */
   let uid: string | null
 
   beforeAll(async () => {
@@ -69,7 +69,7 @@ describe('three servers with k3s, whose files have the first day’s manifest', 
   }
   const filesOfServers = () => Promise.all(hosts.map(async (host) => (await host.exec(['cat', FILE])).stdout))
 
-  /** @returns what it said beforehand */
+  /** Restores a backup, and returns the command's warnings. */
   async function restore(file: string): Promise<string> {
     const { stdout, stderr } = await muster('snapshot', 'restore', `${SHARED_PATH}/${file}`, '--yes')
     expect(stdout).toContain('muster status --wait ready')
@@ -81,7 +81,7 @@ describe('three servers with k3s, whose files have the first day’s manifest', 
     return stderr
   }
 
-  itNeeds(['rotation'], 'take the backup’s manifest over when they replace machines that burnt', async () => {
+  itNeeds(['rotation'], 'adopt the backup’s manifest after the loss of all machines', async () => {
     await startAll(hosts)
     await serversOf(cluster, hosts)
     await apply('two', TWO)
@@ -103,21 +103,18 @@ describe('three servers with k3s, whose files have the first day’s manifest', 
     await first().until('all have the backup’s file', async () =>
       (await filesOfServers()).every((text) => text === TWO.trimEnd()),
     )
-    // This returns once Kubernetes has applied it, and so has deleted whatever it would.
+    // This waits until Kubernetes has applied the manifest, so any deletion has happened by then.
     await apply('two', TWO)
     expect(await claim()).toBe(uid)
   })
 
-  itNeeds(['rotation'], 'apply no manifest to a backup that does not have its own', async () => {
+  itNeeds(['rotation'], 'apply no manifest after restoring a backup without manifests', async () => {
     const token = parseToken(cluster.token)
     const { about } = await checkBackup(shared('last.backup'))
     const opened = await openBackup(shared('last.backup'), [token], shared('opened'), 'last')
     await sealBackup({ ...opened, settings: null }, about, token, shared('older.backup'))
     await apply('one', ONE)
-    await first().until(
-      'the first day’s manifest has deleted the claim',
-      async () => (await claim()) === null,
-    )
+    await first().until('the initial manifest has deleted the claim', async () => (await claim()) === null)
 
     expect(await restore('older.backup')).toContain('So muster stops applying shop')
     expect(await filesOfServers()).toEqual(['', '', ''])

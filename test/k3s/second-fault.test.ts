@@ -15,7 +15,7 @@ const REGISTRY = join(import.meta.dirname, '../../lab/kubernetes/registry.ts')
 const PULLED = '127.0.0.1:5000/single:1'
 type App = keyof typeof PORTS
 
-/** The example under another name, at a node port. */
+/** Returns the example app under another name, exposed on a NodePort. */
 function variant(app: App, replicas: number, pod: object = {}): string {
   const text = EXAMPLE_APP.replaceAll(/(name|app): shop/g, `$1: ${app}`)
   const [pages, deployment, budget, service] = parseAllDocuments(text).map((document) => document.toJS())
@@ -55,7 +55,7 @@ interface Pod {
   readonly status: { readonly conditions?: readonly { readonly type: string; readonly status: string }[] }
 }
 
-describeNeeds(['containerd', 'images'], 'apps whose machine loses its cable', () => {
+describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from the network', () => {
   let cluster: Cluster
   let server: LabHost
   let agent: LabHost
@@ -97,7 +97,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine loses its cable', ()
     server = (await serversOf(cluster, hosts))[0]?.host ?? cluster.host(1)
     agent = cluster.host(server === cluster.host(1) ? 2 : 1)
     const isUntainted = async () => !JSON.stringify(await read('/api/v1/nodes')).includes('"taints"')
-    await until('both take pods', isUntainted, { timeoutMs: PATIENCE_MS, everyMs: 2_000 })
+    await until('both Nodes are schedulable', isUntainted, { timeoutMs: PATIENCE_MS, everyMs: 2_000 })
     const input = [
       variant('shop', 3),
       variant('single', 1, bestOn(agent)),
@@ -113,7 +113,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine loses its cable', ()
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('have their images on the other machine beforehand', async () => {
+  it('have their images pre-pulled on the other machine', async () => {
     const textOf = (path: string) => async () => JSON.stringify(await read(path))
     await untilAt('single', /^agent$/)
     await expect.poll(textOf(`/api/v1/nodes/${server.name}`), soon).toContain(PULLED)
@@ -129,7 +129,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine loses its cable', ()
     before = await uids()
 
     await cluster.lab.cut([server], [agent])
-    await until('Kubernetes is told', () => logged(server, 'failover.told').length > 0, {
+    await until('the failover is applied in Kubernetes', () => logged(server, 'failover.told').length > 0, {
       timeoutMs: PATIENCE_MS,
     })
     expect(await placesOf('database')).toEqual(['agent'])
@@ -139,7 +139,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine loses its cable', ()
     await expect.poll(() => answers('single'), soon).toBe(true)
   })
 
-  it('go on with the same pods where they could not move, once the cable is back', async () => {
+  it('keep the pods that could not move when the machine reconnects', async () => {
     await cluster.lab.heal()
     for (const app of ['database', 'pinned'] as const) await expect.poll(() => answers(app), soon).toBe(true)
     await expect.poll(uids, soon).toEqual(before)
@@ -157,7 +157,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine loses its cable', ()
     expect(results).not.toContain(false)
   })
 
-  it('are left alone after one try if their pod comes back, and the status says why', async () => {
+  it('are evicted only once if the new pod lands on the same machine, and the status says why', async () => {
     const status = async () => (await server.muster(['status'])).stdout.replaceAll(/\s+/g, ' ')
     await expect
       .poll(status, soon)

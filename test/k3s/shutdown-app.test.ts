@@ -1,4 +1,4 @@
-/** Rule 15 as an app sees it: with real controllers, kubelets and containers. */
+/** Tests an app during a cluster shutdown (protocol rule 15), with real controllers, kubelets and containers. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -47,7 +47,7 @@ const deployment = (replicas: number): object => ({
 })
 
 describeNeeds(['containerd'], 'an app on a server and an agent', () => {
-  it('closes its files before the machines go off, and runs again after they come on', async () => {
+  it('closes its files before the machines power off, and runs again after they boot', async () => {
     const cluster = await createK3sCluster({ name: 'k3s-shutdown-app', hosts: 2 })
     const { lab } = cluster
     const hosts = [...lab.hosts]

@@ -8,7 +8,7 @@ import { describeNeeds, itNeeds } from './tested-program.ts'
 const NEW = new Uint8Array(32).fill(17)
 const NEW_AGENT = new Uint8Array(32).fill(19)
 
-describeNeeds(['node', 'rotation'], 'while tokens are rotated, nodes of the distribution', () => {
+describeNeeds(['node', 'rotation'], 'during a token rotation, k3s nodes', () => {
   let machines: K3sMachines
   let a: DistributionNode
   let b: DistributionNode
@@ -21,7 +21,7 @@ describeNeeds(['node', 'rotation'], 'while tokens are rotated, nodes of the dist
     role: node === agent ? 'agent' : 'server',
     ...more,
   })
-  /** Runs with the old token, before its turn. */
+  /** Runs the node with the old token, as before its rollout step. */
   const waiting = (node: DistributionNode): void =>
     node.apply(
       'run',
@@ -45,7 +45,7 @@ describeNeeds(['node', 'rotation'], 'while tokens are rotated, nodes of the dist
         renews: true,
       }),
     )
-  /** HTTP status for this user and password. */
+  /** Returns the HTTP status of a request with these credentials. */
   const asked = async (server: DistributionNode, user: string, path: string): Promise<string> => {
     const { stdout } = await server.machine.host.exec([
       ...['curl', '-sk', '-o', '/dev/null', '-w', '%{http_code}', '-u', user],
@@ -77,13 +77,13 @@ describeNeeds(['node', 'rotation'], 'while tokens are rotated, nodes of the dist
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds([], 'go by what was until their turn comes', async () => {
+  itNeeds([], 'keep the old tokens until their rollout step', async () => {
     for (const node of [a, b, agent]) waiting(node)
     for (const node of [a, b, agent]) await node.untilReady()
     expect(await a.machine.token()).toContain(serverPassword(SECRET, 1))
   })
 
-  itNeeds([], 'are given the new tokens, and start again with them', async () => {
+  itNeeds([], 'restart with the new tokens', async () => {
     move(a)
     await a.until('moved', ({ revision, ready }) => revision === 2 && ready)
     expect(await a.machine.token()).toContain(serverPassword(NEW, 1))
@@ -92,7 +92,7 @@ describeNeeds(['node', 'rotation'], 'while tokens are rotated, nodes of the dist
     expect(await asked(a, `node:${agentPassword(AGENT_SECRET, 1)}`, '/v1-k3s/readyz')).toBe('401')
   })
 
-  itNeeds([], 'come back in the middle, whose turn was not yet, with the token that is right', async () => {
+  itNeeds([], 'use the new server token if they restart before their rollout step', async () => {
     await b.machine.kill()
     await b.until('down', ({ healthy }) => !healthy)
     await b.untilReady()
@@ -101,9 +101,9 @@ describeNeeds(['node', 'rotation'], 'while tokens are rotated, nodes of the dist
   })
 
   itNeeds(
-    // The real one accepts an agent by its certificate, whatever its token.
+    // The real k3s accepts an agent by its certificate, whatever its token.
     ['fake'],
-    'come in as agents too, whose turn was not yet, and are told the other token while they run',
+    'rejoin as agents before their rollout step, once they receive the new token',
     async () => {
       move(b)
       await b.until('moved', ({ revision, ready }) => revision === 2 && ready)
@@ -119,7 +119,7 @@ describeNeeds(['node', 'rotation'], 'while tokens are rotated, nodes of the dist
     },
   )
 
-  itNeeds([], 'have all new ones in the end, and nothing takes the old ones', async () => {
+  itNeeds([], 'all end up with the new tokens, and reject the old tokens', async () => {
     for (const node of [b, agent]) {
       move(node)
       await node.until('moved', ({ revision, ready }) => revision === 2 && ready)
@@ -137,7 +137,7 @@ describeNeeds(['node', 'rotation'], 'while tokens are rotated, nodes of the dist
     expect((await a.machine.nodes()).every(({ conditions }) => conditions.Ready === 'True')).toBe(true)
   })
 
-  itNeeds([], 'start again as often as they are told to, and all at once after a power cut', async () => {
+  itNeeds([], 'survive repeated restarts, and a power cut of all machines', async () => {
     // The first start reads the passwords in the datastore, the second what the first one wrote.
     for (const server of [a, a, b, b]) {
       const before = await server.machine.pids()

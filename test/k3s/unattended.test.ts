@@ -1,4 +1,4 @@
-/** What befalls a cluster that nobody looks after: a year without power, an API that hangs, a disk that stalls. */
+/** Failures that an unattended cluster must survive: expired certificates, a hung API server and a stalled disk. */
 import { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
@@ -44,7 +44,7 @@ afterAll(async () => {
 
 const authorities = (): string => pathOn(first, `${DATA}/server/tls`)
 
-/** The real k3s keeps the certificate of its port in the datastore, too. */
+/** The real k3s keeps its serving certificate in the datastore, too. */
 async function expireInDatastore(): Promise<void> {
   if (!testedK3s.has.includes('real')) return
   const path = '/api/v1/namespaces/kube-system/secrets/k3s-serving'
@@ -60,7 +60,7 @@ async function expireOnDisks(): Promise<string[]> {
   return all.flat()
 }
 
-/** By the word of all. */
+/** Waits until all servers agree on the holder of the shared address, which must differ from `not`. */
 async function holderNow(not: LabHost | null = null): Promise<LabHost> {
   const holders = (view: Awaited<ReturnType<typeof untilView>>) => [
     ...new Set([...view.values()].map(({ cluster }) => cluster.address?.holder)),
@@ -72,7 +72,7 @@ async function holderNow(not: LabHost | null = null): Promise<LabHost> {
   return servers.find(({ name }) => name === holders(view)[0]) ?? expect.fail('a server holds it')
 }
 
-/** With the kubeconfig that muster prints now. */
+/** Returns a function that creates a ConfigMap through the shared address, using a fresh kubeconfig. */
 async function clientOn(host: LabHost): Promise<(name: string) => Promise<unknown>> {
   const { stdout, stderr } = await host.muster(['kubeconfig'])
   expect(stdout, stderr).toContain(`https://${ADDRESS}:6443`)
@@ -118,7 +118,7 @@ itNeeds(
 // The real k3s 1.36.3 did this in one of six starts with expired certificates.
 itNeeds(
   ['fake'],
-  'a k3s that goes on showing its expired certificate, and refuses itself, is restarted',
+  'a k3s that keeps serving an expired certificate, and cannot connect to itself, is restarted',
   async () => {
     const since = new Date().toISOString()
     const words =
@@ -134,7 +134,7 @@ itNeeds(
   },
 )
 
-itNeeds([], 'a server whose API hangs gives the shared address to another', async () => {
+itNeeds([], 'the shared address moves away from a server whose API hangs', async () => {
   const holder = await holderNow()
   const write = await clientOn(servers.find((host) => host !== holder) ?? first)
   const pids = await machineOf(cluster, holder).pids()
@@ -151,7 +151,7 @@ itNeeds([], 'a server whose API hangs gives the shared address to another', asyn
   await expectOneCluster(cluster, hosts, 3)
 })
 
-itNeeds([], 'a k3s that hangs for good, with its datastore, is restarted', async () => {
+itNeeds([], 'a k3s that hangs permanently, with its datastore, is restarted', async () => {
   const since = new Date().toISOString()
   // The fake's etcd is a process of its own.
   const pids = [...(await machineOf(cluster, first).pids()), ...(await first.processes('etcd'))]
@@ -162,7 +162,7 @@ itNeeds([], 'a k3s that hangs for good, with its datastore, is restarted', async
   await expectOneCluster(cluster, hosts, 3)
 })
 
-itNeeds([], 'a leader whose disk stalls is neither restarted, nor given up, nor replaced', async () => {
+itNeeds([], 'a leader whose disk stalls is not restarted, marked as failed or replaced', async () => {
   const { cluster: seen, nodes } = await statusOf(first)
   const name = nodes.find(({ id }) => id === seen.leader)?.name
   const leader = servers.find((host) => host.name === name) ?? expect.fail('a server leads')
@@ -183,7 +183,7 @@ itNeeds([], 'a leader whose disk stalls is neither restarted, nor given up, nor 
   expect(endingsSince(since)).toEqual([])
   const causes = (await historyOf(other)).flatMap(({ index, cause }) => (index > before ? cause : []))
   expect(causes.filter((cause) => cause !== 'lead' && cause !== 'configured')).toEqual([])
-  // Without a kubelet, the silent daemon is all that the others can go by.
+  // Without a kubelet, the other machines see only the unreachable daemon, and may start a failover.
   if (testedK3s.has.includes('node'))
     expect(hosts.flatMap((host) => logged(host, 'failover.begun')).filter(({ at }) => at > since)).toEqual([])
 })

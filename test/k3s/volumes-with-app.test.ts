@@ -30,7 +30,7 @@ const BACKUPS = testedK3s.has.includes('night') ? 30 : 1
 const MANUAL = readFileSync(new URL('../../docs/volumes.md', import.meta.url), 'utf8')
 
 const CLAIM = { accessModes: ['ReadWriteOnce'], resources: { requests: { storage: '2Gi' } } }
-/** The pods take their programs from the machine. */
+/** Host paths that the pods mount to run the host's programs. */
 const BORROWED = ['/usr', '/lib', '/lib64', '/bin', '/etc/passwd']
 const workload = (kind: string, name: string, script: string, volumes: object[], more: object) => ({
   apiVersion: 'apps/v1',
@@ -60,7 +60,7 @@ const workload = (kind: string, name: string, script: string, volumes: object[],
     },
   },
 })
-/** A busy computer must not decide the test. The benchmark has the pause. */
+/** Allows a long pause, so that a busy host does not fail the test. The benchmark measures the actual pause. */
 const annotations = { 'muster.dev/backup-pause': '30s' }
 const SHOP = [
   {
@@ -121,13 +121,13 @@ function scenario(): void {
     return done
   }
   const muster = (line: string) => succeeds(tries(line))
-  /** The manual's line that begins so. */
+  /** Returns the muster command in docs/volumes.md that begins with `start`. */
   const written = (start: string): string =>
     new RegExp(`^muster (${start}.*?)( +#.*)?$`, 'm').exec(MANUAL)?.[1] ?? expect.fail(start)
   const inPod = ({ pod }: typeof TILL, script: string) => kubectl('exec', pod, '--', 'sh', '-ec', script)
   const untilAnswers = (app: typeof TILL) =>
     expect.poll(() => inPod(app, app.rows).then(soundRows), SOON).toBeGreaterThan(0)
-  /** The time of a numbered row. An app that had lost that row would write its number again, but later. */
+  /** Records the last row with its timestamp. An app that lost the row would reuse its ID with a later timestamp. */
   async function lastSale() {
     const sale = (id: string) =>
       inPod(TILL, `sqlite3 -cmd '.timeout 60000' till.db 'select * from sales where id = ${id}'`)
@@ -167,7 +167,7 @@ function scenario(): void {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('are saved to the bucket by themselves, and what plain restic gets from there passes their checks', async () => {
+  it('are saved to the bucket automatically, and pass integrity checks when restored with plain restic', async () => {
     for (const app of APPS) await untilAnswers(app)
     await kubectl('uncordon', server.name)
     await cluster.lab.sync(agent)
@@ -188,7 +188,7 @@ function scenario(): void {
       }
   })
 
-  it('come back on another machine when the power of theirs goes during a backup', async () => {
+  it('are restored on another machine after a power cut during a backup', async () => {
     const sale = await lastSale()
     await muster('volume save till')
     const saving = tries('volume save till')
@@ -213,10 +213,10 @@ function scenario(): void {
   })
 
   it.each([
-    ['the data is on its way', 'its machine', '.muster/$name/incoming/part/*'],
+    ['the data is being transferred', 'its machine', '.muster/$name/incoming/part/*'],
     ['the app is being stopped', 'all machines', '.muster/$name/incoming/*-*/*'],
     ['the directories are swapped', 'all machines', '$name.aside-*'],
-  ])('are whole, old or new, after a cut during a restore while %s, of %s', async (_, whose, landmark) => {
+  ])('are restored atomically if the power fails while %s, on %s', async (_, whose, landmark) => {
     const { path } = await listedOn(server, TILL.claim)
     const mark = (word: string) => inPod(TILL, `echo ${word} | tee a z; sync a z .`)
     await mark('saved')

@@ -1,4 +1,4 @@
-/** The recipe of docs/servers.md for two machines and a small third. */
+/** Tests the setup in docs/servers.md with two machines and a small third server as a witness. */
 import { expect } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import { until } from '../../lab/machines/until.ts'
@@ -11,7 +11,7 @@ const TAINT = { key: 'witness', effect: 'NoSchedule' }
 
 itNeeds(
   ['node'],
-  'a witness is closed to apps, and keeps the quorum with one other machine',
+  'a witness is tainted against apps, and keeps the quorum with one other machine',
   async (test) => {
     const rules = [{ names: ['*-3'], taints: ['witness:NoSchedule'] }]
     const cluster = await createK3sCluster({ name: 'k3s-witness', hosts: 3, settings: { rules } })
@@ -37,6 +37,6 @@ itNeeds(
       ).catch(() => null)
       return answer?.status === 201
     }
-    await until('the other two take a write', writes, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
+    await until('the remaining servers accept a write', writes, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
   },
 )

@@ -25,12 +25,12 @@ afterAll(() => rmSync(made.directory, { recursive: true }))
 const addressesIn = (view: LabView): string[] => [...view.values()].flatMap(({ self }) => self.address ?? [])
 const tellsOf = (host: LabHost, code: string): Promise<unknown> =>
   host.untilStatus(
-    `it tells ${code}`,
+    `the status reports ${code}`,
     ({ problems }) => problems.some((problem) => problem.code === code),
     PATIENCE_MS,
   )
 
-it('is the same cluster with its data once all are updated, and goes on without those that are updated alone', async ({
+it('a cluster of the first release runs without an updated machine, and keeps its data once all are updated', async ({
   onTestFinished,
 }) => {
   const { lab } = await createCluster({ name: 'first', hosts: 3, distribution: 'etcd' })
@@ -60,10 +60,10 @@ it('is the same cluster with its data once all are updated, and goes on without 
   expect(await keys.get(one, addressesIn(after), 'motto')).toBe('one token')
 })
 
-it('a machine that meets a cluster of the other release founds none beside it', async ({
+it('a machine that discovers a cluster of the other release does not form a second cluster', async ({
   onTestFinished,
 }) => {
-  // Each of them alone may found.
+  // With `expect: 1`, each machine could form a cluster on its own.
   const { lab } = await createCluster({ name: 'beside', hosts: 3, expect: 1 })
   onTestFinished(() => lab.destroy())
   const first = bringRelease(lab, made)
@@ -74,7 +74,11 @@ it('a machine that meets a cluster of the other release founds none beside it', 
   await old.startDaemon()
   const genesis = genesisOf(await untilReady([old]))
   const isShown = (host: LabHost): Promise<unknown> =>
-    host.untilStatus('it was shown the cluster', ({ cluster }) => cluster.id !== null, PATIENCE_MS)
+    host.untilStatus(
+      'the machine has discovered the cluster',
+      ({ cluster }) => cluster.id !== null,
+      PATIENCE_MS,
+    )
 
   await next.startDaemon()
   await isShown(next)
@@ -88,7 +92,7 @@ it('a machine that meets a cluster of the other release founds none beside it', 
 
   await late.startDaemon()
   await isShown(late)
-  await untilSeen(lab.hosts, 'people are told', async () =>
+  await untilSeen(lab.hosts, 'the status reports the old release', async () =>
     (await statusOf(old)).problems.some(({ code }) => code === 'release.too-old'),
   )
   expect((await statusOf(late)).cluster.id).toBe(genesis)

@@ -1,4 +1,4 @@
-/** npm fetches what the program is built with for that, so this is apart from the packages' tests. */
+/** Installs muster from a git URL. This is separate from the package tests, because npm downloads the build tools. */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -6,9 +6,9 @@ import { execa } from 'execa'
 import { afterAll, expect, it } from 'vitest'
 
 const ROOT = join(import.meta.dirname, '../..')
-/** Without the project's Node. */
+/** A PATH without the project's Node.js. */
 const PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
-/** One machine with its own LAN and names. */
+/** A script that runs one machine with its own LAN and /etc/hosts. */
 const MACHINE = `
 set -e
 mount -t tmpfs none /run
@@ -25,7 +25,7 @@ npx muster status --wait ready --timeout 4m || { cat log; exit 1; }
 const directory = mkdtempSync(join(tmpdir(), 'muster-git-'))
 afterAll(() => rmSync(directory, { recursive: true, force: true }))
 
-it('npx muster up forms a cluster where npm installed it from a git URL', async () => {
+it('npx muster up forms a cluster after an installation from a git URL', async () => {
   const repository = join(directory, 'muster.git')
   await execa('git', ['clone', '--quiet', '--bare', ROOT, repository])
   const project = join(directory, 'project')

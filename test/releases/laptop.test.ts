@@ -1,4 +1,4 @@
-/** What a person does from a laptop, while one of three servers still runs 0.2.0, at format level 15. */
+/** Tests remote commands from a laptop while one of three servers still runs 0.2.0, at format level 15. */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -25,7 +25,7 @@ let machines: SlotMachines
 
 const type = (...words: string[]): Promise<ExecResult> =>
   cluster.host(4).muster(words, { env: { MUSTER_CONTEXTS: '/run/contexts.yaml' }, timeoutMs: PATIENCE_MS })
-/** Each context has the address of one member. The first is the old one. */
+/** Each context has the address of one member. The first member runs 0.2.0. */
 const at = (index: number, ...words: string[]): Promise<ExecResult> =>
   type('--cluster', `node-${index}`, ...words)
 async function done(running: Promise<ExecResult>): Promise<ExecResult> {
@@ -66,14 +66,14 @@ afterAll(async () => {
   rmSync(made.directory, { recursive: true })
 })
 
-it('changes settings through either release, and is told which machine holds the format level back', async () => {
+it('changes settings through either release, and reports which machine blocks a higher format level', async () => {
   for (const index of [1, 2]) {
     await done(at(index, 'config', 'set', 'max_nodes', `1${index}`, '--yes'))
     expect((await at(index, 'level', 'raise', '--yes')).stderr).toContain('muster on node-1 is too old')
   }
 })
 
-it('sends a file once, whichever member answers, and the old one gets it from the others', {
+it('uploads a file only once, and the 0.2.0 server downloads it from its peers', {
   timeout: 6 * PATIENCE_MS,
 }, async () => {
   expect((await done(at(2, 'upgrade', IMAGE, '--dry-run'))).stderr).toContain('sent 9 MiB of 9 MiB')
@@ -82,14 +82,14 @@ it('sends a file once, whichever member answers, and the old one gets it from th
     await untilSeen(members, `${host.name} runs it`, () => machines.running(host) === 'v2')
 })
 
-it('is told whose other slot would drop out, and cannot roll back to it after raising', async () => {
+it('warns about an old fallback slot when raising the level, and then refuses to roll back', async () => {
   const old = cluster.host(1)
   await untilSeen(members, 'the upgrade is over', async () => (await statusOf(old)).rollout?.state === 'done')
   await old.stop()
   old.install(await theProgram())
   await old.startDaemon()
   await untilReady(members)
-  await untilSeen(members, 'all have told of their slots', async () =>
+  await untilSeen(members, 'all have reported their slots', async () =>
     (await statusOf(cluster.host(2))).nodes.every(({ os }) => os.levels !== undefined),
   )
   expect((await done(at(2, 'level', 'raise', '--yes'))).stderr).toContain('The other slot of node-1 may have')

@@ -18,12 +18,12 @@ async function typed(host: LabHost, ...words: string[]): Promise<string> {
 
 const untilTold = (host: LabHost, text: RegExp) =>
   host.untilStatus(
-    `it tells ${text}`,
+    `the status reports ${text}`,
     ({ problems }) => problems.some(({ message, hint }) => text.test(`${message}: ${hint}`)),
     PATIENCE_MS,
   )
 
-it('a 0.2.0 cluster is updated machine by machine and raised; then 0.2.0 harms nothing, as a member or a newcomer', {
+it('a 0.2.0 cluster gets a rolling update and format level 16, and then safely rejects 0.2.0 machines', {
   timeout: 10 * PATIENCE_MS,
 }, async ({ onTestFinished }) => {
   const made = await release(LEVEL_15_RELEASE)
@@ -68,7 +68,7 @@ it('a 0.2.0 cluster is updated machine by machine and raised; then 0.2.0 harms n
   await expectUnderstood(hosts)
   expect(await typed(server, 'level', 'status')).toContain('has format level 15')
   expect(await typed(server, 'level', 'raise', '--yes')).toContain('has format level 16')
-  await agent.untilStatus('it is raised', (status) => status.cluster.level === 16, PATIENCE_MS)
+  await agent.untilStatus('the format level is 16', (status) => status.cluster.level === 16, PATIENCE_MS)
   expect(await typed(agent, 'config', 'print', '--plan')).toBe(settings)
 
   // The older command, as on a laptop, still reads and changes the settings.

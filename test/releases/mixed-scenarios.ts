@@ -28,7 +28,7 @@ export async function expectUnderstood(hosts: readonly LabHost[]): Promise<void>
   for (const host of hosts) expect(await counted(host, 'message.refused'), host.name).toBe(0)
 }
 
-/** Below `distribution:`, with one manifest: a config map that holds the motto. */
+/** Returns `distribution:` settings with one manifest, a ConfigMap that contains the motto. */
 export const withShop = (motto: string) => ({
   manifests: [
     {
@@ -59,7 +59,7 @@ export function testMixedCluster(commit: string, level: number): void {
   })
   afterAll(() => rmSync(made.directory, { recursive: true }))
 
-  it('forms with the earlier release, goes over to this one machine by machine and back, and takes in an old one', async ({
+  it('forms with the earlier release, survives a rolling update and downgrade, and admits an old machine', async ({
     onTestFinished,
   }) => {
     const { lab } = await createCluster({ name: 'mixed', hosts: 3, distribution: 'etcd' })
@@ -92,7 +92,7 @@ export function testMixedCluster(commit: string, level: number): void {
   })
 
   it.for([1, 2])(
-    'is founded by three machines, %i of them with the earlier release',
+    'is formed by three machines, %i of them with the earlier release',
     async (old, { onTestFinished }) => {
       const { lab } = await createCluster({ name: `founded-${old}`, hosts: 3, distribution: 'etcd' })
       onTestFinished(() => lab.destroy())
@@ -109,7 +109,7 @@ export function testMixedCluster(commit: string, level: number): void {
     },
   )
 
-  it('applies changed manifests while its machines go over to this release, whichever release is asked', async ({
+  it('applies changed manifests through either release during a rolling update', async ({
     onTestFinished,
   }) => {
     const cluster = await createK3sCluster({ name: 'mixed-apps', hosts: 3, settings: withShop('founded') })
@@ -120,7 +120,7 @@ export function testMixedCluster(commit: string, level: number): void {
     await startAll(hosts)
     await untilReady(hosts)
     await untilMotto(cluster, 'founded')
-    // The first change is typed at this release, the second at the earlier one, the third when none has that.
+    // Apply the first change through this release, the second through the earlier one, and the third after the update.
     for (const [updated, asked] of [
       [1, 1],
       [2, 3],
