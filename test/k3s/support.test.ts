@@ -9,6 +9,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import { makeOperatorKey } from '../../src/cli/operator/operator-key.ts'
+import { LEVEL } from '../../src/core/base/levels.ts'
 import { deriveKeys, parseToken } from '../../src/core/base/token.ts'
 import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 import { openStateStore } from '../../src/host/state/store.ts'
@@ -70,7 +71,7 @@ describeNeeds(['node'], 'a server and an agent of k3s', () => {
       const copy = join(own, host.name)
       for (const file of ['state', 'identity'])
         cpSync(join(host.place.stateDirectory, file), join(copy, file))
-      const store = await openStateStore(copy, { version: 1, parse: (value) => value })
+      const store = await openStateStore(copy, { version: LEVEL, parse: (value) => value })
       const identity = await loadOrCreateIdentity(store)
       await store.close()
       forbid(`the identity of ${host.name}`, identity.privateKeyProtobuf.reveal())
