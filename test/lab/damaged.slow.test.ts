@@ -1,4 +1,4 @@
-/** No restart mends that. */
+/** A server whose etcd log is damaged, which no restart repairs. */
 import { afterEach, expect, it } from 'vitest'
 import { spoilLog } from '../../lab/machines/etcd-log.ts'
 import { type LabHost, pathOn } from '../../lab/machines/host.ts'
@@ -24,7 +24,7 @@ async function sh(host: LabHost, script: string): Promise<string> {
   return stdout
 }
 
-/** By a power cut, which leaves garbage in its log. */
+/** Simulates a power cut that leaves garbage in the etcd log. */
 async function damage(host: LabHost): Promise<void> {
   await cluster.lab.powerOff(host)
   await cluster.lab.powerOn(host)
@@ -46,7 +46,7 @@ const commandsIn = ({ hint }: { readonly hint: string }): string[][] =>
 const roles = (view: ReadonlyMap<number, StatusDocument>): string[] =>
   [...view.values()].map(({ self }) => self.role ?? '').sort()
 
-it('the commands of the hint make its member anew from the other servers', {
+it('the commands in the hint rebuild the damaged member from the other servers', {
   timeout: 3 * PATIENCE_MS,
 }, async () => {
   cluster = await createCluster({ name: 'damaged', hosts: 3, distribution: 'etcd' })
@@ -73,7 +73,7 @@ it('the commands of the hint make its member anew from the other servers', {
   expect(view.get(2)?.problems.map(({ code }) => code)).toEqual(['datastore.moved-aside'])
 })
 
-it('where there is a spare, three servers are well again without a person, and its data is moved aside', {
+it('a spare machine replaces the damaged server automatically, and the damaged data is kept', {
   timeout: 3 * PATIENCE_MS,
 }, async () => {
   const more = { replace_after: '10s', promote: 'any' }
@@ -88,8 +88,10 @@ it('where there is a spare, three servers are well again without a person, and i
   await untilSeen(hosts, 'it is replaced', async () =>
     (await historyOf(bad)).some(({ cause }) => cause === 'replace-dead'),
   )
-  const after = await untilReady(hosts, 2 * PATIENCE_MS)
-  expect(roles(after)).toEqual(['agent', 'server', 'server', 'server'])
+  // All machines are also ready between the demotion of the damaged server and the promotion of the spare.
+  await expect
+    .poll(async () => roles(await untilReady(hosts)), { timeout: PATIENCE_MS, interval: 1_000 })
+    .toEqual(['agent', 'server', 'server', 'server'])
   const kept = await sh(bad, 'find /run/lab/disk/state/etcd -name "*-*.wal"')
   expect(kept).not.toBe('')
 })
