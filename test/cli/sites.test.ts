@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
 import { describe, expect, it } from 'vitest'
 import { stringify } from 'yaml'
@@ -62,6 +62,17 @@ describe('muster sites', () => {
     }
     expect(sites.map(({ name, answers }) => [name, answers])[0]).toEqual(['site-2', false])
     expect(readFileSync(contexts, 'utf8')).toContain('seen: 20')
+  })
+
+  it('warns if it cannot save the members of a cluster that it reached for the first time', async () => {
+    const { type, members, contexts } = await knowing(1)
+    writeFileSync(contexts, `    site: ${members[0]?.id}\n`, { flag: 'a' })
+    // A directory in place of a stale lock file prevents writing, even for root.
+    mkdirSync(`${contexts}.lock`)
+    utimesSync(`${contexts}.lock`, 0, 0)
+    const { code, stderr } = await type(['sites'])
+    expect(code, stderr).toBe(0)
+    expect(stderr).toContain('keeps trusting any machine with the token of site-0')
   })
 
   it('waits for no silent one longer than for all together', async () => {

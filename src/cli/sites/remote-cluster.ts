@@ -103,16 +103,7 @@ export function remoteClusterOf(
     const isOld = Date.parse(known.seen ?? '') - (Date.parse(written.seen ?? '') || 0) > SEEN_MS
     if (path === null || !(isNews || isOld)) return
     written = known
-    // Save the cluster's latest members and addresses to contexts.yaml. Ignore errors, so that a read-only file does
-    // not make the user's command fail.
-    await changeContexts(path, ({ all }) =>
-      all.has(name) ? { sites: new Map([[name, learntPart(known)]]) } : {},
-    ).catch(() => {
-      if (site.site !== undefined && site.seen === null)
-        warn(
-          `warning: ${path} cannot be written, so this computer keeps trusting any machine with the token of ${name}`,
-        )
-    })
+    await saveLearnt(path, [{ name, before: site, after: known }], warn)
   }
   /**
    * Fetches the cluster status. A member that reports no leader may be cut off from the other members, so in that case
@@ -141,8 +132,31 @@ export function remoteClusterOf(
   return { name, key, client: { ...client, status: asking, order }, learnt: () => known }
 }
 
+export interface LearntContext {
+  readonly name: string
+  readonly before: ClusterContext
+  readonly after: ClusterContext
+}
+
+/** Saves the clusters' latest members and addresses. A read-only contexts.yaml does not make the command fail. */
+export async function saveLearnt(
+  path: string,
+  learnt: readonly LearntContext[],
+  warn: (text: string) => void,
+): Promise<void> {
+  await changeContexts(path, ({ all }) => ({
+    sites: new Map(learnt.flatMap(({ name, after }) => (all.has(name) ? [[name, learntPart(after)]] : []))),
+  })).catch(() => {
+    for (const { name, before } of learnt)
+      if (before.site !== undefined && before.seen === null)
+        warn(
+          `warning: ${path} cannot be written, so this computer keeps trusting any machine with the token of ${name}`,
+        )
+  })
+}
+
 /** Returns the fields of a contexts.yaml entry that muster learns from the cluster, and that users do not set. */
-export const learntPart = ({ shared, members, reached, seen }: ClusterContext): Partial<ClusterContext> => ({
+const learntPart = ({ shared, members, reached, seen }: ClusterContext): Partial<ClusterContext> => ({
   shared,
   members,
   reached,

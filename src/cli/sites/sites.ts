@@ -13,9 +13,9 @@ import { redrawing } from '../status/watch.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 import { tableText } from '../terminal/table.ts'
 import type { Terminal } from '../terminal/terminal.ts'
-import { type ClusterContext, changeContexts, readContexts } from './contexts-file.ts'
+import { type ClusterContext, readContexts } from './contexts-file.ts'
 import { contextsPath } from './contexts-path.ts'
-import { learntPart, readKeyOf, remoteClusterOf } from './remote-cluster.ts'
+import { type LearntContext, readKeyOf, remoteClusterOf, saveLearnt } from './remote-cluster.ts'
 
 interface Options extends JsonOption {
   readonly watch?: true
@@ -85,7 +85,7 @@ export async function summarizeSites(
   warn: (text: string) => void,
 ): Promise<SiteSummary[]> {
   const { all, faulty } = readContexts(path)
-  const learnt = new Map<string, ClusterContext>()
+  const learnt: LearntContext[] = []
   const queue = [...all]
   /**
    * Caches operator keys by file name, because clusters often share a key and generating its TLS certificate is slow.
@@ -103,7 +103,7 @@ export async function summarizeSites(
         // Pass null as the path of contexts.yaml, so that the file is not rewritten for each queried cluster.
         const remote = remoteClusterOf(name, site, null, warn, key)
         seen.push(ofStatus(name, await remote.client.status(signal), remote.learnt()))
-        learnt.set(name, remote.learnt())
+        learnt.push({ name, before: site, after: remote.learnt() })
       } catch (error) {
         const fault = signal.aborted
           ? `no answer within ${ANSWER_MS / 1_000} s`
@@ -113,12 +113,7 @@ export async function summarizeSites(
     }
   }
   await Promise.all(Array.from({ length: CONCURRENCY }, work))
-  if (learnt.size > 0)
-    await changeContexts(path, ({ all: now }) => ({
-      sites: new Map(
-        [...learnt].flatMap(([name, site]) => (now.has(name) ? [[name, learntPart(site)]] : [])),
-      ),
-    })).catch(() => undefined)
+  if (learnt.length > 0) await saveLearnt(path, learnt, warn)
   return seen.toSorted((a, b) => severityRank(a) - severityRank(b) || (a.name < b.name ? -1 : 1))
 }
 
