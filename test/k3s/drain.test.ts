@@ -11,7 +11,11 @@ const Node = z.object({
   metadata: z.object({ annotations: z.record(z.string(), z.string()).default({}) }),
   spec: z.object({ unschedulable: z.boolean().default(false) }).default({ unschedulable: false }),
 })
-const Pods = z.object({ items: z.array(z.object({ metadata: z.object({ name: z.string() }) })) })
+const Pods = z.object({
+  items: z.array(
+    z.object({ metadata: z.object({ name: z.string() }), status: z.object({ phase: z.string() }) }),
+  ),
+})
 
 describeNeeds(['node'], 'a node', () => {
   let machines: K3sMachines
@@ -47,9 +51,11 @@ describeNeeds(['node'], 'a node', () => {
     const found = Node.parse(JSON.parse((await call('GET', `/api/v1/nodes/${name}`)).text))
     return { isCordoned: found.spec.unschedulable, isMarked: CORDONED in found.metadata.annotations }
   }
+  /** Lists the running pods. A real kubelet deletes an evicted pod shortly after its containers have stopped. */
   const pods = async () =>
     Pods.parse(JSON.parse((await call('GET', '/api/v1/namespaces/default/pods')).text))
-      .items.map(({ metadata }) => metadata.name)
+      .items.filter(({ status }) => status.phase === 'Running')
+      .map(({ metadata }) => metadata.name)
       .sort()
   const make = (name: string, on: string, controller: string | null, more: object = {}) =>
     createPod(server.machine, on, controller, { name, labels: { app: 'shop' }, ...more })
@@ -86,7 +92,7 @@ describeNeeds(['node'], 'a node', () => {
       expect(await node(self.name)).toEqual({ isCordoned: false, isMarked: false })
       await restored(each)
       expect(await node(self.name)).toEqual({ isCordoned: false, isMarked: false })
-      await remove('alone', 'elsewhere', 'log', ...mirrors)
+      await remove('web', 'alone', 'elsewhere', 'log', ...mirrors)
     }
   })
 
