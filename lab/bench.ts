@@ -4,7 +4,7 @@
  */
 import { cpus, release } from 'node:os'
 import { flagsOf, runCommand, UsageError, wholeNumber } from '../sim/flags.ts'
-import { apps, longhorn, move } from './bench/apps.ts'
+import { apps, cuts, longhorn, move } from './bench/apps.ts'
 import { crowd } from './bench/crowd.ts'
 import { failover } from './bench/failover.ts'
 import { type Figure, formatFigure, isMet, ratio, spread } from './bench/figure.ts'
@@ -44,6 +44,7 @@ const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
   staging,
   pods,
   apps,
+  cuts,
   move,
   longhorn,
   recovery,
@@ -51,8 +52,8 @@ const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
   updates,
   crowd,
 }
-/** Only run by name: a hundred daemons keep both cores busy for minutes, the volumes need 35 GB of disk, and the updates build Debian twice. `move` is part of `apps`. */
-const BY_NAME: ReadonlySet<string> = new Set(['crowd', 'move', 'volumes', 'updates'])
+/** Only run by name: a hundred daemons keep both cores busy for minutes, the volumes need 35 GB of disk, and the updates build Debian twice. `cuts` and `move` are part of `apps`. */
+const BY_NAME: ReadonlySet<string> = new Set(['crowd', 'cuts', 'move', 'volumes', 'updates'])
 
 const NAMES = Object.keys(BENCHES).join(', ')
 const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--image MIB] [--link MBIT] [--machines N] [--json]

@@ -7,7 +7,7 @@ import { cutAll, cutItsMachine, ledgerRowsLost, openLedger } from './apps/longho
 import { rebootAll, shutDownAndStart } from './apps/planned.ts'
 import { booksRowsLost, openBooks } from './apps/postgres.ts'
 import { saveAndMove, saveAndRestore } from './apps/restore.ts'
-import { realParts, withShop } from './apps/shop.ts'
+import { realParts, type Shop, withShop } from './apps/shop.ts'
 import { shortFaults } from './apps/short-faults.ts'
 import type { Figure } from './figure.ts'
 import type { Bench } from './setting.ts'
@@ -37,14 +37,25 @@ export async function apps(bench: Bench): Promise<Figure[]> {
 }
 
 /** Measures only the backup and move of 2 GB, which `apps` includes. */
-export async function move(bench: Bench): Promise<Figure[]> {
+export const move = (bench: Bench): Promise<Figure[]> =>
+  withOpenShop('move', bench, (shop) => saveAndMove(shop, bench.say))
+
+/** Measures only the power cuts of `apps`, without PostgreSQL. */
+export const cuts = (bench: Bench): Promise<Figure[]> =>
+  withOpenShop('cuts', bench, (shop) => cutsInARow(shop, bench.runs, bench.say))
+
+async function withOpenShop(
+  name: string,
+  bench: Bench,
+  measure: (shop: Shop) => Promise<Figure[]>,
+): Promise<Figure[]> {
   const parts = realParts(process.env)
   if (parts === null) {
-    bench.say('move: skipped, because it needs K3S_BIN and K3S_IMAGES')
+    bench.say(`${name}: skipped, because it needs K3S_BIN and K3S_IMAGES`)
     return []
   }
   await installMissing('pods', bench.say)
-  return await withShop(bench, parts, (shop) => shop.open().then(() => saveAndMove(shop, bench.say)))
+  return await withShop(bench, parts, (shop) => shop.open().then(() => measure(shop)))
 }
 
 export async function longhorn(bench: Bench): Promise<Figure[]> {
