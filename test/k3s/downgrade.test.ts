@@ -1,22 +1,21 @@
-/** One server without a configured k3s version. The tests run in order, and need fakes of specific versions. */
+/** One server without a configured k3s version. The tests run in order. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { installK3s } from '../../lab/k3s/install.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { type Cluster, historyOf, startAll, statusOf, untilView } from '../lab/cluster.ts'
 import { createK3sCluster, machineOf, serversOf } from './clusters.ts'
-import { FIRST_VERSION, NEXT_VERSION, PATIENCE_MS } from './machines.ts'
+import { PATIENCE_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
+import { installRelease, type Release, versionOf } from './versions.ts'
 
-const PATCH = FIRST_VERSION.replace('+k3s1', '+k3s2')
-
-describeNeeds(['fake'], 'a server that was upgraded from a file', () => {
+describeNeeds(['versions', 'minor'], 'a server that was upgraded from a file', () => {
   let cluster: Cluster
   const muster = (...words: string[]) => cluster.host(1).muster([...words, '--yes', '--accept-downtime'])
   const until = (what: string, isSo: (status: StatusDocument) => boolean) =>
     untilView([cluster.host(1)], what, (view) => [...view.values()].some(isSo), PATIENCE_MS)
 
-  async function change(version: string, ...words: string[]): Promise<void> {
+  async function change(release: Release, ...words: string[]): Promise<void> {
+    const version = await versionOf(release)
     const { exitCode, stderr } = await muster(...words)
     expect(exitCode, stderr).toBe(0)
     await until(
@@ -25,16 +24,16 @@ describeNeeds(['fake'], 'a server that was upgraded from a file', () => {
     )
   }
 
-  async function upgrade(version: string): Promise<void> {
-    await installK3s(join(cluster.lab.directory, `shared/k3s-${version}`), { version })
-    await change(version, 'k3s', 'upgrade', `/run/lab/shared/k3s-${version}`)
+  async function upgrade(release: Release): Promise<void> {
+    await installRelease(release, join(cluster.lab.directory, `shared/k3s-${release}`))
+    await change(release, 'k3s', 'upgrade', `/run/lab/shared/k3s-${release}`)
   }
 
   beforeAll(async () => {
     cluster = await createK3sCluster({ name: 'k3s-downgrade', hosts: 1 })
     await startAll(cluster.lab.hosts)
     await serversOf(cluster, cluster.lab.hosts)
-    await upgrade(PATCH)
+    await upgrade('patch')
   })
   afterAll(() => cluster.lab.destroy())
 
@@ -42,7 +41,7 @@ describeNeeds(['fake'], 'a server that was upgraded from a file', () => {
     const pids = await machineOf(cluster, cluster.host(1)).pids()
     const [, file = ''] = cluster.upWith('first-day', {})
     expect((await muster('config', 'apply', file)).stdout).toContain('nothing to change')
-    expect((await muster('k3s', 'upgrade', `/run/lab/shared/k3s-${PATCH}`)).stdout).toContain(
+    expect((await muster('k3s', 'upgrade', '/run/lab/shared/k3s-patch')).stdout).toContain(
       'nothing to change',
     )
     expect((await muster('config', 'unset', 'distribution.version', 'distribution.download')).exitCode).toBe(
@@ -50,23 +49,23 @@ describeNeeds(['fake'], 'a server that was upgraded from a file', () => {
     )
     expect(await machineOf(cluster, cluster.host(1)).pids()).toEqual(pids)
     expect((await historyOf(cluster.host(1))).map(({ text }) => text).join()).toContain(
-      `healthy with k3s ${PATCH}`,
+      `healthy with k3s ${await versionOf('patch')}`,
     )
     expect((await statusOf(cluster.host(1))).problems.map(({ code }) => code)).not.toContain('config.differs')
   })
 
   it('rolls back to its original binary', async () => {
-    await change(FIRST_VERSION, 'rollout', 'rollback', '--settings')
+    await change('first', 'rollout', 'rollback', '--settings')
   })
 
   it('refuses to roll back to an older minor version, and an upgrade completes the rollout', async () => {
-    await upgrade(NEXT_VERSION)
+    await upgrade('minor')
     const pids = await machineOf(cluster, cluster.host(1)).pids()
     await muster('rollout', 'rollback', '--settings')
     await until('the status reports the older minor version', ({ problems }) =>
       problems.some(({ message }) => message.includes('older minor version')),
     )
-    await change(NEXT_VERSION, 'k3s', 'upgrade', `/run/lab/shared/k3s-${NEXT_VERSION}`)
+    await change('minor', 'k3s', 'upgrade', '/run/lab/shared/k3s-minor')
     expect(await machineOf(cluster, cluster.host(1)).pids()).toEqual(pids)
   })
 })

@@ -1,7 +1,6 @@
 /** An older k3s may be unable to read newer data, so an OS rollback can also restore a datastore snapshot. */
 import { join } from 'node:path'
 import { describe, expect } from 'vitest'
-import { installK3s } from '../../lab/k3s/install.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
@@ -9,14 +8,15 @@ import { SLOTS_SETTINGS, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
 import { viewOf } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster, serversOf } from './clusters.ts'
-import { FIRST_VERSION, NEXT_VERSION, PATIENCE_MS } from './machines.ts'
+import { PATIENCE_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
+import { installRelease } from './versions.ts'
 
 const DATA = '/api/v1/namespaces/default/configmaps'
 
 describe('three servers whose OS images contain k3s', () => {
   itNeeds(
-    ['fake'],
+    ['minor'],
     'roll back the OS, and restore the datastore to its state before the upgrade',
     async ({ onTestFinished }) => {
       const cluster = await createK3sCluster({
@@ -34,8 +34,7 @@ describe('three servers whose OS images contain k3s', () => {
       const machines = slotMachines({
         lab,
         system: make('v1'),
-        bring: (disk, version) =>
-          installK3s(join(disk, 'k3s'), { version: version === 'v1' ? FIRST_VERSION : NEXT_VERSION }),
+        bring: (disk, version) => installRelease(version === 'v1' ? 'first' : 'minor', join(disk, 'k3s')),
       })
       onTestFinished(() => machines.stop())
       for (const host of hosts) await machines.start(host)

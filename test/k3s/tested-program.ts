@@ -13,7 +13,7 @@ import { leaveOut } from '../left-out.ts'
 /**
  * `node`: a kubelet, and so a Node. `containerd`: real containers. `fake`: failures can be injected.
  * `versions`: there is a next version. `rotation`: it can rotate tokens. `night`: long tests, K3S_NIGHT=1.
- * `images`: the release's images are there for its kubelets.
+ * `images`: the release's images are there for its kubelets. `minor`: there is a next minor version.
  */
 export type Capability =
   | 'real'
@@ -21,6 +21,7 @@ export type Capability =
   | 'containerd'
   | 'fake'
   | 'versions'
+  | 'minor'
   | 'rotation'
   | 'night'
   | 'images'
@@ -30,6 +31,8 @@ export interface TestedProgram {
   readonly binary: string | null
   /** The path of the binary to upgrade to, or null if there is none. */
   readonly next: string | null
+  /** Null without a next minor version. */
+  readonly nextMinor: string | null
   /** The path of the release's image archives, or null if kubelets need no images or pull them. */
   readonly images: string | null
   readonly has: readonly Capability[]
@@ -59,24 +62,27 @@ export function testedProgram(
     return {
       binary: null,
       next: null,
+      nextMinor: null,
       images: null,
-      has: ['node', 'fake', 'versions', 'rotation', ...night],
+      has: ['node', 'fake', 'versions', 'minor', 'rotation', ...night],
       ...same(),
     }
   const next = fileIn(env, `${name}_BIN_NEXT`)
+  const nextMinor = fileIn(env, `${name}_BIN_NEXT_MINOR`)
   const said = execFileSync(binary, [name === 'K3S' ? '--version' : 'version'], { encoding: 'utf8' })
   const isOld = releasesWith('token-rotation', /v1\.\S+/.exec(said)?.[0] ?? null) !== null
   const more: Capability[] = [
     'real',
     ...(next === null ? [] : (['versions'] as const)),
+    ...(nextMinor === null ? [] : (['minor'] as const)),
     ...(isOld ? [] : (['rotation'] as const)),
     ...night,
   ]
   const images = fileIn(env, `${name}_IMAGES`, constants.R_OK)
   if (images !== null) more.push('images')
   if (env[`${name}_NODES`] === '1')
-    return { binary, next, images, has: ['node', 'containerd', ...more], ...same(...withKubelet) }
-  return { binary, next, images, has: more, ...alone(binary) }
+    return { binary, next, nextMinor, images, has: ['node', 'containerd', ...more], ...same(...withKubelet) }
+  return { binary, next, nextMinor, images, has: more, ...alone(binary) }
 }
 
 export const testedK3s = testedProgram(process.env, 'K3S', withoutKubelet, [WITHOUT_PARTS])
