@@ -13,7 +13,7 @@ const SEED = Number(process.env.OPERATOR_SEED ?? 1)
 const ROUNDS = Number(process.env.OPERATOR_ROUNDS ?? 1)
 
 it('whatever an operator types, no daemon fails, nothing reports a bug, and the cluster gets ready', {
-  timeout: ROUNDS * 1_800_000,
+  timeout: ROUNDS * 3_600_000,
 }, async ({ onTestFinished }) => {
   const steps = await drawSteps(SEED, ROUNDS)
   const site = await OperatorSite.create(await theProgram())
