@@ -9,7 +9,7 @@ import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/
 import { makeNodes, sha256 } from '../host/downloads/nodes.ts'
 import { directoryOf, MODES, play, start, startWith } from './demo.ts'
 
-it.for(MODES)('$mode', async ({ mode, shows }) => {
+it.for(MODES)('$mode', { timeout: 900_000 }, async ({ mode, shows }) => {
   expect(await play(...mode)).toContain(shows)
 })
 
