@@ -261,8 +261,9 @@ export async function slottedK3s(
   count: number,
   version: string | null = 'v1.30.0+k3s1',
   first: string | null = OLD,
+  settings: { readonly address?: string } = {},
 ): Promise<SlotStage> {
-  const cluster = { distribution: 'k3s', k3s: { ...plainKubernetes(), version } } as const
+  const cluster = { ...settings, distribution: 'k3s', k3s: { ...plainKubernetes(), version } } as const
   const stage = await slotted({ count, cluster }, first)
   go(stage, () => {
     const { act, datastore } = planIn(stage.actor(0)).plan

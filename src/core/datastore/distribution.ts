@@ -205,10 +205,16 @@ function namesToDelete(state: NodeState, plan: Plan): string[] {
 
 const asDatastoreMember = ({ id, name, address }: DatastoreMember): DatastoreMember => ({ id, name, address })
 
+/** Whether the distribution is in its desired state: it is ready, or an OS rollback keeps it stopped on purpose. */
 export function isDistributed(state: NodeState): boolean {
   const plan = planOf(state)
-  if (plan === null) return false
-  if (isDistributionHeldBack(state, plan)) return true
+  return plan !== null && (isDistributionHeldBack(state, plan) || isDistributionReady(state))
+}
+
+/** Whether k3s, k0s or etcd can serve clients on this machine, as far as its role requires. */
+export function isDistributionReady(state: NodeState): boolean {
+  const plan = planOf(state)
+  if (plan === null || isDistributionHeldBack(state, plan)) return false
   const { healthy, running, ready } = state.distribution
   const isMember = plan.datastore.members.includes(state.id)
   switch (plan.settings.distribution) {

@@ -25,7 +25,7 @@ import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS, ADDRESS_RENEW_MS } from '../base/
 import { setAddressHolder } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { generationOf, isLeader, isVoter, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
-import { isDistributed } from '../datastore/distribution.ts'
+import { isDistributionReady } from '../datastore/distribution.ts'
 import { guardedCommandDecision } from '../guarded-commands/phase.ts'
 import { isPermitted, ownLock } from '../locks/permits.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
@@ -121,7 +121,7 @@ export function tickAddress(step: Step): void {
   const address = planOf(state)?.settings.address ?? null
   if (address === null && own.order.address === null) return
   noteVoters(step)
-  if (isDistributed(state)) own.wellAt = now
+  if (isDistributionReady(state)) own.wellAt = now
   expire(step)
   if (own.heldUntil !== null && !mayHold(state)) drop(step, 'this machine cannot hold it')
   if (own.dropping !== null && (own.facts?.done ?? 0) >= own.dropping) release(step)

@@ -13,6 +13,7 @@ import { fromOldPlan } from '../old-formats/plan.ts'
 import type { Member } from '../plan/genesis.ts'
 import { RENDEZVOUS } from '../plan/orders.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
+import { isDistributionHeldBack, isLeftBehind } from '../plan/rollback-restore.ts'
 import { isSpaceAlarm } from '../plan/space-alarm.ts'
 import { stageOf } from '../rollouts/node-stage.ts'
 import { servingReportOf } from '../serving/state.ts'
@@ -23,7 +24,7 @@ import { problemsOf, waitingFor } from './problems.ts'
 import { restoreOf } from './restore-status.ts'
 import { rolloutsOf } from './rollout-status.ts'
 import { sinceOf } from './since.ts'
-import type { HistoryEntry, StatusDocument, StatusNode, StatusProblem } from './status.ts'
+import type { HistoryEntry, NodeStage, StatusDocument, StatusNode, StatusProblem } from './status.ts'
 
 /** Returns the OS image that a node runs. For other nodes, the data comes from the leader's heartbeats. */
 function osSeen(state: NodeState, id: NodeId): StatusNode['os'] {
@@ -62,7 +63,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
     self: {
       id: state.id,
       name: member?.name ?? state.claim.name,
-      stage: part('stage', () => stageOf(state, now), 'blocked'),
+      stage: part('stage', () => shownStage(state, state.id, stageOf(state, now)), 'blocked'),
       address: member?.address ?? null,
       role: member?.role ?? 'pending',
     },
@@ -192,10 +193,22 @@ export const clusterMembers = (state: NodeState, now: Millis): ClusterMember[] =
     }))
     .sort(byName)
 
+/**
+ * A server whose Kubernetes is stopped for an OS rollback reports `ready` to the leader, so that the rollback can
+ * continue. The status must not show that server as ready.
+ */
+function shownStage(state: NodeState, id: NodeId, stage: NodeStage): NodeStage {
+  const plan = planOf(state)
+  if (stage !== 'ready' || plan === null) return stage
+  const isStopped = id === state.id ? isDistributionHeldBack(state, plan) : isLeftBehind(plan, id)
+  return isStopped ? 'distributing' : stage
+}
+
 function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
   const listed = clusterMembers(state, now).map(
     (member): StatusNode => ({
       ...member,
+      stage: member.stage && shownStage(state, member.id, member.stage),
       ...(isInRecovery(state, member.id, now) ? { inRecovery: true } : {}),
       ...(servingReportOf(state, member.id) && { serving: servingReportOf(state, member.id) }),
       path: pathTo(state, plan, member.id, now),

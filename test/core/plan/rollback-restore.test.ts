@@ -34,8 +34,11 @@ const back = (stage: SlotStage, more: object = { restoreSnapshot: true }): strin
   command(stage, leaderOf(stage), { verb: 'rollout', to: 'rollback', ...more })
 
 /** All run another minor version; a server has the snapshot from before. */
-async function upgraded(first: string | null = OLD): Promise<{ stage: SlotStage; holder: Actor }> {
-  const stage = await slottedK3s(5, null, first)
+async function upgraded(
+  first: string | null = OLD,
+  settings = {},
+): Promise<{ stage: SlotStage; holder: Actor }> {
+  const stage = await slottedK3s(5, null, first, settings)
   expect(upgrade(stage, leaderOf(stage), NEW, { snapshot: true })).toBe('ok')
   go(stage, () => isOver(stage), told(stage))
   const holder = stage.actors.find(({ id }) => id === osIn(stage)?.snapshot?.node)
@@ -168,6 +171,26 @@ describe('a datastore that goes back with the machines', () => {
     expect(command(stage, lead(), { verb: 'rollout', to: 'resume' })).toBe('ok')
     go(stage, () => isOver(stage), told(stage))
     for (const actor of stage.actors) expect(bootedBy(stage, actor)).toBe(OLD)
+  })
+
+  test('neither shows a server with stopped Kubernetes as ready, nor prefers it for the shared address', async () => {
+    const { stage, holder } = await upgraded(OLD, { address: '192.0.2.9' })
+    expect(back(stage)).toBe('ok')
+    go(
+      stage,
+      () => osIn(stage)?.restore?.isBegun === true && datastoreIn(stage).remains === null,
+      told(stage),
+    )
+    expect(command(stage, leaderOf(stage), { verb: 'rollout', to: 'pause' })).toBe('ok')
+    go(stage, () => planIn(leaderOf(stage)).plan.act === null, told(stage))
+    const stopped = serversIn(stage).find((actor) => bootedBy(stage, actor) === NEW) ?? expect.fail()
+    const [stoppedHealthyAt, holderHealthyAt] = [stopped, holder].map(({ state }) => state.address.wellAt)
+    stage.pass(10_000)
+    expect(stopped.state.address.wellAt).toBe(stoppedHealthyAt)
+    expect(holder.state.address.wellAt).toBeGreaterThan(holderHealthyAt ?? 0)
+    expect(statusIn(stage, stopped).self.stage).toBe('distributing')
+    const { self, nodes } = statusIn(stage, holder)
+    expect([self.stage, nodes.find(({ id }) => id === stopped.id)?.stage]).toEqual(['ready', 'distributing'])
   })
 
   test('is refused where a server could not go back with it', async () => {
