@@ -9,8 +9,8 @@ import { cpuSeconds, type Memory, memory } from './process-cost.ts'
 import { type Bench, startAll, untilReady, withLab } from './setting.ts'
 
 const HOSTS = 10
-/** By then first lookups, the founding's gossip and most mDNS announcements are over. */
-const SETTLE_MS = 60_000
+/** Long enough for the initial discovery to end, and for V8 to shrink the heap of an idle process. */
+const SETTLE_MS = 180_000
 const MEASURE_MS = 60_000
 /** Like the packages' service in /var/cache; empty at first. */
 const COMPILED = `${DISK_PATH}/compiled`
