@@ -8,6 +8,7 @@ import type { LabHost } from '../machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../machines/lab-machine.ts'
 import type { MusterProgram } from '../machines/program.ts'
 import { RELEASE_BEFORE, release } from '../machines/released.ts'
+import { until } from '../machines/until.ts'
 import { type Figure, spread } from './figure.ts'
 import { kubernetesOf } from './kubernetes.ts'
 import { cpuSeconds, memory } from './process-cost.ts'
@@ -16,6 +17,7 @@ import { type Bench, type Setting, startAll, untilReady, withLab } from './setti
 const SETTLE_MS = 60_000
 const MEASURE_MS = 120_000
 const STATUS_ROUNDS = 7
+const START_ROUNDS = 11
 
 export async function previousRelease(bench: Bench): Promise<Figure[]> {
   const { settings, prepare } = kubernetesOf({})
@@ -44,6 +46,9 @@ async function measure(previous: readonly LabHost[], current: readonly LabHost[]
   const runs: Awaited<ReturnType<typeof timeStatus>>[] = []
   for (let round = 0; round < STATUS_ROUNDS; round++)
     for (const host of servers) runs.push(await timeStatus(host))
+  const starts: Awaited<ReturnType<typeof timeStart>>[] = []
+  for (let round = 0; round < START_ROUNDS; round++)
+    for (const host of servers) starts.push(await timeStart(host))
 
   function compare<T extends { host: LabHost }>(
     name: string,
@@ -68,6 +73,7 @@ async function measure(previous: readonly LabHost[], current: readonly LabHost[]
     ...compare('RSS of an idle daemon', 'MiB', idle, ({ rss }) => rss),
     ...compare('muster status, elapsed time', 'ms', runs, ({ elapsedMs }) => elapsedMs),
     ...compare('muster status, CPU time', 'ms', runs, ({ cpuMs }) => cpuMs),
+    ...compare('daemon start, CPU time', 'ms', starts, ({ cpuMs }) => cpuMs),
   ]
 }
 
@@ -77,6 +83,15 @@ async function idleCost(host: LabHost): Promise<{ host: LabHost; cpu: number; rs
   const before = cpuSeconds(pid)
   await sleep(MEASURE_MS)
   return { host, cpu: (100 * (cpuSeconds(pid) - before)) / (MEASURE_MS / 1_000), rss: memory(pid).rss }
+}
+
+/** Restarts the daemon without a compile cache, and returns its CPU time until the first status response. */
+async function timeStart(host: LabHost): Promise<{ host: LabHost; cpuMs: number }> {
+  await host.stop()
+  await host.startDaemon({ env: { NODE_DISABLE_COMPILE_CACHE: '1' } })
+  await until('the daemon answers', () => host.status(), { everyMs: 20 })
+  if (host.daemonPid === null) throw new Error(`${host.name} has no daemon`)
+  return { host, cpuMs: 1_000 * cpuSeconds(host.daemonPid) }
 }
 
 /** Times the command on the machine itself. Like an installed command, it runs without a compile cache. */
