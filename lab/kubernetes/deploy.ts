@@ -87,8 +87,13 @@ export async function write(
   if ((await existing(objects, kind, namespace, name)) === null) {
     if (resourceVersion !== undefined && resourceVersion !== '')
       throw new KubeError(500, 'InternalError', 'resourceVersion should not be set on objects to be created')
-    await objects.create(kind, namespace, marked)
-    return
+    try {
+      await objects.create(kind, namespace, marked)
+      return
+    } catch (error) {
+      // Another server has just created the object. Like k3s (wrangler's desiredset_process.go), update it instead.
+      if (!(error instanceof KubeError && error.reason === 'AlreadyExists')) throw error
+    }
   }
   await objects.change(kind, namespace, name, (old) => {
     const last: unknown = JSON.parse(old.metadata.annotations?.[applied] ?? '{}')
