@@ -103,7 +103,7 @@ export function remoteClusterOf(
     const isOld = Date.parse(known.seen ?? '') - (Date.parse(written.seen ?? '') || 0) > SEEN_MS
     if (path === null || !(isNews || isOld)) return
     written = known
-    await saveLearnt(path, [{ name, before: site, after: known }], warn)
+    await saveLearnt(path, [{ name, before: site, after: () => known }], warn)
   }
   /**
    * Fetches the cluster status. A member that reports no leader may be cut off from the other members, so in that case
@@ -135,7 +135,8 @@ export function remoteClusterOf(
 export interface LearntContext {
   readonly name: string
   readonly before: ClusterContext
-  readonly after: ClusterContext
+  /** Called while contexts.yaml is locked, because concurrent saves get the lock in any order. */
+  readonly after: () => ClusterContext
 }
 
 /** Saves the clusters' latest members and addresses. A read-only contexts.yaml does not make the command fail. */
@@ -145,7 +146,7 @@ export async function saveLearnt(
   warn: (text: string) => void,
 ): Promise<void> {
   await changeContexts(path, ({ all }) => ({
-    sites: new Map(learnt.flatMap(({ name, after }) => (all.has(name) ? [[name, learntPart(after)]] : []))),
+    sites: new Map(learnt.flatMap(({ name, after }) => (all.has(name) ? [[name, learntPart(after())]] : []))),
   })).catch(() => {
     for (const { name, before } of learnt)
       if (before.site !== undefined && before.seen === null)

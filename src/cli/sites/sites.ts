@@ -103,7 +103,7 @@ export async function summarizeSites(
         // Pass null as the path of contexts.yaml, so that the file is not rewritten for each queried cluster.
         const remote = remoteClusterOf(name, site, null, warn, key)
         seen.push(ofStatus(name, await remote.client.status(signal), remote.learnt()))
-        learnt.push({ name, before: site, after: remote.learnt() })
+        learnt.push({ name, before: site, after: remote.learnt })
       } catch (error) {
         const fault = signal.aborted
           ? `no answer within ${ANSWER_MS / 1_000} s`
