@@ -1,4 +1,4 @@
-/** What a customer sees of backups, faults and reboots. One cluster plays them all, which takes about an hour. */
+/** Measures backups, faults and reboots from a client's side. All scenarios share one cluster, and take about an hour. */
 import { constants } from 'node:fs'
 import { installMissing } from '../machines/packages.ts'
 import { fileIn } from '../machines/real-program.ts'
@@ -14,16 +14,9 @@ import type { Bench } from './setting.ts'
 
 export async function apps(bench: Bench): Promise<Figure[]> {
   const { runs, say } = bench
-  const parts = realParts(process.env)
-  if (parts === null) {
-    say('apps: left out, for the fake runs no pods; K3S_BIN and K3S_IMAGES name the real k3s and its images')
-    return []
-  }
   const chart = fileIn(process.env, 'CNPG_CHART', constants.R_OK)
-  await installMissing('pods', say)
   if (chart !== null) await installMissing('databases', say)
-  return await withShop(bench, parts, async (shop) => {
-    await shop.open()
+  return await withOpenShop('apps', bench, async (shop) => {
     const figures = [
       ...(await saveAndRestore(shop, runs, say)),
       ...(await saveAndMove(shop, say)),
