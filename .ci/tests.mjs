@@ -50,6 +50,9 @@ const skipped = results.filter((result) => result.status === 'skipped' && !leftO
 const lost = results.length - passed - failed - leftOut.length - skipped.length
 notes.unshift(...leftOut.map((result) => result.fullName))
 writeFileSync(counts, JSON.stringify({ passed, failed: failed + lost, notes }))
+// .ci/as-user runs in another clone, so the paths are made relative to the repository.
+const incomplete = files.filter((file) => file.assertionResults.some((result) => skipped.includes(result)))
+writeFileSync(`${counts}.skipped`, incomplete.map((file) => `${file.name.replace(/^.*\/test\//, 'test/')}\n`).join(''))
 console.log(`tests: ${passed} passed, ${failed} failed, ${leftOut.length + skipped.length} skipped, ${lost} did not run`)
 // A run that left out all its tests has shown nothing.
 process.exit(isGreen && passed > 0 ? 0 : 1)
