@@ -1,47 +1,87 @@
 /**
- * Runs `muster image build` from this checkout, and boots the image with Secure Boot and Microsoft's keys. To save
- * time, the image is for virtual machines and has no Kubernetes. built-whole.test.ts builds the full image.
+ * Builds the full image for physical machines with an installed muster under sudo. A mirror on loopback serves a stub
+ * for k3s. The image is inspected, but not booted: end-to-end.test.ts and recovery.test.ts do that.
  */
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createHash } from 'node:crypto'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { createServer, type Server } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { afterAll, beforeAll, describe, expect, it, onTestFailed } from 'vitest'
-import {
-  BUNDLED,
-  type BuiltDisk,
-  buildDisk,
-  SOURCES,
-  systemOf,
-  textIn,
-  writeCloudConfig,
-} from '../../lab/boot/built-disk.ts'
-import { Rack } from '../../lab/boot/rack.ts'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { type BuiltDisk, buildDisk, systemOf, textIn, writeCloudConfig } from '../../lab/boot/built-disk.ts'
+import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
 import { errorLine } from '../../src/config/config-error.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { judge } from '../../src/config/machine/judges.ts'
-import { hasName } from '../../src/host/os/images/debugfs.ts'
+import { debugfs, findInode, hasName } from '../../src/host/os/images/debugfs.ts'
 import { HEAD } from '../config/machine/examples.ts'
 import { JUDGED } from './judged-files.ts'
 
+const K3S = '#!/bin/sh\necho "k3s version v1.36.3+k3s1"\n'
+const NOBODY = 65_534
 const SLOW_MS = 3_600_000
 
 let directory: string
+let mirror: Server
+let person: RemoteOperator
+let cloudConfig: string
 let built: BuiltDisk
-let rack: Rack
+let system: string
 
 beforeAll(async () => {
   directory = mkdtempSync('/var/tmp/muster-built-')
-  const person = new RemoteOperator(SOURCES, directory)
-  built = await buildDisk(person, await writeCloudConfig(person, directory, { image: { virtual: true } }))
+  mirror = createServer((_, response) => void response.end(K3S)).listen(0, '127.0.0.1')
+  await once(mirror, 'listening')
+  await execa('dpkg-deb', ['--extract', (await buildMuster()).deb, join(directory, 'installed')])
+  mkdirSync(join(directory, 'work'))
+  const variables = [
+    'SUDO_USER=nobody',
+    `TMPDIR=${join(directory, 'work')}`,
+    `MUSTER_K3S_MIRROR=http://127.0.0.1:${(mirror.address() as AddressInfo).port}`,
+    `MUSTER_K3S_TESTED=v1.36.3+k3s1 amd64=${createHash('sha256').update(K3S).digest('hex')}`,
+  ]
+  person = new RemoteOperator(['env', ...variables, join(directory, 'installed/usr/bin/muster')], directory)
+  mkdirSync(join(directory, 'our files/etc'), { recursive: true, mode: 0o700 })
+  writeFileSync(join(directory, 'our files/etc/password'), 'secret', { mode: 0o600 })
+  const ours = { packages: ['jq'], image: { files: 'our files' } }
+  cloudConfig = await writeCloudConfig(person, directory, ours, { address: '192.0.2.10' })
+  built = await buildDisk(person, cloudConfig)
+  system = await systemOf(built)
 }, SLOW_MS)
-afterAll(async () => {
-  await rack?.[Symbol.asyncDispose]()
+afterAll(() => {
+  mirror?.close()
   rmSync(directory, { recursive: true, force: true })
 })
 
-it('the image contains no settings of the build host and no machine identity', async () => {
-  const system = await systemOf(built)
+it('contains k3s, firmware, microcode, storage tools, and the user’s packages', async () => {
+  expect(await textIn(system, '/usr/bin/k3s')).toBe(K3S.trimEnd())
+  const firmware = ['rtl_nic', 'i915', 'intel-ucode', 'amd-ucode'].map((name) => `/usr/lib/firmware/${name}`)
+  for (const path of [
+    ...firmware,
+    '/usr/sbin/apparmor_parser',
+    '/usr/sbin/iscsiadm',
+    '/usr/sbin/mount.nfs',
+    '/usr/bin/jq',
+  ])
+    expect(await findInode(system, path), path).not.toBeNull()
+})
+
+it('preserves the modes of the user’s files and of the system’s directories', async () => {
+  expect(await debugfs(system, 'stat /etc/password')).toMatch(/Mode: +0600.*User: +0 /s)
+  expect(await debugfs(system, 'stat /etc')).toMatch(/Mode: +0755/)
+  expect(await debugfs(system, 'stat /')).toMatch(/Mode: +0755/)
+})
+
+it('gives the image, key and context to the sudo user, and deletes temporary files', () => {
+  const theirs = ['lab.img', 'lab.pem', 'contexts.yaml'].map((name) => statSync(join(directory, name)))
+  expect(theirs.map(({ uid, mode }) => [uid, mode & 0o777])).toEqual(Array(3).fill([NOBODY, 0o600]))
+  expect(readdirSync(join(directory, 'work'))).toEqual([])
+})
+
+it('contains no settings of the build host and no machine identity', async () => {
   const paths = [
     ...['hostname', 'resolv.conf', '.resolv.conf.systemd-resolved.bak'],
     ...['ssh/ssh_host_ed25519_key', 'iscsi/initiatorname.iscsi'],
@@ -54,7 +94,7 @@ describe('its netplan and cloud-init', () => {
   const root = () => join(directory, 'root')
   beforeAll(async () => {
     mkdirSync(root())
-    await execa('mount', ['-o', 'loop,ro', await systemOf(built), root()])
+    await execa('mount', ['-o', 'loop,ro', system, root()])
     return () => execa('umount', ['--lazy', root()])
   }, SLOW_MS)
 
@@ -70,21 +110,19 @@ describe('its netplan and cloud-init', () => {
 })
 
 it(
-  'a machine boots with Secure Boot, forms a cluster, and accepts the generated operator key',
+  'a failed rebuild keeps the image, and a successful rebuild replaces it and reuses the key',
   async () => {
-    const hardware = { memoryMiB: 1_024, diskGiB: 12, firmware: 'Secure Boot' } as const
-    rack = await Rack.of(directory, built.file, new RemoteOperator(BUNDLED, directory), {
-      ...hardware,
-      machines: 1,
-      registryPort: null,
-    })
-    onTestFailed(() => void process.stderr.write(rack.screens))
-    await rack.powerOn()
-    const { nodes } = await rack.ready()
-    expect(built.system.version).toMatch(/^20\d\d\.\d\d\.\d\d-\d{4}$/)
-    expect(nodes).toMatchObject([{ role: 'server', os: { slot: 'active', version: built.system.version } }])
-    expect(rack.consoles[0]).toContain('Secure boot enabled')
-    expect(rack.consoles[0]).not.toMatch(/FAILED|ordering cycle/)
+    const [text, key] = [cloudConfig, join(directory, 'lab.pem')].map((path) => readFileSync(path, 'utf8'))
+    const { ino } = statSync(built.file)
+    writeFileSync(cloudConfig, text?.replace('jq', 'jqq') ?? '')
+    await expect(buildDisk(person, cloudConfig)).rejects.toThrow('Debian 13 has no package jqq')
+    expect(statSync(built.file).ino).toBe(ino)
+
+    writeFileSync(cloudConfig, text ?? '')
+    const next = await buildDisk(person, cloudConfig)
+    expect(next.system.version > built.system.version).toBe(true)
+    expect(statSync(built.file).ino).not.toBe(ino)
+    expect(readFileSync(join(directory, 'lab.pem'), 'utf8')).toBe(key)
   },
   SLOW_MS,
 )

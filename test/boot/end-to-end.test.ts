@@ -108,6 +108,8 @@ step('the laptop asks before it deletes Windows, and follows the machine into th
 
 step('the user reaches the cluster without further setup', async () => {
   const { nodes } = await whenReady()
+  const version = expect.stringMatching(/^20\d\d\.\d\d\.\d\d-\d{4}$/)
+  expect(nodes).toMatchObject([{ role: 'server', os: { slot: 'active', version } }])
   expect(await laptop.type('muster --cluster shop-12 status')).toContain(nodes[0]?.name)
   expect(await laptop.shell(`find . ! -user ${PERSON}`)).toBe('')
 })
@@ -116,6 +118,7 @@ step('the machine accepts an SSH login, and Secure Boot is on', async () => {
   const login = `${SSH} 'id -un && cat /sys/kernel/security/lockdown && sudo dmesg | grep -i "secure boot"'`
   const shown = await until('a login', () => laptop.type(login), PATIENTLY)
   expect(shown).toMatch(new RegExp(`^${PERSON}$[\\s\\S]*Secure boot enabled`, 'm'))
+  expect(machine.console).not.toMatch(/FAILED|ordering cycle/)
   await machine.screenshot(join(RECORDS, 'installed.png'))
 })
 
