@@ -66,14 +66,9 @@ export class Rack implements AsyncDisposable {
     )
   }
 
-  /** All that each machine has written to its serial port. */
-  get consoles(): readonly string[] {
-    return this.#machines.map(({ console: said }) => said)
-  }
-
   /** The end of each machine's console. */
   get screens(): string {
-    return this.consoles.map((said) => said.slice(-3_000)).join('\n\n')
+    return this.#machines.map((machine) => machine.console.slice(-3_000)).join('\n\n')
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
