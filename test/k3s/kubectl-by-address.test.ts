@@ -1,9 +1,10 @@
 import { afterAll, beforeAll, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { startAll, untilReady, untilSeen, untilView } from '../lab/cluster.ts'
+import { until } from '../../lab/machines/until.ts'
+import { startAll, untilReady, untilView } from '../lab/cluster.ts'
 import { createK3sCluster } from './clusters.ts'
 import { callApi, PATIENCE_MS } from './machines.ts'
-import { itNeeds, testedK3s } from './tested-program.ts'
+import { itNeeds } from './tested-program.ts'
 
 const ADDRESS = '10.77.9.9'
 const SHARED = '/run/lab/shared'
@@ -42,19 +43,14 @@ async function holderNow(asked: readonly LabHost[]): Promise<LabHost> {
   return found
 }
 
-/**
- * Repeatedly lists ConfigMaps through the shared address, with certificate verification. Returns the timestamps of the
- * successful responses, in milliseconds.
- */
-async function answersDuring(seconds: number): Promise<number[]> {
-  const script = `end=$(($(date +%s) + ${seconds}))
-while [ $(date +%s) -lt $end ]; do
-  curl -sf --connect-timeout 1 --max-time 5 --cacert ${SHARED}/ca --cert ${SHARED}/crt --key ${SHARED}/key -o /dev/null \\
-    https://${ADDRESS}:6443/api/v1/namespaces/default/configmaps && date +%s%3N
-  sleep 0.1
-done`
-  const { stdout } = await client.exec(['sh', '-c', script], { timeoutMs: PATIENCE_MS })
-  return stdout.split('\n').filter(Boolean).map(Number)
+/** Lists ConfigMaps through the shared address, with certificate verification. */
+async function isAnswering(): Promise<boolean> {
+  const { exitCode } = await client.exec([
+    ...['curl', '-sf', '--connect-timeout', '1', '--max-time', '5', '-o', '/dev/null'],
+    ...['--cacert', `${SHARED}/ca`, '--cert', `${SHARED}/crt`, '--key', `${SHARED}/key`],
+    `https://${ADDRESS}:6443/api/v1/namespaces/default/configmaps`,
+  ])
+  return exitCode === 0
 }
 
 itNeeds([], 'kubectl reaches Kubernetes at the shared address, and its certificate names it', async () => {
@@ -71,17 +67,15 @@ itNeeds([], 'kubectl reaches Kubernetes at the shared address, and its certifica
     const [, base64 = ''] = new RegExp(`${item}: (\\S+)`).exec(stdout) ?? []
     cluster.lab.share(file, Buffer.from(base64, 'base64').toString())
   }
-  expect((await answersDuring(2)).length).toBeGreaterThan(0)
+  expect(await isAnswering()).toBe(true)
 })
 
 itNeeds([], 'kubectl reaches the shared address again after its server loses power', async () => {
   const holder = await holderNow(servers)
-  const asking = answersDuring(testedK3s.binary === null ? 20 : 60)
-  await untilSeen(servers, 'the client asks', async () => (await client.processes('curl')).length > 0)
+  expect(await isAnswering()).toBe(true)
   await cluster.lab.powerOff(holder)
-  const answers = await asking
-  const gapMs = Math.max(...answers.slice(1).map((at, i) => at - (answers[i] ?? at)))
-  console.log(`power cut: ${gapMs} ms without an answer of Kubernetes at the shared address`)
-  expect(gapMs).toBeGreaterThan(1_000)
+  const cutAt = performance.now()
+  await until('Kubernetes answers at the shared address', isAnswering, { timeoutMs: 60_000 })
+  console.log(`Kubernetes answered ${Math.round(performance.now() - cutAt)} ms after the power cut`)
   expect(await holderNow(servers.filter((host) => host !== holder))).not.toBe(holder)
 })
