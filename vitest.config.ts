@@ -107,13 +107,13 @@ const cloud: Project = {
 
 const mayTakeHours =
   process.env.MUSTER_BOOT === 'all' ||
-  process.argv.some((word) => /from-(zero|blank)|built-|end-to-end|encrypted-/.test(word))
+  process.argv.some((word) => /from-(zero|blank)|built|end-to-end|encrypted-/.test(word))
 
 /** Whole machines in QEMU. */
 const boot: Project = {
   name: 'boot',
   include: ['test/boot/**/*.test.ts'],
-  exclude: mayTakeHours ? [] : ['test/boot/{from-zero,from-blank,built-*,*end-to-end*,encrypted-*}.test.ts'],
+  exclude: mayTakeHours ? [] : ['test/boot/{from-zero,from-blank,built*,*end-to-end*,encrypted-*}.test.ts'],
   globalSetup: 'test/boot/packages.ts',
   fileParallelism: false,
   testTimeout: 900_000,
