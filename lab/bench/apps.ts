@@ -15,8 +15,8 @@ import type { Bench } from './setting.ts'
 export async function apps(bench: Bench): Promise<Figure[]> {
   const { runs, say } = bench
   const chart = fileIn(process.env, 'CNPG_CHART', constants.R_OK)
-  if (chart !== null) await installMissing('databases', say)
   return await withOpenShop('apps', bench, async (shop) => {
+    if (chart !== null) await installMissing('databases', say)
     const figures = [
       ...(await saveAndRestore(shop, runs, say)),
       ...(await saveAndMove(shop, say)),
