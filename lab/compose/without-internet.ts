@@ -5,11 +5,11 @@
 import { hash } from 'node:crypto'
 import { constants, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { execa } from 'execa'
 import { stringify } from 'yaml'
 import { OFFICIAL_K3S } from '../../src/core/kubernetes/k3s-release.ts'
 import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { installK3s } from '../k3s/install.ts'
+import { k3sVersion } from '../k3s/release.ts'
 import { fileIn } from '../machines/real-program.ts'
 
 export const NODE_IN_IMAGE = '/usr/local/bin/node'
@@ -28,7 +28,7 @@ const SHOP_WITHOUT_PODS = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: sho
 /** @returns whether the machines get the real k3s, which K3S_BIN names */
 export async function doWithoutInternet(clone: string, env: NodeJS.ProcessEnv): Promise<boolean> {
   const real = fileIn(env, 'K3S_BIN')
-  const version = real === null ? OFFICIAL_K3S.tested.version : await versionOf(real)
+  const version = real === null ? OFFICIAL_K3S.tested.version : await k3sVersion(real)
   const k3s = real ?? (await installK3s(join(clone, 'k3s'), { version, node: NODE_IN_IMAGE }))
   if (real === null) writeFileSync(join(clone, 'config/examples/shop.yaml'), SHOP_WITHOUT_PODS)
   const node = {
@@ -49,9 +49,6 @@ export async function doWithoutInternet(clone: string, env: NodeJS.ProcessEnv): 
   writeFileSync(join(clone, 'compose.override.yaml'), stringify({ services: { mirror, ...nodes } }))
   return real !== null
 }
-
-const versionOf = async (k3s: string): Promise<string> =>
-  /v\d\S+/.exec((await execa(k3s, ['--version'])).stdout)?.[0] ?? ''
 
 function realParts(env: NodeJS.ProcessEnv): string[] {
   const images = fileIn(env, 'K3S_IMAGES', constants.R_OK)

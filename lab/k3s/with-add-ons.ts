@@ -4,10 +4,10 @@
  */
 import { copyFileSync, cpSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { execa } from 'execa'
 import { sha256Of } from '../../src/host/base/files/checksum.ts'
 import { writeImages } from '../kubernetes/images.ts'
 import type { Lab } from '../machines/lab.ts'
+import { k3sVersion } from './release.ts'
 
 export const EXAMPLE_APP = readFileSync(join(import.meta.dirname, '../../config/examples/shop.yaml'), 'utf8')
 /** Each start of its pod adds a random line to the page /till/, which is on a volume. */
@@ -56,7 +56,7 @@ export async function supplyBuild(folder: string, program: string, images: strin
   for (const path of await archivesFor(images, folder))
     cpSync(path, join(folder, 'files', IMAGES_PATH, basename(path)))
   return {
-    version: /v1\.\S+/.exec((await execa(program, ['--version'])).stdout)?.[0],
+    version: await k3sVersion(program),
     download: { amd64: { checksum: await sha256Of(program) } },
   }
 }

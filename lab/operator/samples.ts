@@ -5,7 +5,9 @@
  */
 import { createHash } from 'node:crypto'
 import { stringify } from 'yaml'
+import { k3sRelease } from '../k3s/release.ts'
 import { DISK_PATH, SHARED_PATH } from '../machines/lab-machine.ts'
+import { fileIn } from '../machines/real-program.ts'
 
 export const MACHINES = 4
 /** The web server comes after the machines. It serves {@link FILES}, and takes webhooks. */
@@ -20,8 +22,13 @@ export const OPERATOR_KEY = `${HOME}/operator.key`
 export const CONTEXT = 'lab'
 /** Made before the first step. */
 export const BACKUP = 'first'
-/** Of the fakes `k3s` and `k3s-next` in {@link FOLDER}, whose checksums are in `sha256sum.txt` there. */
-export const VERSIONS = { k3s: 'v1.33.10+k3s1', 'k3s-next': 'v1.34.1+k3s1' } as const
+export const REAL_K3S = fileIn(process.env, 'K3S_BIN')
+const REAL_NEXT = REAL_K3S === null ? null : (fileIn(process.env, 'K3S_BIN_NEXT') ?? REAL_K3S)
+/** The binaries in {@link FOLDER}, by file name. Their checksums are in `sha256sum.txt` there. */
+export const RELEASES = {
+  k3s: await k3sRelease(REAL_K3S, 'v1.33.10+k3s1'),
+  'k3s-next': await k3sRelease(REAL_NEXT, 'v1.34.1+k3s1'),
+}
 
 const configMap = (name: string, motto: string): string =>
   stringify({
@@ -88,7 +95,7 @@ export const FOR_KEYS: readonly Row<unknown>[] = [
   [/\.images\[\]$/, [published('images.tar')]],
   [/\.download$/, [{ [ARCHITECTURE]: DOWNLOAD }]],
   [/\.download\.\w+$/, [DOWNLOAD]],
-  [/^distribution\.version$/, Object.values(VERSIONS)],
+  [/^distribution\.version$/, Object.values(RELEASES).map(({ version }) => version)],
   [/\.args\[\]$/, ['--node-label=drawn=true', '--debug']],
   [/\.env$/, [{ GREETING: 'good day' }, { NO_PROXY: '10.77.0.0/16' }]],
   [/\.kubevip$/, [{ eip: '10.77.0.101', image: `${ORIGIN}/kube-vip` }]],
@@ -152,7 +159,7 @@ export const FOR_SUBCOMMANDS: readonly Row<string>[] = [
   [/<claim>/, ['default/till']],
   [/<backup>/, [BACKUP]],
   [/<(name|version)>/, ['shop', 'till', 'inline']],
-  [/binary/, [path('k3s-next'), path('k3s'), VERSIONS['k3s-next']]],
+  [/binary/, [path('k3s-next'), path('k3s'), RELEASES['k3s-next'].version]],
   [/^token .*> (the|file with the) token|--token-file </, [path('token'), '-']],
   [/manifest|^app /, [path('shop.yaml'), path('till.yaml'), url('shop.yaml')]],
   [/config/, [OWN_FILE, ...Object.keys(CONFIGURATIONS).map(path)]],

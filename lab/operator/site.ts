@@ -1,18 +1,18 @@
 /**
- * The machines that the random operator works on: real daemons with the fake k3s, at their usual paths.
+ * The machines that the random operator works on: real daemons with K3S_BIN or the fake k3s, at their usual paths.
  * They have no route out of the lab and no name server, and this computer's root is read-only for them.
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
-import { installK3s } from '../k3s/install.ts'
+import { withKubelets } from '../k3s/provision.ts'
 import { newToken } from '../machines/configuration.ts'
 import type { ExecResult, LabHost } from '../machines/host.ts'
 import { createLab, type Lab } from '../machines/lab.ts'
 import { SHARED_PATH } from '../machines/lab-machine.ts'
 import { OriginServer } from '../machines/origin.ts'
 import type { MusterProgram } from '../machines/program.ts'
-import { CONFIGURATIONS, FILES, FOLDER, HOME, MACHINES, OWN_FILE, VERSIONS } from './samples.ts'
+import { CONFIGURATIONS, FILES, FOLDER, HOME, MACHINES, OWN_FILE, REAL_K3S, RELEASES } from './samples.ts'
 import { FOUNDERS } from './steps.ts'
 
 /** The share has `muster`, and the folder in it `k3s`. */
@@ -45,8 +45,8 @@ export class OperatorSite {
 
   /** Powered on, without daemons. The caller destroys `lab`. */
   static async create(program: MusterProgram): Promise<OperatorSite> {
-    const ownDirectories = ['/etc', '/var/lib']
-    const lab = await createLab({ name: 'operator', hosts: MACHINES, config: '', program, ownDirectories })
+    const options = REAL_K3S === null ? { ownDirectories: ['/etc', '/var/lib'] } : withKubelets(REAL_K3S)
+    const lab = await createLab({ name: 'operator', hosts: MACHINES, config: '', program, ...options })
     try {
       await stock(lab, await newToken(program, FOUNDERS))
       const site = new OperatorSite(lab)
@@ -104,8 +104,8 @@ async function stock(lab: Lab, token: string): Promise<void> {
     put(name, stringify({ muster: { token, ...keys } }))
   put('token', token)
   const sums: string[] = []
-  for (const [name, version] of Object.entries(VERSIONS)) {
-    const { checksum } = await origin.publish(await installK3s(join(lab.directory, name), { version }), name)
+  for (const [name, release] of Object.entries(RELEASES)) {
+    const { checksum } = await origin.publish(await release.install(join(lab.directory, name)), name)
     sums.push(`${checksum}  ${name}\n`)
   }
   put('sha256sum.txt', sums.join(''))

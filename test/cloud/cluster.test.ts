@@ -1,10 +1,10 @@
 /** Three stock machines with identical user data. K3S_BIN and K3S_IMAGES select the real k3s, which also runs pods. */
 import { copyFileSync, cpSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { execa } from 'execa'
 import { expect, it } from 'vitest'
 import { parse, stringify } from 'yaml'
 import { installK3s } from '../../lab/k3s/install.ts'
+import { k3sVersion } from '../../lab/k3s/release.ts'
 import {
   archivesFor,
   CONTAINERD,
@@ -45,9 +45,8 @@ async function publishK3s(): Promise<string> {
     copyFileSync(`/usr/bin/${name}`, join(lab.directory, 'shared', name))
   const fake = { version: FIRST_VERSION, tempo: 0.5, node: `${SHARED_PATH}/node` }
   const path = testedK3s.binary ?? (await installK3s(join(lab.directory, 'k3s'), fake))
-  const version =
-    testedK3s.binary === null ? FIRST_VERSION : /v1\.\S+/.exec((await execa(path, ['--version'])).stdout)?.[0]
-  const variables = Object.entries(await origin.publishK3s(path, version ?? ''))
+  const version = testedK3s.binary === null ? FIRST_VERSION : await k3sVersion(path)
+  const variables = Object.entries(await origin.publishK3s(path, version))
   return variables.map(([name, value]) => `${name}="${value}"\n`).join('')
 }
 

@@ -6,7 +6,7 @@ import { type Cluster, historyOf, startAll, statusOf, untilView } from '../lab/c
 import { createK3sCluster, machineOf, serversOf } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
-import { installRelease, type Release, versionOf } from './versions.ts'
+import { RELEASES, type Release } from './versions.ts'
 
 describeNeeds(['versions', 'minor'], 'a server that was upgraded from a file', () => {
   let cluster: Cluster
@@ -15,7 +15,7 @@ describeNeeds(['versions', 'minor'], 'a server that was upgraded from a file', (
     untilView([cluster.host(1)], what, (view) => [...view.values()].some(isSo), PATIENCE_MS)
 
   async function change(release: Release, ...words: string[]): Promise<void> {
-    const version = await versionOf(release)
+    const { version } = RELEASES[release]
     const { exitCode, stderr } = await muster(...words)
     expect(exitCode, stderr).toBe(0)
     await until(
@@ -25,7 +25,7 @@ describeNeeds(['versions', 'minor'], 'a server that was upgraded from a file', (
   }
 
   async function upgrade(release: Release): Promise<void> {
-    await installRelease(release, join(cluster.lab.directory, `shared/k3s-${release}`))
+    await RELEASES[release].install(join(cluster.lab.directory, `shared/k3s-${release}`))
     await change(release, 'k3s', 'upgrade', `/run/lab/shared/k3s-${release}`)
   }
 
@@ -49,7 +49,7 @@ describeNeeds(['versions', 'minor'], 'a server that was upgraded from a file', (
     )
     expect(await machineOf(cluster, cluster.host(1)).pids()).toEqual(pids)
     expect((await historyOf(cluster.host(1))).map(({ text }) => text).join()).toContain(
-      `healthy with k3s ${await versionOf('patch')}`,
+      `healthy with k3s ${RELEASES.patch.version}`,
     )
     expect((await statusOf(cluster.host(1))).problems.map(({ code }) => code)).not.toContain('config.differs')
   })

@@ -10,7 +10,7 @@ import { viewOf } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster, serversOf } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
-import { installRelease } from './versions.ts'
+import { RELEASES } from './versions.ts'
 
 const DATA = '/api/v1/namespaces/default/configmaps'
 
@@ -34,7 +34,9 @@ describe('three servers whose OS images contain k3s', () => {
       const machines = slotMachines({
         lab,
         system: make('v1'),
-        bring: (disk, version) => installRelease(version === 'v1' ? 'first' : 'minor', join(disk, 'k3s')),
+        bring: async (disk, version) => {
+          await RELEASES[version === 'v1' ? 'first' : 'minor'].install(join(disk, 'k3s'))
+        },
       })
       onTestFinished(() => machines.stop())
       for (const host of hosts) await machines.start(host)

@@ -1,10 +1,10 @@
 /** Releases of k3s or k0s on a web server of the lab, and the configuration to download one. */
 import { join } from 'node:path'
+import { k3sVersion } from '../../lab/k3s/release.ts'
 import { installFake } from '../../lab/kubernetes/install.ts'
 import type { OriginServer, Published } from '../../lab/machines/origin.ts'
 import { type ProgramInfo, versionIn } from '../../src/host/distribution/kubernetes/program/program-info.ts'
 import type { Cluster } from '../lab/cluster.ts'
-import { K3sMachine } from './machines.ts'
 
 export interface Release {
   readonly version: string
@@ -36,7 +36,7 @@ export async function k3sBinary(
       version,
       path: await installFake('k3s', join(cluster.lab.directory, `k3s-${version}`), { version }),
     }
-  return { path: real, version: await new K3sMachine(cluster.lab, cluster.host(1), real).version() }
+  return { path: real, version: await k3sVersion(real) }
 }
 
 export const downloadSettings = ({ version, file }: Release) => ({

@@ -5,9 +5,9 @@
 
 import { copyFileSync, cpSync, mkdirSync, statSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
-import { execa } from 'execa'
 import { stringify } from 'yaml'
 import { installK3s } from '../../lab/k3s/install.ts'
+import { k3sVersion } from '../../lab/k3s/release.ts'
 import { CONTAINERD, CONTAINERD_PATH, IMAGES_PATH } from '../../lab/k3s/with-add-ons.ts'
 import { writeImages } from '../../lab/kubernetes/images.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
@@ -59,8 +59,7 @@ async function fakes(shop: Shop): Promise<Releases> {
 }
 
 async function real(path: string): Promise<Release> {
-  const { stdout } = await execa(path, ['--version'])
-  return { path, version: /v1\.\S+/.exec(stdout)?.[0] ?? stdout }
+  return { path, version: await k3sVersion(path) }
 }
 
 /** By k3s' own means, so that muster's configuration stays as the pages show it. */
