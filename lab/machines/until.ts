@@ -4,6 +4,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 export interface UntilOptions {
   readonly timeoutMs?: number
   readonly everyMs?: number
+  /** Lets the polling interval grow with the time waited, from `everyMs` up to this value. */
+  readonly backOffToMs?: number
   /** The last state, for the timeout's message. */
   readonly describe?: () => string | Promise<string>
   readonly signal?: AbortSignal
@@ -23,8 +25,8 @@ export async function until<T>(
   look: () => T | Promise<T>,
   options: UntilOptions = {},
 ): Promise<Exclude<T, null | undefined | false>> {
-  const { timeoutMs = 120_000, everyMs = 100, signal } = options
-  const deadline = performance.now() + timeoutMs
+  const { timeoutMs = 120_000, everyMs = 100, backOffToMs = everyMs, signal } = options
+  const startedAt = performance.now()
   let lastError: unknown
   for (;;) {
     signal?.throwIfAborted()
@@ -37,8 +39,10 @@ export async function until<T>(
     } catch (error) {
       lastError = error
     }
-    if (performance.now() >= deadline) break
-    await sleep(everyMs, undefined, signal === undefined ? {} : { signal })
+    const waitedMs = performance.now() - startedAt
+    if (waitedMs >= timeoutMs) break
+    const pauseMs = Math.min(backOffToMs, Math.max(everyMs, waitedMs / 20))
+    await sleep(pauseMs, undefined, signal === undefined ? {} : { signal })
   }
   const seen = options.describe === undefined ? '' : `\nlast seen: ${await options.describe()}`
   const cause = lastError instanceof Error ? `\nlast error: ${lastError.message}` : ''

@@ -24,6 +24,8 @@ import type { HistoryEntry, StatusDocument } from '../../src/core/status/status.
 
 /** Far above what any condition takes. Three real k3s servers need about four minutes to form a cluster. */
 export const PATIENCE_MS = process.env.K3S_BIN || process.env.K0S_BIN ? 900_000 : 280_000
+/** A status request costs a daemon about 4 ms of CPU time, so fast polling slows down the cluster under test. */
+const SLOWEST_POLL_MS = 500
 /** Not the default ten seconds: a lab's machines are all there at once. */
 const SETTLE = '2s'
 
@@ -121,7 +123,7 @@ export async function untilView(
       last = await viewOf(hosts)
       return test(last) ? last : null
     },
-    { timeoutMs, everyMs: 100, describe: () => `${describeView(last)}${lastLines(hosts)}` },
+    { timeoutMs, backOffToMs: SLOWEST_POLL_MS, describe: () => `${describeView(last)}${lastLines(hosts)}` },
   )
 }
 
@@ -144,7 +146,7 @@ export function untilReady(hosts: readonly LabHost[], timeoutMs = PATIENCE_MS): 
 export function untilSeen<T>(hosts: readonly LabHost[], what: string, look: () => T | Promise<T>) {
   return until(what, look, {
     timeoutMs: PATIENCE_MS,
-    everyMs: 100,
+    backOffToMs: SLOWEST_POLL_MS,
     describe: async () => `${describeView(await viewOf(hosts))}${lastLines(hosts)}`,
   })
 }
