@@ -233,8 +233,8 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
       `for file in ${repository}/data/*/*; do echo rotten | dd of=$file seek=20 bs=1 conv=notrunc; done`,
     )
     // Without its record, the daily check is due.
-    await callApi(server, 'DELETE', RECORD)
-    await tries('volume save till')
+    expect(await callApi(server, 'DELETE', RECORD)).toMatchObject({ status: 200 })
+    expect((await tries('volume save till')).stderr).toContain('cannot be read back')
     expect(await problems()).toEqual(['volume.damaged.default/till'])
     await sh(server, `mv ${repository} /var/lib/rotten`)
     await muster('volume save till')
