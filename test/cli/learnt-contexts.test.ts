@@ -1,0 +1,22 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { changeContexts, readContexts } from '../../src/cli/sites/contexts-file.ts'
+import { saveLearnt } from '../../src/cli/sites/remote-cluster.ts'
+
+it('a save that waits for the lock on contexts.yaml writes the newest state of the cluster', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-learnt-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const path = join(directory, 'contexts.yaml')
+  const context = { addresses: ['192.0.2.10:7948'], key: join(directory, 'shop.pem') }
+  await changeContexts(path, () => ({ sites: new Map([['shop', context]]) }))
+  const stored = () => readContexts(path).all.get('shop') ?? expect.unreachable()
+
+  const before = stored()
+  let seen = '2026-01-01T00:00:00.000Z'
+  const saving = saveLearnt(path, [{ name: 'shop', before, after: () => ({ ...before, seen }) }], expect.fail)
+  seen = '2026-01-02T00:00:00.000Z'
+  await saving
+  expect(stored().seen).toBe(seen)
+})
