@@ -179,7 +179,8 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     }
     expect(await pids()).toEqual(before)
     // The wrong file was sent once, not to every machine.
-    expect(origin.sent() - sent).toBeLessThan(1.5 * statSync(next.path).size)
+    const logs = hosts.map((host) => [host.name, ...(host.log().match(/^.*"content\..*$/gm) ?? [])])
+    expect(origin.sent() - sent, logs.flat().join('\n')).toBeLessThan(1.5 * statSync(next.path).size)
     await apply(server(0), 'first-again', told(first))
     await untilRun(first)
     expect(await pids()).toEqual(before)
