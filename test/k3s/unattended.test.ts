@@ -17,6 +17,7 @@ const DATA = '/var/lib/rancher/k3s'
 const MAPS = '/api/v1/namespaces/default/configmaps'
 /** Longer than the shared address' lease, and than the elections of muster and etcd. */
 const STALL_S = 15
+const SWITCHES_SERVER = 'it connects through another server now'
 const KEEPS_EXPIRED = 'it has renewed its certificate, but still serves the expired certificate'
 
 let cluster: Cluster
@@ -90,8 +91,13 @@ async function expectRenewed(paths: readonly string[]): Promise<void> {
   await expectOneCluster(cluster, hosts, 3)
 }
 
+/** Omits the restart of an agent that started before its server, and switches to a server that answers sooner. */
 const endingsSince = (since: string) =>
-  hosts.flatMap((host) => logged(host, 'datastore.ending')).filter(({ at }) => at > since)
+  hosts.flatMap((host) =>
+    logged(host, 'datastore.ending').filter(
+      ({ at, why }) => at > since && (servers.includes(host) || why !== SWITCHES_SERVER),
+    ),
+  )
 
 itNeeds(
   [],
