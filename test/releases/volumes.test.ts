@@ -7,7 +7,8 @@ import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
 import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
 import { localClaim } from '../k3s/objects.ts'
-import { listedOn, succeeds } from '../k3s/volume-checks.ts'
+import { testedK3s } from '../k3s/tested-program.ts'
+import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
 import { startAll } from '../lab/cluster.ts'
 import { expectUnderstood } from './mixed-scenarios.ts'
 
@@ -37,6 +38,11 @@ it('each release backs up, restores and moves a volume on a machine of the other
     body: localClaim('till'),
   })
   await callApi(current, 'POST', '/api/v1/persistentvolumes', { body: volume })
+  // A restore or move that 0.3.0 runs can fail while Kubernetes has not bound the volume yet.
+  const readVolume = async () => (await callApi(current, 'GET', '/api/v1/persistentvolumes/pvc-till')).text
+  const untilBound = async () => {
+    if (testedK3s.has.includes('real')) await expect.poll(readVolume, SOON).toMatch(/"phase": ?"Bound"/)
+  }
 
   for (const { from, backupServer, to } of [
     { from: current, backupServer: old, to: old },
@@ -46,9 +52,11 @@ it('each release backs up, restores and moves a volume on a machine of the other
     await muster(from, 'volume save till')
     expect((await listedOn(from, 'default/till')).places).toEqual([backupServer.name])
     await write(from, 'damaged')
+    await untilBound()
     await muster(from, 'volume restore till --yes')
     expect(await books(from)).toBe(`saved on ${from.name}`)
     await write(from, `moved from ${from.name}`)
+    await untilBound()
     await muster(from, `volume move till --to ${to.name} --yes`)
     expect(await books(to)).toBe(`moved from ${from.name}`)
   }

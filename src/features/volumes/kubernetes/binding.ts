@@ -47,7 +47,8 @@ export async function withdrawVolume(api: Requests, object: unknown, confirm: Co
           preconditions: { resourceVersion: now.metadata.resourceVersion },
         })
     } catch (error) {
-      if (!hasStatus(error, 409)) throw error
+      // Kubernetes removes the finalizer itself if the volume is not bound, so the object can disappear at any step.
+      if (!hasStatus(error, 404, 409)) throw error
     }
   }
   throw new Error('could not delete the PersistentVolume after repeated attempts')

@@ -105,9 +105,8 @@ export async function dropRecord(api: Requests, volume: string): Promise<void> {
     (await readObject(api, `/api/v1/persistentvolumes/${encodeURIComponent(volume)}`, z.object({}))) !== null
   )
     return
-  await api.request('DELETE', recordPath(volume), {
-    preconditions: { resourceVersion: stored.metadata.resourceVersion },
-  })
+  const preconditions = { resourceVersion: stored.metadata.resourceVersion }
+  await nullOnStatus(404, api.request('DELETE', recordPath(volume), { preconditions }))
 }
 
 const secretSchema = z.object({ data: z.object({ key: z.base64().min(1) }) })
