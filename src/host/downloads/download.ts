@@ -345,8 +345,13 @@ export class Download {
     }
     this.#ports.count('content.wrong')
     const senders = [...this.#senders]
+    const { url } = this.artefact
+    // Report a corrupt origin before deleting the file, which takes seconds on a busy disk. Without the report, the
+    // peers that were copying the file would ban this machine, and download the file from the origin themselves.
+    if (url !== null && senders.every((each) => each === 'origin'))
+      this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
     await this.#restart(part)
-    await this.#blame(senders, found)
+    await this.#banSenders(senders, found)
     return false
   }
 
@@ -374,14 +379,11 @@ export class Download {
   }
 
   /**
-   * Handles a downloaded file with the wrong checksum. Bans the peers that sent the data, or delays the next request to
-   * the origin URL if all data came from there. Data resumed from an earlier download has no known sender to ban.
+   * Bans the peers that sent a file with the wrong checksum, unless the file is corrupt at its origin. Data resumed from
+   * an earlier download has no known sender to ban.
    */
-  async #blame(senders: readonly BytesFrom[], found: string): Promise<void> {
-    const { url } = this.artefact
+  async #banSenders(senders: readonly BytesFrom[], found: string): Promise<void> {
     const peers = senders.filter((each): each is NodeId => each !== 'origin' && each !== 'an earlier run')
-    if (url !== null && senders.every((each) => each === 'origin'))
-      return this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
     if (peers.length === 0 || (await this.#origin.gave(found, this.#signal))) return
     this.#wrongCopies += 1
     // If several peers sent parts of the corrupt file, the faulty peer is unknown. Ban each for a random fraction of

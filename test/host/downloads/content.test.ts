@@ -3,6 +3,7 @@ import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import * as timing from '../../../src/core/base/timing.ts'
+import { PartialFile } from '../../../src/host/downloads/partial-file.ts'
 import { artefactOf, type ContentNode, MEBIBYTE, makeNodes, type Nodes, noise, sha256 } from './nodes.ts'
 
 /** Says nothing about speed. */
@@ -174,8 +175,15 @@ describe('an artefact', { timeout: 120_000 }, () => {
     const { signal } = leaving
     const ensure = ({ content }: ContentNode): Promise<string> =>
       content.ensure({ ...artefact, size: null }, { signal }).catch(String)
-    const given = all.map(ensure)
     const saidSo = ({ log }: ContentNode): boolean => log.some(({ event }) => event === 'content.failed')
+    // Simulate a busy disk, on which the first node needs a long time to delete the corrupt file.
+    const { discard } = PartialFile.prototype
+    const slowDisk = vi.spyOn(PartialFile.prototype, 'discard').mockImplementationOnce(async function (this: PartialFile) {
+      await discard.call(this)
+      await vi.waitFor(() => expect(all.some(saidSo)).toBe(true), SOON)
+    })
+    onTestFinished(() => slowDisk.mockRestore())
+    const given = all.map(ensure)
     await vi.waitFor(() => expect(all.every(saidSo)).toBe(true), SOON)
     for (const { content } of all) expect(content.problems()[0]?.message).toContain(sha256(wrong))
     for (const node of all) expect(node.count('content.liar')).toBe(0)
