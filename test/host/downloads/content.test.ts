@@ -178,7 +178,9 @@ describe('an artefact', { timeout: 120_000 }, () => {
     const saidSo = ({ log }: ContentNode): boolean => log.some(({ event }) => event === 'content.failed')
     // Simulate a busy disk, on which the first node needs a long time to delete the corrupt file.
     const { discard } = PartialFile.prototype
-    const slowDisk = vi.spyOn(PartialFile.prototype, 'discard').mockImplementationOnce(async function (this: PartialFile) {
+    const slowDisk = vi.spyOn(PartialFile.prototype, 'discard').mockImplementationOnce(async function (
+      this: PartialFile,
+    ) {
       await discard.call(this)
       await vi.waitFor(() => expect(all.some(saidSo)).toBe(true), SOON)
     })
