@@ -103,8 +103,9 @@ describe(`${COUNT} machines that fetch k3s`, () => {
   itNeeds(['node'], 'do not use pod network addresses as WireGuard endpoints', async () => {
     await untilRun(first)
     for (const host of hosts) {
-      const own = await host.exec(['ip', '-o', 'address', 'show', 'dev', 'flannel.1'])
-      expect(own.stdout).toMatch(/inet 10\.42\.\d+\.0/)
+      // A Node can be ready before flannel has created its interface.
+      const addresses = async () => (await host.exec(['ip', 'address', 'show', 'dev', 'flannel.1'])).stdout
+      await expect.poll(addresses, { timeout: PATIENCE_MS, interval: 500 }).toMatch(/inet 10\.42\.\d+\.0/)
       const { stdout: link } = await host.exec(['ip', '-o', 'link', 'show', 'dev', 'muster0'])
       expect(link).toContain('mtu 1420')
       const { stdout: endpoints } = await host.exec(['wg', 'show', 'muster0', 'endpoints'])
