@@ -208,7 +208,11 @@ export function createStatusOracle(
     const { state, disk } = machine
     if (state === null) return null
     const { cluster, problems, waitingFor } = machine.core.statusOf(state, machine.clock())
-    const said = problems.filter(({ severity }) => severity !== 'info')
+    // A missing leader is only a note while the cluster starts after a shutdown. Rule 15 limits that time.
+    const isStarting = state.shutdown === 'returning'
+    const said = problems.filter(
+      ({ severity, code }) => severity !== 'info' || (isStarting && code === 'leader.none'),
+    )
     const wallMs = machine.clock() + state.wallOffsetMs
     // When others come and go, the wait for them begins anew each time. So nobody has waited for long.
     const isNew = waitingFor.some(
