@@ -76,7 +76,7 @@ describe('a pod of a lost machine', () => {
   })
 })
 
-describe('giving a machine up', () => {
+describe('marking a machine as failed', () => {
   const machine = { name: 'rack-1', address: '10.86.0.1', hostName: 'rack-1' }
   const heldBy = (holderIdentity: string) => ({
     'kube-scheduler': { metadata: metadata('kube-scheduler'), spec: { holderIdentity } },
@@ -149,6 +149,24 @@ describe('giving a machine up', () => {
       await markAsFailed(api, machine, false, noVolumes)
       expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
     }
+  })
+
+  it.each([
+    [
+      'does not delete a terminating pod again',
+      { deletionTimestamp: '2026-01-01T00:00:00Z' },
+      {},
+      'PATCH pod/status',
+    ],
+    ['does not mark a deleted pod’s replacement, which has the same name', {}, { uid: 'new' }, 'DELETE pod'],
+  ])('%s', async (_, listed, current, change) => {
+    const annotations = { 'muster.dev/end-when-lost': 'true' }
+    const api = kubernetes({
+      ...serving(podOf('Cluster', { annotations, ...listed }), { r: BOTH }),
+      pod: podOf('Cluster', current),
+    })
+    await markAsFailed(api, machine, false, noVolumes)
+    expect(api.changes.filter((one) => one.includes('pod'))).toEqual([change])
   })
 
   it.each([

@@ -45,15 +45,16 @@ it('quotes what the initrd said, without what a damaged disk made of it', () => 
 it.each([
   ['COS_PERSISTENT damaged /dev/sda6', 'COS_PERSISTENT is damaged', '`e2fsck /dev/sda6`'],
   ['COS_PERSISTENT missing ', 'COS_PERSISTENT is missing', 'replace the disk'],
+  ['COS_PERSISTENT shut /dev/sda6', 'COS_PERSISTENT is locked', '`muster disk open`'],
   ['COS_OEM repaired /dev/sda3', 'COS_OEM was repaired', '`muster boot restore`'],
-])('recovery that found "%s" says so, and what to do', (line, what, cure) => {
+])('recovery that found "%s" says so, and what to do', (line, what, hint) => {
   const found = standIn('recovery', 'muster.fell=boots', {
     'run/slots/partitions': `COS_STATE sound /dev/sda5\n${line}\n`,
   })
   expect(found).toEqual({
     code: 'boot.recovery',
     message: `this machine is in recovery, because its system failed to boot three times in a row; ${what}`,
-    hint: expect.stringContaining(cure),
+    hint: expect.stringContaining(hint),
   })
 })
 
