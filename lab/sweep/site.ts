@@ -2,11 +2,10 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { K3S } from '../../src/host/distribution/k3s/program.ts'
 import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
-import { versionIn } from '../../src/host/distribution/kubernetes/program/program-info.ts'
 import { installK3s } from '../k3s/install.ts'
 import { pauseImage } from '../k3s/pause.ts'
+import { k3sVersion } from '../k3s/release.ts'
 import { WITHOUT_PARTS } from '../k3s/without-kubelet.ts'
 import { ADMINS, callAs } from '../kubernetes/administrator.ts'
 import { type ContainerImage, writeImages } from '../kubernetes/images.ts'
@@ -80,8 +79,7 @@ export class Site {
   async publishK3s(which: keyof RealK3s) {
     const path =
       this.real?.[which] ?? (await installK3s(join(this.lab.directory, which), { version: FAKES[which] }))
-    const version = versionIn(K3S, (await this.#origin.host.exec([path, '--version'])).stdout)
-    if (version === null) throw new Error(`${path} does not report a version of k3s`)
+    const version = await k3sVersion(path)
     return { version, download: { [ownArchitecture() ?? 'amd64']: await this.#origin.publish(path, which) } }
   }
 

@@ -4,9 +4,10 @@ import { until } from '../../lab/machines/until.ts'
 import { startAll, untilReady, untilView } from '../lab/cluster.ts'
 import { createK3sCluster } from './clusters.ts'
 import { callApi, PATIENCE_MS } from './machines.ts'
-import { itNeeds } from './tested-program.ts'
+import { itNeeds, testedK3s } from './tested-program.ts'
 
 const ADDRESS = '10.77.9.9'
+const OUTAGE_MAX_MS = testedK3s.has.includes('fake') ? 20_000 : 60_000
 const SHARED = '/run/lab/shared'
 /** Maps the credential files for curl to their kubeconfig keys. */
 const FILES = {
@@ -75,7 +76,7 @@ itNeeds([], 'kubectl reaches the shared address again after its server loses pow
   expect(await isAnswering()).toBe(true)
   await cluster.lab.powerOff(holder)
   const cutAt = performance.now()
-  await until('Kubernetes answers at the shared address', isAnswering, { timeoutMs: 60_000 })
+  await until('Kubernetes answers at the shared address', isAnswering, { timeoutMs: OUTAGE_MAX_MS })
   console.log(`Kubernetes answered ${Math.round(performance.now() - cutAt)} ms after the power cut`)
   expect(await holderNow(servers.filter((host) => host !== holder))).not.toBe(holder)
 })

@@ -91,13 +91,8 @@ async function expectRenewed(paths: readonly string[]): Promise<void> {
   await expectOneCluster(cluster, hosts, 3)
 }
 
-/** Omits the restart of an agent that started before its server, and switches to a server that answers sooner. */
-const endingsSince = (since: string) =>
-  hosts.flatMap((host) =>
-    logged(host, 'datastore.ending').filter(
-      ({ at, why }) => at > since && (servers.includes(host) || why !== SWITCHES_SERVER),
-    ),
-  )
+const endingsSince = (since: string, machines = hosts) =>
+  machines.flatMap((host) => logged(host, 'datastore.ending').filter(({ at }) => at > since))
 
 itNeeds(
   [],
@@ -117,7 +112,11 @@ itNeeds(
     console.log(`${paths.length} certificates renewed, all ready after ${Date.now() - Date.parse(since)} ms`)
     await (await clientOn(first))('after')
     expect((await machineOf(cluster, first).call('GET', `${MAPS}/before`)).status).toBe(200)
-    expect(endingsSince(since).filter(({ why }) => why !== KEEPS_EXPIRED)).toEqual([])
+    expect(endingsSince(since, servers).filter(({ why }) => why !== KEEPS_EXPIRED)).toEqual([])
+    // An agent that starts before its server restarts k3s to switch to a server that answers sooner.
+    expect(endingsSince(since).filter(({ why }) => why !== KEEPS_EXPIRED && why !== SWITCHES_SERVER)).toEqual(
+      [],
+    )
   },
 )
 
