@@ -39,12 +39,14 @@ export interface Hardware extends Board {
 }
 /**
  * QEMU 7.2 caches translated code by address. Clearing such a page later takes seconds: a kernel that loaded a module hung
- * for minutes. So machines that run few programs get a small cache, which is flushed as a whole. A machine with muster, k3s'
- * fake and etcd fills 500 MiB. With 256 it translated all of that again and again, and lost its leader every few seconds.
+ * for minutes. So machines that run few programs get a small cache, which is flushed as a whole. A machine with muster and etcd can
+ * fill 500 MiB. With a smaller cache, QEMU translates that code repeatedly, and the cluster keeps losing its leader.
  */
 const emulation = (hardware: Hardware): readonly string[] => [
   '-accel',
   `tcg,tb-size=${hardware === PLAIN ? 64 : 1_536}`,
+  // Tell systemd to disable address space randomization, which makes each start of a program slower than the last.
+  ...['-smbios', 'type=11,value=io.systemd.credential:sysctl.extra=kernel.randomize_va_space=0'],
 ]
 /** QEMU's names for the keys of a US keyboard that are not letters or digits. */
 const KEYS: Readonly<Record<string, string>> = {
