@@ -16,7 +16,7 @@ interface AskerPace {
   readonly pauseS: number
 }
 const QUICK: AskerPace = { timeoutS: 2, pauseS: 0.1 }
-/** Each request takes an emulated machine a second of its processor's time. */
+/** For emulated machines, which respond slowly. */
 export const SLOW: AskerPace = { timeoutS: 10, pauseS: 5 }
 
 export interface Answers {

@@ -1,7 +1,7 @@
 /**
- * Three blank machines, one with UEFI, install a Kairos-like system over the network and form a cluster with the fake
- * k3s. A client polls the shared address while its holder loses power, and while all machines are upgraded. The test
- * takes 45 minutes on two cores. install.test.ts and test/k3s/address.test.ts cover the two halves separately.
+ * Three blank machines, one with UEFI, install a Kairos-like system over the network and form an etcd cluster. A client
+ * polls a web server at the shared address while its holder loses power, and while all machines are upgraded. Two cores
+ * cannot emulate three k3s servers, so test/k3s/address.test.ts covers the same events with k3s in namespaces.
  */
 import { createHash } from 'node:crypto'
 import { createReadStream, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -13,7 +13,7 @@ import { gatherParts } from '../../lab/boot/disk.ts'
 import { growDisk } from '../../lab/boot/grow-disk.ts'
 import { InstallLan } from '../../lab/boot/install-lan.ts'
 import { makeBootableRoot } from '../../lab/boot/kairos/disk.ts'
-import { addK3s } from '../../lab/boot/kairos/k3s.ts'
+import { addServices } from '../../lab/boot/kairos/services.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
@@ -51,11 +51,11 @@ beforeAll(async () => {
   lan = await InstallLan.of(directory, FIRMWARE.length)
   person = new RemoteOperator(inLan(time.inside(muster)), directory)
   const config = join(directory, 'shop.yaml')
-  const distribution = { bin: '/usr/bin/k3s', flannel: 'host-gw', args: ['--disable-network-policy'] }
+  const distribution = { kind: 'etcd' }
   const settings = await person.settings(FIRMWARE.length, {}, { address: ADDRESS, distribution })
   writeFileSync(config, `#cloud-config\nmuster: ${settings}\n`, { mode: 0o600 })
   const root = await makeBootableRoot(await gatherParts(directory), tarball)
-  await addK3s(root)
+  await addServices(root)
   image = join(directory, 'shop.img')
   await person.muster('image', 'make', root, config, '--output', image)
   await growDisk(image, DISK_GIB)
@@ -98,7 +98,7 @@ it(
       await machine.powerOn()
     }
     const begun = performance.now()
-    const asker = running.use(new Asker(`https://${ADDRESS}:6443/ping`, inLan, SLOW))
+    const asker = running.use(new Asker(`http://${ADDRESS}/`, inLan, SLOW))
     const patient = { timeoutMs: SLOW_MS, everyMs: 1_000, describe: () => laptop.text }
     const answered = () => until('the address answers', () => asker.answeredLately >= STEADY, patient)
     const expectShortGaps = (what: string): void => {

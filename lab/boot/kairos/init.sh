@@ -14,4 +14,5 @@ ip link set lo up
 ip link set eth0 up
 ip addr add "192.0.2.$number/24" dev eth0
 ip route add default dev eth0
+[ ! -d /www ] || httpd -h /www
 exec /system
