@@ -22,7 +22,7 @@ export const GROUPS: readonly ConditionGroup[] = [
   },
   {
     files: ['src/host/distribution/failover/mark-failed.ts'],
-    tests: ['test/host/distribution/failover.test.ts', 'test/features/longhorn/longhorn.test.ts'],
+    tests: ['test/host/distribution/failover.test.ts'],
     waitMs: 8_000,
   },
   // Rule 15

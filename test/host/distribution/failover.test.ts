@@ -170,6 +170,22 @@ describe('marking a machine as failed', () => {
   })
 
   it.each([
+    [UNREACHABLE, ['DELETE pod']],
+    ['gpu', []],
+  ])('moves a pod with a replicated volume only from an unreachable Node: taint %s', async (key, changes) => {
+    const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }]
+    const api = kubernetes({
+      ...serving({ ...podOf('StatefulSet'), spec: { nodeName: 'rack-1', volumes } }, { db: ALONE }),
+      'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
+    })
+    const volume = { name: 'pvc-1', claim: 'default/till', isInUse: true, isHealthy: true }
+    await markAsFailed(api, machine, false, async () => [
+      { ...volume, good: BOTH, rebuilding: [], failed: [] },
+    ])
+    expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
+  })
+
+  it.each([
     ['leaves a database that has no second pod as it is', 'StatefulSet', { db: ALONE }, []],
     [
       'marks a primary, so that its operator promotes a replica',
