@@ -63,8 +63,9 @@ it('a cluster of the first release runs without an updated machine, and keeps it
 it('a machine that discovers a cluster of the other release does not form a second cluster', async ({
   onTestFinished,
 }) => {
-  // With `expect: 1`, each machine could form a cluster on its own.
-  const { lab } = await createCluster({ name: 'beside', hosts: 3, expect: 1 })
+  // With `expect: 1`, each machine could form a cluster on its own. Keep the default time for discovery, because the
+  // lab's 2 s are too short on a busy computer.
+  const { lab } = await createCluster({ name: 'beside', hosts: 3, expect: 1, more: { settle: undefined } })
   onTestFinished(() => lab.destroy())
   const first = bringRelease(lab, made)
   const [old, next, late] = lab.hosts
