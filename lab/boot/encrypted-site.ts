@@ -157,6 +157,20 @@ export class EncryptedSite implements AsyncDisposable {
     )
   }
 
+  /** Waits until the status is ready, and lists exactly these disk problems for the machine. */
+  async untilDiskProblems(name: string, codes: readonly string[]): Promise<void> {
+    const isDiskProblem = (code: string): boolean => code.startsWith('disk.') && code.endsWith(`.${name}`)
+    await this.person.until(
+      `the problems [${codes}]`,
+      ({ self, problems }) =>
+        self.stage === 'ready' &&
+        problems
+          .map(({ code }) => code)
+          .filter(isDiskProblem)
+          .join() === codes.join(),
+    )
+  }
+
   /** Waits until SSH answers. It trusts the first host key that it sees of a machine, and no other. */
   async ssh(account: string, name: string, command: string, input = ''): Promise<string> {
     const known = [

@@ -1,0 +1,72 @@
+/** Tests OS upgrades of one QEMU machine whose disk a Tang server unlocks. */
+import { randomUUID } from 'node:crypto'
+import { appendFileSync } from 'node:fs'
+import { afterAll, beforeAll, expect } from 'vitest'
+import { type Box, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
+import { trailerOf } from '../../src/config/machine/carried.ts'
+import { stepsOf } from './steps.ts'
+
+const SLOW_MS = 3_600_000
+const step = stepsOf(SLOW_MS)
+const KEYS = { disk_encryption: { tang: [TANG] } }
+const OFFLINE = { ethernets: { lan: { match: { name: 'e*' }, 'link-local': [], 'accept-ra': false } } }
+const PRIVATE = { path: '/etc/till', content: randomUUID(), permissions: '0600' }
+const VOLUME = '/var/lib/rancher/till'
+
+let site: EncryptedSite
+let a: Box
+let endTang: () => Promise<void>
+
+const upgrade = (...more: string[]) =>
+  site.person.rollOut('upgrade', site.path('next.img'), '--accept-downtime', '--yes', ...more)
+
+beforeAll(async () => {
+  site = await EncryptedSite.start()
+  endTang = site.startTang()
+  await site.build('shop', 1, KEYS)
+  a = await site.install('a', 'shop')
+  await a.powerOn()
+  await site.build('next', 1, { ...KEYS, network: OFFLINE })
+  await site.person.meet([site.addressOf('a')])
+  await a.until(`sleep 20; muster disk check | grep -qF '${TANG} unlocks it'`)
+  await site.untilDiskProblems('a', [])
+  await a.run(`echo sold >${VOLUME}; sync`)
+}, SLOW_MS)
+afterAll(() => site[Symbol.asyncDispose]())
+
+step('an image with a private file is rejected, even if it does not configure encryption', async () => {
+  const system = site.path('private.img')
+  await site.person.muster('image', 'extract', site.path('shop.img'), system)
+  appendFileSync(system, trailerOf({ write_files: [PRIVATE] }))
+  await site.person.order('upgrade', system, '--accept-downtime', '--yes')
+  await site.person.until('the refusal', (status) => JSON.stringify(status).includes('is private'))
+  await site.person.order('rollout', 'abort', '--yes')
+  await a.run('sync')
+  expect(await a.qemu.readableOf([PRIVATE.content])).toEqual([])
+})
+
+step('an upgrade does not reboot the machine while the Tang server is down', async () => {
+  await endTang()
+  await site.untilDiskProblems('a', ['disk.locked-out.a'])
+  expect(await upgrade('--with-config')).toMatchObject({
+    state: 'halted',
+    reason: expect.stringContaining('no unlock server could unlock'),
+  })
+  endTang = site.startTang()
+})
+
+step('a new image that reaches no unlock server falls back to the previous image', async () => {
+  await site.person.order('rollout', 'resume', '--yes')
+  await a.shows('disk: no unlock server has unlocked the disk')
+  await a.shows('disk: unlocked')
+  await site.person.until('the fallback', ({ rollout }) => rollout?.state === 'halted')
+  await site.person.order('rollout', 'abort', '--yes')
+})
+
+step('an upgrade and its rollback keep the data', async () => {
+  expect(await upgrade()).toMatchObject({ state: 'done' })
+  expect(await site.person.rollOut('rollout', 'rollback', '--accept-downtime')).toMatchObject({
+    state: 'done',
+  })
+  expect(await a.run(`cat ${VOLUME}`)).toBe('sold')
+})
