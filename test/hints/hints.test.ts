@@ -20,7 +20,8 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/generations/enter-generation.test.ts': ['era.conflict', 'era.leaving'],
   'test/core/membership/membership-problems.test.ts': ['servers.one', 'servers.two'],
   'test/core/rollouts/command-rollout.test.ts': ['act.no-reboot'],
-  'test/boot/encrypted-tang.test.ts': ['disk.locked-out.NAME', 'disk.unprotected.NAME'],
+  'test/boot/encrypted-tang.test.ts': ['disk.unprotected.NAME'],
+  'test/boot/encrypted-upgrades.test.ts': ['disk.locked-out.NAME'],
   'test/core/status/hints.test.ts': [
     'datastore.orphan',
     'founding.datastore-found',
