@@ -50,10 +50,6 @@ export class Rack implements AsyncDisposable {
     await Promise.all(this.#machines.map((machine) => machine.powerOn()))
   }
 
-  async cutPower(): Promise<void> {
-    await Promise.all(this.#machines.map((machine) => machine.cutPower()))
-  }
-
   /** Waits until all machines form one ready cluster. */
   async ready(): Promise<StatusDocument> {
     if (!this.#isMet) await this.#person.meet(this.#lan.doors)

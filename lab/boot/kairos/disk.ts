@@ -1,5 +1,5 @@
 /**
- * Builds a disk with a system like Kairos' official images, with muster in it: musl and busybox, a read-only
+ * Builds a system like Kairos' official images, with muster in it: musl and busybox, a read-only
  * root, /usr/local on the persistent partition, and a cloud-config in /oem.
  */
 import {
@@ -37,26 +37,6 @@ const DIRECTORIES = [
 ]
 /** The kernel loads WireGuard when muster creates its interface. Installers also need the last three. */
 const MODULES = ['overlay', 'virtio_net', 'wireguard', 'virtio_blk', 'virtio_pci', 'efivarfs']
-
-interface Made {
-  /** The command that builds disks. */
-  readonly muster: readonly [string, ...string[]]
-  /** muster's tarball from `npm run build`. */
-  readonly tarball: string
-  /** Path of a file. */
-  readonly cloudConfig: string
-}
-
-/** @returns the path of a raw disk image, the same for all machines */
-export async function makeKairosDisk(
-  parts: BootParts,
-  { muster: [program, ...args], tarball, cloudConfig }: Made,
-): Promise<string> {
-  const root = await makeBootableRoot(parts, tarball)
-  const disk = join(dirname(root), 'disk.img')
-  await execa(program, [...args, 'image', 'make', root, cloudConfig, '--one-machine', '--output', disk])
-  return disk
-}
 
 /** @returns the path of a directory with the system's files */
 export async function makeBootableRoot(parts: BootParts, tarball: string): Promise<string> {
