@@ -5,6 +5,8 @@ import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { LEVEL } from '../src/core/base/levels.ts'
+import type { Effect } from '../src/core/events.ts'
+import type { SavedDowntime } from '../src/core/membership/downtime.ts'
 import { nextDeadline, start, step } from '../src/core/node.ts'
 import { settingsAt } from '../src/core/old-formats/settings.ts'
 import { messageSchema } from '../src/core/protocol.ts'
@@ -31,6 +33,12 @@ export function coreOf(release: Release | 'present'): Core {
   return loaded[release]
 }
 
+/** Earlier cores say `silence` for `downtime`, and `silent` for `unanswered`. */
+type EarlierEffect = Effect | { readonly kind: 'silence'; readonly silence: SavedDowntime }
+
+const currentEffect = (effect: EarlierEffect): Effect =>
+  effect.kind === 'silence' ? { kind: 'downtime', downtime: effect.silence } : effect
+
 function load(release: Release): Core {
   const { commit, level } = RELEASES[release]
   const root = join(import.meta.dirname, '..')
@@ -50,12 +58,17 @@ function load(release: Release): Core {
     return {
       ...core,
       level,
-      // Its own host reads the configuration into that form.
-      start: (crypto, now, { settings, ...given }) =>
-        core.start(crypto, now, {
-          ...given,
-          settings: { ...settings, cluster: settingsAt(level, settings.cluster) },
-        }),
+      start: (crypto, now, given) => {
+        // The release's own daemon reads the configuration in the format of its level.
+        const settings = { ...given.settings, cluster: settingsAt(level, given.settings.cluster) }
+        const earlier = { ...given, settings, silence: given.downtime }
+        const { state, effects } = core.start(crypto, now, earlier)
+        return { state, effects: effects.map(currentEffect) }
+      },
+      step: (crypto, state, now, event, isBehind) => {
+        const earlier = event.kind === 'probed' ? { ...event, silent: event.unanswered } : event
+        return core.step(crypto, state, now, earlier, isBehind).map(currentEffect)
+      },
     }
   } finally {
     rmSync(directory, { recursive: true })
