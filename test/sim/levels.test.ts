@@ -1,6 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import type { Fault } from '../../sim/faults/list.ts'
 import type { Scenario } from '../../sim/scenario.ts'
+import { drawMixed } from '../../sim/seeds/mixed-releases.ts'
+import { runSchedule } from '../../sim/world.ts'
 import { FIRST_LEVEL, LEVEL, levelOf } from '../../src/core/base/levels.ts'
 import { ends, planOf, play } from './play.ts'
 
@@ -43,4 +45,9 @@ describe('a cluster of 0.2.0 that is updated, loses two of three servers, and is
     expect(levelOf(planOf(left))).toBe(level)
     expect(played.count('datastores reset')).toBe(1)
   })
+})
+
+// In seed 3, an earlier core saves the downtime of a member. Seeds 27 and 35 enable failover.
+test.each([3, 27, 35])('the cores of earlier releases break no rule in mixed seed %i', async (seed) => {
+  expect((await runSchedule(drawMixed(seed), null)).violation).toBeNull()
 })
