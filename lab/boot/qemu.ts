@@ -39,8 +39,8 @@ export interface Hardware extends Board {
 }
 /**
  * QEMU 7.2 caches translated code by address. Clearing such a page later takes seconds: a kernel that loaded a module hung
- * for minutes. So machines that run few programs get a small cache, which is flushed as a whole. A machine with muster and etcd can
- * fill 500 MiB. With a smaller cache, QEMU translates that code repeatedly, and the cluster keeps losing its leader.
+ * for minutes. So machines that run few programs get a small cache, which is flushed as a whole. A server can fill
+ * 500 MiB. With a smaller cache, QEMU translates that code repeatedly, and the cluster keeps losing its leader.
  */
 const emulation = (hardware: Hardware): readonly string[] => [
   '-accel',
