@@ -21,8 +21,9 @@ import { describeNeeds, testedK3s } from './tested-program.ts'
 import { listedOn, succeeds } from './volume-checks.ts'
 import { backsUpWithoutFailedCalls, getsFiles } from './volume-data-cases.ts'
 
+const PATIENCE_MS = 900_000
 /** A backup of 2 GB takes more than 15 minutes on a busy computer. */
-const PATIENCE_MS = 1_500_000
+const MUSTER_COMMAND_MS = 1_500_000
 const SOON = { timeout: 300_000, interval: 2_000 }
 const WEED = fileIn(process.env, 'WEED_BIN')
 const BUCKET = 'http://10.77.0.6:8333/backups/shop-12'
@@ -117,7 +118,7 @@ function scenario(): void {
   const kubectl = (...words: string[]) =>
     succeeds(server.exec([testedK3s.binary ?? '', 'kubectl', ...words], { timeoutMs: PATIENCE_MS }))
   async function tries(line: string) {
-    const done = await server.muster(line.split(' '), { timeoutMs: PATIENCE_MS })
+    const done = await server.muster(line.split(' '), { timeoutMs: MUSTER_COMMAND_MS })
     process.stderr.write(`${new Date().toISOString()} $ muster ${line}\n${done.stderr}\n${done.stdout}\n`)
     return done
   }
