@@ -11,6 +11,7 @@
 import type { OsFacts, OsOrder, OsRollout } from '../src/core/plan/os.ts'
 import { majorityOf } from '../src/core/plan/quorum.ts'
 import type { ServingOrder } from '../src/core/serving/state.ts'
+import { recordedImageOf } from '../src/host/os/rollout-step/facts.ts'
 import type { Machine } from './machine.ts'
 import { randomFrom } from './random.ts'
 import type { World } from './world.ts'
@@ -160,8 +161,10 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
 
   const armed = (): number | null => (disk.armed?.isTried === false ? disk.armed.attempt : null)
 
+  const stagedImage = (): Disk['staged'] => recordedImageOf(order?.target ?? null, disk.staged)
+
   const facts = (): OsFacts => {
-    const number = disk.staged?.number ?? null
+    const number = stagedImage()?.number ?? null
     const wanted = order?.target?.images[0]?.digest ?? ''
     const digest = booted === FIRST_IMAGE && !isFirstNamed ? null : booted
     return {
@@ -233,24 +236,26 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         break
       case 'stage':
         withdraw()
-        if (target === null || disk.staged?.number === number || isOf(digest, 'missing')) break
+        if (target === null || stagedImage()?.number === number || isOf(digest, 'missing')) break
         if (!takes(`stage ${number}`, STAGE_MS)) break
         disk = { ...disk, staged: { number, digest }, former: null }
         break
-      case 'drain':
+      case 'drain': {
         if (target === null) {
           if (leaving === step.attempt || !isReversible() || !takes(`drain ${step.attempt}`, drainMs)) break
           leaving = step.attempt
           disk = { ...disk, good: disk.former ?? disk.good, former: null }
           break
         }
-        if (disk.armed?.attempt === step.attempt || disk.staged === null) break
+        const image = stagedImage()
+        if (disk.armed?.attempt === step.attempt || image === null) break
         if (!takes(`drain ${step.attempt}`, drainMs)) break
         disk = {
           ...disk,
-          armed: { attempt: step.attempt, digest: disk.staged.digest, isTried: false },
+          armed: { attempt: step.attempt, digest: image.digest, isTried: false },
         }
         break
+      }
       case 'reboot':
         if (disk.rebooted === step.attempt || (disk.armed?.attempt ?? leaving) !== step.attempt) break
         if (target === null) counters.add('systems back to what ran before')

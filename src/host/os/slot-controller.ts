@@ -8,7 +8,7 @@ import { type Controller, ControllerLoop } from '../base/controller-loop.ts'
 import { errorIn, unreadable } from './engines/find-engine.ts'
 import { RolloutStepActions, type RolloutStepActionsOptions } from './rollout-step/actions.ts'
 import { DiskReserve, RESERVE_BYTES } from './rollout-step/disk-reserve.ts'
-import { armedIn, armedVersionIn, drainedFor, stagedIn } from './rollout-step/facts.ts'
+import { armedIn, armedVersionIn, drainedFor, recordedImageOf, stagedIn } from './rollout-step/facts.ts'
 import type { HealthChecks } from './rollout-step/health-checks.ts'
 import { RolloutStepRecord } from './rollout-step/rollout-step.ts'
 import type { SlotStatus, StageTarget } from './slot-engine.ts'
@@ -139,11 +139,12 @@ export class SlotController {
     const isLeaving = state.kind === 'leaving'
     await this.#reserve.follow(status, isLeaving)
     const isHere = order !== null && order.target !== null && isImageOf(order.target, booted.digest)
+    const image = recordedImageOf(order?.target ?? null, record.image)
     const isTrial = state.kind === 'trial' || isLeaving
     this.#publish({
       engine: name,
       booted,
-      staged: isHere ? order.number : stagedIn(status, record.image, declares.stageArms),
+      staged: isHere ? order.number : stagedIn(status, image, declares.stageArms),
       isReversible: status.reversible !== null,
       ...(levelsOf && { levels: await levelsOf(status) }),
       fetched: null,

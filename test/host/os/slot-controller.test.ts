@@ -127,6 +127,31 @@ test('a trial is held open for as long as it runs, whoever settles it meanwhile'
   await eventually(() => expect(held).toBeGreaterThan(3))
 })
 
+test('does not boot the image of an earlier rollout whose number a recovered cluster uses again', async () => {
+  const wanted = 'c'.repeat(64)
+  const slots = start({
+    prepare: async ({ images }) => ({
+      path: '/image',
+      digest: images[0]?.digest ?? '',
+      size: 3,
+      version: 'v2',
+      ref: null,
+    }),
+  })
+  slots.apply(order({ kind: 'stage' }))
+  await told({ staged: 1 })
+
+  slots.apply(order({ kind: 'drain', attempt: 7 }, wanted))
+  await told({ staged: null, armed: null, problem: expect.stringContaining('not staged') })
+  expect(machine.calls).not.toContain('empty')
+
+  slots.apply(order({ kind: 'stage' }, wanted))
+  await told({ staged: 1, problem: null })
+  slots.apply(order({ kind: 'drain', attempt: 7 }, wanted))
+  await told({ drained: 7 })
+  expect(machine.armed).toEqual({ attempt: 7, digest: wanted })
+})
+
 describe('a turn', () => {
   test('is staged, armed, emptied, rebooted once, confirmed, and filled again', async () => {
     let slots = start()

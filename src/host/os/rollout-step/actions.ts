@@ -7,7 +7,7 @@ import { isImageOf, type OsOrder, type OsRelease } from '../../../core/plan/os.t
 import type { WriteLog } from '../../base/log/log.ts'
 import { DrainError, type NodeDrainer, PodsRemainError } from '../../distribution/node-drainer.ts'
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
-import { armedIn, drainedFor, inSlot, isLeftArmed, stagedIn } from './facts.ts'
+import { armedIn, drainedFor, inSlot, isLeftArmed, recordedImageOf, stagedIn } from './facts.ts'
 import { RebootRequest } from './reboot.ts'
 import { RecoveryRenewal } from './recovery.ts'
 import {
@@ -131,8 +131,8 @@ export class RolloutStepActions {
     const { engine, log, stagedImageError } = this.#options
     const { stageArms } = engine.declares
     const status = await engine.status()
-    if (stagedIn(status, this.#record.image, stageArms) === number || isImageOf(target, status.booted.digest))
-      return
+    const recorded = recordedImageOf(target, this.#record.image)
+    if (stagedIn(status, recorded, stageArms) === number || isImageOf(target, status.booted.digest)) return
     const image = (stageArms ? null : inSlot(status, target)) ?? (await fetch(target))
     if (image.path !== null) this.#options.carried?.admit(image.path)
     if (stageArms) await engine.prefetch?.(image)
@@ -154,7 +154,7 @@ export class RolloutStepActions {
   ): Promise<void> {
     const { engine } = this.#options
     const { stageArms, armReboots, rollbackReboots } = engine.declares
-    const { image } = this.#record
+    const image = recordedImageOf(target, this.#record.image)
     if (image?.number !== number)
       throw new SlotError(
         'MUSTER_E_SLOT_NOT_STAGED',

@@ -12,6 +12,15 @@ export function inSlot({ booted, slots }: SlotStatus, target: OsRelease): StageT
 }
 
 /**
+ * Returns the recorded image, or null if `target` names a different image. The rollout number alone does not identify
+ * an image, because a cluster that was recovered from an older plan uses the same numbers again.
+ */
+export const recordedImageOf = (
+  target: OsRelease | null,
+  image: RolloutStepMemory['image'],
+): RolloutStepMemory['image'] => (target === null || isImageOf(target, image?.digest ?? null) ? image : null)
+
+/**
  * Returns the number of the rollout whose image is staged, or null. An image that has failed its trial boot no longer
  * counts as staged.
  */
