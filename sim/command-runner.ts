@@ -15,6 +15,8 @@ export interface GuardedCommandRunnerPart {
   answered(effect: Extract<Effect, { kind: 'answer' }>): void
   stopped(power: boolean): void
   runs(process: string): boolean
+  /** Whether the command ended while the daemon was stopped, and no order has made the daemon read its result. */
+  isUnreported(attempt: number): boolean
 }
 
 const RETRY_MS = 1_000
@@ -34,6 +36,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
   const { counters } = world
   /** Results on disk, by attempt. */
   const codes = new Map<number, string | null>()
+  const reported = new Set<number>()
   let turn: Turn | null = null
   let asked = 0
 
@@ -90,6 +93,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
     if (machine.state === null) return
     const isExpected = hasBooted && how === 'reboots'
     const fault = codes.has(attempt) ? (codes.get(attempt) ?? null) : isExpected ? null : CUT_SHORT
+    reported.add(attempt)
     machine.handle({ kind: 'errand.verdict', attempt, fault })
   }
 
@@ -118,6 +122,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
       if (turn.isRunning && turn.order.words[0] === 'stops') machine.datastore.hang(false)
       turn = null
     },
+    isUnreported: (attempt) => codes.has(attempt) && !reported.has(attempt),
     runs: (process) => turn?.isRunning === true && turn.process === process,
   }
 }

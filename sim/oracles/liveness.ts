@@ -223,12 +223,19 @@ function keepsTurn(
   act: DisruptionLock,
   holder: Machine | undefined,
 ): boolean {
-  if (act.kind === 'run') return holder === undefined || asks(world, holder)
+  if (act.kind === 'run')
+    return holder === undefined || asks(world, holder) || awaitsUnknownReboot(holder, act)
   if (act.kind !== 'upgrade' && act.kind !== 'reboot') return false
   if (holder === undefined || (act.kind === 'upgrade' && !holder.datastore.isReady())) return true
   const mayGoBack = voters.length > 2 && voters.every((id) => !isLost(world, id))
   return act.kind === 'reboot' && isSickOnTrial(holder) && !mayGoBack
 }
+
+/** After an abort, the daemon cannot tell whether the command will reboot the machine, so it asks an operator. */
+const awaitsUnknownReboot = (holder: Machine, { attempt }: DisruptionLock): boolean =>
+  holder.state !== null &&
+  holder.errand?.orders.isUnreported(attempt) === true &&
+  holder.core.statusOf(holder.state, holder.clock()).problems.some(({ code }) => code === 'act.no-reboot')
 
 const isSickOnTrial = (machine: Machine | undefined): boolean =>
   machine?.os?.isOnTrial === true && (machine.os.isSick || machine.os.isCutOff)

@@ -92,16 +92,20 @@ export function cancelGuardedCommand(
 }
 
 /** Records a command's exit. A successful command that is expected to reboot is complete only after the reboot. */
-export function noteGuardedCommandExit(
-  { state, now }: Step,
-  ended: Extract<Event, { kind: 'errand.over' }>,
-): void {
+export function noteGuardedCommandExit(step: Step, ended: Extract<Event, { kind: 'errand.over' }>): void {
+  const { state, now } = step
   const { errand } = state.durable
   if (errand === null || errand.process !== ended.process) return
   const isFailed = ended.code !== null && ended.code !== 0
-  if (!errand.reboots || isFailed) state.errand.over = errand.attempt
+  if (!errand.reboots || isFailed) endWithoutReboot(step, errand)
   else if (state.errand.ended?.attempt !== errand.attempt)
     state.errand.ended = { attempt: errand.attempt, at: now }
+}
+
+/** Ends a command, and persists that no reboot is expected, because a restarted daemon may not learn the exit code. */
+function endWithoutReboot(step: Step, command: GuardedCommandDecision): void {
+  step.state.errand.over = command.attempt
+  if (command.reboots) persist(step, { errand: { ...command, reboots: false } })
 }
 
 function answer(step: Step, request: string, reply: CommandAnswer): void {
@@ -246,15 +250,15 @@ export function guardedCommandOrder(state: NodeState): GuardedCommandOrder | nul
  * Records the result of a `muster run --all` command. A failed command ends at once, even if it was meant to reboot.
  */
 export function noteGuardedCommandVerdict(
-  { state }: Step,
+  step: Step,
   { attempt, fault }: Extract<Event, { kind: 'errand.verdict' }>,
 ): void {
-  const { errand } = state
+  const { errand, durable } = step.state
   errand.verdict = {
     attempt,
     fault: fault === null ? null : fault.slice(0, GUARDED_COMMAND_ERROR_MAX) || 'it failed',
   }
-  if (fault !== null && state.durable.errand?.attempt === attempt) errand.over = attempt
+  if (fault !== null && durable.errand?.attempt === attempt) endWithoutReboot(step, durable.errand)
 }
 
 const verdictOn = ({ errand: { verdict } }: NodeState, attempt: number): GuardedCommandState['verdict'] =>
