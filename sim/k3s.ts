@@ -183,7 +183,7 @@ export function createK3s(world: World, machine: Machine): K3s {
 
   const serversOf = (order: K3sOrder): Machine[] =>
     order.members.flatMap(({ id }) => {
-      const server = world.machines.find(({ keys }) => keys.id === id)
+      const server = world.machineOf(id)
       if (server === undefined || !server.datastore.serves(order.clusterId)) return []
       const { passes } = world.network
       return passes(machine.index, server.index) && passes(server.index, machine.index) ? [server] : []

@@ -501,6 +501,7 @@ export function createMachine(
     die: () => {
       crash(true)
       isDead = true
+      world.moved()
     },
     formerIds,
     expectAnswer: (request, withinMs) => {

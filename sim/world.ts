@@ -40,7 +40,7 @@ export interface World {
   readonly machines: readonly Machine[]
   /** The first machine with this ID: clones share one. */
   machineOf(id: string): Machine | undefined
-  /** A machine got another ID (wiped or cloned) or address. */
+  /** A machine has died, or has a new ID (wiped or cloned) or address. */
   moved(): void
   readonly moves: number
   /** Changes that affect mesh paths: their number, and the last one of each machine and of cuts. */
@@ -161,7 +161,11 @@ export async function runSchedule(
     machineOf: (id) => {
       if (byId === null) {
         byId = new Map()
-        for (const machine of machines) if (!byId.has(machine.keys.id)) byId.set(machine.keys.id, machine)
+        // A clone takes the place of its original once the original has died.
+        for (const machine of machines) {
+          const first = byId.get(machine.keys.id)
+          if (first === undefined || (first.isDead && !machine.isDead)) byId.set(machine.keys.id, machine)
+        }
       }
       return byId.get(id)
     },
