@@ -3,6 +3,7 @@
 #     export NODES=3 COMPOSE_FILE=lab/compose.yaml:lab/compose.k3s.yaml K3S_BIN=/usr/local/bin/k3s
 #
 # Then go on as in compose.yaml. Servers run without kubelet, because containers in containers need more rights.
+# Use one or three containers: any other container would be an agent, which is never ready without a kubelet.
 services:
   node:
     volumes:

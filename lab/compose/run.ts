@@ -89,9 +89,17 @@ async function playLab(
     chownSync(tokenFile, SOMEONE, SOMEONE)
     return { project, token }
   }
+  // A real k3s agent needs a kubelet, which these unprivileged containers cannot run. walkthrough.ts covers agents.
+  const runsAgents = wanted === null || wanted.binary === null
   const three = await open('three', 3)
-  await formsAndResumes(checks, three.project, three.token, k3s === null ? throughEtcd : throughK3s)
-  await formsOfFive(checks, (await open('five', 5)).project)
+  await formsAndResumes(
+    checks,
+    three.project,
+    three.token,
+    k3s === null ? throughEtcd : throughK3s,
+    runsAgents,
+  )
+  if (runsAgents) await formsOfFive(checks, (await open('five', 5)).project)
 }
 
 async function programOfK3s({ binary }: K3s, directory: string): Promise<string> {

@@ -16,6 +16,7 @@ export async function formsAndResumes(
   project: Project,
   token: string,
   through: Through,
+  runsAgents: boolean,
 ): Promise<void> {
   const processes = new ProcessWatch()
   await checks.check('three containers of one service become ready', () => up(project, 3))
@@ -37,7 +38,7 @@ export async function formsAndResumes(
     writeAndRead(project, through),
   )
   await checks.check('a killed leader is replaced, and comes back as itself', () => killAndStart(project))
-  await checks.check('one more joins as an agent', () => oneMore(project))
+  if (runsAgents) await checks.check('one more joins as an agent', () => oneMore(project))
   await checks.check('all stopped and started: the same cluster is back', () => offAndOn(project))
   await checks.check('no secret in inspect, output, logs, status, command lines, environments', async () =>
     keepsSecrets(project, token, await processes.texts()),
