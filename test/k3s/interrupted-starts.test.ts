@@ -1,4 +1,5 @@
 /** Forms clusters despite varying start orders and power cuts, without configured roles or addresses. */
+import { existsSync } from 'node:fs'
 import { describe, expect, it, type TestContext } from 'vitest'
 import { blankLog } from '../../lab/machines/etcd-log.ts'
 import { type LabHost, pathOn } from '../../lab/machines/host.ts'
@@ -16,6 +17,8 @@ import {
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
 import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
+
+const ETCD = '/var/lib/rancher/k3s/server/db/etcd'
 
 async function make({ onTestFinished }: TestContext, options: ClusterOptions): Promise<Cluster> {
   const cluster = await createK3sCluster(options)
@@ -103,13 +106,48 @@ itNeeds(
     const { host } = await standstills.next()
     await lab.powerOff(host)
     await lab.powerOn(host)
-    blankLog(pathOn(host, '/var/lib/rancher/k3s/server/db/etcd'))
+    blankLog(pathOn(host, ETCD))
     await standstills.end()
     await host.startDaemon()
     await expectOneCluster(cluster, lab.hosts, 1)
     expect(logged(host, 'datastore.moved-aside')).toHaveLength(1)
   },
 )
+
+/** Cuts all power while a server joins, and leaves that server with an etcd log that lists no members. */
+async function expectRejoin(test: TestContext, { isNamed }: { isNamed: boolean }): Promise<void> {
+  const cluster = await make(test, { name: 'k3s-blank-learner', hosts: 3 })
+  const { lab } = cluster
+  const nextWithLog = (except?: LabHost) =>
+    until(
+      'etcd has created its log',
+      () =>
+        lab.hosts.find((host) => host !== except && existsSync(pathOn(host, `${ETCD}/member/wal`))) ?? null,
+      { timeoutMs: PATIENCE_MS, everyMs: 5 },
+    )
+  await startAll(lab.hosts)
+  const joiner = await nextWithLog(await nextWithLog())
+  // The joining server's daemon would promote the member at once.
+  joiner.pause()
+  const log = () => machineOf(cluster, joiner).read('disk/state/k3s/k3s.log')
+  if (isNamed)
+    await until('the member has a name', () => log().includes('published local member'), { everyMs: 5 })
+  // A power cut could lose the new log, so stop etcd and sync the log first.
+  await joiner.exec(['sh', '-c', `pkill -STOP 'etcd|k3s'; sync -f ${ETCD}`])
+  await Promise.all(lab.hosts.map((host) => lab.powerOff(host)))
+  for (const host of lab.hosts) await lab.powerOn(host)
+  blankLog(pathOn(joiner, ETCD))
+  await startAll(lab.hosts)
+  await expectOneCluster(cluster, lab.hosts, 3)
+  expect(logged(joiner, 'datastore.moved-aside')).toHaveLength(1)
+}
+
+describeNeeds(['real'], 'a joining server that loses power before its etcd has stored the members', () => {
+  it('joins again', (test) => expectRejoin(test, { isNamed: false }))
+
+  it('joins again after its member has published a name, which k3s rejects as a duplicate', (test) =>
+    expectRejoin(test, { isNamed: true }))
+})
 
 describe('three machines', () => {
   itNeeds(

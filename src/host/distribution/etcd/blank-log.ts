@@ -1,11 +1,12 @@
 /**
  * Detects an etcd write-ahead log without committed entries. etcd creates the log before it records the members. After
- * a power cut between these steps, etcd starts without members and waits for a leader forever.
+ * a power cut between these steps, etcd starts without members and waits for a leader forever. A joining member
+ * is in this state until the leader's entries or snapshot have arrived, and it cannot become a voter before then.
  */
 import { join } from 'node:path'
 import { readPart } from '../../base/files/file-part.ts'
 import { namesIn } from '../data-directory.ts'
-import { HARD_STATE, parseSegment } from './wal.ts'
+import { commitIndexOf, parseSegment } from './wal.ts'
 
 const FIRST_SEGMENT = '0000000000000000-0000000000000000.wal'
 /** How many bytes of etcd's write-ahead log to read. A new cluster's first commit is in the first few hundred bytes. */
@@ -19,7 +20,7 @@ export function isLogBlank(etcdDirectory: string): boolean {
   try {
     const { records, rest } = parseSegment(readPart(join(wal, FIRST_SEGMENT), 0, INSPECTED_BYTES))
     const isEnd = rest.length > 0 && rest.every((byte) => byte === 0)
-    return isEnd && !records.some(({ type }) => type === HARD_STATE)
+    return isEnd && !records.some((record) => commitIndexOf(record) > 0n)
   } catch {
     return false
   }

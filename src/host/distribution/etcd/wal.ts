@@ -45,6 +45,18 @@ function recordOf(bytes: Uint8Array): WalRecord {
   return record
 }
 
+/** Returns the commit index of a hard state record (field 3 of raftpb.HardState), or 0 for any other record. */
+export function commitIndexOf({ type, data }: WalRecord): bigint {
+  if (type !== HARD_STATE) return 0n
+  const reader = new BinaryReader(data)
+  while (reader.pos < reader.len) {
+    const [field, wireType] = reader.tag()
+    if (field === 3) return BigInt(reader.uint64())
+    reader.skip(wireType)
+  }
+  return 0n
+}
+
 export function frameOf({ type, crc, data }: WalRecord): Buffer {
   const writer = new BinaryWriter().tag(1, WireType.Varint).uint32(type).tag(2, WireType.Varint).uint32(crc)
   if (data.length > 0) writer.tag(3, WireType.LengthDelimited).bytes(data)

@@ -1,5 +1,6 @@
 /** Implements the k3s-specific part of the Kubernetes backend. */
 import { join } from 'node:path'
+import { K3S_DEADLINE_MS } from '../../../core/base/timing.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { asideOf, moveAside } from '../data-directory.ts'
 import { nothingToSave, notSaved } from '../datastore-problems.ts'
@@ -63,10 +64,12 @@ export function k3sDistro(options: K3sOptions): Distro {
   const paths = k3sPaths(options)
   const clients = new K3sClients(paths)
   const departed = new DepartedNodes({
-    // k3s itself removes the etcd member of a deleted Node, and any learner that makes no progress for five minutes.
+    // k3s itself removes the etcd member of a deleted Node.
     removalMs: MEMBER_REMOVAL_MS,
     evictMs: EVICT_AFTER_MS,
-    unstartedMs: null,
+    // k3s removes a stalled learner after five minutes, but not one that has started and no longer responds: its status
+    // request to that learner uses up the timeout of the whole check.
+    unstartedMs: K3S_DEADLINE_MS,
   })
   const configure = (order: KubernetesOrder, context: StartContext): K3sConfig =>
     k3sConfig(order, { ...context, paths, endpoint, isRooted: root !== '/' })

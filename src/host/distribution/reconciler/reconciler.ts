@@ -218,11 +218,11 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     const backend = this.#backend
     if (backend.isBootstrapBroken?.(order) === true)
       return performance.now() >= this.#bootstrapRetries.notBefore
-    // Discard the data of an interrupted cluster bootstrap only before this daemon first starts the datastore, and
+    // Discard the data of an interrupted bootstrap or join only before this daemon first starts the datastore, and
     // never while it runs. Discarded data is kept on disk, so discarding it after every crash would fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
     if (backend.isUnfinished?.(order) === true) return true
-    return order.action === 'initialise' && isLogBlank(backend.data.etcd)
+    return (order.action === 'initialise' || order.action === 'join') && isLogBlank(backend.data.etcd)
   }
 
   async #observe(order: Order, desired: Desired): Promise<number> {

@@ -1,0 +1,23 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { isLogBlank } from '../../../../src/host/distribution/etcd/blank-log.ts'
+import { frameOf, HARD_STATE } from '../../../../src/host/distribution/etcd/wal.ts'
+
+/** A raftpb.HardState with term 2 and no vote. */
+const hardState = (commit: number) =>
+  frameOf({ type: HARD_STATE, crc: 0, data: Uint8Array.of(0x08, 2, 0x10, 0, 0x18, commit) })
+
+it.each([
+  ['is blank if the member has only learned the leader’s term', [0], true],
+  ['is not blank once an entry is committed', [0, 1], false],
+])('an etcd log %s', (_, commits, isBlank) => {
+  const directory = mkdtempSync(join(tmpdir(), 'blank-log-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const wal = join(directory, 'member/wal')
+  mkdirSync(wal, { recursive: true })
+  const log = Buffer.concat([...commits.map(hardState), Buffer.alloc(64)])
+  writeFileSync(join(wal, '0000000000000000-0000000000000000.wal'), log)
+  expect(isLogBlank(directory)).toBe(isBlank)
+})
