@@ -140,6 +140,7 @@ async function expectRejoin(test: TestContext, { isNamed }: { isNamed: boolean }
   await startAll(lab.hosts)
   await expectOneCluster(cluster, lab.hosts, 3)
   expect(logged(joiner, 'datastore.moved-aside')).toHaveLength(1)
+  if (isNamed) expect(logged(joiner, 'datastore.evicted')).toHaveLength(1)
 }
 
 describeNeeds(['real'], 'a joining server that loses power before its etcd has stored the members', () => {

@@ -39,6 +39,26 @@ export async function addAsLearner(etcd: EtcdClient, joining: JoiningMember): Pr
   return othersOf(await changed('add a learner', () => etcd.addLearner(url, joining.peerUrl)), joining)
 }
 
+/**
+ * Removes the learner that an interrupted join left at this machine's address. Call it only if the machine has no etcd
+ * data. Returns whether a learner was removed. A learner without a name is kept, because the next join reuses it.
+ */
+export async function removeStaleLearner(etcd: EtcdClient, url: string, address: string): Promise<boolean> {
+  try {
+    // An outdated member list could show a voter as a learner.
+    await etcd.linearizableRead(url)
+    const { members } = await etcd.members(url)
+    const own = members.find(({ peerUrls }) => peerUrls.map(hostOf).includes(address))
+    if (own === undefined || !own.isLearner || own.name === '') return false
+    await etcd.remove(url, own.id)
+    return true
+  } catch (error) {
+    // The join may not need the removal. If it does, it fails, and the next start tries again.
+    if (error instanceof EtcdError) return false
+    throw error
+  }
+}
+
 export async function promote(
   etcd: Pick<EtcdClient, 'promote'>,
   url: string,

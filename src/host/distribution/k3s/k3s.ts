@@ -1,10 +1,10 @@
 /** Implements the k3s-specific part of the Kubernetes backend. */
 import { join } from 'node:path'
-import { K3S_DEADLINE_MS } from '../../../core/base/timing.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { asideOf, moveAside } from '../data-directory.ts'
 import { nothingToSave, notSaved } from '../datastore-problems.ts'
 import { urlOf } from '../etcd/arguments.ts'
+import { removeStaleLearner } from '../etcd/membership.ts'
 import { saveSnapshot } from '../etcd/snapshot.ts'
 import type { KubernetesNode } from '../kubernetes/api.ts'
 import type { Distro, StartContext } from '../kubernetes/distro.ts'
@@ -64,12 +64,10 @@ export function k3sDistro(options: K3sOptions): Distro {
   const paths = k3sPaths(options)
   const clients = new K3sClients(paths)
   const departed = new DepartedNodes({
-    // k3s itself removes the etcd member of a deleted Node.
+    // k3s itself removes the etcd member of a deleted Node, and a learner that has not started after five minutes.
     removalMs: MEMBER_REMOVAL_MS,
     evictMs: EVICT_AFTER_MS,
-    // k3s removes a stalled learner after five minutes, but not one that has started and no longer responds: its status
-    // request to that learner uses up the timeout of the whole check.
-    unstartedMs: K3S_DEADLINE_MS,
+    unstartedMs: null,
   })
   const configure = (order: KubernetesOrder, context: StartContext): K3sConfig =>
     k3sConfig(order, { ...context, paths, endpoint, isRooted: root !== '/' })
@@ -165,6 +163,12 @@ export function k3sDistro(options: K3sOptions): Distro {
     async promote(observed, through) {
       const etcd = clients.current?.etcd ?? null
       return etcd !== null && promoteLearner(observed, etcd, through)
+    },
+    // k3s rejects this server's name as a duplicate while the old learner exists, and never removes that learner. The
+    // etcd credentials are missing until k3s has tried to join once.
+    async removeStaleLearner(order, through) {
+      const { etcd } = await clients.connect(order)
+      return etcd !== null && removeStaleLearner(etcd, urlOf(through, ETCD_CLIENT_PORT), order.self.address)
     },
     ensureSnapshot: (name, program, path) => ensureSnapshot(name, program.path, paths, path),
     async save(order, { version }, directory) {

@@ -86,6 +86,8 @@ export interface Distro {
   renewToken(order: KubernetesOrder): Promise<boolean>
   /** Asks the voting etcd member at the address `through` to promote the local learner. */
   promote(observed: ClusterObservation, through: string): Promise<boolean>
+  /** Asks the etcd member at the address `through` to remove the learner of this server's interrupted join, if any. */
+  removeStaleLearner?(order: KubernetesOrder, through: string): Promise<boolean>
   removeDepartedNodes(
     order: KubernetesOrder,
     observed: ClusterObservation,

@@ -312,6 +312,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await this.#writeFiles(order, wanted)
     const binary = await this.#repairAndInstall(order, program)
     await this.#stalePods.clear(order, () => this.#stopPods(order, wanted))
+    const isJoiningWithoutData = order.action === 'join' && !hasLog && target !== null
+    if (isJoiningWithoutData && (await this.#distro.removeStaleLearner?.(order, target)) === true)
+      this.#reconciler.note('datastore.evicted', { name: order.self.name })
     const isNew = order.action === 'initialise' && !hasLog && !order.settings.external
     loop.throwIfSuperseded(order)
     const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))

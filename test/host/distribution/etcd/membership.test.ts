@@ -7,6 +7,7 @@ import {
   type JoiningMember,
   OrphanedMembers,
   promote,
+  removeStaleLearner,
 } from '../../../../src/host/distribution/etcd/membership.ts'
 import { hostOf } from '../../../../src/host/distribution/etcd/observe.ts'
 
@@ -94,6 +95,28 @@ describe('entering the datastore', () => {
     const url = 'https://10.86.0.1:2379'
     expect(await promote(busy, url, { members: [own] })).toBe(false)
     expect(await promote(api, url, { members: [own] })).toBe(true)
+  })
+})
+
+describe('a k3s server without data', () => {
+  const remove = (api: EtcdClient) => removeStaleLearner(api, 'https://10.86.0.1:2379', '10.86.0.3')
+
+  it.each([
+    ['removes its own started learner', member(3, { isLearner: true }), ['remove 3']],
+    ['keeps its own learner that never started', member(3, { isLearner: true, name: '' }), []],
+    ['keeps its own voter', member(3), []],
+    ['keeps a learner with its name at another address', member(2, { isLearner: true, name: 'node-3' }), []],
+  ])('%s', async (_, listed, changes) => {
+    const { api, done } = cluster([member(1), listed])
+    expect(await remove(api)).toBe(changes.length > 0)
+    expect(done).toEqual(changes)
+  })
+
+  it('removes nothing if the member list may be outdated', async () => {
+    const { api, done } = cluster([member(1), member(3, { isLearner: true })])
+    const linearizableRead = () => Promise.reject(new EtcdError('MUSTER_E_ETCD_REFUSED', 'no leader'))
+    expect(await remove({ ...api, linearizableRead })).toBe(false)
+    expect(done).toEqual([])
   })
 })
 

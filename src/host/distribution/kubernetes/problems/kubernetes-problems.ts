@@ -309,7 +309,7 @@ export const duplicateName = (kind: KubernetesKind, name: string): HostProblem =
   failure(
     `${kind}.duplicate-name`,
     `the datastore already has a member called ${name}`,
-    'if this server’s join was interrupted, wait ten minutes for muster to remove its old member. Otherwise, run `muster node remove` on a server to remove the old node with that name, which also removes its datastore member',
+    'run `muster node remove` on a server to remove the old node with that name, which also removes its datastore member',
   ).problem
 
 export const clockSkew = (kind: KubernetesKind, output: string): HostProblem =>
