@@ -53,6 +53,12 @@ export class Box {
   async until(condition: string): Promise<void> {
     await this.run(`until ${condition}; do sleep 0.5; done`)
   }
+
+  /** Polls a condition that may take many minutes, and shows the end of the journal after a timeout. */
+  async eventually(condition: string, timeoutMs: number): Promise<void> {
+    const describe = () => this.run('journalctl --lines=60 --no-pager')
+    await until(condition, () => this.run(condition), { timeoutMs, everyMs: 15_000, describe })
+  }
 }
 
 export class EncryptedSite implements AsyncDisposable {

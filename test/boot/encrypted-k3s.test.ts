@@ -10,6 +10,8 @@ import { leaveOut } from '../left-out.ts'
 import { stepsOf } from './steps.ts'
 
 const SLOW_MS = 3_600_000
+/** Shorter than a step's timeout, so that a failure shows the journal. */
+const POLL_MS = SLOW_MS - 600_000
 const PASSWORD = randomUUID()
 const SECRET = `apiVersion: v1
 kind: Secret
@@ -48,13 +50,13 @@ function play(program: string, archives: string): void {
   step('the app of the manifests writes to its volume', async () => {
     await a.powerOn()
     await a.shows('login:')
-    await a.until(`[ -s ${BOOKS} ]`)
+    await a.eventually(`[ -s ${BOOKS} ]`, POLL_MS)
     sold = await a.run(`cat ${BOOKS}`)
     expect(sold).toMatch(/^[\da-f-]{36}$/)
   })
 
   step('the kubelet unmounts the volumes of the provisioner’s helper pod', async () => {
-    await a.until('[ $(ls /var/lib/kubelet/pods | wc -l) = 2 ]')
+    await a.eventually('[ $(ls /var/lib/kubelet/pods | wc -l) = 2 ]', POLL_MS)
     expect(await a.run('grep -c kube-api-access /proc/1/mountinfo')).toBe('2')
   })
 
@@ -72,7 +74,7 @@ function play(program: string, archives: string): void {
   step('after a power cut, Tang unlocks the disk and the app resumes with its data', async () => {
     await a.powerOn()
     await a.shows('login:')
-    await a.until(`[ $(cat ${BOOKS} | wc -l) -gt 1 ]`)
+    await a.eventually(`[ $(cat ${BOOKS} | wc -l) -gt 1 ]`, POLL_MS)
     expect(await a.run(`head -n 1 ${BOOKS}`)).toBe(sold)
     expect(await a.run('muster disk check')).toMatch(/^protected/)
   })
