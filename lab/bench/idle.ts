@@ -11,7 +11,8 @@ import { type Bench, startAll, untilReady, withLab } from './setting.ts'
 const HOSTS = 10
 /** Long enough for the initial discovery to end, and for V8 to shrink the heap of an idle process. */
 const SETTLE_MS = 180_000
-const MEASURE_MS = 60_000
+/** Over a single minute, the CPU use of identical daemons differs by a factor of two. */
+const MEASURE_MS = 600_000
 /** Like the packages' service in /var/cache; empty at first. */
 const COMPILED = `${DISK_PATH}/compiled`
 
