@@ -19,7 +19,7 @@ export function blankLog(etcdDirectory: string): void {
   const path = join(etcdDirectory, SEGMENT)
   const log = readFileSync(path)
   writeFileSync(path, log.fill(0, endOfHead(log)))
-  rmSync(join(etcdDirectory, 'member/snap/db'), { force: true })
+  rmSync(join(etcdDirectory, 'member/snap/db'))
 }
 
 /** A record fails its checksum. Garbage that hits a length would pass for a torn write, which etcd mends. */

@@ -114,6 +114,10 @@ itNeeds(
   },
 )
 
+/** Until the next boot, the leader cannot send its snapshot to this machine, so the learner cannot be promoted. */
+const BLOCK_SNAPSHOT =
+  'add table ip cut; add chain ip cut input { type filter hook input priority 0; }; add rule ip cut input tcp dport 2380 drop'
+
 /** Cuts all power while a server joins, and leaves that server with an etcd log that lists no members. */
 async function expectRejoin(test: TestContext, { isNamed }: { isNamed: boolean }): Promise<void> {
   const cluster = await make(test, { name: 'k3s-blank-learner', hosts: 3 })
@@ -126,17 +130,18 @@ async function expectRejoin(test: TestContext, { isNamed }: { isNamed: boolean }
       { timeoutMs: PATIENCE_MS, everyMs: 5 },
     )
   await startAll(lab.hosts)
-  const joiner = await nextWithLog(await nextWithLog())
-  // The joining server's daemon would promote the member at once.
-  joiner.pause()
-  const log = () => machineOf(cluster, joiner).read('disk/state/k3s/k3s.log')
+  const first = await nextWithLog()
+  for (const host of lab.hosts.filter((other) => other !== first))
+    expect(await host.exec(['nft', BLOCK_SNAPSHOT])).toMatchObject({ exitCode: 0 })
+  const joiner = await nextWithLog(first)
   if (isNamed)
-    await until('the member has a name', () => log().includes('published local member'), { everyMs: 5 })
+    await until('the learner has a name', async () =>
+      (await machineOf(cluster, first).members()).some(({ isLearner, node }) => isLearner && node !== ''),
+    )
   // A power cut could lose the new log, so stop etcd and sync the log first.
   await joiner.exec(['sh', '-c', `pkill -STOP 'etcd|k3s'; sync -f ${ETCD}`])
   await Promise.all(lab.hosts.map((host) => lab.powerOff(host)))
   for (const host of lab.hosts) await lab.powerOn(host)
-  blankLog(pathOn(joiner, ETCD))
   await startAll(lab.hosts)
   await expectOneCluster(cluster, lab.hosts, 3)
   expect(logged(joiner, 'datastore.moved-aside')).toHaveLength(1)
