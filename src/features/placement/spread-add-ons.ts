@@ -127,6 +127,24 @@ const traefikValues = (replicas: number): string =>
     ],
   })
 
+/**
+ * Helm values that delay a new Traefik pod's readiness. Its /ping succeeds before it has loaded the routes, and until
+ * then it answers requests with 404 (https://github.com/traefik/traefik/issues/10458).
+ */
+const READINESS_DELAY = stringify({
+  readinessProbe: { initialDelaySeconds: 8, periodSeconds: 2, failureThreshold: 3 },
+})
+
+/** Returns the Helm values that should replace the `current` ones. */
+function desiredValues(replicas: number, current: string | undefined): string {
+  // With one replica, k3s' defaults let the pod run on any Node.
+  if (replicas < 2) return ''
+  const values = traefikValues(replicas)
+  // Keep the values of muster 0.3.0, which lack the delay. Otherwise, each change of leader between the two releases
+  // would restart Traefik.
+  return current === values ? values : values + READINESS_DELAY
+}
+
 /** A HelmChart and its HelmChartConfig have these fields in common. */
 const helmSchema = z.object({
   metadata: metadataSchema,
@@ -151,8 +169,7 @@ export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Change
   }
   const { tolerations } = valuesSchema.parse(parse(chart.spec.valuesContent) ?? {})
   const replicas = Math.max(1, replicasAmong(serversOf(nodes), tolerations))
-  // If Traefik gets only one replica, set no Helm values. k3s' defaults then let its pod run on any Node.
-  const valuesContent = replicas < 2 ? '' : traefikValues(replicas)
+  const valuesContent = desiredValues(replicas, found?.spec.valuesContent)
   // Copy the failurePolicy from Traefik's HelmChart to its HelmChartConfig, unless a user has chosen `abort` there.
   // Left unset, the policy would default to `reinstall`, which uninstalls Traefik after a failed upgrade.
   const { failurePolicy } = found?.spec.failurePolicy === 'abort' ? found.spec : chart.spec

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { merge } from '../../../lab/kubernetes/objects.ts'
 import { spreadDns, spreadIngress } from '../../../src/features/placement/spread-add-ons.ts'
+import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 
 const HELM = '/apis/helm.cattle.io/v1/namespaces/kube-system'
@@ -50,6 +51,19 @@ describe('Traefik', () => {
     expect(await spreadIngress(api, nodes(5))).toEqual([{ name: 'traefik', replicas: 3 }])
     await spreadIngress(api, nodes(1, 4))
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { valuesContent: '' } })
+  })
+
+  it('gets a readiness delay, but keeps the values of 0.3.0 until the replica count changes', async () => {
+    const api = withChart()
+    const values = () => (api.objects.get(CONFIG) as { spec: { valuesContent: string } }).spec.valuesContent
+    await spreadIngress(api, nodes(3))
+    const [valuesContent = '', probe] = values().split('readinessProbe:')
+    expect(probe).toContain('initialDelaySeconds: 8')
+    const annotations = { 'muster.dev/written': sha256Hex(valuesContent).slice(0, 16) }
+    api.change(CONFIG, { metadata: { annotations }, spec: { valuesContent } })
+    expect(await spreadIngress(api, nodes(3))).toEqual([])
+    await spreadIngress(api, nodes(5))
+    expect(values()).toContain('initialDelaySeconds: 8')
   })
 
   it('keeps a person’s configuration, whether it came first or replaced muster’s', async () => {
