@@ -2,7 +2,7 @@
  * One machine with the real immucore, kairos-agent and stages of Kairos, from its first boot to a reset. KAIROS_ROOT is
  * a directory with the files of a *core* image that has systemd. The machine's LAN has no way out.
  */
-import { constants, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { constants, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
@@ -19,7 +19,8 @@ import { KAIROS_ORDER, KAIROS_ORDER_TEXT } from '../../src/features/factory-rese
 import { leaveOut } from '../left-out.ts'
 
 const EXAMPLE = join(import.meta.dirname, '../../config/kairos.yaml')
-const DISK_GIB = 12
+/** The disk is this much larger than its image, whose size depends on KAIROS_ROOT. */
+const SPARE_GIB = 8
 const SLOW_MS = 3 * 3_600_000
 /** The guest's clock counts instructions, so that no timeout of systemd or immucore depends on this computer's load. */
 const OWN_TIME = ['-icount', 'shift=2']
@@ -95,7 +96,8 @@ function play(base: string): void {
     const stick = ['-drive', `file=${at('stick')},format=raw,if=virtio,readonly=on`]
     shell = new SerialShell(at('shell'))
     const devices = [...lan.card(1), ...stick, ...shell.port, ...OWN_TIME]
-    machine = await QemuMachine.on(directory, at('disk'), { memoryMiB: 2_048, diskGiB: DISK_GIB, devices })
+    const diskGiB = Math.ceil(statSync(at('disk')).size / 2 ** 30) + SPARE_GIB
+    machine = await QemuMachine.on(directory, at('disk'), { memoryMiB: 2_048, diskGiB, devices })
   }, SLOW_MS)
   beforeEach(({ onTestFailed }) => {
     listener = new ConsoleListener(machine, SLOW_MS)
@@ -131,7 +133,7 @@ function play(base: string): void {
     ])
     expect(founded.problems.filter(({ code }) => /^(disk|state|os)\./.test(code))).toEqual([])
     const freeKiB = Number(await shell.run('df --output=avail /usr/local | tail -n 1'))
-    expect(freeKiB).toBeGreaterThan(4 * 2 ** 20)
+    expect(freeKiB).toBeGreaterThan((SPARE_GIB - 1) * 2 ** 20)
   })
 
   it('upgrades, and runs the stages of the cloud-config as kairos-agent would', async () => {
