@@ -295,7 +295,11 @@ export function handleAddressAsk(step: Step, from: NodeId, message: MessageOf<'a
   const { run, asked, fitness } = message
   send(step, from, { kind: 'address.answer', run, asked, answer: answerTo(step, from, message) })
   const isFitter = fitness > fitnessOf(state, now)
-  if (own.heldUntil !== null && isFitter && mayGrant(step, message)) drop(step, 'a fitter server wants it')
+  if (own.heldUntil === null || !isFitter || !mayGrant(step, message)) return
+  drop(step, 'a fitter server wants it')
+  // Let the other server take the virtual IP even if this one recovers at once. Conntrack records connections that
+  // arrive here during the handover without their DNAT rule, so this server would refuse their retransmissions.
+  own.askAt = after(step, FITTER_MS)
 }
 
 /**

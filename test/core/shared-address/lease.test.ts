@@ -107,6 +107,22 @@ describe('the shared address', () => {
     expect(holders(stage)).toEqual([holder])
   })
 
+  it('returns to a holder that recovers during the handover only after the others had time to take it', async () => {
+    const { stage, holder } = await held()
+    stage.pass(3_000)
+    const isDropped = () => orderOf(holder)?.hold === 'no'
+    // The other servers never learn that the address is free.
+    stage.drop = (from, _to, { kind }) =>
+      isDropped() && kind === (from === holder ? 'address.release' : 'address.ask')
+    stage.tell(holder, { kind: 'serving.entry-point', failure: 'port 80 does not answer' })
+    stage.until(isDropped)
+    stage.tell(holder, { kind: 'serving.entry-point', failure: null })
+    stage.pass(1_500)
+    expect(holders(stage)).toEqual([])
+    stage.pass(1_000)
+    expect(holders(stage)).toEqual([holder])
+  })
+
   it('is at nobody where no majority of the servers is left', async () => {
     const { stage, holder } = await held()
     for (const actor of stage.actors) if (actor !== holder) stage.switchOff(actor)
