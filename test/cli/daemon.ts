@@ -18,8 +18,10 @@ export interface DaemonFixture {
 /** For every test of the file. The daemon answers once it is started. */
 export function useDaemon(): () => DaemonFixture {
   let lab: DaemonFixture | null = null
-  beforeEach(async () => {
+  beforeEach(async ({ onTestFinished }) => {
     const directory = await mkdtemp(join(tmpdir(), 'muster-cli-'))
+    // These hooks run in reverse order, so whatever the test starts has stopped before the directory is removed.
+    onTestFinished(() => rm(directory, { recursive: true, force: true }))
     const socket = join(directory, 'muster.sock')
     const daemon = new FakeDaemon()
     let server: LocalApiServer | null = null
@@ -36,10 +38,7 @@ export function useDaemon(): () => DaemonFixture {
       },
     }
   })
-  afterEach(async () => {
-    await lab?.stop()
-    if (lab !== null) await rm(lab.directory, { recursive: true, force: true })
-  })
+  afterEach(() => lab?.stop())
   return () => {
     if (lab === null) throw new Error('a lab is there during a test only')
     return lab

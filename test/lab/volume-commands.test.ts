@@ -105,7 +105,9 @@ async function startServers(
       context as never,
       { destinations: () => [], isDrill: () => s3 !== null } as never,
     )
-    onTestFinished(() => void feature.stop?.())
+    onTestFinished(async () => {
+      await feature.stop?.()
+    })
     features.set(self.id, feature)
   }
   const first = features.get('a') ?? expect.fail()
