@@ -386,11 +386,26 @@ function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
       propose(step, { kind: 'left', node: act.node, attempt: act.attempt })
     return
   }
+  if (handsOverRemoval(step, plan, act, removal)) return
   // Confirm that etcd has removed the server. Its absence from etcd's member list proves that only if an earlier list
   // included it, or if the list has had time to refresh. An old list may predate the server's join.
   const isKnown = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
   const isGone = state.heartbeats.view.datastore?.healthy === true && !isListed(state, nameOf(plan, act.node))
   if (isKnown && isGone) propose(step, { kind: 'datastore-left', node: act.node, attempt: act.attempt })
+}
+
+/**
+ * Transfers leadership if a safe removal has stalled because the leader's own etcd member is down. Only the leader
+ * removes members, and it needs its own member to do so. That member cannot rejoin or be replaced until the removal ends.
+ */
+function handsOverRemoval(step: Step, plan: Plan, act: RemoveLock, removal: Removal): boolean {
+  const { state, now } = step
+  const isOverdue = removal.unsafeSince === null && now - removal.since >= 2 * FACTS_REPEAT_MS
+  if (!isOverdue || !isListed(state, nameOf(plan, act.node)) || isServing(state, plan, state.id)) return false
+  const canRemove = (id: NodeId): boolean => plan.datastore.members.includes(id) && isServing(state, plan, id)
+  const successor = successorOf(state, plan, now, canRemove)
+  if (successor !== null) transferLeadership(step, successor)
+  return successor !== null
 }
 
 function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: RemoveLock): Removal {
