@@ -4,7 +4,7 @@
  */
 import { cpus, release } from 'node:os'
 import { flagsOf, runCommand, UsageError, wholeNumber } from '../sim/flags.ts'
-import { apps, cuts, longhorn, move } from './bench/apps.ts'
+import { apps, cuts, faults, longhorn, move } from './bench/apps.ts'
 import { crowd } from './bench/crowd.ts'
 import { failover } from './bench/failover.ts'
 import { type Figure, formatFigure, isMet, ratio, spread } from './bench/figure.ts'
@@ -45,6 +45,7 @@ const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
   pods,
   apps,
   cuts,
+  faults,
   move,
   longhorn,
   recovery,
@@ -52,8 +53,8 @@ const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
   updates,
   crowd,
 }
-/** Only run by name: a hundred daemons keep both cores busy for minutes, the volumes need 35 GB of disk, and the updates build Debian twice. `cuts` and `move` are part of `apps`. */
-const BY_NAME: ReadonlySet<string> = new Set(['crowd', 'cuts', 'move', 'volumes', 'updates'])
+/** Only run by name: a hundred daemons keep both cores busy for minutes, the volumes need 35 GB of disk, and the updates build Debian twice. `cuts` is part of `apps`. */
+const BY_NAME: ReadonlySet<string> = new Set(['crowd', 'cuts', 'volumes', 'updates'])
 
 const NAMES = Object.keys(BENCHES).join(', ')
 const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--image MIB] [--link MBIT] [--machines N] [--json]
@@ -66,8 +67,9 @@ const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--image MIB] [-
   --json        one JSON document on standard output
 
 K3S_BIN=/path/to/k3s, or K0S_BIN with K0S_IMAGES, puts the real program under \`k3s\`, and \`pods\` needs it.
-\`apps\` needs K3S_BIN, and the release's archive of images in K3S_IMAGES. With CloudNativePG's images there, and its
-packed chart in CNPG_CHART, it measures PostgreSQL too. \`longhorn\` needs its images there, and LONGHORN_CHART.
+\`apps\`, \`faults\` and \`move\` need K3S_BIN, and the release's archive of images in K3S_IMAGES. With
+CloudNativePG's images there, and its packed chart in CNPG_CHART, \`apps\` measures PostgreSQL too.
+\`longhorn\` needs its images there, and LONGHORN_CHART.
 \`recovery\` needs K3S_BIN, K3S_IMAGES, SeaweedFS in WEED_BIN, and HELM_BIN.
 EDGEVPN_BIN=/path/to/edgevpn measures that program too, beside \`idle\` and \`throughput\`.`
 

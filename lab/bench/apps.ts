@@ -1,4 +1,4 @@
-/** Measures backups, faults and reboots from a client's side. All scenarios share one cluster, and take about an hour. */
+/** Measures backups, faults and reboots from a client's side. Each benchmark forms its own cluster. */
 import { constants } from 'node:fs'
 import { installMissing } from '../machines/packages.ts'
 import { fileIn } from '../machines/real-program.ts'
@@ -17,11 +17,7 @@ export async function apps(bench: Bench): Promise<Figure[]> {
   const chart = fileIn(process.env, 'CNPG_CHART', constants.R_OK)
   return await withOpenShop('apps', bench, async (shop) => {
     if (chart !== null) await installMissing('databases', say)
-    const figures = [
-      ...(await saveAndRestore(shop, runs, say)),
-      ...(await saveAndMove(shop, say)),
-      ...(await shortFaults(shop, say)),
-    ]
+    const figures = await saveAndRestore(shop, runs, say)
     if (chart !== null) await openBooks(shop, chart)
     figures.push(...(await cutsInARow(shop, Math.max(5, runs), say)))
     figures.push(...(await rebootAll(shop, say)), ...(await shutDownAndStart(shop, say)))
@@ -29,7 +25,11 @@ export async function apps(bench: Bench): Promise<Figure[]> {
   })
 }
 
-/** Measures only the backup and move of 2 GB, which `apps` includes. */
+/** Measures temporary faults, with and without failover. */
+export const faults = (bench: Bench): Promise<Figure[]> =>
+  withOpenShop('faults', bench, (shop) => shortFaults(shop, bench.say))
+
+/** Measures the backup and move of 2 GB. */
 export const move = (bench: Bench): Promise<Figure[]> =>
   withOpenShop('move', bench, (shop) => saveAndMove(shop, bench.say))
 
