@@ -137,6 +137,17 @@ else
       expect(await Promise.all(site.servers.map(servingProcesses))).toEqual(processesBefore)
     })
 
+    it('gets Traefik’s readiness delay after the HelmChartConfig is deleted', async () => {
+      const traefik = 'deployment/traefik -n kube-system'
+      const delay = () => kubectl(`get ${traefik} -o jsonpath={..readinessProbe.initialDelaySeconds}`)
+      expect(await delay()).not.toBe('8')
+      await kubectl('-n kube-system delete helmchartconfig traefik')
+      await vi.waitFor(async () => expect(await delay()).toBe('8'), SOON)
+      await kubectl(`rollout status ${traefik}`)
+      expect(await kubectl(`get ${traefik}`)).toMatch(/ ([23])\/\1 /)
+      await untilAnswering(site, Date.now())
+    })
+
     it('restores the previous release’s volume backup from the bucket', async () => {
       for (const host of site.servers)
         await outputOf(host.exec(['sh', '-c', `rm -rf ${STATE_PATH}/volumes/*/default/till`]))
