@@ -31,7 +31,8 @@ export function spread(samples: readonly number[]): Spread {
 
 /** Median over target: good is at most 1 for `below`, at least 1 for `at-least`. */
 export function ratio(figure: Figure): number | null {
-  return figure.target === null ? null : spread(figure.samples).median / figure.target.value
+  if (figure.target === null || figure.samples.length === 0) return null
+  return spread(figure.samples).median / figure.target.value
 }
 
 export function isMet(figure: Figure): boolean | null {
@@ -46,7 +47,7 @@ export function formatFigure(figure: Figure): string {
   const runs = `${figure.samples.length} sample${figure.samples.length === 1 ? '' : 's'}`
   const values = [min, median, max].map(plain).join(' / ')
   const line = `${figure.name.padEnd(52)} ${values} ${figure.unit} (${runs})`
-  if (figure.target === null) return line
+  if (figure.target === null || figure.samples.length === 0) return line
   const bound = figure.target.bound === 'below' ? 'below' : 'at least'
   const verdict = isMet(figure) === true ? 'met' : 'MISSED'
   return `${line}; ${bound} ${plain(figure.target.value)}: ${verdict}, ratio ${plain(ratio(figure) ?? Number.NaN)}`

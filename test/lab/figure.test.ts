@@ -31,3 +31,9 @@ it('prints spread, target and verdict on one line', () => {
     /^a figure {2,}1\.00 \/ 2\.00 \/ 30\.0 s \(3 samples\); below 1\.00: MISSED, ratio 2\.00$/,
   )
 })
+
+it('a figure without samples neither meets nor misses its target', () => {
+  const empty = figure([], { bound: 'below', value: 3 })
+  expect(isMet(empty)).toBeNull()
+  expect(formatFigure(empty)).toMatch(/\(0 samples\)$/)
+})
