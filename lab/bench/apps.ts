@@ -1,5 +1,6 @@
 /** Measures backups, faults and reboots from a client's side. Each benchmark forms its own cluster. */
 import { constants } from 'node:fs'
+import { basename } from 'node:path'
 import { installMissing } from '../machines/packages.ts'
 import { fileIn } from '../machines/real-program.ts'
 import { cutsInARow } from './apps/cuts-in-a-row.ts'
@@ -58,6 +59,8 @@ export async function longhorn(bench: Bench): Promise<Figure[]> {
     say('longhorn: left out; it needs LONGHORN_CHART, K3S_BIN, and its images among K3S_IMAGES')
     return []
   }
+  if (basename(parts.k3s) !== 'k3s')
+    throw new Error('Longhorn finds k3s by its file name: point K3S_BIN to a file that is named k3s')
   for (const purpose of ['pods', 'longhorn'] as const) await installMissing(purpose, say)
   return await withShop(bench, parts, async (shop) => {
     await openLedger(shop, chart)
