@@ -338,8 +338,11 @@ export function removalError(state: NodeState, plan: Plan, id: NodeId, now: Mill
   const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
   const shortfall = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
   if (shortfall !== null) return `without it only ${shortfall.well} of ${shortfall.all} servers answer`
-  if (!plan.datastore.members.includes(id)) return null
   const { datastore } = state.heartbeats.view
+  // etcd may have made the server a voter before its join was aborted, and then need it to regain the quorum.
+  if (plan.datastore.aborted.includes(id) && datastore?.healthy !== true)
+    return 'the datastore is not healthy, and may need this server to finish joining'
+  if (!plan.datastore.members.includes(id)) return null
   if (datastore === null || !datastore.healthy) return 'the datastore is not healthy'
   const name = nameOf(plan, id)
   if (datastore.members.some((member) => member.name !== name && !member.voter)) return LEARNER_PENDING
