@@ -20,6 +20,7 @@ import {
 } from '../plan/changes/guarded-command.ts'
 import type { Command } from '../plan/commands.ts'
 import { type DisruptionLock, isServer, lockWord, nameOf, type Plan } from '../plan/plan.ts'
+import { isRestoreDue } from '../plan/rollback-restore.ts'
 import type { NodeState } from '../state.ts'
 
 /** The waiting nodes, in the order of their first request. */
@@ -64,6 +65,8 @@ function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean)
   const error = guardedCommandError(plan, { node, origin: node, acceptDowntime })
   if (error !== null) return error
   if (serversChange(step, plan) !== null) return waitError('a lost server is being replaced')
+  // The node may not become healthy before the restore, and would then keep the lock that the restore needs.
+  if (isRestoreDue(plan)) return waitError('a rollback is about to restore the datastore from a snapshot')
   if (!isServer(plan, node)) return null
   if (settings.distribution !== 'none' && !datastore.members.includes(node))
     return waitError(`${nameOf(plan, node)} is not a member of the datastore yet`)

@@ -44,6 +44,10 @@ export function isDistributionHeldBack({ id, os: { facts } }: NodeState, plan: P
 export const firstToRollBack = ({ restore }: OsRollout): NodeId | null =>
   restore === null || restore.isBegun ? null : restore.node
 
+/** Whether the server with the snapshot has rolled back, so that restoring the snapshot is the rollback's next step. */
+export const isRestoreDue = ({ os }: Plan): boolean =>
+  os?.state === 'running' && os.restore?.isBegun === false && os.moved.includes(os.restore.node)
+
 export const snapshotToTake = ({ os, datastore }: Plan): string | null =>
   os?.restore?.isBegun === true && datastore.remains !== null ? os.restore.name : null
 
