@@ -1,4 +1,4 @@
-/** Tests OS upgrades of one QEMU machine whose disk a Tang server unlocks. */
+/** Tests refused and failed OS upgrades of one QEMU machine whose disk a Tang server unlocks. */
 import { randomUUID } from 'node:crypto'
 import { appendFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
@@ -61,12 +61,5 @@ step('a new image that reaches no unlock server falls back to the previous image
   await a.shows('disk: unlocked')
   await site.person.until('the fallback', ({ rollout }) => rollout?.state === 'halted')
   await site.person.order('rollout', 'abort', '--yes')
-})
-
-step('an upgrade and its rollback keep the data', async () => {
-  expect(await upgrade()).toMatchObject({ state: 'done' })
-  expect(await site.person.rollOut('rollout', 'rollback', '--accept-downtime')).toMatchObject({
-    state: 'done',
-  })
   expect(await a.run(`cat ${VOLUME}`)).toBe('sold')
 })

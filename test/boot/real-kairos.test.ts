@@ -1,167 +1,40 @@
-/**
- * One machine with the real immucore, kairos-agent and stages of Kairos, from its first boot to a reset. KAIROS_ROOT is
- * a directory with the files of a *core* image that has systemd. The machine's LAN has no way out.
- */
-import { constants, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { execa } from 'execa'
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { ConsoleListener } from '../../lab/boot/console-listener.ts'
-import { makeRealKairosRoot, makeSlotImage, setVersion } from '../../lab/boot/kairos/real.ts'
-import { type Lan, startLan } from '../../lab/boot/lan.ts'
-import { buildMuster } from '../../lab/boot/muster-build.ts'
-import { QemuMachine } from '../../lab/boot/qemu.ts'
+/** Tests the first boot and an OS upgrade of the real Kairos. */
+import { constants } from 'node:fs'
+import { describe, expect, it } from 'vitest'
 import { membersIn } from '../../lab/boot/rack.ts'
-import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { KAIROS_ORDER, KAIROS_ORDER_TEXT } from '../../src/features/factory-reset/methods.ts'
 import { leaveOut } from '../left-out.ts'
-
-const EXAMPLE = join(import.meta.dirname, '../../config/kairos.yaml')
-/** The disk is this much larger than its image, whose size depends on KAIROS_ROOT. */
-const SPARE_GIB = 8
-const SLOW_MS = 3 * 3_600_000
-/** The guest's clock counts instructions, so that no timeout of systemd or immucore depends on this computer's load. */
-const OWN_TIME = ['-icount', 'shift=2']
-/** Where the machine has a second disk with the images. */
-const STICK = '/run/stick'
+import { SLOW_MS, SPARE_GIB, useKairosMachine } from './kairos-machine.ts'
 
 const base = fileIn(process.env, 'KAIROS_ROOT', constants.R_OK)
 if (base === null) leaveOut('the real Kairos', 'KAIROS_ROOT')
-else describe('the real Kairos', { timeout: SLOW_MS }, () => play(base))
+else describe('the real Kairos', { timeout: SLOW_MS }, () => defineTests(base))
 
-/** The token is one of `kairosctl generate-token`. k3s would take an emulated machine too long. */
-const cloudConfig = (): string => `#cloud-config
-hostname: shop-{{ trunc 4 .MachineID }}
-users: [{name: kairos, groups: [admin]}]
-p2p:
-  network_id: lab
-  minimum_nodes: 1
-  ${/network_token: .*/.exec(readFileSync(EXAMPLE, 'utf8'))?.[0]}
-muster: {distribution: {kind: none}}
-stages:
-  boot:
-    - commands: ["mkdir -p ${STICK} && mount -o ro LABEL=STICK ${STICK}"]
-  before-upgrade:
-    - commands: ["echo stage before-upgrade >/dev/ttyS0"]
-  after-upgrade-chroot:
-    - commands: [". /etc/kairos-release; echo stage after-upgrade-chroot in $KAIROS_VERSION >/dev/ttyS0"]
-`
-
-function play(base: string): void {
-  let directory: string
-  let shell: SerialShell
-  let lan: Lan
-  let machine: QemuMachine
-  let founded: StatusDocument
-  /** Reads the console output since the start of the current test. */
-  let listener: ConsoleListener
-
-  beforeAll(async () => {
-    directory = mkdtempSync('/var/tmp/muster-real-kairos-')
-    const at = (name: string): string => join(directory, name)
-    const {
-      muster: [program, ...first],
-      tarball,
-    } = await buildMuster()
-    writeFileSync(at('cloud-config.yaml'), cloudConfig(), { mode: 0o600 })
-    const root = at('root')
-    await makeRealKairosRoot(base, tarball, root)
-    addSerialShell(root)
-    setVersion(root, 'v1')
-    await execa(program, [
-      ...first,
-      'image',
-      'make',
-      root,
-      at('cloud-config.yaml'),
-      '--one-machine',
-      '--output',
-      at('disk'),
-    ])
-
-    mkdirSync(at('images'))
-    setVersion(root, 'v2')
-    await makeSlotImage(root, at('images/v2'))
-    setVersion(root, 'v3')
-    // muster runs in this image, so the image is accepted. Its kernel finds no root, and panics.
-    rmSync(join(root, 'boot/initrd'))
-    writeFileSync(join(root, 'boot/initrd'), 'no archive')
-    await makeSlotImage(root, at('images/v3'))
-    await execa('mke2fs', ['-q', '-t', 'ext4', '-L', 'STICK', '-d', at('images'), at('stick'), '16G'])
-    for (const name of ['root', 'images']) rmSync(at(name), { recursive: true })
-
-    lan = await startLan(1)
-    const stick = ['-drive', `file=${at('stick')},format=raw,if=virtio,readonly=on`]
-    shell = new SerialShell(at('shell'))
-    const devices = [...lan.card(1), ...stick, ...shell.port, ...OWN_TIME]
-    const diskGiB = Math.ceil(statSync(at('disk')).size / 2 ** 30) + SPARE_GIB
-    machine = await QemuMachine.on(directory, at('disk'), { memoryMiB: 2_048, diskGiB, devices })
-  }, SLOW_MS)
-  beforeEach(({ onTestFailed }) => {
-    listener = new ConsoleListener(machine, SLOW_MS)
-    onTestFailed(() => void process.stderr.write(machine.console.slice(-8_000)))
-  })
-  afterAll(async () => {
-    await machine?.[Symbol.asyncDispose]()
-    await lan?.[Symbol.asyncDispose]()
-    rmSync(directory, { recursive: true, force: true })
-  })
-
-  const statusWhen = (what: string, holds: (status: StatusDocument) => boolean): Promise<StatusDocument> =>
-    shell.untilStatus(what, holds, SLOW_MS)
-  const ready = (): Promise<StatusDocument> =>
-    statusWhen('a ready cluster', ({ nodes }) => nodes[0]?.stage === 'ready')
-
-  async function upgradeTo(version: string): Promise<StatusDocument> {
-    await shell.run(`muster upgrade file:${STICK}/${version} --accept-downtime --yes`)
-    await listener.endOfTurn()
-    return statusWhen('the end of the rollout', ({ rollout }) => rollout?.state !== 'running')
-  }
+function defineTests(base: string): void {
+  const machine = useKairosMachine(base)
+  let initial: StatusDocument
 
   it('forms a single-node cluster from a `p2p:` block, and grows /usr/local', async () => {
     await machine.powerOn()
-    await listener.hear(/daemon\.started/)
-    founded = await ready()
-    expect(founded.nodes).toMatchObject([
+    initial = await machine.untilBooted()
+    expect(initial.nodes).toMatchObject([
       {
         name: expect.stringMatching(/^shop-[0-9a-f]{4}$/),
         role: 'server',
         os: { slot: 'active', version: 'v1' },
       },
     ])
-    expect(founded.problems.filter(({ code }) => /^(disk|state|os)\./.test(code))).toEqual([])
-    const freeKiB = Number(await shell.run('df --output=avail /usr/local | tail -n 1'))
+    expect(initial.problems.filter(({ code }) => /^(disk|state|os)\./.test(code))).toEqual([])
+    const freeKiB = Number(await machine.run('df --output=avail /usr/local | tail -n 1'))
     expect(freeKiB).toBeGreaterThan((SPARE_GIB - 1) * 2 ** 20)
   })
 
   it('upgrades, and runs the stages of the cloud-config as kairos-agent would', async () => {
-    const status = await upgradeTo('v2')
+    const status = await machine.upgradeTo('v2')
     expect(status.rollout).toMatchObject({ state: 'done', reason: null })
     expect(status.nodes).toMatchObject([{ os: { slot: 'active', version: 'v2' } }])
-    expect(membersIn(status)).toEqual(membersIn(founded))
-    expect(listener.said).toMatch(/^stage before-upgrade\s.*^stage after-upgrade-chroot in v2\s/ms)
-  })
-
-  it('falls back from an image whose kernel panics, and halts the rollout', async () => {
-    const status = await upgradeTo('v3')
-    expect(listener.said).toContain('Kernel panic')
-    expect(status.rollout).toMatchObject({ state: 'halted', reason: expect.stringContaining('died') })
-    expect(status.nodes).toMatchObject([{ os: { slot: 'passive', version: 'v2' } }])
-    expect(membersIn(status)).toEqual(membersIn(founded))
-  })
-
-  // `muster node reset` refuses the only server of a cluster, so the test gives the same order.
-  it('is a new machine after the reset of Kairos', async () => {
-    await shell.run(`echo ${Buffer.from(KAIROS_ORDER_TEXT).toString('base64')} | base64 -d >/${KAIROS_ORDER}`)
-    await shell.run('touch /usr/local/data && kairos-agent bootentry --select statereset')
-    await shell.run('systemd-run --on-active=1 systemctl reboot')
-    await listener.hear(/daemon\.started/)
-    const status = await ready()
-    expect(status.self.id).not.toBe(founded.self.id)
-    expect(status.nodes).toMatchObject([{ os: { slot: 'active' } }])
-    expect(status.problems.filter(({ code }) => /^(disk|state|os|boot)\./.test(code))).toEqual([])
-    expect(await shell.run('ls /usr/local')).not.toMatch(/^data$/m)
+    expect(membersIn(status)).toEqual(membersIn(initial))
+    expect(machine.consoleOutput()).toMatch(/^stage before-upgrade\s.*^stage after-upgrade-chroot in v2\s/ms)
   })
 }
