@@ -368,8 +368,9 @@ export function createMachine(
         return
       case 'shun':
         counters.add('shunned')
+        // The daemon waits about 500 ms before it redials a peer that rejected it (dialling/redial.ts).
         for (const other of world.machines)
-          if (effect.peers.includes(other.keys.id)) world.network.breakLink(index, other.index)
+          if (effect.peers.includes(other.keys.id)) world.network.breakLink(index, other.index, [500])
         return
       case 'bug':
         // A daemon would show it and go on. Here it must not pass unseen.

@@ -63,7 +63,7 @@ export interface Network {
   left(index: number, silent: boolean): void
   send(from: number, to: NodeId, message: Message): void
   dial(from: number, to: NodeId): void
-  breakLink(a: number, b: number): void
+  breakLink(a: number, b: number, redialMs?: readonly number[]): void
   /** @param isMeshSpared cut only connections, and let the mesh's packets pass */
   cut(from: readonly number[], to: readonly number[], oneWay: boolean, isMeshSpared?: boolean): () => void
   slow(index: number, byMs: number): void
@@ -262,7 +262,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
   }
 
   /** Some messages under way may still arrive before the other side notices. */
-  const close = (link: Link, notice: readonly number[]): void => {
+  const close = (link: Link, notice: readonly number[], redialMs = plan.redialMs): void => {
     if (!link.up) return
     count(link, -1)
     link.up = false
@@ -284,7 +284,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
         if (!hasAnother(lane, peer)) lane.to.disconnected(peer)
       })
     }
-    tryLater(link, plan.redialMs)
+    tryLater(link, redialMs)
   }
 
   const deliver = (lane: Lane, content: Message | Uint8Array): void => {
@@ -435,9 +435,9 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     slow: (index, byMs) => {
       slowness[index] = byMs
     },
-    breakLink: (a, b) => {
+    breakLink: (a, b, redialMs) => {
       const link = linkOf(a, b)
-      if (link !== undefined) close(link, [0, 1, 50])
+      if (link !== undefined) close(link, [0, 1, 50], redialMs)
     },
     cut: (from, to, oneWay, isMeshSpared = false) => {
       const spared = isMeshSpared ? 1 : 0
