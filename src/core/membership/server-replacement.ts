@@ -385,8 +385,7 @@ function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
     return
   }
   if (!isMember(act.node)) {
-    if (lackOfVoters(state, plan, act.node, now) === null)
-      propose(step, { kind: 'left', node: act.node, attempt: act.attempt })
+    if (removal.unsafeSince === null) propose(step, { kind: 'left', node: act.node, attempt: act.attempt })
     return
   }
   if (handsOverRemoval(step, plan, act, removal)) return
