@@ -15,6 +15,7 @@ import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import { type Distribution, startDistribution } from '../distribution/distribution.ts'
 import { type Failover, startFailover } from '../distribution/failover/failover.ts'
 import { shortenConntrackTimeout } from '../distribution/failover/unanswered-connections.ts'
+import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
 import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
 import { k3sVersionQuerier } from '../distribution/kubernetes/program/version-query.ts'
 import { ManifestReconciler } from '../distribution/manifests/manifest-reconciler.ts'
@@ -76,6 +77,7 @@ export function startMeshParts({
   opened.defer(() => names.stop(keep.isOn))
   const sharedAddress = startSharedAddress({
     stateDirectory: config.stateDirectory,
+    bundledTools: join(config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s, 'data/current/bin'),
     expected: base.cluster.address ?? null,
     log: report.log,
     onFacts: (facts) => core.report({ kind: 'address', facts }),

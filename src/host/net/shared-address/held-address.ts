@@ -6,6 +6,7 @@ import { NEVER } from '../../../core/base/step.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { keptFile, type PlacedAddress } from './kept-address.ts'
 import { announce, Renewals, removeAddress, setAddress } from './network-interface.ts'
+import { deleteStaleConnections } from './stale-connections.ts'
 
 /** The delays after which the ARP announcement is repeated, because a broadcast may be lost. */
 const AGAIN_MS = [1_000, 2_000, 4_000, 8_000] as const
@@ -21,12 +22,14 @@ type Outcome =
 
 export class HeldAddress {
   readonly #log: WriteLog
+  readonly #bundledTools: string
   readonly #kept: ReturnType<typeof keptFile>
   readonly #renewals = new Renewals()
   #announcements: NodeJS.Timeout[] = []
   #placed: PlacedAddress | null
 
-  constructor(stateDirectory: string, log: WriteLog) {
+  constructor(stateDirectory: string, bundledTools: string, log: WriteLog) {
+    this.#bundledTools = bundledTools
     this.#log = log
     this.#kept = keptFile(stateDirectory)
     this.#placed = this.#kept.read()
@@ -50,6 +53,7 @@ export class HeldAddress {
    * Assigns or renews the virtual IP on the interface named `card`. `until` is the lease's end on the monotonic clock.
    */
   async hold(address: string, card: string, until: number): Promise<Outcome> {
+    if (!this.isOn) await deleteStaleConnections(address, 'tcp', this.#bundledTools)
     const leftMs = until - KERNEL_MS - performance.now()
     const seconds = until === NEVER ? 'forever' : Math.floor(leftMs / 1_000)
     if (seconds === 'forever') await this.#kept.note({ address, card })
@@ -68,6 +72,9 @@ export class HeldAddress {
     this.announce()
     this.#endAnnouncements()
     this.#announcements = AGAIN_MS.map((ms) => setTimeout(() => this.announce(), ms).unref())
+    // More stale entries may have appeared while `ip` was starting. Their clients retransmit after a second.
+    void deleteStaleConnections(address, 'tcp', this.#bundledTools)
+    void deleteStaleConnections(address, 'udp', this.#bundledTools)
     return { kind: 'set', isLate: false }
   }
 

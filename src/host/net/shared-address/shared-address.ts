@@ -30,6 +30,8 @@ const DUPLICATE_CHECK_MS = 30_000
 
 interface Parts {
   readonly stateDirectory: string
+  /** The directory of the programs that k3s bundles, which include `conntrack`. */
+  readonly bundledTools: string
   /** The cluster's virtual IP according to the plan stored on disk, or null if there is none. */
   readonly expected: string | null
   readonly log: WriteLog
@@ -75,7 +77,7 @@ class AddressController implements SharedAddress {
 
   constructor(parts: Parts) {
     this.#parts = parts
-    this.#held = new HeldAddress(parts.stateDirectory, parts.log)
+    this.#held = new HeldAddress(parts.stateDirectory, parts.bundledTools, parts.log)
     this.#loop = new ControllerLoop(this.#begin())
   }
 

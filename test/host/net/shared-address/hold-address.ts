@@ -8,6 +8,7 @@ const RENEW_MS = 1_000
 
 const shared = startSharedAddress({
   stateDirectory,
+  bundledTools: stateDirectory,
   expected: null,
   log: () => undefined,
   onFacts: (facts) => console.log(JSON.stringify(facts)),
