@@ -183,6 +183,8 @@ export function createStatusOracle(
     const reached = machines.filter((other) => showsItself(other) && network.connects(index, other.index))
     if (certified != null) {
       const { voters } = certified.plan
+      // A lying voter can claim to be the leader, and is not counted among the machines.
+      if (voters.some((id) => world().oracles.liars.has(id))) return null
       const isCutOff = !reached.some(({ keys: { id } }) => id !== keys.id && voters.includes(id))
       const leadsAlone = voters.join() === keys.id
       return (isCutOff && !leadsAlone) || !hasQuorum(voters) ? 'leader' : null
