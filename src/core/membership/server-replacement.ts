@@ -21,14 +21,13 @@ import { isProposed, propose } from '../consensus/replication.ts'
 import { certifiedOf, isGenerationFull, isLeader, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import type { Cause } from '../plan/causes.ts'
-import { isCounted, SERVERS_MAX, wantsNameOf } from '../plan/changes/membership.ts'
+import { inheritsName, isCounted, SERVERS_MAX } from '../plan/changes/membership.ts'
 import type { Member } from '../plan/genesis.ts'
 import { osRolloutStepOf } from '../plan/os.ts'
 import {
   isDatastoreInternal,
   isLeaving,
   isServer,
-  memberOf,
   nameOf,
   type Plan,
   quorumMembersOf,
@@ -214,10 +213,10 @@ function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | nu
 /** Finds an agent to rename to a removed node's name: its designated replacement, or the same machine after a reset. */
 function nameSuccessorOf(state: NodeState, plan: Plan): NodeId | undefined {
   for (const left of plan.departed) {
-    const heir = left.successor ?? plan.members.find((member) => wantsNameOf(member, left))?.id
-    if (heir === undefined || memberOf(plan, heir)?.role !== 'agent') continue
+    const heir = plan.members.find((member) => inheritsName(plan, member, left))
+    if (heir?.role !== 'agent') continue
     const isFree = !plan.members.some((member) => member.name === left.name)
-    if (isFree && isNameFree(state, plan, left)) return heir
+    if (isFree && isNameFree(state, plan, left)) return heir.id
   }
   return undefined
 }

@@ -5,8 +5,8 @@ import { followersOf, leaderOf, planIn, statusIn } from '../cast.ts'
 import { orderOf, running, work, workUntil } from '../k3s-stage.ts'
 
 /** Three servers, one of them dead, and a powered-off machine with the dead server's host name. */
-async function withDeadServer() {
-  const stage = await running({ count: 4, expect: 3, off: (index) => index === 3 })
+async function withDeadServer(count = 4) {
+  const stage = await running({ count, expect: 3, off: (index) => index >= 3 })
   const [leader, replacement] = [leaderOf(stage), stage.actor(3)]
   const [dead] = followersOf(stage)
   if (dead === undefined) throw new Error('no follower')
@@ -80,4 +80,22 @@ test('a replacement that joined before the removal keeps running, but is not pro
     later: true,
     message: `${temporary} is about to be renamed to ${name}, and cannot be promoted until then`,
   })
+})
+
+test('machines that share the removed machine’s host name keep their names, and can be promoted', async () => {
+  const { stage, leader, replacement, name, send, leaveDatastore } = await withDeadServer(5)
+  const agents = [replacement, stage.actor(4)]
+  for (const agent of agents) {
+    Object.assign(agent.claim, { name })
+    stage.switchOn(agent)
+  }
+  workUntil(stage, () => agents.every(({ state }) => state.distribution.ready))
+  const names = () => agents.map(({ id }) => nameOf(planIn(leader).plan, id))
+  const before = names()
+  expect(send({ verb: 'remove', node: name })).toMatchObject({ ok: true })
+  leaveDatastore()
+  work(stage)
+  stage.pass(15_000)
+  expect(names()).toEqual(before)
+  expect(send({ verb: 'promote', node: replacement.id })).toMatchObject({ ok: true })
 })

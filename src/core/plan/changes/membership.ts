@@ -167,15 +167,23 @@ export const takenNames = (plan: Plan): Set<string> =>
     ...plan.departed.flatMap(({ freed }) => freed ?? []),
   ])
 
+type Predecessor = Pick<DepartedMember, 'name' | 'why' | 'successor'>
+
 /** Whether a member has a name such as `pi-x7kq` only because the removed machine `left` was already called `pi`. */
-export const wantsNameOf = (
-  { id, name }: Member,
-  left: Pick<DepartedMember, 'name' | 'why' | 'successor'>,
-): boolean =>
+const wantsNameOf = ({ id, name }: Member, left: Predecessor): boolean =>
   left.successor === null &&
   left.why !== 'revoked' &&
   name !== left.name &&
   name === uniqueName(left.name, id, new Set([left.name]))
+
+/**
+ * Whether a member takes over the name of the removed machine `left`. If several members have that host name, only a
+ * designated replacement does, because muster cannot tell which of them replaces the machine.
+ */
+export const inheritsName = (plan: Plan, member: Member, left: Predecessor): boolean =>
+  left.successor === member.id ||
+  (wantsNameOf(member, left) &&
+    !plan.members.some((other) => other.id !== member.id && wantsNameOf(other, left)))
 
 /** The name that an agent is about to take over from a machine that has left or is being removed. */
 export function pendingName(plan: Plan, id: NodeId): string | null {
@@ -188,7 +196,7 @@ export function pendingName(plan: Plan, id: NodeId): string | null {
       : []
   const predecessor = [...departed, ...leaving].findLast(
     (left) =>
-      (left.successor === id || wantsNameOf(member, left)) &&
+      inheritsName(plan, member, left) &&
       !members.some((other) => other.name === left.name && other.id !== left.id),
   )
   return predecessor?.name ?? null
