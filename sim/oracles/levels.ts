@@ -17,6 +17,9 @@ export interface LevelOracle extends Oracle {
 /** Without these a machine would found a second cluster. */
 const OF_ALL_LEVELS: ReadonlySet<Message['kind']> = new Set(['digest', 'records', 'genesis.share'])
 
+/** How long peers may take to learn that a machine was downgraded. */
+const DOWNGRADE_KNOWN_MS = 10_000
+
 export function createLevelOracle(violate: Violate, world: () => World): LevelOracle {
   /** The machines that ever ran a release that supports the highest level, and those that ran an earlier release. */
   const [supportedLevel, ranEarlier] = [new Set<NodeId>(), new Set<NodeId>()]
@@ -45,10 +48,12 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
       if (durable !== null && !core.durableSchema.safeParse(durable).success)
         violate(16, `an earlier release takes the state of ${id} for damaged, and moves it aside`)
     },
-    reads: ({ core }, message) => {
+    reads: ({ core, keys, awakeSince }, message) => {
       if (core === PRESENT || core.messageSchema.safeParse(message).success) return true
-      // A machine may have gone back while the message was on its way.
-      const isLate = message.kind === 'command' && message.ordered.command.verb === 'raise'
+      // The sender may not know yet that the machine was downgraded. 0.2.0 logs such a message and drops it.
+      const isLate =
+        (message.kind === 'command' && message.ordered.command.verb === 'raise') ||
+        (supportedLevel.has(keys.id) && world().now - awakeSince < DOWNGRADE_KNOWN_MS)
       if (core.level === PRESENT.level || (raised.size === 0 && !isLate) || OF_ALL_LEVELS.has(message.kind))
         violate(16, `an earlier release cannot read a '${message.kind}'`)
       return false
