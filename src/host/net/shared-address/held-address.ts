@@ -2,6 +2,7 @@
  * Assigns the cluster's virtual IP to a network interface while this server holds the lease, and announces it by ARP.
  */
 import { networkInterfaces } from 'node:os'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { NEVER } from '../../../core/base/step.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { keptFile, type PlacedAddress } from './kept-address.ts'
@@ -12,6 +13,8 @@ import { deleteStaleConnections } from './stale-connections.ts'
 const AGAIN_MS = [1_000, 2_000, 4_000, 8_000] as const
 /** The kernel removes expired addresses in batches, up to this long after they expire. */
 const KERNEL_MS = 250
+/** The longest time that deleting stale conntrack entries may delay the return of an expired address. */
+const CLEANUP_MS = 200
 
 type Outcome =
   /** Nothing was assigned, because the virtual IP is already present or this server's lease on it is about to end. */
@@ -53,7 +56,9 @@ export class HeldAddress {
    * Assigns or renews the virtual IP on the interface named `card`. `until` is the lease's end on the monotonic clock.
    */
   async hold(address: string, card: string, until: number): Promise<Outcome> {
-    if (!this.isOn) await deleteStaleConnections(address, 'tcp', this.#bundledTools)
+    const hasExpired = this.#placed !== null && !this.isOn
+    if (hasExpired)
+      await Promise.race([deleteStaleConnections(address, 'tcp', this.#bundledTools), sleep(CLEANUP_MS)])
     const leftMs = until - KERNEL_MS - performance.now()
     const seconds = until === NEVER ? 'forever' : Math.floor(leftMs / 1_000)
     if (seconds === 'forever') await this.#kept.note({ address, card })
@@ -72,7 +77,7 @@ export class HeldAddress {
     this.announce()
     this.#endAnnouncements()
     this.#announcements = AGAIN_MS.map((ms) => setTimeout(() => this.announce(), ms).unref())
-    // More stale entries may have appeared while `ip` was starting. Their clients retransmit after a second.
+    // Stale conntrack entries can appear until the address is assigned. Their clients retransmit after a second.
     void deleteStaleConnections(address, 'tcp', this.#bundledTools)
     void deleteStaleConnections(address, 'udp', this.#bundledTools)
     return { kind: 'set', isLate: false }

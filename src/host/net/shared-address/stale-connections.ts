@@ -8,8 +8,7 @@
 import { runProgram } from '../../base/run-program.ts'
 import { toolEnvironment } from '../mesh/network-tools.ts'
 
-/** Limits how long the cleanup can delay the assignment of the address. */
-const TIMEOUT_MS = 500
+const TIMEOUT_MS = 5_000
 
 const FILTERS = { tcp: ['--proto', 'tcp', '--state', 'SYN_SENT'], udp: ['--proto', 'udp'] } as const
 
