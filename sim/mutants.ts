@@ -99,6 +99,8 @@ function fateOf(mutant: Mutant, from: number, seeds: number): Fate {
     return { name, fate: 'lost', seeds: 0, seconds, by: `it does not run: ${stderr.slice(0, 300)}` }
   }
   const { by } = played
+  // A patch that uses a name that no longer exists proves nothing about the oracles.
+  if (by?.includes('ReferenceError')) return { name, fate: 'lost', seeds: 0, seconds, by }
   return { name, fate: by === null ? 'survived' : 'killed', seeds: played.seeds, seconds, by: by ?? '' }
 }
 

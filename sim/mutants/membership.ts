@@ -59,7 +59,12 @@ export const membershipMutants: readonly Mutant[] = [
     name: 'membership: a new leader counts on voters that did not elect it',
     file: 'consensus/roles.ts',
     from: 'for (const id of replication.votes.keys()) replication.acked.set(id, now)',
-    to: 'for (const id of votersOf(state)) replication.acked.set(id, now)',
+    to: 'for (const id of state.durable.certified.plan.voters) replication.acked.set(id, now)',
+    also: {
+      file: 'membership/server-replacement.ts',
+      from: '(voter) => isAlive(state, voter, now))',
+      to: '() => true)',
+    },
   },
   {
     name: 'membership: a server that was ever silent is dead',
@@ -101,6 +106,7 @@ export const membershipMutants: readonly Mutant[] = [
     file: 'membership/server-replacement.ts',
     from: '  if (act.node === state.id || (isMember(act.node) && !isMember(state.id) && successor !== null)) {',
     to: '  if (act.node === state.id) {',
+    also: { from: '  if (handsOverRemoval(step, plan, act, removal)) return\n', to: '' },
   },
   {
     name: 'commands: whoever says that a server gave it is believed',
