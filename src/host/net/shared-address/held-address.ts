@@ -56,14 +56,15 @@ export class HeldAddress {
    * Assigns or renews the virtual IP on the interface named `card`. `until` is the lease's end on the monotonic clock.
    */
   async hold(address: string, card: string, until: number): Promise<Outcome> {
-    const hasExpired = this.#placed !== null && !this.isOn
+    const wasOn = this.isOn
+    const hasExpired = this.#placed !== null && !wasOn
     if (hasExpired)
       await Promise.race([deleteStaleConnections(address, 'tcp', this.#bundledTools), sleep(CLEANUP_MS)])
     const leftMs = until - KERNEL_MS - performance.now()
     const seconds = until === NEVER ? 'forever' : Math.floor(leftMs / 1_000)
     if (seconds === 'forever') await this.#kept.note({ address, card })
     else if (seconds < 1) return { kind: 'unchanged' }
-    if (this.isOn) {
+    if (wasOn || this.isOn) {
       this.#renewals.renew(address, card, seconds)
       return { kind: 'unchanged' }
     }
