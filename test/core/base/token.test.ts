@@ -21,7 +21,7 @@ const SECRET = Uint8Array.from({ length: 32 }, (_, i) => i)
 const PIN = 'ab'.repeat(32)
 const token = () => makeToken(SECRET, 3, 'shop-12', null)
 
-/** As another program might make it, with a right checksum. */
+/** Encodes an arbitrary token body with a valid checksum. */
 const textOf = (body: Uint8Array): string =>
   `muster1${base58btc.baseEncode(concatBytes(body, sha256(concatBytes(utf8ToBytes('muster1'), body)).slice(0, 4)))}`
 const bodyOf = (version: number, expected: number, name: string, rest: Uint8Array = new Uint8Array()) =>
@@ -58,8 +58,8 @@ const anyToken = fc
     makeToken(secret, expected, network, pin === null ? null : digest(Buffer.from(pin).toString('hex'))),
   )
 
-describe('a token', () => {
-  test('says the same after it was written and read, whatever is in it', () => {
+describe('a network token', () => {
+  test('is unchanged after encoding and parsing, for any content', () => {
     fc.assert(
       fc.property(anyToken, (made) => {
         const read = parseToken(encodeToken(made))
@@ -69,17 +69,17 @@ describe('a token', () => {
     )
   })
 
-  test('of these parts is this text for ever', () => {
+  test('has a stable encoding for fixed inputs', () => {
     expect(encodeToken(token())).toBe(
       'muster1UxaSmnpDSo2RwC3PYK4VWBK38eLakvmRmtob4EeTmK1K1SXxSam3Xjxu3yJcFSc',
     )
   })
 
-  test('is read with white space around it', () => {
+  test('is parsed despite surrounding whitespace', () => {
     expect(parseToken(`  ${encodeToken(token())}\n`).network).toBe('shop-12')
   })
 
-  test('does not survive any one changed character', () => {
+  test('fails its checksum if any one character is changed', () => {
     fc.assert(
       fc.property(anyToken, fc.nat(), fc.nat(), (made, at, by) => {
         const text = encodeToken(made)
@@ -95,7 +95,7 @@ describe('a token', () => {
     )
   })
 
-  test('throws nothing but its own error, whatever the text', () => {
+  test('parser throws only TokenError for arbitrary text', () => {
     fc.assert(
       fc.property(
         fc.oneof(
@@ -113,7 +113,7 @@ describe('a token', () => {
     )
   })
 
-  test('throws nothing but its own error, whatever is under a right checksum', () => {
+  test('parser throws only TokenError for an arbitrary body with a valid checksum', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (body) => {
         try {
@@ -125,32 +125,32 @@ describe('a token', () => {
     )
   })
 
-  test('is not shown by accident', () => {
+  test('hides its secret when converted to a string or JSON', () => {
     const shown = `${token().secret} ${JSON.stringify(token())}`
     expect(shown).toContain('[secret]')
     expect(shown).not.toContain('0,1,2')
   })
 })
 
-describe('the fault of a text', () => {
+describe('token validation', () => {
   test.each<[string, string, TokenIssue]>([
-    ['that is empty', '', 'not-a-token'],
-    ['of another program', 'b3RwOgogIGRodDo=', 'not-a-token'],
-    ['that is the placeholder of an example', 'muster1', 'truncated'],
-    ['that is far too long', `muster1${'z'.repeat(600)}`, 'not-a-token'],
-    ['with a character that no token has', `${encodeToken(token())}0`, 'not-a-token'],
-    ['that lost its end', encodeToken(token()).slice(0, -1), 'checksum'],
-    ['of a later version', textOf(bodyOf(2, 3, 'shop')), 'version'],
-    ['that expects too many', textOf(bodyOf(1, 513, 'shop')), 'expect'],
-    ['whose network is no name', textOf(bodyOf(1, 3, 'Shop_1')), 'network'],
-    ['that ends within its name', textOf(bodyOf(1, 3, 'shop').slice(0, -1)), 'truncated'],
-    ['that ends before its name', textOf(bodyOf(1, 3, '').slice(0, -1)), 'truncated'],
-    ['with half a pin', textOf(bodyOf(1, 3, 'shop', new Uint8Array(16))), 'truncated'],
-  ])('%s is named', (_what, text, issue) => {
+    ['an empty string', '', 'not-a-token'],
+    ['a token of another program', 'b3RwOgogIGRodDo=', 'not-a-token'],
+    ['the placeholder from an example', 'muster1', 'truncated'],
+    ['an overlong token', `muster1${'z'.repeat(600)}`, 'not-a-token'],
+    ['a token with an invalid character', `${encodeToken(token())}0`, 'not-a-token'],
+    ['a token without its last character', encodeToken(token()).slice(0, -1), 'checksum'],
+    ['a token of a newer version', textOf(bodyOf(2, 3, 'shop')), 'version'],
+    ['a token that expects too many machines', textOf(bodyOf(1, 513, 'shop')), 'expect'],
+    ['a token with an invalid network name', textOf(bodyOf(1, 3, 'Shop_1')), 'network'],
+    ['a token truncated inside the network name', textOf(bodyOf(1, 3, 'shop').slice(0, -1)), 'truncated'],
+    ['a token truncated before the network name', textOf(bodyOf(1, 3, '').slice(0, -1)), 'truncated'],
+    ['a token with a truncated cluster ID', textOf(bodyOf(1, 3, 'shop', new Uint8Array(16))), 'truncated'],
+  ])('reports the reason for rejecting %s', (_what, text, issue) => {
     expect(errorOf(() => parseToken(text))).toBe(issue)
   })
 
-  test('in making one is named too', () => {
+  test('reports which argument is invalid when a token is created or pinned', () => {
     expect(errorOf(() => makeToken(new Uint8Array(31), 3, 'shop', null))).toBe('truncated')
     expect(errorOf(() => makeToken(SECRET, 0, 'shop', null))).toBe('expect')
     expect(errorOf(() => makeToken(SECRET, 1.5, 'shop', null))).toBe('expect')
@@ -161,7 +161,7 @@ describe('the fault of a text', () => {
 })
 
 describe('a rotated token', () => {
-  test('is of the same network, under other keys, and joins the one cluster', () => {
+  test('keeps the network ID, has a new pre-shared key, and is pinned to the cluster', () => {
     const { networkId, psk } = deriveKeys(token())
     const rotated = rotatedToken(token(), new Uint8Array(32).fill(9), digest(PIN), networkId)
     const read = parseToken(encodeToken(rotated))
@@ -173,14 +173,14 @@ describe('a rotated token', () => {
 })
 
 describe('a pinned token', () => {
-  test('is of the same network, with the same keys', () => {
+  test('derives the same network ID and keys as the original token', () => {
     const pinned = parseToken(encodeToken(pinToken(token(), PIN)))
     expect(pinned.pin).toBe(PIN)
     expect(deriveKeys(pinned)).toEqual(deriveKeys(token()))
   })
 })
 
-test('the place where machines meet is another for each day, network and secret', () => {
+test('the rendezvous key differs for each day, network name and secret', () => {
   const placeOf = (made: ReturnType<typeof token>, day: number): string =>
     Buffer.from(rendezvousKey(made, day)).toString('hex')
   const other = makeToken(
@@ -201,21 +201,21 @@ test('the place where machines meet is another for each day, network and secret'
   expect(all[0]).toHaveLength(64)
 })
 
-describe('keys', () => {
+describe('keys derived from a token', () => {
   const bytes = (keys: ReturnType<typeof deriveKeys>): string =>
     [Buffer.from(keys.psk.reveal()).toString('hex'), keys.mdnsTag, keys.networkId].join(' ')
 
-  test('are the same for nodes that differ in what they expect: they must meet to say so', () => {
+  test('do not depend on the expected machine count, so that nodes can connect and report a mismatch', () => {
     expect(bytes(deriveKeys(makeToken(SECRET, 5, 'shop-12', null)))).toBe(bytes(deriveKeys(token())))
   })
 
-  test('differ for another secret, and for another name', () => {
+  test('depend on both the secret and the network name', () => {
     const other = Uint8Array.from(SECRET, (byte) => byte ^ 1)
     const all = [token(), makeToken(other, 3, 'shop-12', null), makeToken(SECRET, 3, 'shop-13', null)]
     expect(new Set(all.map((made) => bytes(deriveKeys(made)))).size).toBe(3)
   })
 
-  test('of one token have nothing in common', () => {
+  test('use distinct values for the pre-shared key, mDNS tag and network ID', () => {
     const { psk, mdnsTag, networkId } = deriveKeys(token())
     const key = Buffer.from(psk.reveal()).toString('hex')
     expect(key).not.toBe(networkId)
@@ -224,7 +224,7 @@ describe('keys', () => {
     expect(key.slice(0, 12)).not.toBe(mdnsTag.slice(2, 14))
   })
 
-  test('of a foreign token follow from all its parts', () => {
+  test('depend on every part of a Kairos token', () => {
     const one = deriveKeys(foreignToken(['a', 'b'], null, 'kairos')).networkId
     expect(deriveKeys(foreignToken(['a', 'c'], null, 'kairos')).networkId).not.toBe(one)
     expect(deriveKeys(foreignToken(['ab', ''], null, 'kairos')).networkId).not.toBe(one)
