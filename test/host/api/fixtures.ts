@@ -1,4 +1,4 @@
-/** Documents and a fake daemon for tests of API and command. */
+/** Status documents and a fake daemon for API and CLI tests. */
 
 import { Readable } from 'node:stream'
 import type { Digest } from '../../../src/core/base/ids.ts'
@@ -159,12 +159,12 @@ type GuardedCommandReport =
 
 type FeatureHandlers = Handlers<typeof VOLUME_ROUTES & typeof APP_ROUTES & typeof BUNDLE_ROUTES>
 
-/** With a settable status. Records what it is asked. */
+/** A fake daemon whose status tests can set. It records the requests that it receives. */
 export class FakeDaemon implements DaemonView {
   current: StatusDocument
   commands: string[] = []
   answer: CommandAnswer = { ok: true, message: 'done', hint: null, later: false }
-  /** With who gave them. */
+  /** The received commands, each with its issuer. */
   orders: { readonly command: Command; readonly by: CommandIssuer }[] = []
   planSettings: PlanSettings | null = null
   onOrder: () => void = () => undefined
@@ -192,7 +192,7 @@ export class FakeDaemon implements DaemonView {
   }
   readonly manifestsTaken: RequestOf<'takeManifest'>[] = []
   filesTaken: string[] = []
-  /** For commands under an act. */
+  /** The reports received from guarded commands. */
   errands: GuardedCommandReport[] = []
   onErrand: (said: GuardedCommandReport) => void = () => undefined
   errandAnswers: CommandAnswer[] = []
@@ -216,7 +216,7 @@ export class FakeDaemon implements DaemonView {
     },
   }
   healthNow: ClusterHealth = { apiVersion: 'muster/v1', machines: [], apps: null, backup: null }
-  /** By machine; `rack-1` is this one. Others are silent. */
+  /** Peer RPC handlers by machine name. `rack-1` is the local machine. Machines without a handler are unreachable. */
   readonly answers = new Map<string, (question: PeerRequest, signal: AbortSignal) => AsyncIterable<unknown>>()
   readonly questions: { readonly node: string | null; readonly question: PeerRequest }[] = []
   readonly #listeners = new Set<(event: LogEvent) => void>()

@@ -41,7 +41,7 @@ function remember(): () => KubernetesSettings | null | undefined {
   return () => known()?.before
 }
 
-it('knows what all machines had before, also after a restart', async () => {
+it('the previous cluster settings are remembered across a restart', async () => {
   const before = remember()
   planned(first)
   expect(before()).toBeNull()
@@ -51,7 +51,7 @@ it('knows what all machines had before, also after a restart', async () => {
   expect(remember()()).toEqual(first)
 })
 
-it('goes back to what all had, and not to what halted halfway', () => {
+it('the previous settings are the last fully rolled-out ones, not those of a halted rollout', () => {
   const before = remember()
   planned(first)
   before()
@@ -63,7 +63,7 @@ it('goes back to what all had, and not to what halted halfway', () => {
   expect(before()).toEqual(first)
 })
 
-it('counts a change of something else as none', () => {
+it('an unrelated plan change keeps the previous settings', () => {
   const before = remember()
   planned(first)
   before()
@@ -73,7 +73,7 @@ it('counts a change of something else as none', () => {
   expect(before()).toEqual(first)
 })
 
-it('counts a change of manifests as none, and goes back with the present ones', () => {
+it('the previous settings ignore manifest changes and carry the current manifests', () => {
   const before = remember()
   const shop = (digit: string) => [{ name: 'shop', url: null, sha256: digit.repeat(64) }]
   for (const [settings, digit] of [

@@ -8,7 +8,7 @@ import { ORDER_ROUTES, ROUTES } from '../../../src/host/api/routes.ts'
 import type { Routes } from '../../../src/host/api/routing.ts'
 import { FakeDaemon } from './fixtures.ts'
 
-/** Such as `GET /v1/status`, without middleware. */
+/** Lists the routes in the form `GET /v1/status`, without middleware. */
 const namesOf = ({ routes }: Routes): string[] =>
   [...new Set(routes.map(({ method, path }) => `${method} ${path}`))]
     .filter((name) => name !== 'ALL /*')
@@ -16,8 +16,8 @@ const namesOf = ({ routes }: Routes): string[] =>
 
 const COLUMNS = ['server', 'agent', 'operator', 'reader', 'page', 'token'] as const
 
-describe('the table of rights', () => {
-  it('has every route of the API once, and no other', () => {
+describe('the remote API permission table', () => {
+  it('lists exactly the routes of the API, each once', () => {
     const view = new FakeDaemon()
     const all = [...Object.values(ROUTES), ...ORDER_ROUTES, ...view.featureRoutes()]
     const named = (rows: readonly Route[]): string[] =>
@@ -27,7 +27,7 @@ describe('the table of rights', () => {
     expect(named(open)).toEqual(namesOf(openRoutes({ view })))
   })
 
-  it('is the one in docs/security.md', () => {
+  it('matches the table in docs/security.md', () => {
     const rows = Object.values(PERMISSIONS).map(
       (line) => `| ${[line.what, ...COLUMNS.map((name) => line[name])].join(' | ')} |`,
     )
@@ -35,7 +35,7 @@ describe('the table of rights', () => {
     expect(page).toContain(rows.join('\n'))
   })
 
-  it('lets nobody from elsewhere do what it does not name', async () => {
+  it('denies remote callers every route that it does not grant them', async () => {
     const statusOf = async (caller: RemoteCaller, method: string, path: string) =>
       (await allRoutes({ view: new FakeDaemon() }, caller).request(path, { method })).status
     expect(await statusOf('operator', 'GET', '/v1/new')).toBe(403)

@@ -26,19 +26,19 @@ function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server')
 }
 
 test.each<[readonly Other[]]>([[[]], [['hangs', 'stores']], [['is silent', 'stores']]])(
-  'a majority is enough, with the other servers %j',
+  'a manifest is accepted once a majority of servers stores it (other servers: %j)',
   async (others) => {
     expect(await spreadTo(others)).toEqual({ ok: true, sha256: SHOP.sha256 })
   },
 )
 
-test('without a majority the manifest is refused, and the servers are named', async () => {
+test('a manifest that no majority stores is rejected, and the error names the unreachable servers', async () => {
   expect(await spreadTo(['stores', 'is silent', 'is silent', 'is silent'])).toMatchObject({
     ok: false,
     message: expect.stringContaining('node-1 does not answer'),
   })
 })
 
-test('an agent asks nobody', async () => {
+test('an agent accepts a manifest without waiting for the servers to store it', async () => {
   expect(await spreadTo(['hangs'], 'agent')).toMatchObject({ ok: true })
 })

@@ -32,8 +32,8 @@ it.for<[string, StatusNode]>([
   ['via rack-3, 34 ms, symmetric NAT', relayed({ via: 'rack-3', rttMs: 34, obstacle: 'symmetric-nat' })],
   ['via rack-3, 34 ms', relayed({ via: 'rack-3', udp: true, rttMs: 34, obstacle: null })],
   ['via rack-3, over TCP, 34 ms', relayed({ via: 'rack-3', udp: false, rttMs: 34, obstacle: null })],
-  // A daemon that reports no more.
+  // A daemon that reports no details about the relay.
   ['relayed', node('relayed')],
-])('a path reads “%s”', ([words, shown]) => {
+])('the status describes the network path to a peer as “%s”', ([words, shown]) => {
   expect(pathText(shown)).toBe(words)
 })

@@ -4,7 +4,7 @@ import { backOffMs, type Controller, ControllerLoop } from '../../../src/host/ba
 
 const HOUR_MS = 3_600_000
 
-describe.each([false, true])('a controller’s loop (on the shared timer: %s)', (isCoalesced) => {
+describe.each([false, true])('the controller loop (shared timer: %s)', (isCoalesced) => {
   const loops: ControllerLoop[] = []
   afterEach(() => Promise.allSettled(loops.splice(0).map((loop) => loop.stop())))
 
@@ -23,7 +23,7 @@ describe.each([false, true])('a controller’s loop (on the shared timer: %s)', 
     return { loop, passes, pass }
   }
 
-  it('begins the next pass when the rest is over, or when it is woken', async () => {
+  it('starts the next pass after the interval, or when woken', async () => {
     const { loop, passes, pass } = start()
     ;(await pass(1)).resolve(1)
     ;(await pass(2)).resolve(HOUR_MS)
@@ -33,7 +33,7 @@ describe.each([false, true])('a controller’s loop (on the shared timer: %s)', 
     expect((await pass(3)).woken.aborted).toBe(false)
   })
 
-  it('tells a running pass of wakes, and answers them all with one pass after it', async () => {
+  it('signals wake-ups to the running pass, and coalesces them into one further pass', async () => {
     const { loop, passes, pass } = start()
     const first = await pass(1)
     loop.wake()
@@ -46,7 +46,7 @@ describe.each([false, true])('a controller’s loop (on the shared timer: %s)', 
     expect(passes).toHaveLength(2)
   })
 
-  it('retries, and counts failures until a pass succeeds or news comes', async () => {
+  it('retries, and resets the failure count after a success or a wake-up', async () => {
     const counts: number[] = []
     const onError = (_: unknown, failures: number): number => (counts.push(failures) === 3 ? HOUR_MS : 0)
     const { loop, passes, pass } = start({ onError })
@@ -62,7 +62,7 @@ describe.each([false, true])('a controller’s loop (on the shared timer: %s)', 
     expect(counts).toEqual([1, 2, 1, 1])
   })
 
-  it('takes the error of a woken pass for its cancellation', async () => {
+  it('treats an error from an interrupted pass as a cancellation', async () => {
     const onError = vi.fn(() => HOUR_MS)
     const { loop, pass } = start({ onError })
     const first = await pass(1)
@@ -72,13 +72,13 @@ describe.each([false, true])('a controller’s loop (on the shared timer: %s)', 
     expect(onError).not.toHaveBeenCalled()
   })
 
-  it('does not hide an error that nobody handles', async () => {
+  it('propagates an unhandled error', async () => {
     const { loop, pass } = start()
     ;(await pass(1)).reject(new Error('a bug'))
     await expect(loop.stop()).rejects.toThrow('a bug')
   })
 
-  it('stops after the running pass, and begins no other', async () => {
+  it('waits for the running pass when stopped, and starts no further pass', async () => {
     const { loop, passes, pass } = start()
     const first = await pass(1)
     const ended = vi.fn()
@@ -90,7 +90,7 @@ describe.each([false, true])('a controller’s loop (on the shared timer: %s)', 
     expect([first.woken.aborted, passes.length]).toEqual([true, 1])
   })
 
-  it('stops in a rest at once', async () => {
+  it('stops immediately between passes', async () => {
     const { loop, passes, pass } = start()
     ;(await pass(1)).resolve(HOUR_MS)
     await nextTurn()
@@ -98,7 +98,7 @@ describe.each([false, true])('a controller’s loop (on the shared timer: %s)', 
     expect(passes).toHaveLength(1)
   })
 
-  it('makes no pass if it is stopped before its controller is there', async () => {
+  it('runs no pass if it is stopped before its controller is ready', async () => {
     const ready = Promise.withResolvers<void>()
     const { loop, passes } = start({}, ready.promise)
     const stopped = loop.stop()

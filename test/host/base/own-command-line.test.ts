@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 
-/** Starts itself again. The second process prints its arguments. */
+/** A script that re-executes itself. The second process prints its arguments. */
 const SCRIPT = `import { execFileSync } from 'node:child_process'
 import { ownCommandLine } from ${JSON.stringify(resolve('src/host/base/own-command-line.ts'))}
 const [program, ...words] = ownCommandLine()
@@ -20,7 +20,7 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(join(script, '..'), { recursive: true }))
 
-it('a program starts itself once more, also where a loader of its own started it', () => {
+it('ownCommandLine re-executes the program, even if it was started through an explicit dynamic loader', () => {
   const linked = execFileSync('ldd', [process.execPath], { encoding: 'utf8' })
   const loader = /\/\S*\/ld-linux\S*/.exec(linked)?.[0] ?? ''
   for (const start of [[process.execPath], [loader, process.execPath]]) {

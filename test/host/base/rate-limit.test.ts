@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { KeyedRateLimits, RateLimit, rateLimitKey } from '../../../src/host/base/rate-limit.ts'
 
 describe('a token bucket', () => {
-  it('never lets more pass than its burst and what filled in since', () => {
+  it('never allows more than its burst plus the refill', () => {
     const steps = fc.array(fc.record({ wait: fc.nat(2_000), amount: fc.integer({ min: 1, max: 50 }) }))
     fc.assert(
       fc.property(steps, (taken) => {
@@ -19,7 +19,7 @@ describe('a token bucket', () => {
     )
   })
 
-  it('a debt is paid after the time that it says', () => {
+  it('recovers from overspending after the delay that it returns', () => {
     const budget = new RateLimit(100, 200, 0)
     const debtMs = budget.spend(500, 0)
     expect(debtMs).toBe(3_000)
@@ -30,23 +30,23 @@ describe('a token bucket', () => {
 })
 
 describe('the rate-limit key of a client', () => {
-  it('is the network of a neighbour, whatever the interface is called', () => {
+  it('is the IPv6 prefix, regardless of the zone ID', () => {
     for (const zone of ['', '%eth0', '%br-lan', '%eth0.20', '%my_lan'])
       expect(rateLimitKey(`fe80::1${zone}`)).toBe(rateLimitKey('fe80::2'))
     expect(rateLimitKey('2001:db8::1')).not.toBe(rateLimitKey('fe80::1'))
   })
 
-  it('is an address of IPv4 as it is, however the socket writes it', () => {
+  it('is the IPv4 address, also for an IPv4-mapped address', () => {
     expect(rateLimitKey('192.0.2.7')).toBe('192.0.2.7')
     expect(rateLimitKey('::ffff:192.0.2.7')).toBe('192.0.2.7')
   })
 
-  it('is the same for all whose address is unknown', () => {
+  it('is shared by all clients with an unknown address', () => {
     expect(rateLimitKey('')).toBe('')
   })
 })
 
-it('limits a busy sender after thousands of other senders have filled the table', () => {
+it('the keyed rate limiter still limits a busy sender after thousands of others have filled its table', () => {
   const limits = new KeyedRateLimits(1, 2)
   for (let sender = 0; sender < 5_000; sender += 1) limits.take(String(sender), 0)
   expect([1, 2, 3].map(() => limits.take('busy', 0))).toEqual([true, true, false])

@@ -2,7 +2,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { SerialQueue } from '../../../src/host/base/serial-queue.ts'
 
-it('begins a job after its caller has gone on, and after the job before it has ended', async () => {
+it('SerialQueue starts each job asynchronously, after the previous job has finished', async () => {
   const queue = new SerialQueue()
   const seen: string[] = []
   for (const name of ['a', 'b'])
@@ -16,7 +16,7 @@ it('begins a job after its caller has gone on, and after the job before it has e
   expect(seen).toEqual(['queued', 'a begins', 'a ends', 'b begins', 'b ends'])
 })
 
-it('gives a failure to the caller of that job alone', async () => {
+it('SerialQueue reports a failure only to the caller of the failed job', async () => {
   const queue = new SerialQueue()
   const failed = queue.run(() => Promise.reject(new Error('the disk is full')))
   const others = Promise.all([queue.idle(), queue.run(() => 7)])

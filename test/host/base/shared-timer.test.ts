@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { coalescedSleep, pollEvery, runDuePolls } from '../../../src/host/base/shared-timer.ts'
 
-describe('looks', () => {
+describe('the shared poll timer', () => {
   const ends: (() => void)[] = []
   const counted = (everyMs: number) => {
     const look = vi.fn(() => performance.now())
@@ -14,7 +14,7 @@ describe('looks', () => {
     vi.useRealTimers()
   })
 
-  it('of several rhythms come in the same moments', () => {
+  it('aligns polls that have different intervals', () => {
     const often = counted(1_000)
     vi.advanceTimersByTime(300)
     const seldom = counted(3_000)
@@ -24,7 +24,7 @@ describe('looks', () => {
     expect(often.times()).toEqual(expect.arrayContaining(seldom.times()))
   })
 
-  it('follow at once where the daemon is awake at about that time, and not twice', async () => {
+  it('runs a nearly due poll early when the daemon is awake, and does not repeat it', async () => {
     const { look } = counted(1_000)
     vi.advanceTimersByTime(1_000)
     runDuePolls()
@@ -41,7 +41,7 @@ describe('looks', () => {
     expect(look).toHaveBeenCalledTimes(3)
   })
 
-  it('end when they are told to, even by one another', () => {
+  it('does not run a poll that another poll has cancelled', () => {
     const end = pollEvery(1_000, () => ends.splice(0).forEach((stop) => void stop()))
     const { look } = counted(1_000)
     vi.advanceTimersByTime(3_000)
@@ -50,7 +50,7 @@ describe('looks', () => {
     expect(vi.getTimerCount()).toBe(0)
   })
 
-  it('leave nothing behind where a rest is cut short', async () => {
+  it('leaves no timer behind when a sleep is aborted', async () => {
     const ending = new AbortController()
     const resting = coalescedSleep(60_000, ending.signal)
     ending.abort()

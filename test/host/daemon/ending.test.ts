@@ -22,20 +22,26 @@ const CODES = [
   ['failed', 1],
 ] as const
 
-it.each(CODES)('a daemon that is %s ends with %i within seconds if a part hangs', async (ending, code) => {
-  const ended = run(Promise.resolve({ stop: () => never }), Promise.resolve(ending))
-  await vi.advanceTimersByTimeAsync(STOP_MS)
-  expect(await ended).toBe(code)
-})
+it.each(CODES)(
+  'a daemon that is %s exits with code %i within seconds if a component hangs',
+  async (ending, code) => {
+    const ended = run(Promise.resolve({ stop: () => never }), Promise.resolve(ending))
+    await vi.advanceTimersByTimeAsync(STOP_MS)
+    expect(await ended).toBe(code)
+  },
+)
 
-it.each(CODES)('a daemon that is %s ends with %i within seconds if its start hangs', async (ending, code) => {
-  const ended = run(never, Promise.resolve(ending))
-  await vi.advanceTimersByTimeAsync(STOP_MS)
-  expect(await ended).toBe(code)
-})
+it.each(CODES)(
+  'a daemon that is %s exits with code %i within seconds if its start-up hangs',
+  async (ending, code) => {
+    const ended = run(never, Promise.resolve(ending))
+    await vi.advanceTimersByTimeAsync(STOP_MS)
+    expect(await ended).toBe(code)
+  },
+)
 
 it.each([...CODES, ['interrupted', 1] as const])(
-  'a daemon that is %s ends with %i if parts throw, and logs each of their errors',
+  'a daemon that is %s exits with code %i if components throw, and logs every error',
   async (ending, code) => {
     const parts = new AsyncDisposableStack()
     for (const name of ['mesh', 'events']) parts.defer(() => Promise.reject(new Error(`${name} planted`)))
@@ -46,6 +52,6 @@ it.each([...CODES, ['interrupted', 1] as const])(
   },
 )
 
-it('a start that fails hands its error on', async () => {
+it('a failed daemon start-up propagates its error', async () => {
   await expect(run(Promise.reject(new Error('no port')), never)).rejects.toThrow('no port')
 })

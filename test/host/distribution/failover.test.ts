@@ -1,4 +1,4 @@
-/** What test/k3s/failover-checks.ts does not play on whole clusters. */
+/** Failover cases that test/k3s/failover-checks.ts does not cover on complete clusters. */
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
@@ -20,7 +20,7 @@ import { degradedAppsIn } from '../../../src/host/distribution/kubernetes/short-
 const noVolumes = async () => []
 const metadata = (name: string) => ({ name, namespace: 'default', resourceVersion: '1' })
 
-/** Has these objects, by the end of their paths, and notes the changes. */
+/** A fake Kubernetes API that serves these objects by path suffix and records changes. */
 function kubernetes(objects: Record<string, object>, refused = '') {
   const changes: string[] = []
   const bodies: Record<string, unknown> = {}
@@ -39,7 +39,7 @@ function kubernetes(objects: Record<string, object>, refused = '') {
   return { request, changes, bodies }
 }
 
-describe('a pod of a lost machine', () => {
+describe('a pod on a failed machine', () => {
   const moves = (spec: object) =>
     mayMove(
       podSchema.parse({
@@ -52,12 +52,15 @@ describe('a pod of a lost machine', () => {
       }),
     )
 
-  it.each(['projected', 'secret', 'configMap', 'emptyDir'])('moves with a volume of the type %s', (type) => {
-    expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(true)
-  })
+  it.each(['projected', 'secret', 'configMap', 'emptyDir'])(
+    'is moved if it has a volume of type %s',
+    (type) => {
+      expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(true)
+    },
+  )
 
   it.each(['hostPath', 'ephemeral', 'nfs', 'csi', 'oneOfTomorrow'])(
-    'stays with a volume of the type %s',
+    'is not moved if it has a volume of type %s',
     (type) => {
       expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(false)
     },
@@ -71,7 +74,7 @@ describe('a pod of a lost machine', () => {
     [{ key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 300 }, true],
     [{ operator: 'Exists', effect: 'NoSchedule' }, true],
     [{ key: 'CriticalAddonsOnly', operator: 'Exists' }, true],
-  ])('with the toleration %j may move: %s', (toleration, may) => {
+  ])('with the toleration %j is movable: %s', (toleration, may) => {
     expect(moves({ tolerations: [toleration] })).toBe(may)
   })
 })
@@ -88,7 +91,7 @@ describe('marking a machine as failed', () => {
     ['rack-10_5c2f', 'rack-1', false],
     ['rack-1_b_5c2f', 'rack-1', false],
     ['rack-1_5c2f', null, false],
-  ])('frees a lease of %s for the host name %s: %s', async (holder, hostName, isFreed) => {
+  ])('releases a lease held by %s if the host name is %s: %s', async (holder, hostName, isFreed) => {
     const api = kubernetes(heldBy(holder))
     await markAsFailed(api, { ...machine, hostName }, false, noVolumes)
     expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
@@ -102,13 +105,13 @@ describe('marking a machine as failed', () => {
     'kube-node-lease/leases/rack-1': { metadata: { name: 'rack-1', resourceVersion } },
   })
 
-  it('is not repeated against a kubelet that has reported since', async () => {
+  it('is not repeated if the kubelet has since renewed its lease', async () => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased('8'), ...heldBy('rack-1_5c2f') })
     await markAsFailed(api, machine, true, noVolumes)
     expect(api.changes).toEqual([])
   })
 
-  it('ends when its kubelet is back, not already with its daemon', async () => {
+  it('is undone only when the kubelet is back, not when just the daemon is', async () => {
     const nodes = { items: [TAINTED] }
     expect(await untaintReturned(kubernetes({ nodes, ...leased('7') }), () => true)).toEqual(['rack-1'])
     const api = kubernetes({ nodes, ...leased('8') })
@@ -126,7 +129,7 @@ describe('marking a machine as failed', () => {
     spec: { nodeName: 'rack-1' },
     status: { conditions: [{ type: 'Ready', status: 'True' }] },
   })
-  /** @param services the machines that serve each */
+  /** @param services the machines that have endpoints for each Service */
   const serving = (pod: object, services: Readonly<Record<string, readonly string[]>>) => ({
     'rack-1': { metadata: metadata('rack-1') },
     pods: { items: [pod] },
@@ -139,7 +142,7 @@ describe('marking a machine as failed', () => {
   })
   const [ALONE, BOTH] = [['rack-1'], ['rack-1', 'rack-2']]
 
-  it('deletes a pod that asks for it before its operator sees it fail, but not the last one', async () => {
+  it('deletes a pod annotated with end-when-lost, unless it is the last pod of its Service', async () => {
     const pod = podOf('Cluster', { annotations: { 'muster.dev/end-when-lost': 'true' } })
     for (const [r, changes] of [
       [BOTH, ['DELETE pod', 'PATCH pod/status']],
@@ -210,7 +213,7 @@ describe('marking a machine as failed', () => {
     expect(api.changes).toContain('PATCH kube-scheduler')
   })
 
-  it('changes only a pod’s condition Ready, and only if it is true', async () => {
+  it('changes only the Ready condition of a pod, and only if it is True', async () => {
     const ready = (status: string) => ({
       status: {
         conditions: [
@@ -230,7 +233,7 @@ describe('marking a machine as failed', () => {
 
   const STEPS = ['DELETE pod', 'PATCH pod/status', 'PATCH rack-1', 'PATCH web']
   it.each(STEPS)(
-    'takes all other steps if %s is refused, and fails so that it is tried again',
+    'completes the other steps if %s is rejected, then fails so that it is retried',
     async (refused) => {
       const api = kubernetes(serving(podOf('ReplicaSet'), { web: BOTH }), refused)
       await expect(markAsFailed(api, machine, false, noVolumes)).rejects.toThrow('webhook')
@@ -243,7 +246,7 @@ describe('marking a machine as failed', () => {
     ['is deleted once another serves', BOTH, false, 'web-c84', ['DELETE pod']],
     ['returns to its ReplicaSet if its kubelet is back first', ALONE, true, 'web-c84', ['PATCH pod']],
     ['does not outlive its app', ALONE, true, 'another', ['DELETE pod']],
-  ])('a released pod %s', async (_, web, isBack, replicaSet, changes) => {
+  ])('leaves a pod detached from its ReplicaSet, which %s', async (_, web, isBack, replicaSet, changes) => {
     const marks = {
       labels: { 'muster.dev/released': 'c84' },
       annotations: { 'muster.dev/released': 'web-c84' },
@@ -253,7 +256,7 @@ describe('marking a machine as failed', () => {
   })
 })
 
-it('a machine is not silent whose kubelet’s port accepts, or refuses', async () => {
+it('a kubelet counts as reachable whether its port accepts or refuses connections', async () => {
   const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
   onTestFinished(() => void server.close())
   await once(server, 'listening')
@@ -268,20 +271,23 @@ it.each([
   ['120\n', true, '5'],
   ['120\n', false, '120\n'],
   ['30\n', true, '30\n'],
-])('the timeout %j of unanswered connections, with failover %s, becomes %j', async (before, isOn, after) => {
-  const directory = mkdtempSync(join(tmpdir(), 'muster-conntrack-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
-  const knob = join(directory, 'timeout')
-  writeFileSync(knob, before)
-  const asked = Promise.withResolvers<void>()
-  const loop = shortenConntrackTimeout(() => {
-    asked.resolve()
-    return isOn
-  }, knob)
-  await asked.promise
-  await loop.stop()
-  expect(readFileSync(knob, 'utf8')).toBe(after)
-})
+])(
+  'the conntrack timeout %j for unanswered connections, with failover %s, becomes %j',
+  async (before, isOn, after) => {
+    const directory = mkdtempSync(join(tmpdir(), 'muster-conntrack-'))
+    onTestFinished(() => rmSync(directory, { recursive: true }))
+    const knob = join(directory, 'timeout')
+    writeFileSync(knob, before)
+    const asked = Promise.withResolvers<void>()
+    const loop = shortenConntrackTimeout(() => {
+      asked.resolve()
+      return isOn
+    }, knob)
+    await asked.promise
+    await loop.stop()
+    expect(readFileSync(knob, 'utf8')).toBe(after)
+  },
+)
 
 it('a rollout waits for the workloads that lack ready replicas', async () => {
   const workload = (name: string, spec: object, status: object) => ({
@@ -308,7 +314,7 @@ it('a rollout waits for the workloads that lack ready replicas', async () => {
   expect(await degradedAppsIn(api)).toEqual(['default/short', 'default/database', 'default/logs'])
 })
 
-it('a rollout waits for the pods of an operator, by their disruption budgets', async () => {
+it('a rollout waits for operator-managed pods, based on their PodDisruptionBudgets', async () => {
   const budget = (name: string, currentHealthy: number, expectedPods: number) => ({
     metadata: metadata(name),
     status: { desiredHealthy: 1, currentHealthy, expectedPods },

@@ -35,7 +35,7 @@ const secured = async (member: RemoteMember, options: ConnectionOptions): Promis
   return socket
 }
 
-/** Everything until the other side ends the connection. */
+/** Reads from the socket until the other side closes it. */
 async function heard(socket: Socket): Promise<string> {
   let text = ''
   socket.on('error', () => undefined)
@@ -56,8 +56,8 @@ async function post(socket: TLSSocket, path: string, body: object) {
   return { status: answer.statusCode, body: JSON.parse(text) }
 }
 
-describe('a key as a certificate', () => {
-  it('is read by OpenSSL, signed by itself, and the same each time', async () => {
+describe('the TLS certificate of an identity key', () => {
+  it('is self-signed, deterministic and readable by OpenSSL', async () => {
     const { privateKey } = generateKeyPairSync('ed25519')
     const { cert } = await credentialsOf(privateKey)
     const read = new X509Certificate(cert)
@@ -66,16 +66,16 @@ describe('a key as a certificate', () => {
     expect((await credentialsOf(privateKey)).cert).toBe(cert)
   })
 
-  it('is of Ed25519 alone', () => {
+  it('yields no peer ID unless the key is Ed25519', () => {
     expect(peerIdOf(generateKeyPairSync('ed448').publicKey)).toBeNull()
   })
 })
 
-describe('people outside the cluster', () => {
-  it('are answered by a member whose handshake takes seconds', async ({ onTestFinished }) => {
+describe('remote API clients', () => {
+  it('get a response even if the TLS handshake takes several seconds', async ({ onTestFinished }) => {
     const [member, me] = [await startMember(), await newKey()]
     member.lets({ operators: [me.id] })
-    // The client's timers see six seconds pass after its first bytes, and no other time.
+    // Advance the client's timers by exactly six seconds after it sends its first bytes.
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     const line = createServer((near) =>
       near.once('data', (hello) => {
@@ -99,25 +99,25 @@ describe('people outside the cluster', () => {
       isServer: () => true,
       reached: () => undefined,
     })
-    // Unlike `status`, this route has minutes for its answer.
+    // Unlike `status`, this route has a timeout of minutes.
     expect(await clientOver(way).routes(APP_ROUTES).apps({})).toEqual([])
   })
 
-  it('are rejected with the reason, before any request is read, if the plan does not name their key', async () => {
+  it('get 401 with a reason, before any request is read, if their key is not authorized', async () => {
     const member = await startMember()
     const stranger = await newKey()
-    // Answered, although it sends nothing.
+    // The client gets a response although it sends nothing.
     const text = await heard(await secured(member, stranger.credentials))
     expect(text).toMatch(/^HTTP\/1\.1 401 /)
     expect(text).toContain('is not authorized for the cluster')
   })
 
-  it('are rejected without a key, and with another kind of key', async () => {
+  it('get 401 without a client certificate', async () => {
     const member = await startMember()
     expect(await heard(await secured(member, {}))).toMatch(/ 401 /)
   })
 
-  it('need TLS 1.3', async () => {
+  it('must use TLS 1.3', async () => {
     const member = await startMember()
     const plain = connectPlainly(portOf(member), '127.0.0.1')
     sockets.push(plain)
@@ -126,7 +126,7 @@ describe('people outside the cluster', () => {
     await expect(secured(member, { maxVersion: 'TLSv1.2' })).rejects.toThrow()
   })
 
-  it('command only what an operator signed', async () => {
+  it('get 403 for commands that no operator has signed', async () => {
     const member = await startMember()
     const boss = await newKey()
     member.lets({ operators: [boss.id] })
@@ -140,14 +140,14 @@ describe('people outside the cluster', () => {
     expect([member.daemon.orders, member.daemon.commands]).toEqual([[], []])
   })
 
-  it('are disconnected if they begin no handshake', async () => {
+  it('are disconnected if they never start the TLS handshake', async () => {
     const member = await startMember(undefined, undefined, { handshakeMs: 200 })
     const silent = connectPlainly(portOf(member), '127.0.0.1')
     sockets.push(silent)
     expect(await heard(silent)).toBe('')
   })
 
-  it('are disconnected if they send no request, or half of one', async () => {
+  it('are disconnected if they send no request or an incomplete request', async () => {
     const member = await startMember(undefined, undefined, { firstRequestMs: 500 })
     const boss = await newKey()
     member.lets({ operators: [boss.id] })
@@ -176,7 +176,7 @@ describe('people outside the cluster', () => {
     await eventually(() => expect(sockets[0]?.closed).toBe(true))
   })
 
-  it('have a limit of connections for each address', async () => {
+  it('have a connection limit per source address', async () => {
     const member = await startMember()
     const opened = Array.from({ length: 100 }, () => connectPlainly(portOf(member), '127.0.0.1'))
     sockets.push(...opened)
@@ -185,7 +185,7 @@ describe('people outside the cluster', () => {
     expect(opened.some(({ closed }) => !closed)).toBe(true)
   })
 
-  it('have a higher limit once their key is proved', async () => {
+  it('get a higher connection limit once authenticated', async () => {
     const member = await startMember()
     const boss = await newKey()
     member.lets({ operators: [boss.id] })
@@ -196,7 +196,7 @@ describe('people outside the cluster', () => {
     expect(opened.filter(({ closed }) => closed)).toEqual([])
   })
 
-  it('are served at the shared address, while it is on the network card of a configured one', async () => {
+  it('are served on the shared address while it is on the same interface as a listen address', async () => {
     const { daemon: view } = await startMember()
     const planned = view.planSettings
     if (planned === null) throw new Error('it has settings')
@@ -219,12 +219,12 @@ describe('people outside the cluster', () => {
     await remote.close()
   })
 
-  it('need no warning where the shared address is configured, and another server holds it', async () => {
+  it('cause no warning if the listen address is the shared address and another server holds it', async () => {
     const { daemon: view } = await startMember()
     const planned = view.planSettings
     if (planned === null) throw new Error('it has settings')
     const [{ credentials }, port] = [await newKey(), await freePort()]
-    // TEST-NET-2: no machine has it. It is only bound, and nothing is sent there.
+    // No machine has this TEST-NET-2 address. The test only binds it and sends nothing to it.
     const listen = ['198.51.100.77']
     const remote = startRemoteApi({ view, port, listen, credentials, log: () => undefined })
     await eventually(() => expect(remote.problems()).toMatchObject([{ code: 'remote.address' }]))
@@ -233,7 +233,7 @@ describe('people outside the cluster', () => {
     await remote.close()
   })
 
-  it('are not served while another program has the port, which status reports', async () => {
+  it('are not served while another program uses the port, and the status reports the conflict', async () => {
     const other = createServer().listen(0, '127.0.0.1')
     await once(other, 'listening')
     const { port } = other.address() as AddressInfo

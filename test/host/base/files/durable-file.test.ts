@@ -8,28 +8,28 @@ const root = mkdtempSync(join(tmpdir(), 'muster-durable-'))
 afterAll(() => rmSync(root, { recursive: true, force: true }))
 const modeOf = (path: string) => statSync(path).mode & 0o777
 
-describe('a directory', () => {
-  it('is made with all above it, for its owner alone', async () => {
+describe('makeDirectoryDurably', () => {
+  it('creates the directory and its parents with mode 0700', async () => {
     const path = join(root, 'a/b/c')
     await makeDirectoryDurably(path)
     await makeDirectoryDurably(path)
     expect(['a', 'a/b', 'a/b/c'].map((name) => modeOf(join(root, name)))).toEqual([0o700, 0o700, 0o700])
   })
 
-  it('is made by several at once', async () => {
+  it('succeeds when called concurrently for the same path', async () => {
     const path = join(root, 'd/e/f')
     await Promise.all(Array.from({ length: 8 }, () => makeDirectoryDurably(path)))
     expect(statSync(path).isDirectory()).toBe(true)
   })
 
-  it('is refused where a file has its name, or that of one above it', async () => {
+  it('fails if the path or one of its parents is a file', async () => {
     const file = join(root, 'file')
     writeFileSync(file, '')
     await expect(makeDirectoryDurably(file)).rejects.toMatchObject({ code: 'EEXIST' })
     await expect(makeDirectoryDurably(join(file, 'below/it'))).rejects.toMatchObject({ code: 'ENOTDIR' })
   })
 
-  it('is refused where the kernel makes none, in place of being tried for ever', async () => {
+  it('fails under /proc instead of retrying forever', async () => {
     await expect(makeDirectoryDurably('/proc/muster/state')).rejects.toMatchObject({ code: 'ENOENT' })
   })
 })

@@ -3,13 +3,13 @@ import { packTar } from 'modern-tar'
 import { expect, it } from 'vitest'
 import { tarEntries } from '../../../../src/host/base/files/tar.ts'
 
-it('gives the whole of a file behind a short one that nobody reads', async () => {
+it('the tar reader returns a complete file after skipping a short entry', async () => {
   const last = Buffer.alloc(300_000, 'x')
   const archive = await packTar([
     { header: { name: 'short', size: 1 }, body: 'x' },
     { header: { name: 'last', size: last.length }, body: last },
   ])
-  // As from a file: the end has not arrived when the short body is skipped.
+  // Split the archive like a file stream, so that its end has not arrived when the short entry is skipped.
   const pieces = [archive.subarray(0, 65_536), archive.subarray(65_536)]
   let length = 0
   for await (const { header, body } of tarEntries(Readable.from(pieces, { objectMode: false }))) {

@@ -2,7 +2,7 @@ import { Readable } from 'node:stream'
 import { expect, it } from 'vitest'
 import { textLines } from '../../../../src/host/base/files/text-lines.ts'
 
-it('lines of JSON end at \\n alone, wherever the stream was cut', async () => {
+it('textLines splits only at \\n, regardless of chunk boundaries', async () => {
   const lines = ['{"why":"a\u2028b\u0085c\rd"}', '', '{"why":"Zürich"}', 'the last']
   const bytes = Buffer.from(lines.join('\n'))
   for (const size of [1, 3, bytes.length]) {

@@ -33,14 +33,14 @@ describe('a log line', () => {
     expect(rest).toEqual({ level: 'info', event: 'plan.committed', index: 3, by: 'rack-1', ok: true })
   })
 
-  it('is one readable line for people', () => {
+  it('is human-readable in the text format', () => {
     const [line] = logged({ format: 'text' }, (log) =>
       log.write('warn', 'store.failed', { message: 'no space left', tries: 2 }),
     )
     expect(line).toMatch(/^\d\d:\d\d:\d\d\.\d{3} warn {2}store\.failed message="no space left" tries=2\n$/)
   })
 
-  it('is one line, whatever a peer chose to be called', () => {
+  it('stays on one line for any peer name', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'binary' }), (name) => {
         for (const format of ['json', 'text'] as const) {
@@ -52,14 +52,14 @@ describe('a log line', () => {
     )
   })
 
-  it('has no character that a terminal obeys, such as those beyond ASCII that begin a command', () => {
+  it('escapes terminal control characters, including non-ASCII ones', () => {
     const name = 'rack\u009b2J\u007f\u202e'
     const [line = ''] = logged({ format: 'json' }, (log) => log.write('info', 'peer.seen', { name }))
     expect(line).toContain('rack\\u009b2J\\u007f\\u202e')
     expect(JSON.parse(line).name).toBe(name)
   })
 
-  it('is left out below the level', () => {
+  it('is omitted below the configured log level', () => {
     expect(logged({ level: 'warn' }, (log) => log.write('info', 'small.talk'))).toEqual([])
     expect(logged({ level: 'debug' }, (log) => log.write('debug', 'small.talk'))).toHaveLength(1)
   })
@@ -71,7 +71,7 @@ describe('a secret in the log', () => {
   const SWARM =
     '/key/swarm/psk/1.0.0/\n/base16/\n0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef'
 
-  it('is struck out by its type, by its name and by its shape', () => {
+  it('is redacted based on its type, field name or pattern', () => {
     for (const format of ['json', 'text'] as const) {
       const events: LogEvent[] = []
       const lines = logged({ format }, (log) => {
@@ -103,8 +103,8 @@ describe('a secret in the log', () => {
   })
 })
 
-describe('subscribers', () => {
-  it('get what is written until they leave', () => {
+describe('log subscribers', () => {
+  it('receive events until they unsubscribe', () => {
     const seen: string[] = []
     logged({}, (log) => {
       const leave = log.subscribe((event) => seen.push(event.event))
@@ -118,7 +118,7 @@ describe('subscribers', () => {
 })
 
 describe('MUSTER_LOG', () => {
-  it('is words; what is not said follows from where stderr goes', () => {
+  it('sets the log format and level, with defaults that depend on whether stderr is a terminal', () => {
     expect(logOptions(undefined, true)).toEqual({ format: 'text', level: 'info' })
     expect(logOptions(undefined, false)).toEqual({ format: 'json', level: 'info' })
     expect(logOptions('json', true)).toEqual({ format: 'json', level: 'info' })
@@ -130,7 +130,7 @@ describe('MUSTER_LOG', () => {
 const MIB = 1024 * 1024
 const LINE = `${'x'.repeat(64 * 1024 - 1)}\n`
 
-/** The log's size after 20 MiB. */
+/** Returns the size of the log file after writing 20 MiB. */
 function sizeAfterYears(flags: 'a' | 'w'): { readonly now: number; readonly before: string | null } {
   const directory = mkdtempSync(join(tmpdir(), 'muster-log-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
@@ -143,18 +143,18 @@ function sizeAfterYears(flags: 'a' | 'w'): { readonly now: number; readonly befo
   return { now: statSync(path).size, before: isKept ? readFileSync(`${path}.1`, 'utf8') : null }
 }
 
-describe('a log that goes into a file', () => {
-  it('stays small for years, and the part before is kept', () => {
+describe('a log file', () => {
+  it('is rotated at its size limit, and the previous part is kept', () => {
     const { now, before } = sizeAfterYears('a')
     expect(now).toBeLessThan(9 * MIB)
     expect(before?.endsWith(LINE)).toBe(true)
   })
 
-  it('is left alone where emptying it would only leave a hole', () => {
+  it('is not truncated unless it was opened in append mode', () => {
     expect(sizeAfterYears('w')).toEqual({ now: 20 * MIB, before: null })
   })
 
-  it('does not fill the memory while a full disk refuses it', () => {
+  it('does not buffer without limit while the disk is full', () => {
     setFlagsFromString('--expose-gc')
     const collect: () => void = runInNewContext('gc')
     const file = openSync('/dev/full', 'a')

@@ -6,7 +6,7 @@ const readings = (address: string): string[] =>
     [isByHost ? 'host' : 'path', endpoint, bucket, prefix].join(' '),
   )
 
-it('AWS’ hosts tell which bucket an address means', () => {
+it('an AWS S3 URL is parsed into its endpoint, bucket, prefix and region', () => {
   expect(readings('https://backups.s3.eu-central-1.amazonaws.com/shop-12')).toEqual([
     'host https://s3.eu-central-1.amazonaws.com backups shop-12/',
   ])
@@ -23,7 +23,7 @@ it('AWS’ hosts tell which bucket an address means', () => {
   ).toEqual(['eu-central-1', 'us-gov-west-1', null])
 })
 
-it('other addresses mean what they always did, and else what only the provider can tell', () => {
+it('a non-AWS S3 URL is read as path-style first, then as virtual-hosted-style', () => {
   expect(readings('https://s3.example.org:9000/backups/shop%2012')).toEqual([
     'path https://s3.example.org:9000 backups shop 12/',
     'host https://s3.example.org:9000 backups shop 12/',
@@ -37,7 +37,7 @@ it('other addresses mean what they always did, and else what only the provider c
   expect(readings('https://s3.example.org/')).toEqual([])
 })
 
-it('a bucket’s own host name needs no prefix, but a bare endpoint names no bucket', () => {
+it('a virtual-hosted S3 URL needs no prefix, but a bare endpoint names no bucket', () => {
   expect(readings('https://shop.fsn1.example.org')).toEqual(['host https://fsn1.example.org shop '])
   expect(
     ['fsn1.example.org', 's3.west.example.org', '192.0.2.1'].flatMap((host) => readings(`https://${host}`)),

@@ -17,7 +17,7 @@ const TOKEN = 'IQoJb3JpZ2luX2VjEXAMPLE=='
 const WITH_TOKEN = { ...KEYS, sessionToken: TOKEN }
 const plain = `aws_access_key_id = ${ID}\naws_secret_access_key = ${SECRET}\n`
 
-describe('the keys of a bucket are taken as people and AWS’ tools write them:', () => {
+describe('an S3 credentials file', () => {
   it.each([
     ['two lines', plain, KEYS],
     ['names of variables', `AWS_ACCESS_KEY_ID=${ID}\nAWS_SECRET_ACCESS_KEY=${SECRET}`, KEYS],
@@ -60,14 +60,14 @@ describe('the keys of a bucket are taken as people and AWS’ tools write them:'
       'aws_access_key_id = shop\naws_secret_access_key = a;b#c,d"e\n',
       { id: 'shop', secret: 'a;b#c,d"e', sessionToken: null },
     ],
-  ])('%s', (_, text, keys) => {
+  ])('is accepted in this form: %s', (_, text, keys) => {
     const path = file(text)
     expect(readKeys(path)).toEqual(keys)
     expect(keysWarning(path)).toBeNull()
   })
 })
 
-describe('of keys that cannot be used a person hears the cause:', () => {
+describe('an unusable S3 credentials file', () => {
   it.each([
     [`aws_access_key_id = ${ID}\n`, /lacks aws_secret_access_key$/],
     ['', /lacks aws_access_key_id and aws_secret_access_key$/],
@@ -77,19 +77,19 @@ describe('of keys that cannot be used a person hears the cause:', () => {
       /configures SSO, .* needs a static access key/,
     ],
     [Buffer.from([0xc3, 0x28, 0x0a]), /is not a text file/],
-  ])('%j', (text, cause) => {
+  ])('is rejected with the cause if it contains %j', (text, cause) => {
     const path = file(text)
     expect(() => readKeys(path)).toThrow(cause)
     expect(() => keysWarning(path)).toThrow(cause)
   })
 
-  it('that the file is missing, or no file', () => {
+  it('is rejected with the cause if it is missing or not a regular file', () => {
     expect(() => readKeys('/nowhere/keys')).toThrow(/cannot be read: ENOENT/)
     expect(() => readKeys('/dev')).toThrow(/not an S3 credentials file/)
   })
 })
 
-it('a person hears which of several profiles counts, and of a token that is missing', () => {
+it('an S3 credentials file causes a warning if it has several profiles or lacks a required session token', () => {
   const several = file(`[work]\n${plain}[home]\n${plain}`)
   expect(keysWarning(several)).toMatch(/keys of 2 profiles, and muster uses the first: work$/)
   expect(keysWarning(file(plain.replace('AKIA', 'ASIA')))).toMatch(/aws_session_token, which is missing/)

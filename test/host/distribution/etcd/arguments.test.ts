@@ -21,7 +21,7 @@ const flags = (more: Partial<EtcdMemberConfig> = {}): string[] =>
   )
 
 describe('the command line of etcd', () => {
-  it('asks both clients and peers for certificates of the cluster’s own authority, and names files only', () => {
+  it('requires client and peer certificates from the cluster CA, and passes keys only as files', () => {
     const given = flags()
     expect(given).toEqual(expect.arrayContaining(['--client-cert-auth', '--peer-client-cert-auth']))
     for (const flag of ['--trusted-ca-file', '--peer-trusted-ca-file']) {
@@ -30,28 +30,28 @@ describe('the command line of etcd', () => {
     expect(given.filter((text) => text.includes('http:'))).toEqual([])
   })
 
-  it('serves at the address of the plan and nowhere else', () => {
+  it('listens only on the address assigned in the plan', () => {
     const urls = flags().filter((text) => /-urls=/.test(text))
     expect(urls).toHaveLength(4)
     for (const url of urls) expect(url).toMatch(/=https:\/\/10\.86\.0\.1:23(79|80)$/)
     expect(flags({ address: 'fd00::1' })).toContain('--listen-peer-urls=https://[fd00::1]:2380')
   })
 
-  it('lists itself and all others, so that no member can take another cluster for its own', () => {
+  it('lists all initial members and a cluster-specific token', () => {
     expect(flags()).toContain(
       '--initial-cluster=node-1=https://10.86.0.1:2380,member-0=https://10.86.0.2:2380',
     )
     expect(flags()).toContain('--initial-cluster-token=g.1')
   })
 
-  it('has another pace where servers are far apart, and the same process serves on until its next start', () => {
+  it('uses longer timeouts for high-latency servers, without forcing a restart', () => {
     expect(flags()).toEqual(expect.arrayContaining(['--heartbeat-interval=250', '--election-timeout=2500']))
     const far = flags({ heartbeatMs: 1_000 })
     expect(far).toEqual(expect.arrayContaining(['--heartbeat-interval=1000', '--election-timeout=10000']))
     expect(isSameMember(flags(), far)).toBe(true)
   })
 
-  it('makes a process the same member only where name, place, data and keys are the same', () => {
+  it('identifies the same member only if name, address, data directory and keys match', () => {
     expect(isSameMember([...flags(), '--experimental-more'], flags())).toBe(true)
     for (const change of [
       { name: 'other' },

@@ -1,6 +1,6 @@
 /**
- * Tests for the etcd distribution, with real members. Those of `formation` follow one datastore and build on
- * each other; each other test has a machine of its own.
+ * Tests the etcd distribution with real members. The formation tests share one cluster and run in order. Every other
+ * test has its own machine.
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -39,7 +39,7 @@ export function formationContract(): void {
   const run = (member: EtcdLabMember, more: Partial<EtcdOrder> = {}): void =>
     member.apply('run', { ...known([a, b, c].filter((other) => other !== member)), ...more })
 
-  it('become a datastore of one, two and three voters, one after the other', async () => {
+  it('grow from one voter to three, one at a time', async () => {
     a.start().apply('initialise')
     await a.untilHealthy()
     expect(a.facts).toMatchObject({
@@ -68,7 +68,7 @@ export function formationContract(): void {
     expect(a.facts.members.map(({ name }) => name).sort()).toEqual(['node-1', 'node-2', 'node-3'])
   })
 
-  it('listen on the address of the plan and nowhere else', () => {
+  it('listen only on the address assigned in the plan', () => {
     for (const member of [a, b, c]) {
       const listens = commandLine(member.etcdPid ?? 0)
         .split('\0')
@@ -80,12 +80,12 @@ export function formationContract(): void {
     }
   })
 
-  it('serve the standard tools with the files in the run directory', async () => {
+  it('serve etcdctl with the certificates in the run directory', async () => {
     await a.etcdctl('put', 'motto', 'one token')
     expect(await c.etcdctl('get', 'motto')).toBe('motto\none token')
   })
 
-  it('refuse whoever has a certificate of another authority, or none', async () => {
+  it('reject clients without a certificate from the cluster CA', async () => {
     const stranger = { name: 'stranger', address: d.self.address }
     const other = new Uint8Array(32).fill(8)
     const keys = await issueCredentials(join(lab.root, 'stranger'), other, stranger)
@@ -105,7 +105,7 @@ export function formationContract(): void {
     await expect(fetch(`${a.clientUrl}/health`)).rejects.toThrow()
   })
 
-  it('do not notice when a daemon dies: the next one takes the running etcd over', async () => {
+  it('keep running when the daemon dies, and are adopted by the next daemon', async () => {
     const pid = b.etcdPid
     await b.leave()
     expect(b.etcdPid).toBe(pid)
@@ -117,7 +117,7 @@ export function formationContract(): void {
     await b.until('its version', ({ version }) => version === a.facts.version)
   })
 
-  it('start an etcd again that was killed, adopted or not', async () => {
+  it('are restarted after being killed, whether adopted or not', async () => {
     for (const member of [b, c]) {
       const pid = member.etcdPid
       await member.kill()
@@ -127,20 +127,20 @@ export function formationContract(): void {
     }
   })
 
-  it('go on with two of three, and the third comes back from its data alone', async () => {
+  it('stay healthy with two of three, and the third rejoins from its own data', async () => {
     await c.stop()
     expect(c.etcdPid).toBeNull()
     await a.until('node-3 seen as missing', ({ members }) =>
       members.some((m) => m.name === 'node-3' && !m.healthy),
     )
     expect(a.facts.healthy).toBe(true)
-    // Without other members in the order: its disk is enough.
+    // The desired state lists no other members, because the data on disk is sufficient.
     run(c.start(), { members: [] })
     await c.untilHealthy()
     expect(c.facts.clusterId).toBe(a.facts.clusterId)
   })
 
-  it('are back after the power was cut everywhere, without anybody to ask', async () => {
+  it('recover with their data after all machines lose power', async () => {
     const { clusterId } = a.facts
     for (const member of [a, b, c]) await member.leave()
     for (const member of [a, b, c]) await member.kill()
@@ -151,7 +151,7 @@ export function formationContract(): void {
     for (const member of [a, b, c]) run(member)
   })
 
-  it('clear away the learner of a join that was given up, and never a voter', async () => {
+  it('remove the learner of an abandoned join, but never a voter', async () => {
     const api = await lab.api()
     await until('the cluster takes a learner', () => api.addLearner(a.clientUrl, d.peerUrl))
     run(a, { evict: ['node-3', 'node-4'] })
@@ -162,7 +162,7 @@ export function formationContract(): void {
     run(a)
   })
 
-  it('take in a joiner whose daemon died at any step, without leaving anything behind', async () => {
+  it('admit a new member cleanly even if its daemon is killed at any step of the join', async () => {
     const order = d.order('join', known([a, b, c]))
     await d.runUntilKilled(order, null, lab.killer('nothing runs'))
     await until('nothing runs', () => d.etcdPid === null)
@@ -174,7 +174,7 @@ export function formationContract(): void {
     expect(d.facts.members.every(({ voter }) => voter)).toBe(true)
   })
 
-  it('do not let a voter in again that lost its data, before somebody has removed it', async () => {
+  it('do not readmit a voter that lost its data until it has been removed', async () => {
     await d.stop()
     d.wipe()
     d.start().apply('join', known([a, b, c]))
@@ -194,7 +194,7 @@ export function formationContract(): void {
     expect(again?.id).not.toBe(stale?.id)
   })
 
-  it('that are removed say so, keep their data, and move it aside when they shall join again', async () => {
+  it('report their own removal, keep their data, and move it aside before rejoining', async () => {
     d.apply('run', known([a, b, c]))
     await d.untilHealthy()
     const api = await lab.api()
@@ -218,7 +218,7 @@ export function formationContract(): void {
     await d.stop()
   })
 
-  it('say that the quota is used up, and are healthy again when somebody has made room', async () => {
+  it('report a NOSPACE alarm, and become healthy once it is cleared', async () => {
     await lab.raiseSpaceAlarm(a)
     for (const member of [a, b]) {
       expect(await member.untilProblem('datastore.no-space')).toContain('NOSPACE')
@@ -229,7 +229,7 @@ export function formationContract(): void {
     await a.until('no problem', ({ problems }) => problems.length === 0)
   })
 
-  it('say who is missing when there is no quorum, keep the data, and come back', async () => {
+  it('name the missing members when quorum is lost, and recover with their data', async () => {
     await Promise.all([b.stop(), c.stop()])
     const text = await a.untilProblem('datastore.no-quorum')
     expect(a.facts).toMatchObject({ healthy: false, voter: true, running: true })
@@ -241,7 +241,7 @@ export function formationContract(): void {
     expect(await b.etcdctl('get', 'motto')).toBe('motto\none token')
   })
 
-  it('keep their keys to themselves: in no argument, environment, log or fact, and for nobody else to read', () => {
+  it('keep their keys out of arguments, environment, logs and status, and unreadable to other users', () => {
     run(c.start())
     const secrets = [Buffer.from(SECRET).toString('hex'), Buffer.from(SECRET).toString('base64')]
     for (const member of [a, b, c]) {
@@ -264,7 +264,7 @@ export function formationContract(): void {
     for (const secret of [...secrets, 'PRIVATE KEY']) expect(visible).not.toContain(secret)
   })
 
-  it('end etcd when they are ordered to stop, or nothing is to run at all, and leave the data', async () => {
+  it('stop on request or when the distribution becomes `none`, and keep their data', async () => {
     a.apply('stop')
     b.distribution.apply({ kind: 'none' })
     for (const member of [a, b]) {
@@ -277,11 +277,11 @@ export function formationContract(): void {
   resetContract(a, b, c, run)
 }
 
-/** @param machine a fresh one, of a lab that ends with the test */
+/** @param machine returns a fresh machine in a lab that is closed after the test */
 export function machineContract(
   machine: () => { readonly lab: EtcdLab; readonly node: EtcdLabMember },
 ): void {
-  describe('data on the disk', () => {
+  describe('etcd data', () => {
     const put = (node: EtcdLabMember, marker: object | string, log = '0.wal'): string => {
       const wal = join(node.directory, 'data/etcd/member/wal')
       mkdirSync(wal, { recursive: true })
@@ -296,13 +296,13 @@ export function machineContract(
       ['of a later epoch', { genesis: GENESIS, epoch: 2 }],
       ['with a marker that cannot be read', '{"version":1,"genesis":"a1'],
       ['with a marker of a later version', { version: 2, genesis: GENESIS, epoch: 1 }],
-    ])('%s is not touched, whatever is ordered, and nothing is started beside it', async (_what, marker) => {
+    ])('%s is never modified, and etcd is not started', async (_what, marker) => {
       const { node } = machine()
       const file = put(node, marker)
       node.start()
       expect(node.facts).toMatchObject({ dataPresent: true, running: false })
       for (const action of ['initialise', 'join', 'run'] as const) {
-        // The order in between makes the next answer a new one.
+        // Clear the problems first, so that the next problem is known to be new.
         node.distribution.apply({ kind: 'none' })
         await node.until('quiet', ({ problems }) => problems.length === 0)
         node.apply(action)
@@ -313,7 +313,7 @@ export function machineContract(
       expect(node.etcdPid).toBeNull()
     })
 
-    it('that is gone, where the plan has a member, is a problem, and nothing is made in its place', async () => {
+    it('that is missing for an existing member is reported and not recreated', async () => {
       const { node } = machine()
       node.start().apply('run')
       expect(await node.untilProblem('datastore.no-data')).toContain(node.directory)
@@ -321,7 +321,7 @@ export function machineContract(
       expect(node.events).toEqual([])
     })
 
-    it('of an epoch that the plan has given up is moved aside, each time anew, and never deleted', async () => {
+    it('from an obsolete epoch is moved to a new directory each time, and never deleted', async () => {
       const { node } = machine()
       const first = put(node, { genesis: GENESIS, epoch: 1 })
       node.start().apply('initialise', { epoch: 2 })
@@ -330,7 +330,7 @@ export function machineContract(
       const aside = first.replace('/data/', '/data.aside-1-1/')
       expect(readFileSync(aside, 'utf8')).toBe('precious')
       expect(node.facts.problems[0]?.message).toContain(join(node.directory, 'data.aside-1-1'))
-      // This one is now to join another, which does not run yet.
+      // The member must now join another member, which is not running yet.
       node.apply('join', { epoch: 3, members: [{ ...node.self, name: 'other', address: '127.0.0.9' }] })
       await node.untilProblem('datastore.no-member-reachable')
       expect(readFileSync(aside, 'utf8')).toBe('precious')
@@ -339,7 +339,7 @@ export function machineContract(
       expect(node.etcdPid).toBeNull()
     })
 
-    it('of another datastore of the same epoch is served to nobody as ours', async () => {
+    it('with the wrong cluster ID is reported, and the member is unhealthy', async () => {
       const { node } = machine()
       node.start().apply('initialise')
       await node.untilHealthy()
@@ -352,22 +352,25 @@ export function machineContract(
     })
   })
 
-  describe('a daemon that dies while it initialises', () => {
-    it.each(['nothing runs', 'etcd runs'] as const)('(%s then) goes on where it was', async (then) => {
-      const { lab, node } = machine()
-      await node.runUntilKilled(node.order('initialise'), null, lab.killer(then))
-      await until(then, () => (node.etcdPid === null) === (then === 'nothing runs'))
-      node.start()
-      expect(node.facts.dataEpoch).toBe(1)
-      node.apply('initialise')
-      await node.untilHealthy()
-      expect(node.events.includes('datastore.adopted')).toBe(then === 'etcd runs')
-      expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [] })
-      expect(node.facts.members).toHaveLength(1)
-    })
+  describe('a daemon that is killed while initialising etcd', () => {
+    it.each(['nothing runs', 'etcd runs'] as const)(
+      'resumes after a restart (%s at the time of the kill)',
+      async (then) => {
+        const { lab, node } = machine()
+        await node.runUntilKilled(node.order('initialise'), null, lab.killer(then))
+        await until(then, () => (node.etcdPid === null) === (then === 'nothing runs'))
+        node.start()
+        expect(node.facts.dataEpoch).toBe(1)
+        node.apply('initialise')
+        await node.untilHealthy()
+        expect(node.events.includes('datastore.adopted')).toBe(then === 'etcd runs')
+        expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [] })
+        expect(node.facts.members).toHaveLength(1)
+      },
+    )
   })
 
-  describe('a power cut while it initialises', () => {
+  describe('a power cut during etcd initialisation', () => {
     async function cutOff(leaves: (etcdDirectory: string) => void): Promise<EtcdLabMember> {
       const { node } = machine()
       node.start().apply('initialise')
@@ -378,21 +381,21 @@ export function machineContract(
       return node.start()
     }
 
-    it('before etcd has written who the members are, is followed by a new beginning', async () => {
+    it('restarts the initialisation if etcd had not yet written its membership', async () => {
       const node = await cutOff(blankLog)
       node.apply('initialise')
       await node.untilHealthy()
       expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [{ code: 'datastore.moved-aside' }] })
     })
 
-    it('after that, leaves its data in place', async () => {
+    it('keeps the data if etcd had written its membership', async () => {
       const node = await cutOff(() => undefined)
       node.apply('initialise')
       await node.untilHealthy()
       expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [] })
     })
 
-    it('is not assumed of a datastore that the plan has recorded', async () => {
+    it('is not assumed once the plan has recorded the datastore, so the data stays in place', async () => {
       const node = await cutOff(blankLog)
       node.apply('run')
       await node.until('it runs', ({ running }) => running)
@@ -400,8 +403,8 @@ export function machineContract(
     })
   })
 
-  describe('what stands in the way is said, and the datastore comes up when it is gone:', () => {
-    it('no etcd', async () => {
+  describe('a problem is reported for', () => {
+    it('a missing etcd binary', async () => {
       const { lab, node } = machine()
       const path = join(lab.root, `${node.self.name}-later/etcd`)
       node.start({ etcdBinary: path }).apply('initialise')
@@ -410,7 +413,7 @@ export function machineContract(
       await node.untilHealthy()
     })
 
-    it('an etcd that cannot run', async () => {
+    it('an etcd binary that cannot run', async () => {
       const { lab, node } = machine()
       const binary = lab.program(
         `${node.self.name}-broken`,
@@ -422,7 +425,7 @@ export function machineContract(
       await node.untilHealthy()
     })
 
-    it.each(['3.3.25', '4.0.0'])('etcd %s, of which muster knows nothing', async (version) => {
+    it.each(['3.3.25', '4.0.0'])('the unsupported etcd version %s', async (version) => {
       const { lab, node } = machine()
       const binary = lab.program(`${node.self.name}-other`, `echo "etcd Version: ${version}"; touch "$0.ran"`)
       node.start({ etcdBinary: binary }).apply('initialise')
@@ -454,7 +457,7 @@ export function machineContract(
       await node.untilHealthy()
     })
 
-    it('a state directory that is none', async () => {
+    it('a state directory that is a file', async () => {
       const { lab, node } = machine()
       const directory = join(lab.root, `${node.self.name}-file`)
       writeFileSync(directory, '')
@@ -462,7 +465,7 @@ export function machineContract(
       expect(await node.untilProblem('datastore.directory-unusable')).toContain(directory)
     })
 
-    it('an etcd that ends again and again', async () => {
+    it('an etcd in a crash loop', async () => {
       const { lab, node } = machine()
       const name = `${node.self.name}-ill`
       const version = `[ "$1" = --version ] && exec ${ETCD} --version`
@@ -478,7 +481,7 @@ export function machineContract(
       expect(node.facts.problems).toEqual([])
     })
 
-    it('a disk that is full', async () => {
+    it('a full disk', async () => {
       const { lab, node } = machine()
       const make = lab.fill(node)
       node.start().apply('initialise')
@@ -489,7 +492,7 @@ export function machineContract(
     })
   })
 
-  it('an order that says the same again starts nothing', async () => {
+  it('applying the same desired state again does not restart etcd', async () => {
     const { node } = machine()
     node.start().apply('initialise')
     await node.untilHealthy()
@@ -502,7 +505,7 @@ export function machineContract(
     expect(node.events).toEqual(before)
   })
 
-  it('of kind none nothing is looked for, made or run', async () => {
+  it('the distribution `none` creates no files and runs no program', async () => {
     const { node, lab } = machine()
     node.start({ etcdBinary: join(lab.root, 'nowhere/etcd') }).distribution.apply({ kind: 'none' })
     await node.stop()

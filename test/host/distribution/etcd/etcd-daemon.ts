@@ -1,6 +1,6 @@
 /**
- * A daemon with nothing but the etcd distribution, to be killed. Its argument is JSON: the distribution's
- * options and the order. It prints the name of every event.
+ * A minimal daemon that runs only the etcd distribution, for tests to kill. Its JSON argument holds the options and
+ * the desired state. It prints the name of every event.
  */
 import * as z from 'zod'
 import { digest, nodeId } from '../../../../src/core/base/ids.ts'

@@ -25,7 +25,7 @@ import type { ClientCredentials } from '../../../../src/host/distribution/kubern
 export const CLIENT_PORT = 23_790
 export const PEER_PORT = 23_800
 export const ETCD = '/usr/bin/etcd'
-/** Of each wait; no measure of speed. */
+/** A generous timeout for each wait. It is not a performance requirement. */
 const WAIT_MS = 180_000
 
 export type EtcdOrder = Extract<DistributionOrder, { kind: 'etcd' }>
@@ -40,9 +40,9 @@ export class EtcdLabMember {
   readonly runDirectory: string
   readonly clientUrl: string
   readonly peerUrl: string
-  /** Since the last start. */
+  /** The events since the last start. */
   events: string[] = []
-  /** Of all starts: events, fields, facts. */
+  /** All events, log fields and facts, across restarts. */
   readonly reports: unknown[] = []
   #distribution: Distribution | null = null
 
@@ -120,7 +120,7 @@ export class EtcdLabMember {
     return this.until('healthy', (facts) => facts.healthy)
   }
 
-  /** @returns its message and hint */
+  /** Waits for the problem, and returns its message and hint. */
   async untilProblem(code: string): Promise<string> {
     await this.until(code, (facts) => facts.problems.some((problem) => problem.code === code))
     const found = this.facts.problems.find((problem) => problem.code === code)
@@ -128,8 +128,8 @@ export class EtcdLabMember {
   }
 
   /**
-   * In a process of its own.
-   * @param until after this event it gets a SIGKILL; null: from the program of `killer`
+   * Runs the distribution in a separate process.
+   * @param until the event after which it gets SIGKILL, or null if the script from `killer` kills it
    */
   async runUntilKilled(order: EtcdOrder, until: string | null, etcdBinary = ETCD): Promise<void> {
     const job = {
@@ -151,7 +151,7 @@ export class EtcdLabMember {
     if (signal !== 'SIGKILL') throw new Error('the daemon ended by itself')
   }
 
-  /** etcd runs on, as when muster is replaced. */
+  /** Stops the distribution but leaves etcd running, as an update of muster does. */
   async leave(): Promise<void> {
     await this.#distribution?.stop(true)
   }
@@ -160,12 +160,12 @@ export class EtcdLabMember {
     await this.#distribution?.stop()
   }
 
-  /** Null if it does not run. */
+  /** The PID of etcd, or null if it is not running. */
   get etcdPid(): number | null {
     return processesWith(`--data-dir=${this.directory}/data/etcd`)[0] ?? null
   }
 
-  /** Waits until it is gone. */
+  /** Kills etcd and waits until it has exited. */
   async kill(): Promise<void> {
     const pid = this.etcdPid
     if (pid === null) return
@@ -173,13 +173,13 @@ export class EtcdLabMember {
     await until(`${this.self.name}: its etcd is gone`, () => this.etcdPid !== pid, { everyMs: 25 })
   }
 
-  /** Like a new disk. */
+  /** Deletes all data, as if the disk were replaced. */
   wipe(): void {
     rmSync(this.directory, { recursive: true })
     mkdirSync(this.directory)
   }
 
-  /** With the distribution's certificates. @returns the output */
+  /** Runs etcdctl with the distribution's certificates, and returns its output. */
   async etcdctl(...args: string[]): Promise<string> {
     const keys = join(this.runDirectory, 'etcd')
     const files = [
@@ -206,7 +206,7 @@ export class EtcdLab {
 
   constructor() {
     labs += 1
-    // Tests may run several times at once here.
+    // Use a separate loopback range, because several test runs may share the host.
     this.#net = `127.${64 + (process.pid % 128)}.${labs}`
   }
 
@@ -225,7 +225,7 @@ export class EtcdLab {
     return issueCredentials(join(this.root, 'keys'), SECRET, { name: 'test', address: `${this.#net}.250` })
   }
 
-  /** An `etcd` made of this shell script, in place of the last one. */
+  /** Writes the shell script as a fake `etcd`, replacing any previous one. */
   program(name: string, script: string): string {
     const directory = join(this.root, name)
     mkdirSync(directory, { recursive: true })
@@ -258,7 +258,7 @@ export class EtcdLab {
     if (answer.statusCode !== 200) throw new Error(`etcd refuses the alarm: ${answer.statusCode}`)
   }
 
-  /** Leaves no room for a datastore, until `room` is called. */
+  /** Fills the member's disk until `room` is called. */
   fill(member: EtcdLabMember): { room(): void } {
     const mount = (...args: string[]): void => {
       execFileSync('mount', ['-t', 'tmpfs', ...args, 'none', member.directory])
@@ -275,7 +275,7 @@ export class EtcdLab {
       try {
         process.kill(pid, 'SIGKILL')
       } catch {
-        // It has exited.
+        // The process has already exited.
       }
     }
     await until('nothing runs any more', () => processesWith(this.root).length === 0, { everyMs: 25 })
@@ -295,7 +295,7 @@ export async function occupy(address: string, port: number): Promise<() => Promi
   }
 }
 
-/** Without this process. */
+/** Lists the other processes whose command line contains the text. */
 export function processesWith(text: string): number[] {
   return readdirSync('/proc').flatMap((entry) => {
     if (!/^\d+$/.test(entry) || Number(entry) === process.pid) return []

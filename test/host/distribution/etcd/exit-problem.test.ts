@@ -8,7 +8,7 @@ import { exitReason } from '../../../../src/host/distribution/etcd/exit-problem.
 const said = (level: string, msg: string, error?: string): string =>
   `${JSON.stringify({ level, ts: '2026-11-25T00:00:00Z', caller: 'x.go:1', msg, error })}\n`
 
-describe('why etcd ended', () => {
+describe('the exit reason of etcd', () => {
   it.each([
     [
       'port-taken',
@@ -29,20 +29,20 @@ describe('why etcd ended', () => {
     ['unwritable', said('fatal', 'failed to open WAL', 'open 0.wal: read-only file system')],
     ['other', said('error', 'x', 'open /proc/sys/net/core/somaxconn: read-only file system')],
     ['removed', said('warn', 'server error', 'the member has been permanently removed from the cluster')],
-  ])('is %s where it says so', (cause, output) => {
+  ])('is recognised as %s from its log', (cause, output) => {
     expect(exitReason(said('warn', 'before') + output + said('info', 'closing etcd server')).cause).toBe(
       cause,
     )
   })
 
-  it('is its gravest word where nothing is known, not the last one, nor a stack trace', () => {
+  it('falls back to the most severe log message, not the last line or a stack trace', () => {
     const output = `${said('panic', 'failed to open wal', 'file is corrupt')}goroutine 1 [running]:\nmain.go:3\n`
     expect(exitReason(output)).toEqual({ cause: 'other', text: 'failed to open wal: file is corrupt' })
     expect(exitReason('panic: runtime error\n\ngoroutine 1:\n').text).toBe('panic: runtime error')
     expect(exitReason('').text).toBe('nothing')
   })
 
-  it('is not told by what another member says of itself', () => {
+  it('ignores errors that describe another member', () => {
     const output = said(
       'warn',
       'lost the TCP streaming connection',
@@ -51,21 +51,21 @@ describe('why etcd ended', () => {
     expect(exitReason(output).cause).toBe('other')
   })
 
-  it('is one bounded line, whatever it was', () => {
+  it('is always one line of limited length', () => {
     const { text } = exitReason(said('fatal', 'x'.repeat(5_000)))
     expect(text).toHaveLength(300)
     expect(exitReason('{ no JSON\n'.repeat(3)).text).toBe('nothing')
   })
 })
 
-describe('the file of what etcd says', () => {
+describe('the etcd log file', () => {
   let directory: string
   beforeEach(() => {
     directory = mkdtempSync(join(tmpdir(), 'muster-etcd-log-'))
   })
   afterEach(() => rmSync(directory, { recursive: true }))
 
-  it('stays small while etcd holds it open, and the part before is kept', () => {
+  it('is rotated while etcd holds it open, and the previous part is kept', () => {
     const log = new OutputLog(join(directory, 'etcd.log'))
     const file = log.open()
     writeSync(file, 'old '.repeat(100))
@@ -79,7 +79,7 @@ describe('the file of what etcd says', () => {
     expect(readFileSync(`${log.path}.1`, 'utf8')).toBe('old '.repeat(100))
   })
 
-  it('is emptied also where nothing of it can be kept, as on the disk that it has filled', () => {
+  it('is truncated even if the rotated copy cannot be written', () => {
     // Names have 255 characters at most, so the rotated file cannot exist.
     const log = new OutputLog(join(directory, 'x'.repeat(254)))
     appendFileSync(log.path, 'old')
@@ -87,7 +87,7 @@ describe('the file of what etcd says', () => {
     expect(log.size()).toBe(0)
   })
 
-  it('is read from where the process began, or from its start where it was emptied since', () => {
+  it('is read from the offset at which the process started, or from the top after a rotation', () => {
     const log = new OutputLog(join(directory, 'etcd.log'))
     const lastWords = (since: number): string => exitReason(log.tail(since)).text
     expect(lastWords(0)).toBe('nothing')

@@ -8,7 +8,7 @@ import {
 } from '../../../../src/host/distribution/etcd/kept-cluster-id.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
 
-it('a kept cluster ID is a warning until the other servers have joined that restore', async () => {
+it('a restore that kept the etcd cluster ID causes a warning until the other servers have rejoined', async () => {
   const state = mkdtempSync(join(tmpdir(), 'muster-kept-id-'))
   onTestFinished(() => rmSync(state, { recursive: true }))
   const bob = member('bob', '10.86.0.2')

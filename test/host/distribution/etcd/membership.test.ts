@@ -19,7 +19,7 @@ const member = (n: number, more: Partial<EtcdMember> = {}): EtcdMember => ({
   ...more,
 })
 
-/** Carries out and records all changes. */
+/** A fake etcd cluster that applies and records membership changes. */
 function cluster(members: EtcdMember[]) {
   const done: string[] = []
   const list = () => ({ clusterId: 'c1', members })
@@ -50,14 +50,14 @@ const joining = (n: number): JoiningMember => ({
   members: [{ name: 'node-1', clientUrl: 'https://10.86.0.1:2379' }],
 })
 
-describe('entering the datastore', () => {
-  it('adds a learner and names all others', async () => {
+describe('joining etcd', () => {
+  it('adds a learner and returns the peer URLs of the other members', async () => {
     const { api, done } = cluster([member(1), member(2)])
     expect(await addAsLearner(api, joining(3))).toEqual(['https://10.86.0.1:2380', 'https://10.86.0.2:2380'])
     expect(done).toEqual(['add https://10.86.0.3:2380'])
   })
 
-  it('takes the entry of an attempt that got so far', async () => {
+  it('reuses the learner entry of an earlier attempt', async () => {
     const { api, done } = cluster([member(1), member(3, { name: '', isLearner: true })])
     expect(await addAsLearner(api, joining(3))).toEqual(['https://10.86.0.1:2380'])
     expect(done).toEqual([])
@@ -74,7 +74,7 @@ describe('entering the datastore', () => {
     expect(voters.done).toEqual([])
   })
 
-  it('touches no cluster but the one of the plan', async () => {
+  it('changes nothing if the cluster ID differs from the plan', async () => {
     const { api, done } = cluster([member(1)])
     await expect(addAsLearner(api, { ...joining(3), clusterId: 'c2' })).rejects.toMatchObject({
       problem: { code: 'datastore.wrong-cluster' },
@@ -82,7 +82,7 @@ describe('entering the datastore', () => {
     expect(done).toEqual([])
   })
 
-  it('waits while another learner is under way, and until it has caught up itself', async () => {
+  it('waits while another learner is joining, and until the new learner has caught up', async () => {
     const refuse = async (): Promise<never> => {
       throw new EtcdError('MUSTER_E_ETCD_REFUSED', 'etcdserver: too many learner members in cluster')
     }
@@ -120,17 +120,17 @@ describe('a k3s server without data', () => {
   })
 })
 
-describe('members that the plan has not', () => {
+describe('the clean-up of etcd members that are not in the plan', () => {
   const known: DatastoreMember[] = [1, 2].map((n) => ({
     id: nodeId(`id-${n}`),
     name: `node-${n}`,
     address: `10.86.0.${n}`,
   }))
   const patience = { removalMs: 0, evictMs: 10_000, unstartedMs: 10_000 }
-  /** An etcd that never started has no name, nor has the plan one for its address. */
+  /** A member that never started has no name, and the plan has no name for its address. */
   const unstarted = member(4, { name: '', isLearner: true })
 
-  /** @param seen by node-1, a voter, at these times. @returns what it removed, and when */
+  /** Returns which members node-1, a voter, removes and when, given the member lists that it sees over time. */
   async function watch(
     seen: readonly (readonly [now: number, members: readonly EtcdMember[]])[],
     plan: { gone?: string[]; evict?: string[]; known?: DatastoreMember[] },
@@ -158,7 +158,7 @@ describe('members that the plan has not', () => {
     return removed
   }
 
-  it('go once they stay so, not when they have just come, or were gone in between', async () => {
+  it('removes a learner only after it has been listed continuously for ten seconds', async () => {
     const members = [member(1), unstarted]
     const evicted = 'datastore.evicted 10.86.0.4'
     expect(
@@ -183,14 +183,14 @@ describe('members that the plan has not', () => {
     ).toEqual([])
   })
 
-  it('are neither itself, nor a member of the plan, nor a voter whom nobody gave up', async () => {
+  it('spares the local member, planned members, and voters that have not left the cluster', async () => {
     const members = [1, 2, 4].map((n) => member(n, { isLearner: n < 3 }))
     const evict = ['node-1', 'node-2', 'node-4']
     const hour = [0, 3_600_000].map((now) => [now, members] as const)
     expect(await watch(hour, { evict })).toEqual([])
   })
 
-  it('are voters that left, by name, but not who bears the name now', async () => {
+  it('removes a departed voter by name, but not a new member with the same name', async () => {
     const others = [{ id: nodeId('id-2'), name: 'node-3', address: '10.86.0.2' }]
     const members = [member(1), member(2, { name: 'node-3' }), member(3), member(4)]
     const removed = await watch([[0, members]], { gone: ['node-1', 'node-3'], known: others })

@@ -5,8 +5,8 @@ import { expect, it } from 'vitest'
 import { commandLine, type EtcdLabMember } from './etcd-lab.ts'
 
 /**
- * @param a the last of three members of epoch 1, of which only `c` runs
- * @param run orders a member to run as before
+ * @param a one of three members of epoch 1, of which only `c` is running
+ * @param run restarts a member with its previous desired state
  */
 export function resetContract(
   a: EtcdLabMember,
@@ -14,7 +14,7 @@ export function resetContract(
   c: EtcdLabMember,
   run: (member: EtcdLabMember) => void,
 ): void {
-  it('go on from the data of one of them when the others are gone for good, and take others in anew', async () => {
+  it('recover from one member’s data after the others are lost, and admit members again', async () => {
     run(a)
     await a.untilHealthy()
     await a.etcdctl('put', 'last words', 'before the fire')

@@ -8,7 +8,7 @@ import { until } from '../../../../lab/machines/until.ts'
 import { restoreSnapshot } from '../../../../src/host/distribution/etcd/etcdutl.ts'
 import { notApplicable } from '../../../left-out.ts'
 
-it('each restore raises the revision, and fails the watches that clients resume', async (context) => {
+it('each etcd restore raises the revision, so that resumed watches fail as compacted', async (context) => {
   const help = await execa('etcdutl', ['snapshot', 'restore', '--help'], { reject: false })
   if (!String(help.stdout).includes('--bump-revision'))
     notApplicable(context, 'an etcdutl with --bump-revision')

@@ -41,7 +41,7 @@ const saying = (...args: string[]): KubernetesOrder<'k0s'> => {
 }
 
 describe('the command line of k0s', () => {
-  it('has a token at every start but the one that makes the cluster', () => {
+  it('passes a token file except when it initialises the cluster', () => {
     const order = orderOf({ action: 'initialise' })
     expect(k0sArguments(order, paths, true)).not.toContain('--token-file')
     expect(k0sArguments(order, paths, false)).toContain('--token-file')
@@ -54,7 +54,7 @@ describe('the command line of k0s', () => {
     ])
   })
 
-  it('says to the kubelet what people say and what muster says, once', () => {
+  it('merges the user’s and muster’s kubelet arguments into one flag', () => {
     for (const args of [['--kubelet-extra-args=--max-pods=64'], ['--kubelet-extra-args', '--max-pods=64']]) {
       const line = k0sArguments(saying(...args), paths, false)
       expect(line.filter((word) => word.startsWith('--kubelet-extra-args'))).toEqual([
@@ -63,7 +63,7 @@ describe('the command line of k0s', () => {
     }
   })
 
-  it('is no reason for a restart when tokens or other servers are new', () => {
+  it('causes no restart when only the tokens or the other servers change', () => {
     const text = (order: KubernetesOrder): string => restartFingerprint(order, paths, '/bin')
     const more = { secret: new Uint8Array(32).fill(8), servers: [member('bob', '10.86.0.2')] }
     expect(text(orderOf(more))).toBe(text(orderOf()))
@@ -80,11 +80,11 @@ describe('the command line of k0s', () => {
     ['--disable-components=metrics-server,control-api', 'disable-components=control-api'],
     // Running clusters may have this flag.
     ['--disable-components=system-rbac', null],
-  ])('%s says what is muster’s alone: %s', (word, flag) => {
+  ])('with %s uses this reserved flag: %s', (word, flag) => {
     expect(reservedFlag('k0s', [word])?.name ?? null).toBe(flag)
   })
 
-  it('tells whether a controller has a Node', () => {
+  it('determines through --enable-worker whether a controller has a Node', () => {
     expect(hasNode(saying())).toBe(true)
     expect(hasNode(saying('--enable-worker=false'))).toBe(false)
     expect(hasNode({ ...saying('--enable-worker=false'), role: 'agent' })).toBe(true)
@@ -92,7 +92,7 @@ describe('the command line of k0s', () => {
 })
 
 describe('k0s.yaml', () => {
-  it('names this machine and all servers, and lets members see each other', () => {
+  it('lists all servers as SANs, and makes etcd listen on the mesh address', () => {
     const order = orderOf({ servers: [member('ada', '10.86.0.1'), member('bob', '10.86.0.2')] })
     expect(k0sClusterConfig(order, { machine: MACHINE, version: null })).toMatchObject({
       spec: {
@@ -114,8 +114,8 @@ describe('k0s.yaml', () => {
   })
 })
 
-describe('servers that are far apart', () => {
-  it('get another pace of etcd, by a restart in their turn', () => {
+describe('k0s servers with high latency between them', () => {
+  it('get longer etcd timeouts, which requires a restart', () => {
     const k3s = { ...plainKubernetes(), etcdHeartbeatMs: 250 }
     const order = orderOf({ settings: k3s })
     expect(k0sClusterConfig(order, { machine: MACHINE, version: null })).toMatchObject({
@@ -127,7 +127,7 @@ describe('servers that are far apart', () => {
   })
 })
 
-describe('the network of k0s', () => {
+describe('the k0s network configuration', () => {
   const network = (
     machine: Partial<MachineNetwork>,
     version: string | null,
@@ -139,19 +139,19 @@ describe('the network of k0s', () => {
       .network
   }
 
-  it('packs what pods send to other machines where a tunnel carries it, for that drops pods’ own addresses', () => {
+  it('enables kube-router’s full overlay over a tunnel, which would drop pod source addresses', () => {
     expect(network({ isTunnel: true }, null).kuberouter).toMatchObject({
       extraArgs: { 'overlay-type': 'full' },
     })
     expect(network({ isTunnel: false }, null)).not.toHaveProperty('kuberouter')
   })
 
-  it('leaves room for the packing in the packets of pods, so that full ones leave in one piece', () => {
+  it('lowers the pod MTU by the encapsulation overhead', () => {
     expect(network({ mtu: 1_420 }, null).kuberouter).toMatchObject({ autoMTU: false, mtu: 1_400 })
     expect(network({ mtu: null }, null).kuberouter).toMatchObject({ autoMTU: true })
   })
 
-  it('is not told what an old release would refuse, and people are told what it lacks', async () => {
+  it('omits settings that an old k0s would reject, and warns about the old release', async () => {
     const version = 'v1.28.15+k0s.0'
     expect(network({ isTunnel: true }, version)).not.toHaveProperty('kuberouter')
     const remarks = await k0sWarnings(orderOf(), paths, { machine: MACHINE, version })
@@ -159,7 +159,7 @@ describe('the network of k0s', () => {
     expect(await k0sWarnings(orderOf(), paths, { machine: MACHINE, version: 'v1.36.1+k0s.0' })).toEqual([])
   })
 
-  it('has a balancer that all its workers can run', () => {
+  it('selects a node-local load balancer that every worker’s architecture supports', () => {
     const balancerOn = (arch: 'amd64' | 'arm', version: string) =>
       network({}, version, arch).nodeLocalLoadBalancing
     expect(balancerOn('amd64', 'v1.35.1+k0s.0')).toEqual({ enabled: true, type: 'EnvoyProxy' })
@@ -167,14 +167,14 @@ describe('the network of k0s', () => {
     expect(balancerOn('arm', 'v1.35.1+k0s.0')).toEqual({ enabled: false })
   })
 
-  it('may have a balancer that does not run on an agent whose program came by itself', async () => {
+  it('warns on a 32-bit ARM agent that the load balancer may not run', async () => {
     const agent = orderOf({ role: 'agent' })
     const around = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
     expect(await k0sWarnings(agent, paths, around, 'arm')).toMatchObject([{ code: 'k0s.no-balancer' }])
     expect(await k0sWarnings(agent, paths, around, 'x64')).toEqual([])
   })
 
-  it('stays as an earlier muster wrote it until k0s starts anew, and that is said', async () => {
+  it('from an older muster is kept until k0s restarts, with a warning', async () => {
     const root = mkdtempSync(join(tmpdir(), 'muster-k0s-network-'))
     try {
       const config = join(root, 'k0s.yaml')
@@ -193,10 +193,10 @@ describe('the network of k0s', () => {
   })
 })
 
-describe('tokens of k0s', () => {
+describe('k0s join tokens', () => {
   const secret = new Uint8Array(32).fill(7)
 
-  it('are Kubernetes’, other ones for each role, epoch and secret', () => {
+  it('are Kubernetes bootstrap tokens that differ by role, epoch and secret', () => {
     const all = [
       bootstrapToken('server', secret, 1),
       bootstrapToken('agent', secret, 1),
@@ -212,7 +212,7 @@ describe('tokens of k0s', () => {
     expect(bootstrapToken('server', secret, 1)).toEqual(all[0])
   })
 
-  it('are packed as k0s packs them, and say what they are for', () => {
+  it('use the encoding of k0s and name their role', () => {
     const token = bootstrapToken('server', secret, 1)
     const unpack = (text: string): unknown => parse(gunzipSync(Buffer.from(text, 'base64')).toString('utf8'))
     expect(unpack(joinToken('server', '10.86.0.1', 'the authority', token))).toMatchObject({
@@ -232,7 +232,7 @@ describe('tokens of k0s', () => {
     })
   })
 
-  it('let in for their own role alone', () => {
+  it('authorize only their own role', () => {
     const token = bootstrapToken('agent', secret, 1)
     expect(Object.keys(bootstrapSecret('agent', token).data)).toContain('usage-bootstrap-authentication')
     expect(Object.keys(bootstrapSecret('agent', token).data).join()).not.toContain('controller')
@@ -240,14 +240,14 @@ describe('tokens of k0s', () => {
   })
 })
 
-describe('what k0s says', () => {
+describe('parsing k0s output', () => {
   it.each([
     ['v1.36.1+k0s.0\n', 'v1.36.1+k0s.0'],
     ['v1.36.0-rc.1+k0s.0', 'v1.36.0-rc.1+k0s.0'],
     ['k3s version v1.33.10+k3s1 (0123)', null],
     ['v1.33.10+k3s1', null],
     ['', null],
-  ])('%j is the version %s', (output, version) => {
+  ])('reads %j as version %s', (output, version) => {
     expect(versionIn(K0S, output)).toBe(version)
   })
 
@@ -296,7 +296,7 @@ describe('what k0s says', () => {
       'other',
     ],
     ['time="x" level=error msg="Rejected: cgroup v1 is not supported"', 'no-cgroups'],
-  ])('%s: %s', (output, cause) => {
+  ])('classifies "%s" as the exit reason %s', (output, cause) => {
     expect(K0S.exitReason(output).cause).toBe(cause)
   })
 })

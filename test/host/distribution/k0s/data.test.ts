@@ -61,8 +61,8 @@ const libraryOf = (ensure: ArtefactStore['ensure']): ArtefactStore => ({
 const CA = '-----BEGIN CERTIFICATE-----\nof this cluster\n-----END CERTIFICATE-----\n'
 const CA_SUM = createHash('sha256').update(CA).digest('hex')
 
-describe('the keys of a kubelet', () => {
-  it('are moved aside also from a disk of their own, and stay private', async () => {
+describe('the kubelet keys of k0s', () => {
+  it('can be moved aside from a separate file system, and keep mode 0600', async () => {
     const disk = mkdtempSync('/dev/shm/muster-kubelet-')
     onTestFinished(() => rmSync(disk, { recursive: true }))
     mkdirSync(paths.data, { recursive: true })
@@ -78,7 +78,7 @@ describe('the keys of a kubelet', () => {
 })
 
 describe('the data of k0s', () => {
-  it('is there when there is an authority, a datastore, or one of kine', () => {
+  it('counts as present if a CA, an etcd database or a kine database exists', () => {
     expect(readData(paths)).toMatchObject({ isPresent: false, hasLog: false })
     put(join(paths.pki, 'ca.key'))
     expect(readData(paths)).toMatchObject({ isPresent: true, hasLog: false })
@@ -89,7 +89,7 @@ describe('the data of k0s', () => {
     expect(readData(paths)).toMatchObject({ isPresent: true, hasLog: false })
   })
 
-  it('is moved aside whole, with what the kubelet is known by, and nothing is deleted', async () => {
+  it('is moved aside together with the kubelet credentials, and nothing is deleted', async () => {
     const marker = { genesis: orderOf().genesis, epoch: 1 }
     await writeMarker(paths.marker, marker)
     for (const path of [
@@ -120,8 +120,8 @@ describe('the data of k0s', () => {
   })
 })
 
-describe('the cluster’s authority', () => {
-  it('is had from other members, and believed only as the plan records it', async () => {
+describe('the k0s cluster CA', () => {
+  it('is downloaded from other members and verified against the checksum in the plan', async () => {
     const fetched = put(join(root, 'fetched'), CA)
     const ensure = vi.fn<ArtefactStore['ensure']>().mockResolvedValue(fetched)
     const authority = new ClusterCa(paths, libraryOf(ensure))
@@ -136,7 +136,7 @@ describe('the cluster’s authority', () => {
     authority.stop()
   })
 
-  it('is k0s’ own on a server', () => {
+  it('is read from the k0s PKI directory on a server', () => {
     put(join(paths.pki, 'ca.crt'), CA)
     const authority = new ClusterCa(paths, null)
     expect(authority.own()).toBe(CA_SUM)
@@ -144,8 +144,8 @@ describe('the cluster’s authority', () => {
   })
 })
 
-describe('ports', () => {
-  it('are not asked for while what a killed k0s started still has them: the next one ends that', async () => {
+describe('the k0s port check', () => {
+  it('is skipped while child processes of a killed k0s still hold the ports', async () => {
     const run = join(root, 'run-k0s')
     const order = orderOf({ self: member('ada', '203.0.113.9') })
     await expect(checkPorts(order, run)).rejects.toThrow()
@@ -156,7 +156,7 @@ describe('ports', () => {
   })
 })
 
-describe('files for k0s', () => {
+describe('writing the k0s files', () => {
   const surroundings = { machine: MACHINE, target: '10.86.0.2', version: null }
   const kubeletConfig = (server: string, ca: string): string =>
     JSON.stringify({
@@ -165,7 +165,7 @@ describe('files for k0s', () => {
 
   beforeEach(() => put(paths.authority, CA))
 
-  it('are written without a token before there is an authority, and with one afterwards', async () => {
+  it('creates the join token only once the CA exists', async () => {
     const distro = k0sDistro({ ...options, content: null })
     await distro.writeFiles(orderOf({ action: 'initialise' }), {
       machine: MACHINE,
@@ -182,7 +182,7 @@ describe('files for k0s', () => {
     expect(readFileSync(paths.joinToken, 'utf8')).not.toBe('')
   })
 
-  it('move a configuration of people’s own out of the way, and say so', async () => {
+  it('moves the user’s own configuration aside, with a warning', async () => {
     put(paths.config, 'kind: ClusterConfig\n')
     const distro = k0sDistro({ ...options, content: null })
     await distro.writeFiles(orderOf(), surroundings)
@@ -194,15 +194,18 @@ describe('files for k0s', () => {
     ['of a server that is an agent now', 'agent', 'https://localhost:6443', CA, true],
     ['of this cluster', 'agent', 'https://10.86.0.2:6443', CA, false],
     ['of this server', 'server', 'https://localhost:6443', CA, false],
-  ] as const)('set aside what a kubelet %s is known by', async (_what, role, server, ca, isGone) => {
-    put(paths.kubeletConfig, kubeletConfig(server, ca))
-    const distro = k0sDistro({ ...options, content: null })
-    const servers = [member('bob', '10.86.0.2')]
-    await distro.writeFiles(orderOf({ role, clusterId: CA_SUM, servers }), surroundings)
-    expect(existsSync(paths.kubeletConfig)).toBe(!isGone)
-  })
+  ] as const)(
+    'decides whether to move aside the credentials of a kubelet %s',
+    async (_what, role, server, ca, isGone) => {
+      put(paths.kubeletConfig, kubeletConfig(server, ca))
+      const distro = k0sDistro({ ...options, content: null })
+      const servers = [member('bob', '10.86.0.2')]
+      await distro.writeFiles(orderOf({ role, clusterId: CA_SUM, servers }), surroundings)
+      expect(existsSync(paths.kubeletConfig)).toBe(!isGone)
+    },
+  )
 
-  it('let a kubelet join anew whose certificate ended while the machine was off', async () => {
+  it('moves an expired kubelet certificate aside, so that the kubelet rejoins', async () => {
     const { crt, key } = await sign(await createAuthority('ca'), { commonName: 'ada', uses: ['client'] })
     put(join(paths.kubeletPki, 'kubelet-client-current.pem'), `${crt}${key}`)
     put(paths.kubeletConfig, kubeletConfig('https://10.86.0.2:6443', CA))

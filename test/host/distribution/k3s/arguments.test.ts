@@ -63,8 +63,8 @@ const told = (
   around: Partial<K3sConfigInput> = {},
 ): Record<string, unknown> => parse(configYaml(k3sConfig(orderOf(more), { ...surroundings, ...around })))
 
-describe('config.yaml', () => {
-  it('gives etcd another pace where servers are far apart, and an old k3s no word that it would refuse', () => {
+describe('the k3s config.yaml', () => {
+  it('sets longer etcd timeouts for high-latency servers, without flags that an old k3s rejects', () => {
     const settings = { ...plainKubernetes(), etcdHeartbeatMs: 1_000 }
     const pace = ['heartbeat-interval=1000', 'election-timeout=10000']
     expect(told({ settings })['etcd-arg']).toEqual(pace)
@@ -73,7 +73,7 @@ describe('config.yaml', () => {
     expect(told()).not.toHaveProperty('etcd-arg')
   })
 
-  it('never says cluster-init, not even for who initialises', () => {
+  it('never contains cluster-init, even on the first server', () => {
     const text = configYaml(
       k3sConfig(orderOf({ action: 'initialise', members: [] }), { ...surroundings, target: null }),
     )
@@ -84,7 +84,7 @@ describe('config.yaml', () => {
     expect(parse(text).server).toBeUndefined()
   })
 
-  it('names no address around the mesh where k3s would use it between machines', () => {
+  it('omits node-external-ip if k3s would use it to bypass the mesh', () => {
     expect(told()).toMatchObject({ 'node-ip': '10.86.0.1', 'node-external-ip': ['192.168.1.11'] })
     const plain = plainKubernetes()
     const settings = { ...plain, server: { ...plain.server, args: ['--flannel-external-ip'] } }
@@ -94,7 +94,7 @@ describe('config.yaml', () => {
     expect(told({ settings }, { machine })).toHaveProperty('node-external-ip')
   })
 
-  it('names another server, and holds files of tokens, never tokens', () => {
+  it('points to another server, and contains token file paths but no tokens', () => {
     expect(told()).toMatchObject({
       server: 'https://10.86.0.2:6443',
       'token-file': paths.serverToken,
@@ -112,7 +112,7 @@ describe('config.yaml', () => {
     }
   })
 
-  it('lists every name and address that a client may use', () => {
+  it('lists every server name and address in tls-san', () => {
     const kubevip = {
       eip: '192.168.1.100',
       interface: null,
@@ -126,7 +126,7 @@ describe('config.yaml', () => {
     ])
   })
 
-  it('of an agent has none of the keys that only servers know: k3s would refuse to start', () => {
+  it('omits server-only keys on an agent', () => {
     const keys = Object.keys(told({ role: 'agent' }))
     expect(keys).toEqual(
       expect.arrayContaining(['server', 'token-file', 'node-name', 'node-ip', 'data-dir', 'flannel-iface']),
@@ -141,13 +141,13 @@ describe('config.yaml', () => {
       expect(keys).not.toContain(key)
   })
 
-  it('leaves the network alone for who brings Cilium', () => {
+  it('disables flannel and network policies for a custom CNI', () => {
     const cilium = told({ settings: { ...plainKubernetes(), flannel: 'none' } })
     expect(cilium).toMatchObject({ 'flannel-backend': 'none', 'disable-network-policy': true })
     expect(cilium['flannel-iface']).toBeUndefined()
   })
 
-  it('gives way to arguments of people, whole where they replace, but not in what makes the cluster', () => {
+  it('lets user arguments override defaults, but not the keys that form the cluster', () => {
     const args = { args: ['--flannel-backend=host-gw'], env: {}, replaceArgs: false, replaceEnv: false }
     const beside = told({ settings: { ...plainKubernetes(), server: args } })
     expect(beside['flannel-backend']).toBeUndefined()
@@ -158,7 +158,7 @@ describe('config.yaml', () => {
     expect(instead).toMatchObject({ server: 'https://10.86.0.2:6443', 'node-ip': '10.86.0.1' })
   })
 
-  it('says where an external datastore is, only where the settings want one', () => {
+  it('sets datastore-endpoint only if an external datastore is enabled', () => {
     const endpoint = 'mysql://user:password@tcp(db:3306)/k3s'
     expect(told({}, { endpoint })['datastore-endpoint']).toBeUndefined()
     expect(
@@ -166,7 +166,7 @@ describe('config.yaml', () => {
     ).toBe(endpoint)
   })
 
-  it('comes back whole through YAML, whatever a node is called', () => {
+  it('round-trips any node name through YAML', () => {
     fc.assert(
       fc.property(fc.stringMatching(/^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$/), (name) => {
         expect(told({ self: { ...node(1), name } })['node-name']).toBe(name)
@@ -175,7 +175,7 @@ describe('config.yaml', () => {
   })
 })
 
-describe('k3s is restarted', () => {
+describe('k3s', () => {
   const text = (more: Partial<KubernetesOrder<'k3s'>> = {}, around: Partial<K3sConfigInput> = {}): string => {
     const order = orderOf(more)
     return restartFingerprint(
@@ -185,12 +185,12 @@ describe('k3s is restarted', () => {
     )
   }
 
-  it('neither for another server nor for another address of the LAN', () => {
+  it('is not restarted when the join target or the LAN address changes', () => {
     const machine = { ...surroundings.machine, lanAddress: '192.168.1.99' }
     expect(text({ servers: [node(1)], members: [] }, { target: '10.86.0.3', machine })).toBe(text())
   })
 
-  it('for other arguments, environment, version or labels', () => {
+  it('is restarted when its arguments, environment, version or labels change', () => {
     const plain = plainKubernetes()
     const server = { ...plain.server, args: ['--disable=traefik'] }
     const rules = [{ match: { names: null, role: null }, labels: { disk: 'ssd' }, taints: [] }]
@@ -204,8 +204,8 @@ describe('k3s is restarted', () => {
   })
 })
 
-describe('tokens', () => {
-  it('are another for each epoch and purpose, and name the CA', () => {
+describe('k3s tokens', () => {
+  it('differ by epoch and role, and include the CA hash', () => {
     const secret = new Uint8Array(32).fill(1)
     const made = [serverPassword(secret, 1), serverPassword(secret, 2), agentPassword(secret, 1)]
     expect(new Set(made).size).toBe(3)
@@ -213,23 +213,23 @@ describe('tokens', () => {
     expect(pinnedToken('ab', 'server', 'pw')).toBe('K10ab::server:pw')
   })
 
-  it('name a CA as k3s does: its file where it stands alone, else the root that the first one leads to', async () => {
+  it('hash the CA like k3s: the whole file for a single certificate, and the root for a chain', async () => {
     const [root, other] = await Promise.all([createAuthority('root'), createAuthority('other')])
     const below = await sign(root, { commonName: 'below', uses: ['server'] })
     const sha256 = (data: string | Buffer): string => createHash('sha256').update(data).digest('hex')
     expect(caHash(root.crt)).toBe(sha256(root.crt))
     expect(caHash(below.crt + root.crt)).toBe(sha256(new X509Certificate(root.crt).raw))
-    // A self-signed root is its own chain: after `k3s certificate rotate-ca` everybody has such a file.
+    // A self-signed root is its own chain. `k3s certificate rotate-ca` produces such a file.
     expect(caHash(root.crt + other.crt)).toBe(sha256(root.crt + other.crt))
   })
 
-  it('take nothing for a CA that is none', () => {
+  it('get no CA hash from an invalid certificate', () => {
     expect(caHash('')).toBeNull()
     expect(caHash('-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n')).toBeNull()
   })
 })
 
-describe('a machine', () => {
+describe('network detection for k3s', () => {
   const info = (address: string, cidr: string) => ({
     address,
     cidr,
@@ -239,7 +239,7 @@ describe('a machine', () => {
     netmask: '',
   })
 
-  it('is known to the LAN by the address of its default route, never by one of a CNI or the mesh', () => {
+  it('takes the LAN address from the default route, never from a CNI or mesh interface', () => {
     const all = {
       cni0: [info('10.42.0.1', '10.42.0.1/24')],
       eth1: [info('172.16.0.9', '172.16.0.9/24')],
@@ -258,7 +258,7 @@ describe('a machine', () => {
     expect(machineNetworkOf('10.86.0.1', { ...all, eth0: moved }, 'eth0').lanAddress).toBe('192.168.1.11')
   })
 
-  it('must not have pods or services where something else is', () => {
+  it('finds pod and service CIDRs that overlap an interface or a server address', () => {
     const mesh = [{ interface: 'muster0', cidr: '10.86.0.1/16' }]
     expect(k3sCidrOverlap([], mesh, [])).toBeNull()
     expect(k3sCidrOverlap(['--cluster-cidr=10.86.128.0/17'], mesh, [])).toMatchObject({

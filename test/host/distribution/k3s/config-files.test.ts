@@ -38,16 +38,19 @@ const put = (path: string, text: string): void => {
 }
 
 describe('the configuration of k3s', () => {
-  it.each(['initialise', 'join', 'run'] as const)('to %s never says cluster-init', (action) => {
-    const target = action === 'initialise' ? null : bob.address
-    const order = k3sOrder({ action, members: action === 'initialise' ? [] : [bob] })
-    const configuration = k3sConfig(order, { ...around, target })
-    expect(Object.keys(configuration)).not.toContain('cluster-init')
-    expect(k3sArguments(order, paths, [])).toEqual(['server', '--config', paths.config])
-    expect(configuration.server).toBe(target === null ? undefined : 'https://10.86.0.2:6443')
-  })
+  it.each(['initialise', 'join', 'run'] as const)(
+    'never contains cluster-init for the action %s',
+    (action) => {
+      const target = action === 'initialise' ? null : bob.address
+      const order = k3sOrder({ action, members: action === 'initialise' ? [] : [bob] })
+      const configuration = k3sConfig(order, { ...around, target })
+      expect(Object.keys(configuration)).not.toContain('cluster-init')
+      expect(k3sArguments(order, paths, [])).toEqual(['server', '--config', paths.config])
+      expect(configuration.server).toBe(target === null ? undefined : 'https://10.86.0.2:6443')
+    },
+  )
 
-  it('tells a server who it is, by which names, and where everything lies', () => {
+  it('gives a server its node name, addresses, SANs and paths', () => {
     const order = k3sOrder({ members: [bob], servers: [k3sOrder().self, bob] })
     expect(k3sConfig(order, { ...around, target: bob.address })).toEqual({
       'data-dir': paths.data,
@@ -64,7 +67,7 @@ describe('the configuration of k3s', () => {
     })
   })
 
-  it('tells an agent nothing of servers', () => {
+  it('contains no server keys on an agent', () => {
     const order = k3sOrder({ role: 'agent', secret: null, members: [bob] })
     const configuration = k3sConfig(order, { ...around, target: bob.address })
     expect(Object.keys(configuration).sort()).toEqual([
@@ -79,7 +82,7 @@ describe('the configuration of k3s', () => {
     expect(configuration['token-file']).toBe(paths.agentToken)
   })
 
-  it('follows the settings', () => {
+  it('reflects the cluster settings for flannel, the registry, taints and the shared address', () => {
     const settings = {
       ...plainKubernetes(),
       flannel: 'none' as const,
@@ -116,7 +119,7 @@ describe('the configuration of k3s', () => {
     expect(configuration).not.toHaveProperty('flannel-iface')
   })
 
-  it('gives way to arguments of people, wholly where they say so', () => {
+  it('yields to user arguments, and drops its defaults if they are set to replace them', () => {
     const plain = plainKubernetes()
     const args = ['--flannel-backend=host-gw', '--disable=traefik']
     const beside = { ...plain, server: { ...plain.server, args, env: { A: 'b' } } }
@@ -136,7 +139,7 @@ describe('the configuration of k3s', () => {
     expect(k3sEnvironment(k3sOrder({ settings: instead }), '/bin')).toEqual({ PATH: '/bin', A: 'b' })
   })
 
-  it('is no reason to restart where only the others have changed', () => {
+  it('causes no restart if only the other members change', () => {
     const text = (order: ReturnType<typeof k3sOrder>, target: string | null): string =>
       restartFingerprint(order, k3sConfig(order, { ...around, target }), {})
     const alone = k3sOrder()
@@ -149,12 +152,12 @@ describe('the configuration of k3s', () => {
   })
 })
 
-describe('files of k3s', () => {
+describe('k3s configuration and token files', () => {
   const write = (order: ReturnType<typeof k3sOrder>): Promise<void> =>
     writeFiles(order, k3sConfig(order, around), paths, around)
   const read = (path: string): string => readFileSync(path, 'utf8').trim()
 
-  it('are only root’s to read, and begin with whose they are', async () => {
+  it('have mode 0600, and the configuration starts with muster’s header', async () => {
     await write(k3sOrder())
     for (const path of [paths.config, paths.serverToken, paths.agentToken]) {
       expect(statSync(path).mode & 0o777).toBe(0o600)
@@ -163,7 +166,7 @@ describe('files of k3s', () => {
     expect(parse(read(paths.config))).toMatchObject({ 'node-name': 'ada' })
   })
 
-  it('name the authority in full once there is one, and agents’ differ from servers’', async () => {
+  it('include the CA hash once it is known, and differ for agents and servers', async () => {
     await write(k3sOrder())
     const secret = new Uint8Array(32).fill(7)
     const password = serverPassword(secret, 1)
@@ -177,7 +180,7 @@ describe('files of k3s', () => {
     expect(new Set([agents, password, agentPassword(secret, 1), serverPassword(secret, 2)]).size).toBe(4)
   })
 
-  it('of people are moved aside, and that is told', async () => {
+  it('written by the user are moved aside, with a note', async () => {
     put(paths.config, 'cluster-init: true\n')
     await write(k3sOrder())
     expect(read(`${paths.config}.before-muster`)).toBe('cluster-init: true')
@@ -187,25 +190,25 @@ describe('files of k3s', () => {
   })
 })
 
-describe('before anything is started', () => {
+describe('the check before k3s starts', () => {
   const check = (order = k3sOrder(), endpoint: string | null = null): Promise<void> =>
     checkOrder(order, MACHINE, paths, endpoint)
   const plain = plainKubernetes()
   const code = (name: string): object => ({ problem: { code: `k3s.${name}` } })
 
-  it('a good order passes', async () => {
+  it('accepts a valid configuration', async () => {
     await expect(check()).resolves.toBeUndefined()
   })
 
   it.each([
     ['a flag that is muster’s', { args: ['--cluster-init'], env: {} }],
     ['a variable that is muster’s', { args: [], env: { K3S_TOKEN: 'x' } }],
-  ])('%s is refused', async (_what, said) => {
+  ])('rejects %s', async (_what, said) => {
     const settings = { ...plain, server: { ...plain.server, ...said } }
     await expect(check(k3sOrder({ settings }))).rejects.toMatchObject(code('reserved-argument'))
   })
 
-  it('a file beside the configuration cannot say it either', async () => {
+  it('rejects drop-in files that set reserved keys or cannot be parsed', async () => {
     put(join(`${paths.config}.d`, 'old.yaml'), 'cluster-init: true\n')
     await expect(check()).rejects.toMatchObject(code('reserved-argument'))
     put(join(`${paths.config}.d`, 'old.yaml'), '[nonsense\n')
@@ -214,7 +217,7 @@ describe('before anything is started', () => {
     await expect(check()).rejects.toThrow('the file must be a YAML map with one key for each flag')
   })
 
-  it('what is missing is told', async () => {
+  it('reports a missing agent secret or datastore endpoint', async () => {
     const agent = k3sOrder({ role: 'agent', secret: null, agentSecret: null })
     await expect(check(agent)).rejects.toMatchObject(code('no-agent-secret'))
     const external = k3sOrder({ settings: { ...plain, external: true } })
@@ -222,14 +225,14 @@ describe('before anything is started', () => {
     await expect(check(external, 'postgres://db')).resolves.toBeUndefined()
   })
 
-  it('ranges that are in use are refused', async () => {
+  it('rejects CIDRs that are already in use', async () => {
     const server = { ...plain.server, args: ['--cluster-cidr=192.168.0.0/16'] }
     const hint = (text: string): object => ({
       problem: { code: 'k3s.range-overlap', hint: expect.stringContaining(text) },
     })
     const settings = { ...plain, server }
     await expect(check(k3sOrder({ settings }))).rejects.toMatchObject(hint('muster config apply FILE'))
-    // In an existing cluster another CIDR would end k3s.
+    // In an existing cluster, changing the CIDR would crash k3s.
     const founded = k3sOrder({ settings, clusterId: CA_HASH })
     await expect(check(founded)).rejects.toMatchObject(
       hint('change the address range of the conflicting network'),
@@ -237,14 +240,14 @@ describe('before anything is started', () => {
   })
 })
 
-describe('data on the disk', () => {
+describe('the state of the k3s data directory', () => {
   it.each([
     ['db/etcd/member/wal/0.wal', { isPresent: true, hasLog: true }],
     ['db/state.db', { isPresent: true, hasLog: false }],
     ['tls/server-ca.key', { isPresent: true, hasLog: false }],
     ['manifests/own.yaml', { isPresent: false, hasLog: false }],
     ['db/etcd/tombstone', { isPresent: false, isTombstone: true }],
-  ])('%s', (file, state) => {
+  ])('is detected when it contains only %s', (file, state) => {
     put(join(paths.server, file), 'x')
     expect(readData(paths)).toMatchObject({ marker: null, ...state })
   })

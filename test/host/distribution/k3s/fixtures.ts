@@ -1,4 +1,4 @@
-/** Orders, paths and Nodes for tests of the distribution. */
+/** Desired states, paths and Nodes for tests of the distribution. */
 import { join } from 'node:path'
 import { digest, nodeId } from '../../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
@@ -13,7 +13,7 @@ export const member = (name: string, address: string): DatastoreMember => ({
   address,
 })
 
-/** Without labels, taints or annotations. */
+/** Builds a Node without labels, taints or annotations. */
 export const plainNode = (name: string, isServer: boolean): KubernetesNode => ({
   name,
   ready: true,

@@ -43,7 +43,7 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(root, { recursive: true }))
 
-it('pods get the name servers of a router that boots last, and CoreDNS restarts once', async () => {
+it('pods get name servers that DHCP provides after k3s has started, and CoreDNS restarts once', async () => {
   await servers.follow('ada', api)
   expect([ofPods(), evicted]).toEqual([GOOGLE, []])
   put(OF_DHCP, '# by DHCP\nnameserver 192.168.7.1\nnameserver fe80::1%2\nsearch shop\n')
@@ -55,7 +55,7 @@ it('pods get the name servers of a router that boots last, and CoreDNS restarts 
   expect(evicted).toEqual(['coredns-1'])
 })
 
-it('a file that the kubelet does not use restarts nothing', async () => {
+it('new name servers do not restart CoreDNS if the kubelet uses a custom resolv.conf', async () => {
   put(KUBELET, 'resolvConf: /etc/of-a-person.conf\n')
   put(OF_DHCP, 'nameserver 192.168.7.1\n')
   await servers.follow('ada', api)

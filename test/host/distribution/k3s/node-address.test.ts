@@ -20,14 +20,14 @@ function apiThat(answer: () => string) {
   }
 }
 
-describe('a Node', () => {
-  it('that has the machine’s address is left alone', async () => {
+describe('updating a Node’s InternalIP', () => {
+  it('does nothing if the address is already correct', async () => {
     const api = apiThat(() => '')
     expect(await setInternalIp(at('10.86.0.1'), '10.86.0.1', api)).toBe(false)
     expect(api.asked).toEqual([])
   })
 
-  it('that has another one gets it, and keeps its names', async () => {
+  it('patches a wrong address and keeps the host names', async () => {
     const api = apiThat(() => '')
     expect(await setInternalIp(at('10.86.0.3'), '10.86.0.1', api)).toBe(true)
     const annotations = {
@@ -39,7 +39,7 @@ describe('a Node', () => {
     expect(api.asked).toEqual([{ method: 'PATCH', path: '/api/v1/nodes/ada/status', body }])
   })
 
-  it('that was deleted meanwhile is no obstacle, and any other refusal is one', async () => {
+  it('ignores a deleted Node, but fails on other API errors', async () => {
     const refusing = (status: number) =>
       apiThat(() => {
         throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'no', status)

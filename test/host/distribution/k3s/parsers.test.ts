@@ -23,7 +23,7 @@ import { endedRunIn, parseShow } from '../../../../src/host/distribution/service
 
 import { pathsIn } from './fixtures.ts'
 
-describe('arguments of people', () => {
+describe('parsing user arguments for k3s', () => {
   it.each([
     [['--disable=traefik'], [{ name: 'disable', value: 'traefik' }]],
     [['--disable', 'traefik', 'x'], [{ name: 'disable', value: 'traefik' }]],
@@ -36,35 +36,35 @@ describe('arguments of people', () => {
       ],
     ],
     [['--kubelet-arg=a=b=c'], [{ name: 'kubelet-arg', value: 'a=b=c' }]],
-  ])('%j are read as k3s reads them', (args, flags) => {
+  ])('reads %j like k3s does', (args, flags) => {
     expect(parseFlags(args)).toEqual(flags)
   })
 
   it.each([...['--cluster-init', '-cluster-init', '--server=https://x', '-s', '--token', '--node-name=x']])(
-    '%s is muster’s alone to say',
+    'treats %s as reserved for muster',
     (word) => {
       expect(reservedFlag('k3s', ['--disable=traefik', word])).not.toBeNull()
     },
   )
 
-  it('what keeps a server from getting ready is refused at a founding, not where it runs', () => {
+  it('rejects --bind-address at bootstrap, but tolerates it in a running cluster', () => {
     expect(reservedFlag('k3s', ['--bind-address=192.168.1.5'])).toBeNull()
     expect(reservedReason('k3s', 'bind-address')).toContain('loopback')
   })
 
-  it('what says nothing of the cluster is free', () => {
+  it('allows flags, keys and variables that do not affect cluster membership', () => {
     expect(reservedFlag('k3s', ['--disable=traefik', '--kubelet-arg=max-pods=200', '--debug'])).toBeNull()
     expect(reservedKey(['disable', 'tls-san+'])).toBeNull()
     expect(reservedVariable('k3s', { HTTP_PROXY: 'http://proxy' })).toBeNull()
   })
 
-  it('files and variables cannot say it either, nor by adding', () => {
+  it('finds reserved settings in configuration keys, `key+` forms and environment variables', () => {
     expect(reservedKey(['disable', 'cluster-init'])).toBe('cluster-init')
     expect(reservedKey(['server+'])).toBe('server+')
     expect(reservedVariable('k3s', { K3S_URL: 'https://x' })?.name).toBe('K3S_URL')
   })
 
-  it('lists are all their values, and false is not said', () => {
+  it('collects all values of a list flag, and treats `=false` as unset', () => {
     expect(
       flagValues(['--cluster-cidr=10.1.0.0/16,fd00::/56', '--cluster-cidr', '10.2.0.0/16'], 'cluster-cidr'),
     ).toEqual(['10.1.0.0/16', 'fd00::/56', '10.2.0.0/16'])
@@ -72,7 +72,7 @@ describe('arguments of people', () => {
     expect(isFlagSet(['--disable-agent'], 'disable-agent')).toBe(true)
   })
 
-  it('a reserved flag is found wherever it stands and however it is written', () => {
+  it('finds a reserved flag in any position and spelling', () => {
     fc.assert(
       fc.property(
         fc.array(fc.constantFrom('--debug', '--disable=traefik', '--v=2')),
@@ -84,7 +84,7 @@ describe('arguments of people', () => {
   })
 })
 
-describe('the version that a program says', () => {
+describe('the output of `k3s --version`', () => {
   it.each([
     ['k3s version v1.33.10+k3s1 (148243c4)\ngo version go1.24.5\n', 'v1.33.10+k3s1'],
     ['k3s version v1.34.0-rc1+k3s1 (1)', 'v1.34.0-rc1+k3s1'],
@@ -93,17 +93,17 @@ describe('the version that a program says', () => {
     ['kubectl version v1.33.4', null],
     ['k3s version 1.33', null],
     ['', null],
-  ])('%j is %s', (output, version) => {
+  ])('%j is parsed as %s', (output, version) => {
     expect(versionIn(K3S, output)).toBe(version)
   })
 })
 
-describe('what is read comes back', () => {
+describe('k3s parsers round-trip', () => {
   const number = fc.nat({ max: 999 })
   const name = fc.stringMatching(/^[a-z][a-z0-9-]{1,20}$/)
   const value = fc.stringMatching(/^[a-z0-9.:/][a-z0-9.,:/=-]{0,20}$/)
 
-  it('for every release', () => {
+  it('any release version', () => {
     fc.assert(
       fc.property(number, number, number, number, (a, b, c, d) => {
         expect(versionIn(K3S, `k3s version v${a}.${b}.${c}+k3s${d} (0)\n`)).toBe(`v${a}.${b}.${c}+k3s${d}`)
@@ -111,7 +111,7 @@ describe('what is read comes back', () => {
     )
   })
 
-  it('for every flag, with = and with a space', () => {
+  it('any flag, written with = or with a space', () => {
     fc.assert(
       fc.property(name, value, (flag, text) => {
         const read = [{ name: flag, value: text }]
@@ -122,7 +122,7 @@ describe('what is read comes back', () => {
   })
 })
 
-describe('a program’s first bytes', () => {
+describe('executable format detection', () => {
   const elf = (machine: number, isLittle: boolean): Uint8Array => {
     const bytes = Buffer.alloc(64)
     bytes.write('\x7fELF', 'latin1')
@@ -137,23 +137,23 @@ describe('a program’s first bytes', () => {
     [183, 'arm64'],
     [40, 'arm'],
     [243, 'other'],
-  ])('of machine %d are %s, in both byte orders', (machine, architecture) => {
+  ])('maps ELF machine type %d to %s, in both byte orders', (machine, architecture) => {
     expect(programFormat(elf(machine, true))).toEqual({ kind: 'elf', architecture })
     expect(programFormat(elf(machine, false))).toEqual({ kind: 'elf', architecture })
   })
 
-  it('may be those of a script, and else are of no program', () => {
+  it('recognises scripts, and rejects HTML and empty files', () => {
     expect(programFormat(Buffer.from('#!/bin/sh\n'))).toEqual({ kind: 'script' })
     expect(programFormat(elf(62, true).subarray(0, 19))).toEqual({ kind: 'none' })
     expect(programFormat(Buffer.from('<html>404 not found, no binary</html>'))).toEqual({ kind: 'none' })
     expect(programFormat(new Uint8Array())).toEqual({ kind: 'none' })
   })
 
-  it('whatever they are, they are one of the three', () => {
+  it('classifies arbitrary bytes without throwing', () => {
     fc.assert(fc.property(fc.uint8Array({ maxLength: 24 }), (bytes) => programFormat(bytes).kind.length > 0))
   })
 
-  it('machines are called as releases call them', () => {
+  it('maps Node.js architecture names to release architecture names', () => {
     expect([ownArchitecture('x64'), ownArchitecture('arm64'), ownArchitecture('ppc64')]).toEqual([
       'amd64',
       'arm64',
@@ -162,7 +162,7 @@ describe('a program’s first bytes', () => {
   })
 })
 
-describe('what k3s says at its end', () => {
+describe('the diagnosis of a k3s exit', () => {
   const fatal = (message: string): string =>
     `time="2026-01-02T03:04:05Z" level=info msg="Starting k3s v1.33.10+k3s1"\ntime="2026-01-02T03:04:05Z" level=fatal msg=${JSON.stringify(message)}\n`
   const refusal = (port: number, when: string): string =>
@@ -187,7 +187,7 @@ describe('what k3s says at its end', () => {
     ['x509: certificate has expired or is not yet valid: current time', 'clock'],
     [refusal(6443, 'after'), 'expired-port'],
     [refusal(6443, 'before'), 'clock'],
-    // An agent's way to the servers.
+    // Port 6444 is the agent's load balancer for the servers.
     [refusal(6444, 'after'), 'clock'],
     ['failed to find memory cgroup (v2)', 'no-cgroups'],
     ['kubelet is configured to not run on a host using cgroup v1', 'no-cgroups'],
@@ -207,17 +207,17 @@ describe('what k3s says at its end', () => {
     ],
     ['failed to create temporary datastore client: failed to read consistent index', 'never-began'],
     ['something that nobody foresaw', 'other'],
-  ])('%s', (message, cause) => {
+  ])('recognises "%s"', (message, cause) => {
     expect(k3sExitReason(fatal(message))).toEqual({ cause, text: message })
   })
 
-  it('an agent whose token is refused goes on asking, and gives the servers’ words', () => {
+  it('recognises a rejected token in an agent’s retry messages', () => {
     const asks = 'Waiting to retrieve agent configuration; server is not ready'
     const line = `time="x" level=info msg="${asks}: failed to retrieve configuration from server: not authorized"`
     expect(k3sExitReason(line).cause).toBe('token-refused')
   })
 
-  it('the reason for which it ends its parts counts, and not what these complain of then', () => {
+  it('uses the shutdown reason, not the errors that follow it', () => {
     const ending = (reason: string): string =>
       [
         'time="x" level=info msg="Starting k3s v1.35.1+k3s1 (c5b15879)"',
@@ -232,7 +232,7 @@ describe('what k3s says at its end', () => {
     expect(k3sExitReason(ending(twice)).cause).toBe('duplicate-name')
   })
 
-  it('a member that was removed says so in etcd’s own form', () => {
+  it('recognises a removed member in etcd’s JSON log', () => {
     const zap = {
       level: 'error',
       msg: 'server error',
@@ -241,23 +241,26 @@ describe('what k3s says at its end', () => {
     expect(k3sExitReason(`${JSON.stringify(zap)}\n`).cause).toBe('removed')
   })
 
-  it('files that are newer than the datastore’s are named, with what to do', () => {
+  it('lists the files that are newer than the datastore in its hint', () => {
     const text =
       '/data/server/tls/client-ca.crt, /data/server/cred/encryption-config.json newer than datastore and could cause a cluster outage.'
     const told = kubernetesExitProblem({ cause: 'newer-files', text }, 'exit 1', 1, null, pathsIn('/'))
     expect(told?.hint).toContain('/data/server/tls/client-ca.crt /data/server/cred/encryption-config.json')
   })
 
-  it.each([1, 3, 5])('the hint for %i newer files fits into 400 characters with its warning', (count) => {
-    const files = Array(count).fill('/var/lib/rancher/k3s/server/cred/encryption-config.json').join(', ')
-    for (const name of ['a', 'a'.repeat(63)]) {
-      const { hint } = newerFiles('k3s', `${files} newer than`, { self: { name }, members: [{ name }] })
-      expect(hint.length).toBeLessThanOrEqual(400)
-      expect(hint).toMatch(/^move .*keep them/)
-    }
-  })
+  it.each([1, 3, 5])(
+    'fits the hint for %i newer files, including its warning, into 400 characters',
+    (count) => {
+      const files = Array(count).fill('/var/lib/rancher/k3s/server/cred/encryption-config.json').join(', ')
+      for (const name of ['a', 'a'.repeat(63)]) {
+        const { hint } = newerFiles('k3s', `${files} newer than`, { self: { name }, members: [{ name }] })
+        expect(hint.length).toBeLessThanOrEqual(400)
+        expect(hint).toMatch(/^move .*keep them/)
+      }
+    },
+  )
 
-  it('files with keys are kept: Secrets may be encrypted with them', () => {
+  it('advises keeping files with encryption keys', () => {
     const hintOf = (file: string) =>
       kubernetesExitProblem(
         { cause: 'newer-files', text: `/data/server/cred/${file} newer than datastore` },
@@ -270,7 +273,7 @@ describe('what k3s says at its end', () => {
     expect(hintOf('passwd')).not.toContain('keep them')
   })
 
-  it('settings that the other servers do not have are named', () => {
+  it('names the flags that differ from the other servers', () => {
     const warning = (flag: string) =>
       `time="x" level=warning msg="critical configuration mismatched: ${flag}"`
     const why =
@@ -298,7 +301,7 @@ describe('what k3s says at its end', () => {
     })
   })
 
-  it('a wrong flag is named, above the list of all that there are', () => {
+  it('names an unknown flag despite the usage text that follows', () => {
     const usage = 'NAME:\n   k3s server - Run management server\n\nOPTIONS:\n   --config value  (config)\n'
     const { cause, text } = k3sExitReason(
       `Incorrect Usage: flag provided but not defined: -nonsense\n\n${usage}`,
@@ -306,13 +309,13 @@ describe('what k3s says at its end', () => {
     expect([cause, flagIn(text)]).toEqual(['unknown-flag', '-nonsense'])
   })
 
-  it('causes that only notes and warnings mention count where nothing else does', () => {
+  it('uses info and warning lines only if no error gives a cause', () => {
     const note = 'time="x" level=info msg="listen tcp :6443: bind: address already in use"'
     expect(k3sExitReason(note).cause).toBe('port-taken')
     expect(k3sExitReason(`${note}\n${fatal('no space left on device')}`).cause).toBe('no-space')
   })
 
-  it('is one short line, whatever it was', () => {
+  it('has at most 300 characters for any output', () => {
     fc.assert(
       fc.property(
         fc.string({ unit: 'binary', maxLength: 2_000 }),
@@ -322,8 +325,8 @@ describe('what k3s says at its end', () => {
   })
 })
 
-describe('ranges of pods and services', () => {
-  it('are k3s’ own unless others are said', () => {
+describe('the overlap check for pod and service CIDRs', () => {
+  it('uses the k3s defaults unless flags override them', () => {
     expect(k3sCidrOverlap([], [{ interface: 'eth0', cidr: '10.42.3.1/24' }], [])).toEqual({
       flag: 'cluster-cidr',
       range: '10.42.0.0/16',
@@ -333,7 +336,7 @@ describe('ranges of pods and services', () => {
     expect(k3sCidrOverlap(args, [{ interface: 'eth0', cidr: '10.42.3.1/24' }], [])).toBeNull()
   })
 
-  it('stay as they are where a wider network comes to a cluster that is there', () => {
+  it('tolerates a wider host network in an existing cluster', () => {
     const wider = [{ interface: 'eth0', cidr: '10.1.2.3/8' }]
     expect(k3sCidrOverlap([], wider, [])).toMatchObject({ flag: 'cluster-cidr' })
     expect(k3sCidrOverlap([], wider, [], true)).toBeNull()
@@ -341,25 +344,25 @@ describe('ranges of pods and services', () => {
     expect(k3sCidrOverlap([], within, [], true)).toMatchObject({ flag: 'cluster-cidr' })
   })
 
-  it('must not hold a server either, and what is no range is k3s’ to say', () => {
+  it('detects a server address inside a CIDR, and leaves invalid CIDRs for k3s to reject', () => {
     const servers = [{ name: 'ada', address: '10.86.0.1' }]
     expect(k3sCidrOverlap(['--service-cidr', '10.0.0.0/8'], [], servers)?.flag).toBe('service-cidr')
     expect(k3sCidrOverlap(['--service-cidr=nonsense'], [], servers)).toBeNull()
   })
 })
 
-describe('what systemd says of a unit', () => {
+describe('the output of `systemctl show`', () => {
   it.each([
     ['ActiveState=active\nMainPID=42\nNRestarts=3', 42, true, 3],
     ['ActiveState=activating\nMainPID=0\nNRestarts=1', null, true, 1],
     ['LoadState=not-found\nActiveState=inactive\nMainPID=0\nNRestarts=0', null, false, 0],
     ['', null, false, 0],
-  ])('%j', (text, pid, isActive, restarts) => {
+  ])('%j is parsed into PID, active state and restart count', (text, pid, isActive, restarts) => {
     expect(parseShow(text)).toMatchObject({ pid, isActive, restarts })
   })
 })
 
-describe('the journal of a k3s that systemd has started again', () => {
+describe('the journal of a k3s that systemd restarted', () => {
   const run = (...lines: string[]): string[] => [
     'k3s.service: Scheduled restart job, restart counter is at 1.',
     'Starting k3s.service - Lightweight Kubernetes (server), managed by muster...',
@@ -374,7 +377,7 @@ describe('the journal of a k3s that systemd has started again', () => {
     ['Main process exited, code=killed, status=9/KILL', 'signal SIGKILL'],
     ["Failed with result 'protocol'.", 'code 0'],
     ['Deactivated successfully.', 'code 0'],
-  ])('tells how and why the run before ended: %s', (end, how) => {
+  ])('yields the exit status and reason of the previous run: %s', (end, how) => {
     const earlier = run(
       'panic: of old',
       'k3s.service: Main process exited, code=exited, status=2/INVALIDARGUMENT',
@@ -384,7 +387,7 @@ describe('the journal of a k3s that systemd has started again', () => {
     expect([ended.how, k3sExitReason(ended.output).text]).toEqual([how, '"leaderelection lost"'])
   })
 
-  it('claims no exit code that it does not have', () => {
+  it('yields no exit status if it is empty', () => {
     expect(endedRunIn('', 'k3s.service').how).toBeNull()
   })
 })

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { PodNetwork, readFlannelBackend } from '../../../../src/host/distribution/k3s/pod-network.ts'
 
-it('pods are cut off once their network has been away for a while, and until k3s starts anew', () => {
+it('the pod network counts as lost after its interface has been missing for a while, until k3s restarts', () => {
   const network = new PodNetwork()
   const isLostAt = (seconds: number, isThere: boolean, through: string | null = 'muster0'): boolean => {
     network.check('vxlan', through, seconds * 1_000, '7', isThere)
@@ -23,7 +23,7 @@ it('pods are cut off once their network has been away for a while, and until k3s
   expect(isLostAt(751, false)).toBe(false)
 })
 
-it('a k3s that is slow to say which network it makes has lost none', () => {
+it('the pod network does not count as lost when k3s is slow to report its flannel backend', () => {
   const network = new PodNetwork()
   network.forget()
   network.check(null, 'muster0', 0, '7', true)
@@ -32,7 +32,7 @@ it('a k3s that is slow to say which network it makes has lost none', () => {
   expect(network.isLost).toBe(false)
 })
 
-it('a daemon that finds k3s running waits longer, and knows nothing of routes that it never saw', () => {
+it('after adopting a running k3s, the daemon waits longer for vxlan and ignores host-gw routes that it never saw', () => {
   const lostAfter = (backend: string, seconds: number): boolean => {
     const network = new PodNetwork()
     network.check(backend, 'muster0', 0, '7', false)
@@ -44,7 +44,7 @@ it('a daemon that finds k3s running waits longer, and knows nothing of routes th
   expect(lostAfter('host-gw', 130)).toBe(false)
 })
 
-it('routes to pods are lost with their interface, and not with the last other machine', () => {
+it('host-gw pod routes count as lost when their interface is recreated, not when the last peer leaves', () => {
   const network = new PodNetwork()
   network.check('host-gw', 'muster0', 0, '7', true)
   network.check('host-gw', 'muster0', 60_000, '7', false)
@@ -55,7 +55,7 @@ it('routes to pods are lost with their interface, and not with the last other ma
   expect(network.isLost).toBe(true)
 })
 
-it('a network that k3s last made before a person brought another is none', () => {
+it('a stale flannel configuration is ignored after the user switches to another CNI', () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-agent-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   expect(readFlannelBackend(directory)).toBeNull()

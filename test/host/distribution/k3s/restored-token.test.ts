@@ -15,7 +15,7 @@ const at = (name: string, address: string): KubernetesNode => ({
   addresses: [{ type: 'InternalIP', address }],
 })
 
-it('a snapshot of this cluster has its token, and other addresses than its machines have now', async () => {
+it('restoring a snapshot of the same cluster keeps its token and deletes the stale node passwords', async () => {
   const root = mkdtempSync(`${tmpdir()}/muster-former-`)
   onTestFinished(() => rmSync(root, { recursive: true }))
   const paths = pathsIn(root)

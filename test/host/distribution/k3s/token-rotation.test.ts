@@ -4,11 +4,11 @@ import { serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
 import { KubernetesApiError } from '../../../../src/host/distribution/kubernetes/api.ts'
 import { k3sOrder } from './fixtures.ts'
 
-describe('a server of k3s whose token is new', () => {
+describe('token rotation on a k3s server', () => {
   const [secret, otherSecret] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
   const order = k3sOrder({ secret, otherSecret })
 
-  /** @param status by which k3s refuses the new token; null if it accepts it */
+  /** @param status the HTTP status with which k3s rejects the new token, or null if it accepts the token */
   async function renewedBy(status: number | null) {
     const given: unknown[] = []
     const api = {
@@ -25,17 +25,20 @@ describe('a server of k3s whose token is new', () => {
   it.each([
     ['its own datastore', null],
     ['a datastore elsewhere, for which it answers 400', 400],
-  ])('is not restarted once k3s takes the token, with %s', async (_, status) => {
+  ])('is complete once k3s accepts the new token, with %s', async (_, status) => {
     expect(await renewedBy(status)).toEqual({ isRenewed: true, given: [] })
   })
 
-  it.each([401, 403])('gives it the token with the former one where it says %i', async (status) => {
-    const [newToken, password] = [secret, otherSecret].map((each) => serverPassword(each, order.made))
-    const given = [{ newToken }, { user: 'server', password }]
-    expect(await renewedBy(status)).toEqual({ isRenewed: false, given })
-  })
+  it.each([401, 403])(
+    'authenticates with the previous token to set the new one if k3s returns %i',
+    async (status) => {
+      const [newToken, password] = [secret, otherSecret].map((each) => serverPassword(each, order.made))
+      const given = [{ newToken }, { user: 'server', password }]
+      expect(await renewedBy(status)).toEqual({ isRenewed: false, given })
+    },
+  )
 
-  it('waits where k3s cannot say now', async () => {
+  it('reports a problem if k3s is temporarily unavailable', async () => {
     await expect(renewedBy(503)).rejects.toMatchObject({ problem: { code: 'k3s.token-not-rotated' } })
   })
 })

@@ -37,8 +37,8 @@ const write = (order = k3sOrder(), version: string | null = NEW): Promise<void> 
   return writeFiles(order, configuration, paths, around)
 }
 
-describe('the registry within k3s', () => {
-  it('shares images of all registries, on agents too, for as long as it is wanted', async () => {
+describe('the embedded k3s registry', () => {
+  it('mirrors all registries, on agents too, until it is disabled', async () => {
     await write(k3sOrder({ role: 'agent', settings: SHARING.settings }))
     expect(parse(readFileSync(paths.registries, 'utf8'))).toEqual({ mirrors: { '*': {} } })
     expect(await k3sWarnings(SHARING, paths, NEW)).toEqual([])
@@ -54,14 +54,14 @@ describe('the registry within k3s', () => {
     ['\ufeffmirrors:\r\n  docker.io:\r\n', []],
     ['{"mirrors": {"docker.io": {}}}', []],
     ['mirrors: {"*": {}}\n', []],
-  ])('leaves a person’s own file as it is: %j is told %j', async (text, codes) => {
+  ])('keeps the user’s registries.yaml %j and reports the warnings %j', async (text, codes) => {
     put(paths.registries, text)
     await write(SHARING)
     expect(readFileSync(paths.registries, 'utf8')).toBe(text)
     expect((await k3sWarnings(SHARING, paths, NEW)).map(({ code }) => code)).toEqual(codes)
   })
 
-  it('goes by the file that people name to k3s instead', async () => {
+  it('checks the registries file that the user passes to k3s', async () => {
     const named = join(root, 'mine.yaml')
     put(named, 'configs: {}\n')
     const { settings } = SHARING
@@ -72,7 +72,7 @@ describe('the registry within k3s', () => {
     ])
   })
 
-  it('is not asked for of a k3s that has none, and that is said', async () => {
+  it('is not enabled on a k3s that is too old, with a warning', async () => {
     await write(SHARING, OLD)
     expect(existsSync(paths.registries)).toBe(false)
     expect(parse(readFileSync(paths.config, 'utf8'))).not.toHaveProperty('embedded-registry')
@@ -82,7 +82,7 @@ describe('the registry within k3s', () => {
   })
 })
 
-it('an old k3s is told by which verb it is too old, on servers', async () => {
+it('servers with an old k3s note that it does not support `muster token rotate`', async () => {
   expect(await k3sWarnings(k3sOrder(), paths, OLD)).toMatchObject([
     { severity: 'info', message: expect.stringContaining('muster token rotate') },
   ])
@@ -90,7 +90,7 @@ it('an old k3s is told by which verb it is too old, on servers', async () => {
   expect(await k3sWarnings(k3sOrder(), paths, null)).toEqual([])
 })
 
-it('the file of passwords is never newer than the datastore’s copy, or k3s would not start again', async () => {
+it('the k3s passwd file is backdated, because k3s does not start if it is newer than the datastore', async () => {
   const passwd = join(paths.server, 'cred/passwd')
   put(passwd, 'a,node,node,k3s:agent\n')
   await write()
@@ -98,7 +98,7 @@ it('the file of passwords is never newer than the datastore’s copy, or k3s wou
   expect(readFileSync(passwd, 'utf8')).toContain('k3s:agent')
 })
 
-it('kube-vip is told by which name it holds the address: machines may be called the same', async () => {
+it('kube-vip identifies itself by Node name, because host names may be identical', async () => {
   const kubevip = {
     eip: '192.168.7.9',
     interface: null,
@@ -123,16 +123,16 @@ it.each([
   ['airgap.tar', 'airgap.tar'],
   ['airgap', 'airgap.tar'],
   ['airgap-v1.33', 'airgap-v1.33.tar'],
-])('the images %s lie in %s, which k3s imports', (name, file) => {
+])('the image archive %s is stored as %s, so that k3s imports it', (name, file) => {
   expect(imagePath(paths, name)).toBe(join(paths.images, file))
 })
 
-describe('a k3s that runs and is refused', () => {
+describe('the log scan of a running k3s', () => {
   const REFUSED =
     'time="x" level=info msg="Waiting to retrieve agent configuration; server is not ready: https://127.0.0.1:6444/v1-k3s/config: 401 Unauthorized"'
   const saying = (text: string) => ({ currentReason: async () => k3sExitReason(text) })
 
-  it('is explained after a while, until it is well or started anew', async () => {
+  it('reports a rejected token after a delay, until k3s is healthy or restarts', async () => {
     const errors = new OutputErrors()
     expect(await errors.read(saying(REFUSED), 1_000)).toBeNull()
     const later = 1_000 + LOG_SCAN_DELAY_MS
@@ -141,7 +141,7 @@ describe('a k3s that runs and is refused', () => {
     expect(await errors.read(saying(REFUSED), later + 1)).toBeNull()
   })
 
-  it('is not taken for one that only waits for others', async () => {
+  it('ignores connection errors while k3s waits for other servers', async () => {
     const errors = new OutputErrors()
     const waits = saying('time="x" level=info msg="dial tcp 10.86.0.1:6443: connect: connection refused"')
     await errors.read(waits, 0)

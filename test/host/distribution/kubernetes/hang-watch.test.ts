@@ -4,7 +4,7 @@ import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/o
 
 const READY = { ...NOTHING_OBSERVED, apiReady: true, clusterId: 'ca', memberState: 'voter' } as const
 
-/** One observation at each multiple of the patience. */
+/** Feeds the watch one observation per timeout interval, and returns its results. */
 function verdicts(...seen: (Parameters<HangWatch['isHung']>[0] | 'ends')[]): boolean[] {
   const watch = new HangWatch()
   return seen.flatMap((each, i) => {
@@ -14,12 +14,12 @@ function verdicts(...seen: (Parameters<HangWatch['isHung']>[0] | 'ends')[]): boo
   })
 }
 
-it('a program that worked counts as hung once nothing of it has answered for minutes', () => {
+it('a previously ready Kubernetes counts as hung after minutes without any response', () => {
   expect(verdicts(READY, NOTHING_OBSERVED, NOTHING_OBSERVED)).toEqual([false, false, true])
   expect(verdicts(READY, NOTHING_OBSERVED, READY, NOTHING_OBSERVED)).not.toContain(true)
 })
 
-it('not while its member of the datastore votes, or while it starts', () => {
+it('Kubernetes does not count as hung while its etcd member votes or while it is starting', () => {
   const voting = { ...NOTHING_OBSERVED, memberState: 'voter' } as const
   expect(verdicts(READY, voting, voting)).not.toContain(true)
   expect(verdicts(READY, 'ends', NOTHING_OBSERVED, NOTHING_OBSERVED)).not.toContain(true)

@@ -21,7 +21,7 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(data, { recursive: true }))
 
-/** Makes certificates as a start does. */
+/** Issues a certificate, as k3s does at start-up. */
 async function start(file = 'server/tls/client-admin.crt'): Promise<void> {
   const { crt } = await sign(await createAuthority('ca'), { commonName: 'admin', uses: ['client'] })
   const path = join(data, file)
@@ -47,8 +47,8 @@ function renewalOf(order: DistributionOrder | null, manager: ServiceManager = 's
   }
 }
 
-describe('certificates that end while k3s runs on', () => {
-  it('are made anew by a start, for which a server waits for its turn', async () => {
+describe('expiring k3s certificates', () => {
+  it('are renewed on a server by restarting k3s as a guarded command', async () => {
     await start()
     const askedAfter = renewalOf(k3sOrder())
     expect(await askedAfter(0)).toBeUndefined()
@@ -61,7 +61,7 @@ describe('certificates that end while k3s runs on', () => {
     expect(await askedAfter(340)).toContain(' --accept-downtime -- systemctl restart k3s')
   })
 
-  it('are no reason for a second start where the first made none', async () => {
+  it('cause no second restart if the first did not renew them', async () => {
     await start()
     const askedAfter = renewalOf(k3sOrder())
     expect(await askedAfter(330)).toBeDefined()
@@ -70,13 +70,13 @@ describe('certificates that end while k3s runs on', () => {
     expect(await askedAfter(332)).toBeDefined()
   })
 
-  it('need no turn on an agent, whose pods run on', async () => {
+  it('are renewed on an agent by a restart without the disruption lock', async () => {
     await start('agent/client-kubelet.crt')
     expect(await renewalOf(k3sOrder({ role: 'agent' }))(330)).toBe('systemctl restart k3s-agent')
     expect(await renewalOf(k3sOrder({ role: 'agent' }), 'openrc')(330)).toBe('rc-service k3s-agent restart')
   })
 
-  it('are left alone where they are void, k3s is not to run, or whoever started muster keeps it', async () => {
+  it('cause no planned restart if they have expired, k3s is stopped, or there is no service manager', async () => {
     await start()
     expect(await renewalOf(k3sOrder())(400)).toBeUndefined()
     expect(await renewalOf(null)(330)).toBeUndefined()
@@ -85,14 +85,14 @@ describe('certificates that end while k3s runs on', () => {
   })
 })
 
-describe('certificates that the clock makes void', () => {
+describe('certificates invalidated by a clock change', () => {
   const SERVER = { kind: 'k3s', role: 'server' } as const
   const inDays = (days: number): number => Date.now() + days * DAY_MS
 
   it.each([
     ['ahead', 400],
     ['back', -400],
-  ])('restart the program at once when the clock jumps %s', async (_, days) => {
+  ])('restart Kubernetes immediately when the clock jumps %s', async (_, days) => {
     await start('pki/admin.crt')
     const k0s = { kind: 'k0s', role: 'server' } as const
     const watch = new InvalidCertificateWatch(data)
@@ -108,7 +108,7 @@ describe('certificates that the clock makes void', () => {
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(false)
   })
 
-  it('still restart it at their end, if the clock was before their time at the start', async () => {
+  it('still cause a restart on expiry if they were not yet valid at start-up', async () => {
     await start()
     const watch = new InvalidCertificateWatch(data)
     await watch.noteStart(SERVER, inDays(-400))
@@ -116,7 +116,7 @@ describe('certificates that the clock makes void', () => {
     expect(await watch.mustRestart(SERVER, inDays(400))).toBe(true)
   })
 
-  it('restart an agent that keeps getting void ones only every ten minutes', async () => {
+  it('restart an agent at most every ten minutes', async () => {
     const agent = { kind: 'k3s', role: 'agent' } as const
     const watch = new InvalidCertificateWatch(data)
     const restarts: boolean[] = []
