@@ -17,6 +17,7 @@ import { releasesWith } from './kubernetes/releases.ts'
 import { olderMembersError, olderSlotsError, raiseError } from './membership/level-checks.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
 import { isCaughtUp, LEARNER_PENDING, promotionError, removalError } from './membership/server-replacement.ts'
+import { type Basis, basisError } from './plan/basis.ts'
 import type { CommandCause } from './plan/causes.ts'
 import { levelRefusal } from './plan/changes/level.ts'
 import { isCounted, pendingName } from './plan/changes/membership.ts'
@@ -50,6 +51,7 @@ type CommandEvent = Extract<Event, { kind: 'command' }>
 interface PendingCommand {
   readonly request: string
   readonly ordered: OrderedCommand
+  readonly basis: Basis | undefined
   readonly until: Millis
   askAt: Millis
   /** The node that the command was last sent to. If the leader changes, the command is resent immediately. */
@@ -66,7 +68,13 @@ export interface CommandState {
 
 export type Proposals = Map<
   Digest,
-  { readonly what: CommandCause; readonly done: string; to: NodeId; readonly term: number }
+  {
+    readonly what: CommandCause
+    readonly basis: Basis | undefined
+    readonly done: string
+    to: NodeId
+    readonly term: number
+  }
 >
 
 export const startCommands = (): CommandState => ({
@@ -86,7 +94,7 @@ export function takeCommand(step: Step, given: CommandEvent): void {
 function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
   const { state } = step
   const { commands } = state
-  const { operator } = given
+  const { request, operator, basis } = given
   const certified = certifiedOf(state)
   if (certified === null)
     return no('this node is not in a cluster yet', '`muster status` shows what the node is waiting for')
@@ -117,7 +125,7 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
   if (commands.waiting.has(ordered.id))
     return no('the same command is already under way', 'wait for that command to finish')
   const until = after(step, COMMAND_WAIT_MS)
-  commands.waiting.set(ordered.id, { request: given.request, ordered, until, askAt: step.now, asked: null })
+  commands.waiting.set(ordered.id, { request, ordered, basis, until, askAt: step.now, asked: null })
   log(step, 'info', 'command.given', { verb: command.verb, who: ordered.who })
   return null
 }
@@ -186,8 +194,9 @@ function forwardToLeader(step: Step, waiting: PendingCommand): void {
   const era = planOf(state)?.era
   if (to === undefined || era === undefined) return
   waiting.asked = to
-  if (to === state.id) execute(step, to, waiting.ordered)
-  else send(step, to, { kind: 'command', era, ordered: waiting.ordered })
+  const { ordered, basis } = waiting
+  if (to === state.id) execute(step, to, ordered, basis)
+  else send(step, to, { kind: 'command', era, ordered, ...(basis && { basis }) })
 }
 
 function timeOut(step: Step, id: Digest, waiting: PendingCommand): void {
@@ -202,8 +211,8 @@ export function handleCommandAnswer(step: Step, from: NodeId, message: MessageOf
   // Accept the answer only from the server to which the command was sent.
   if (plan === null || waiting === undefined || waiting.asked !== from || message.era !== plan.era) return
   state.commands.waiting.delete(message.id)
-  const { ok, message: text, hint, later } = message
-  answerHere(step, waiting.request, { ok, message: text, hint, later })
+  const { ok, message: text, hint, later, outdated } = message
+  answerHere(step, waiting.request, { ok, message: text, hint, later, ...(outdated && { outdated }) })
 }
 
 function answerHere(step: Step, request: string, content: CommandAnswer): void {
@@ -221,7 +230,7 @@ export function handleCommand(step: Step, from: NodeId, message: MessageOf<'comm
     refuse(step, from, 'command', 'the command was neither run on a server nor signed by an operator')
     return
   }
-  execute(step, from, ordered)
+  execute(step, from, ordered, message.basis)
 }
 
 /** Handles the leave request of an agent that is being reset, like an operator's `muster node remove`. */
@@ -245,7 +254,7 @@ export function handleLeave(step: Step, from: NodeId, message: MessageOf<'leave'
   })
 }
 
-function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
+function execute(step: Step, to: NodeId, ordered: OrderedCommand, basis?: Basis): void {
   const { state } = step
   const { proposals } = state
   const certified = certifiedOf(state)
@@ -263,7 +272,10 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
   if (isTooEarly(step, plan, ordered.command)) return
   // Do not raise the format level while a change is pending, because that change may admit a node that is too old.
   if (ordered.command.verb === 'raise' && isProposed(state, () => true)) return
-  const resolved = renameRefusal(plan, ordered.command) ?? commandTargets(state, plan, ordered.command)
+  const resolved =
+    basisError(plan, basis) ??
+    renameRefusal(plan, ordered.command) ??
+    commandTargets(state, plan, ordered.command)
   if ('ok' in resolved) {
     answer(step, to, ordered.id, resolved)
     return
@@ -297,7 +309,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
   }
   const far = ordered.command.verb === 'promote' && first !== undefined ? latencyText(state, plan, first) : ''
   const done = `${doneText(plan, ordered.command, resolved)}${far}`
-  proposals.set(ordered.id, { what, done, to, term: state.replication.leaderTerm })
+  proposals.set(ordered.id, { what, basis, done, to, term: state.replication.leaderTerm })
   propose(step, what)
 }
 
@@ -320,7 +332,7 @@ function answerProposals(step: Step): void {
   const { state } = step
   const certified = certifiedOf(state)
   if (certified === null) return
-  for (const [id, { what, done, to, term }] of state.proposals) {
+  for (const [id, { what, basis, done, to, term }] of state.proposals) {
     if (certified.plan.commands.some((known) => known.id === id)) {
       state.proposals.delete(id)
       answer(step, to, id, yes(done))
@@ -328,7 +340,8 @@ function answerProposals(step: Step): void {
       state.proposals.delete(id)
     } else if (!isProposed(state, (queued) => queued.kind === 'command' && queued.ordered.id === id)) {
       state.proposals.delete(id)
-      const refused = refusalNow(step, certified.plan, what, certified.index + 1)
+      const refused =
+        basisError(certified.plan, basis) ?? refusalNow(step, certified.plan, what, certified.index + 1)
       answer(
         step,
         to,

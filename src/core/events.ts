@@ -13,6 +13,7 @@ import type { ClusterGeneration } from './generations/generation.ts'
 import type { RecoverySurvey } from './generations/survey.ts'
 import type { SavedDowntime } from './membership/downtime.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
+import type { Basis } from './plan/basis.ts'
 import type { GuardedCommandOrder } from './plan/command-rollout.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'
 import type {
@@ -108,6 +109,7 @@ export type Event =
       readonly why: string | null
       readonly operator: SignedCommand | null
       readonly once?: IdempotencyKey
+      readonly basis?: Basis | undefined
     }
   /** A `muster run` command asks for permission to start. Its process stays paused until the request is answered. */
   | {

@@ -6,6 +6,7 @@
  * Unknown keys are dropped, so later releases can add keys. Signed or hashed data is parsed strictly, and changes only
  * with the format level (base/levels.ts).
  */
+
 import * as z from 'zod'
 import { decode, encode } from './base/codec.ts'
 import {
@@ -22,6 +23,7 @@ import {
 } from './base/record.ts'
 import { CAUSES_MAX, PROBED_MAX, RECORD_BUCKETS, RECORDS_MAX, RECORDS_PER_MESSAGE } from './base/timing.ts'
 import { generationSchema } from './generations/generation.ts'
+import { basisSchema } from './plan/basis.ts'
 import { causeSchema, declineSchema, outcomeSchema, ranSchema } from './plan/causes.ts'
 import { orderedCommandSchema } from './plan/commands.ts'
 import { acceptanceSchema, certifiedGenesisSchema, genesisSchema } from './plan/genesis.ts'
@@ -417,7 +419,12 @@ export const messageSchema = z.discriminatedUnion('kind', [
       .nullable(),
   }),
   // Operator commands (command-routing.ts)
-  z.object({ kind: z.literal('command'), era: digestSchema, ordered: orderedCommandSchema }),
+  z.object({
+    kind: z.literal('command'),
+    era: digestSchema,
+    ordered: orderedCommandSchema,
+    basis: basisSchema.optional(),
+  }),
   z.object({
     kind: z.literal('command.answer'),
     era: digestSchema,
@@ -426,6 +433,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     message: z.string().max(512),
     hint: z.string().max(512).nullable(),
     later: z.boolean(),
+    outdated: z.literal(true).optional(),
   }),
   // Problems that nodes report to their peers (shared-problems.ts)
   z.object({

@@ -356,6 +356,8 @@ test.each([
       'message.beat.answer.view.apps',
       'message.beat.answer.view.excused',
       'message.beat.answer.view.nodes.serving',
+      'message.command.basis',
+      'message.command.answer.outdated',
       'message.lead.view.apps',
       'message.lead.view.excused',
       'message.lead.view.nodes.serving',

@@ -1,6 +1,5 @@
 /** Changes the cluster settings: shows the diff, asks for confirmation and sends the command. */
 
-import { isDeepStrictEqual } from 'node:util'
 import type { Command as CliCommand } from 'commander'
 import { FIXED_KEYS } from '../../config/cluster/cluster-edits.ts'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
@@ -8,6 +7,7 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { DOWNGRADE_FLAG } from '../../core/kubernetes/version-change.ts'
+import { settingsChange } from '../../core/plan/commands.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
 import {
   type CommandOptions,
@@ -207,18 +207,13 @@ export async function sendSettings(
   options: ChangeOptions,
   context: Context,
 ): Promise<string> {
-  // Refuse if the settings changed after the user reviewed them, because this command would overwrite that change.
-  if (!isDeepStrictEqual((await context.connect(options).settings()).settings, current))
-    throw new CliError(
-      'MUSTER_E_REFUSED',
-      'somebody else changed the settings in the meantime',
-      'run the command again to apply your change to the latest settings',
-    )
+  // The reverse change adds the settings that were absent.
+  const basis = { settings: { ...current, ...settingsChange(wanted, current) } }
   const why = reasonFor(changesBetween(current, wanted), options.why)
   return await confirmAndSend(
     await settingsCommand(current, wanted, options, context),
     null,
-    { ...options, why },
+    { ...options, why, basis },
     context,
   )
 }

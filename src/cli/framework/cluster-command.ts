@@ -1,8 +1,10 @@
 /** Confirms, signs and sends the commands that change the cluster, and prints their results. */
+
 import { hostname, userInfo } from 'node:os'
 import type { Command as CliCommand } from 'commander'
 import { digest } from '../../core/base/ids.ts'
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
+import { type Basis, settingsBasisError } from '../../core/plan/basis.ts'
 import { type Command, type CommandAnswer, levelOfCommand } from '../../core/plan/commands.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -20,11 +22,14 @@ import {
 import { CliError, UsageError } from './errors.ts'
 import { raiseLines } from './level-question.ts'
 import { nearest } from './nearest.ts'
+import { basisIn, refusedError } from './outdated.ts'
 
 export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
   readonly why?: string
   readonly yes?: true
   readonly allowUnchecked?: boolean
+  /** The values that the command was computed from. The leader refuses the command if they have changed. */
+  readonly basis?: Basis | undefined
 }
 
 /** The maximum length of --why, which is the limit for a reason in the cluster history. */
@@ -70,16 +75,18 @@ export async function confirmAndSend(
   const isAsked = question !== null && options.yes !== true
   if (isAsked) requireTerminalOrYes(context.io)
   const client = context.connect(options)
+  let { basis } = options
   if (isAsked) {
     // Report an unreachable daemon or a mistyped machine name before the prompt.
-    await requireKnownMachines(command, client)
+    const status = await client.status()
+    await requireKnownMachines(command, status.nodes, client)
+    basis ??= basisIn(status, command)
     await confirm([question, ...(await levelLines(command, options, context))].join('\n'), context.io)
     await raiseFor(command, options, context)
   }
-  const { ok, message, hint } = await send(command, options, context)
-  if (!ok)
-    throw new CliError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
-  return message
+  const answer = await send(command, { ...options, basis }, context)
+  if (!answer.ok) throw refusedError(answer)
+  return answer.message
 }
 
 export async function sendCommand(
@@ -89,7 +96,12 @@ export async function sendCommand(
 ): Promise<CommandAnswer> {
   const client = context.connect(options)
   const { why, key } = reasonAndKeyOf(options, context)
-  const by = { who: whoAmI(), why, allowUnchecked: options.allowUnchecked }
+  const { basis, allowUnchecked } = options
+  // A leader that runs 0.4.0 or older ignores the basis, so check it here too. @until 16
+  const outdated =
+    (basis?.settings || basis?.app) && settingsBasisError((await client.settings()).settings, basis)
+  if (outdated) return outdated
+  const by = { who: whoAmI(), why, basis, allowUnchecked }
   if (key === null) return await client.order(command, { ...by, operator: null })
   const { cluster, nodes } = await client.status()
   const { era, planIndex } = cluster
@@ -122,8 +134,19 @@ export async function requireAccepted(
     )
   const checked = missing === null ? command : ({ verb: 'raise', level: missing } as const)
   const answer = await sendCommand({ ...checked, dryRun: true }, options, context)
-  if (!answer.ok)
-    throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? 'see `muster status`', data)
+  if (!answer.ok) throw refusedError(answer, data)
+}
+
+/**
+ * Asks the leader whether a basis is current. Call this before reporting that there is nothing to change, because a
+ * member that is cut off from the others answers with old values.
+ */
+export async function requireCurrent(basis: Basis, options: CommandOptions, context: Context): Promise<void> {
+  const { self, cluster } = await context.connect(options).status()
+  if (cluster.leader === self.id) return
+  const noChange = { verb: 'config', settings: {}, acceptDowntime: false, dryRun: true } as const
+  const answer = await sendCommand(noChange, { ...options, basis }, context)
+  if (answer.outdated || answer.later) throw refusedError(answer)
 }
 
 /** Returns the format level that the command requires, or null if the cluster already has that level. */
@@ -177,9 +200,9 @@ const NAMED_MAX = 20
 
 async function requireKnownMachines(
   command: Command,
-  client: Pick<DaemonClient, 'status' | 'history'>,
+  nodes: readonly StatusNode[],
+  client: DaemonClient,
 ): Promise<void> {
-  const { nodes } = await client.status()
   const words =
     'node' in command ? [command.node] : command.verb === 'replace' ? [command.old, command.new] : []
   const unknown = words.filter((word) => machinesNamed(word, nodes).length === 0)

@@ -48,6 +48,8 @@ export const SINCE = {
   'message.lead.view.apps': 16,
   'message.beat.answer.view.excused': 16,
   'message.lead.view.excused': 16,
+  'message.command.basis': 16,
+  'message.command.answer.outdated': 16,
 
   'state.hardware': 16,
   'backup.settings': 16,

@@ -29,6 +29,7 @@ import {
   REPLICATION_RETRY_MS,
   SECOND_VOTER_MS,
 } from '../base/timing.ts'
+import { basisError } from '../plan/basis.ts'
 import type { Cause } from '../plan/causes.ts'
 import { applyCause, applyCauses } from '../plan/changes.ts'
 import { everyVoter, type JointConfig, voteOutcome } from '../plan/joint-config.ts'
@@ -125,7 +126,10 @@ function appendNext(step: Step): void {
     const what = leadership.queue[0]
     if (what === undefined) break
     const cause: Cause = { what, by: state.id, term: voting.term, index, at }
-    const changed = applyCause(crypto, plan, cause)
+    const basis = what.kind === 'command' ? state.proposals.get(what.ordered.id)?.basis : undefined
+    // A command with a basis is checked against a committed plan, so it waits for earlier changes (rule 23).
+    if (basis !== undefined && causes.length > 0) break
+    const changed = basisError(plan, basis) === null ? applyCause(crypto, plan, cause) : null
     const isVoterChange = changed !== null && !sameItems(changed.voters, plan.voters)
     // Give each change of the voters its own log entry, because two such changes in one entry are unsafe.
     if (isVoterChange && causes.length > 0) break

@@ -37,7 +37,7 @@ type SettingsChange = {
 }
 
 /** A partial update of the cluster settings. Null removes an optional setting. */
-const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
+export const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
   Object.fromEntries(
     Object.entries(clusterSettingsSchema.shape).map(([name, field]) => [
       name,
@@ -178,6 +178,8 @@ export const commandAnswerSchema = z.object({
   message: z.string(),
   hint: z.string().nullable(),
   later: z.boolean(),
+  /** Set if the command was refused because its basis had changed. The sender can read again and retry. */
+  outdated: z.literal(true).optional(),
 })
 export type CommandAnswer = Readonly<z.infer<typeof commandAnswerSchema>>
 

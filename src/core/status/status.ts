@@ -93,6 +93,10 @@ export type StatusRollout = Inferred<typeof rolloutSchema>
 export const rolloutKind = ({ kind, command }: StatusRollout): StatusRollout['kind'] | 'command' =>
   command === undefined ? kind : 'command'
 
+/** Returns the current or most recent rollout of an OS image. */
+export const osRolloutOf = ({ rollout, beside }: StatusDocument): StatusRollout | null =>
+  rollout !== null && rolloutKind(rollout) === 'os' ? rollout : beside
+
 export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
   ['k3s', 'k0s'].includes(distribution.kind)
 

@@ -82,30 +82,30 @@ export function clientOver(transport: DaemonTransport) {
     },
     recover: (era: Digest, operator: ClusterGeneration['operator']) =>
       methods.recover({ era, operator: inJson(operator) }),
-    order({ verb, ...rest }: Command, { who, why, operator, once, allowUnchecked }: ApiIssuer) {
+    order({ verb, ...rest }: Command, { who, why, operator, once, basis, allowUnchecked }: ApiIssuer) {
       const route = orderRoute(verb)
       const body = { ...rest, who, why, operator: inJson(operator), once: once ?? null }
-      return withOverride(allowUnchecked, (override) =>
-        exchange(transport, requestOf(route, { ...body, ...override }), route.answer),
+      return withNewerFields({ basis, allowUnchecked }, (fields) =>
+        exchange(transport, requestOf(route, { ...body, ...fields }), route.answer),
       )
     },
-    reset: (allowUnchecked?: boolean) => withOverride(allowUnchecked, methods.reset),
+    reset: (allowUnchecked?: boolean) => withNewerFields({ allowUnchecked }, methods.reset),
   }
 }
 
 /**
- * Sends a request with `allowUnchecked`, which overrides an inconclusive data loss check. If the daemon rejects the
- * field, as releases up to 0.3.0 do, the request is sent again without it.
+ * Sends a request with optional fields, listed newest first. While an older daemon rejects the request, it is sent again
+ * with one field less. Releases up to 0.4.0 reject `basis`, and releases up to 0.3.0 also `allowUnchecked`.
  */
-function withOverride<T>(
-  allowUnchecked: boolean | undefined,
-  send: (override: object) => Promise<T>,
-): Promise<T> {
-  if (!allowUnchecked) return send({})
-  return send({ allowUnchecked }).catch((error: unknown) => {
-    if (error instanceof DaemonApiError && error.code === 'MUSTER_E_API_BODY') return send({})
-    throw error
-  })
+async function withNewerFields<T>(fields: object, send: (fields: object) => Promise<T>): Promise<T> {
+  const given = Object.entries(fields).filter(([, value]) => value)
+  try {
+    return await send(Object.fromEntries(given))
+  } catch (error) {
+    if (given.length === 0 || !(error instanceof DaemonApiError) || error.code !== 'MUSTER_E_API_BODY')
+      throw error
+    return await withNewerFields(Object.fromEntries(given.slice(1)), send)
+  }
 }
 
 const inJson = <Signed extends { readonly signature: Uint8Array }>(signed: Signed | null) =>

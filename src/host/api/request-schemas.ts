@@ -2,6 +2,7 @@
 
 import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../../core/base/record.ts'
+import { basisSchema } from '../../core/plan/basis.ts'
 import { type Command, commandSchema } from '../../core/plan/commands.ts'
 import { LOG_LINES_MAX } from '../observe/journal/journal.ts'
 import type { CommandIssuer } from '../state/core-driver.ts'
@@ -37,6 +38,7 @@ export type ApiIssuer = CommandIssuer & z.infer<typeof overrideSchema>
 const orderSchema = z.looseObject({
   ...issuerSchema.shape,
   ...overrideSchema.shape,
+  basis: basisSchema.optional(),
   operator: signedSchema.nullable().default(null),
   /** An idempotency key, so that a retried command runs only once. `index` is the plan version at the first try. */
   once: z
@@ -47,7 +49,7 @@ const orderSchema = z.looseObject({
 
 /** Builds the schema of a cluster command's request body: its arguments plus metadata, such as who sent it and why. */
 export const orderSchemaOf = (verb: Command['verb']) =>
-  orderSchema.transform(({ who, why, operator, once, allowUnchecked, ...rest }, context) => {
+  orderSchema.transform(({ who, why, operator, once, basis, allowUnchecked, ...rest }, context) => {
     const command = commandSchema.safeParse({ ...rest, verb })
     if (command.success)
       return {
@@ -55,6 +57,7 @@ export const orderSchemaOf = (verb: Command['verb']) =>
         who,
         why,
         operator,
+        ...(basis && { basis }),
         ...(once && { once }),
         ...(allowUnchecked && { allowUnchecked }),
       }

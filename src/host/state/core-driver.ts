@@ -30,6 +30,7 @@ import type { HardwareIds } from '../../core/membership/hardware-ids.ts'
 import { nextDeadline, start, step } from '../../core/node.ts'
 import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
+import type { Basis } from '../../core/plan/basis.ts'
 import type { GuardedCommandOrder } from '../../core/plan/command-rollout.ts'
 import {
   type Command,
@@ -153,6 +154,7 @@ export interface CommandIssuer {
   readonly operator: SignedCommand | null
   /** An idempotency key, which ensures that the command runs only once even if the client submits it again. */
   readonly once?: IdempotencyKey
+  readonly basis?: Basis | undefined
 }
 
 /** Describes a `muster run` command that is ready to start under the disruption lock. */
@@ -372,8 +374,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         machine.orderOs(effect.order)
         return
       case 'answer': {
-        const { request, ok, message, hint, later } = effect
-        asked.get(request)?.({ ok, message, hint, later })
+        const { kind: _, request, ...answer } = effect
+        asked.get(request)?.(answer)
         asked.delete(request)
         return
       }

@@ -1,0 +1,79 @@
+import { expect, test } from 'vitest'
+import { nodeId } from '../../../src/core/base/ids.ts'
+import type { Basis } from '../../../src/core/plan/basis.ts'
+import type { Command } from '../../../src/core/plan/commands.ts'
+import { type Cast, followersOf, leaderOf, planIn } from '../cast.ts'
+import { running } from '../k3s-stage.ts'
+
+const SHOP = { name: 'shop', sha256: '1'.repeat(64) }
+const cluster = () => running({ count: 3 }, { version: 'v1.30.0+k3s1', manifests: [{ ...SHOP, url: null }] })
+const setKey = (key: string): Command => ({
+  verb: 'config',
+  settings: { operators: [nodeId(key)] },
+  acceptDowntime: false,
+})
+const setApp = (name: string, digit: string): Command => ({
+  verb: 'manifest',
+  name,
+  file: { url: null, sha256: digit.repeat(64) },
+})
+
+/** Lets all commands reach the leader before it can commit any. */
+function atOnce(stage: Cast, ...commands: [Command, Basis?][]): string[] {
+  const [follower = leaderOf(stage)] = followersOf(stage)
+  const { index } = planIn(follower)
+  const before = follower.effects.length
+  stage.drop = (_from, _to, { kind }) => kind === 'offer'
+  for (const [at, [command, basis]] of commands.entries())
+    stage.tell(follower, {
+      kind: 'command',
+      request: `${at}`,
+      command,
+      basis,
+      who: 'root',
+      why: null,
+      operator: null,
+    })
+  stage.pass(200)
+  expect(planIn(leaderOf(stage)).index).toBe(index)
+  stage.drop = () => false
+  stage.pass(3_000)
+  return follower.effects
+    .slice(before)
+    .flatMap((effect) =>
+      effect.kind !== 'answer' ? [] : effect.outdated ? 'outdated' : effect.ok ? 'ok' : effect.message,
+    )
+}
+
+test('only the first of two concurrent changes with the same basis is committed', async () => {
+  const stage = await cluster()
+  const basis = { settings: { operators: [] } }
+  const answers = atOnce(stage, [setApp('blog', '2')], [setKey('anna'), basis], [setKey('ben'), basis])
+  expect(answers).toEqual(['ok', 'ok', 'outdated'])
+  expect(planIn(leaderOf(stage)).plan.settings.operators).toEqual(['anna'])
+})
+
+test('a change of one app outdates only the basis of that app', async () => {
+  const answers = atOnce(
+    await cluster(),
+    [setApp('shop', '2'), { app: SHOP }],
+    [setApp('blog', '3'), { app: { name: 'blog', sha256: null } }],
+    [setApp('shop', '4'), { app: SHOP }],
+  )
+  expect(answers).toEqual(['ok', 'ok', 'outdated'])
+})
+
+test('a basis with another machine of the same name, or another OS rollout, is outdated', async () => {
+  const stage = await cluster()
+  const { name = '', id = '' } = planIn(leaderOf(stage)).plan.members[0] ?? {}
+  const bases = [{ member: { name, id: 'former' } }, { osRollout: 1 }, { member: { name, id }, osRollout: 0 }]
+  expect(bases.flatMap((basis) => atOnce(stage, [setKey('anna'), basis]))).toEqual([
+    'outdated',
+    'outdated',
+    'ok',
+  ])
+})
+
+test('commands of older clients, which send no basis, are accepted', async () => {
+  expect(atOnce(await cluster(), [setKey('anna')], [setKey('ben')])).toEqual(['ok', 'ok'])
+})
