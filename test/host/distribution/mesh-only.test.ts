@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { startDistribution } from '../../../src/host/distribution/distribution.ts'
 import { distributionPaths } from '../../../src/host/observe/left-running.ts'
 
-it('a cluster that is a mesh alone says so where a kubeconfig is wanted, and speaks of no etcd', async () => {
+it('a kubeconfig request on a mesh-only cluster explains that there is no Kubernetes', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-mesh-alone-'))
   const distribution = startDistribution({
     expected: 'none',
@@ -22,7 +22,7 @@ it('a cluster that is a mesh alone says so where a kubeconfig is wanted, and spe
   await expect(distribution.kubeconfig('lan')).rejects.toThrow('this cluster is only a mesh')
 })
 
-it('a cluster without Kubernetes lets go of its files, so that those of others can be cleared away', async () => {
+it('a mesh-only cluster declares that it needs no downloads, so that garbage collection can run', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-mesh-alone-'))
   const kept: (readonly string[])[] = []
   const report = { onFacts: () => undefined, log: () => undefined, count: () => undefined }
@@ -55,7 +55,7 @@ it('a cluster without Kubernetes lets go of its files, so that those of others c
     await Promise.all([alone.stop(), waiting.stop()])
     rmSync(directory, { recursive: true })
   })
-  // A k3s machine gets this order, too, until it knows its settings.
+  // A k3s machine also gets this desired state until it knows its settings.
   waiting.apply({ kind: 'none' })
   expect(kept).toEqual([])
   alone.apply({ kind: 'none' })

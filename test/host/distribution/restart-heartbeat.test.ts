@@ -39,15 +39,21 @@ it.each([
   LOST,
   'E1226 10:00:00.000000 7 server.go:326] "Leaderelection lost"',
   'time="x" level=fatal msg="leaderelection lost for k3s-etcd"',
-])('updates only the heartbeat time of the Node, through another server, after %s', async (output) => {
-  const { writes, exitAndWait } = setUp()
-  await exitAndWait(output, 1)
-  const conditions = [PRESSURE, { type: 'Ready', status: 'True', lastHeartbeatTime: '1970-01-01T00:00:00Z' }]
-  const body = { metadata: { resourceVersion: '7' }, status: { conditions } }
-  expect(writes).toEqual([{ second: 0, server: 'b', path: '/api/v1/nodes/a/status', body }])
-})
+])(
+  'the restart heartbeat updates only the Node’s heartbeat time, through another server, after %s',
+  async (output) => {
+    const { writes, exitAndWait } = setUp()
+    await exitAndWait(output, 1)
+    const conditions = [
+      PRESSURE,
+      { type: 'Ready', status: 'True', lastHeartbeatTime: '1970-01-01T00:00:00Z' },
+    ]
+    const body = { metadata: { resourceVersion: '7' }, status: { conditions } }
+    expect(writes).toEqual([{ second: 0, server: 'b', path: '/api/v1/nodes/a/status', body }])
+  },
+)
 
-it('tries each other server until the network is back', async () => {
+it('the restart heartbeat tries every other server until one is reachable', async () => {
   const { cluster, writes, exitAndWait } = setUp()
   cluster.reachable = []
   await exitAndWait(LOST, 5)
@@ -56,7 +62,7 @@ it('tries each other server until the network is back', async () => {
   expect(writes).toMatchObject([{ server: 'c' }])
 })
 
-it('stops when the kubelet is back, and starts again after the next lost election', async () => {
+it('the restart heartbeat stops when the kubelet is back, and resumes after the next lost leader election', async () => {
   const { cluster, exitAndWait, seconds } = setUp()
   await exitAndWait(LOST, 15)
   cluster.lease = '2'
@@ -65,22 +71,25 @@ it('stops when the kubelet is back, and starts again after the next lost electio
   expect(seconds()).toEqual([0, 10, 200])
 })
 
-it('stops after two minutes without a kubelet, even if k3s keeps losing elections', async () => {
+it('the restart heartbeat stops after two minutes without a kubelet, even if k3s keeps losing leader elections', async () => {
   const { exitAndWait, seconds } = setUp()
   for (let exits = 0; exits < 4; exits++) await exitAndWait(LOST, 50)
   expect(seconds().at(-1)).toBe(110)
 })
 
-it('stops when k3s exits for another reason', async () => {
+it('the restart heartbeat stops when k3s exits for a reason other than a lost leader election', async () => {
   const { exitAndWait, seconds } = setUp()
   await exitAndWait(LOST, 5)
   await exitAndWait('panic: invalid database', 60)
   expect(seconds()).toEqual([0])
 })
 
-it.each(['False', 'Unknown'])('does not change a Node whose readiness is %s', async (ready) => {
-  const { cluster, writes, exitAndWait } = setUp()
-  cluster.ready = ready
-  await exitAndWait(LOST, 60)
-  expect(writes).toEqual([])
-})
+it.each(['False', 'Unknown'])(
+  'the restart heartbeat does not change a Node whose Ready condition is %s',
+  async (ready) => {
+    const { cluster, writes, exitAndWait } = setUp()
+    cluster.ready = ready
+    await exitAndWait(LOST, 60)
+    expect(writes).toEqual([])
+  },
+)

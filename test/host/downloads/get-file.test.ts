@@ -7,7 +7,7 @@ interface Line {
   readonly roundTripMs: number
 }
 
-/** @returns the longest time for which the sender's line was busy, and how much of it was used */
+/** Simulates a one-minute transfer. Returns the longest queueing delay and the utilisation of the link. */
 function minuteOn({ bytesPerSecond, roundTripMs }: Line): {
   readonly queueMs: number
   readonly share: number
@@ -36,13 +36,13 @@ it.each([
   ['a line between two offices', { bytesPerSecond: 1_250_000, roundTripMs: 30 }],
   ['a satellite', { bytesPerSecond: 1_000_000, roundTripMs: 600 }],
   ['a LAN', { bytesPerSecond: 12_500_000, roundTripMs: 1 }],
-])('%s is used, and has no long queue', (_, line) => {
+])('flow control uses most of the bandwidth of %s without building a long queue', (_, line) => {
   const { queueMs, share } = minuteOn(line)
   expect(share).toBeGreaterThan(0.75)
   expect(queueMs).toBeLessThan(1_100)
 })
 
-it('more data than was granted is a protocol violation', () => {
+it('exceeding the flow control window is a protocol violation', () => {
   const window = new FlowWindow(1)
   window.took(128 * 1024, 0)
   expect(() => window.took(2 ** 21, 1)).toThrow(/exceeded the flow control window/)

@@ -1,4 +1,4 @@
-/** Nodes that spread artefacts, in the test's process: real libp2p on loopback, real files, a real origin. */
+/** In-process nodes that share artefacts, with real libp2p on loopback, real files and a real origin server. */
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
@@ -26,12 +26,12 @@ export const artefactOf = (bytes: Uint8Array, url: string | null, name = 'file')
 export interface TestOrigin {
   readonly url: string
   content: Uint8Array
-  /** Bytes of bodies. */
+  /** The number of response body bytes sent. */
   sent: number
   readonly requests: { readonly range: string | null }[]
-  /** Instead of the usual answer, if it returns true. */
+  /** A custom handler. If it returns true, the default response is skipped. */
   behaviour: ((request: IncomingMessage, response: ServerResponse) => boolean) | null
-  /** Of each request; null for no limit. */
+  /** The rate limit of each request in bytes per second, or null for no limit. */
   perSecond: number | null
   kill(): Promise<void>
 }
@@ -42,7 +42,7 @@ export interface ContentNode {
   readonly directory: string
   readonly log: { readonly level: string; readonly event: string; readonly fields: Record<string, unknown> }[]
   count(name: string): number
-  /** Without a word to anybody. */
+  /** Stops the node without notifying its peers. */
   end(): Promise<void>
 }
 
@@ -50,14 +50,14 @@ export interface Nodes {
   readonly peers: TestPeers
   start(options?: Partial<ContentOptions>): Promise<ContentNode>
   origin(content: Uint8Array): Promise<TestOrigin>
-  /** Claims that these bytes are the artefact. Everybody who starts later dials it. */
+  /** Starts a peer that serves these bytes as the artefact. All nodes that start later dial it. */
   liar(artefact: string, bytes: Uint8Array): Promise<NodeId>
-  /** Removed after the test. */
+  /** Creates a directory that is removed after the test. */
   directory(): Promise<string>
   file(bytes: Uint8Array): Promise<string>
   /** Former members. */
   readonly revoked: Set<NodeId>
-  /** All others count as servers. */
+  /** The agents. All other nodes count as servers. */
   readonly agents: Set<NodeId>
   end(): Promise<void>
 }
@@ -191,7 +191,7 @@ async function startOrigin(content: Uint8Array): Promise<TestOrigin> {
   return origin
 }
 
-/** At the origin's rate. */
+/** Writes the body at the origin's rate limit. */
 async function pour(origin: TestOrigin, response: ServerResponse, body: Uint8Array): Promise<void> {
   const slice = 64 * 1024
   for (let at = 0; at < body.length && !response.destroyed; at += slice) {

@@ -16,17 +16,17 @@ const scene = (...reports: WrongFileReport[]): { record: OriginRecord; reports: 
   reports,
 })
 
-describe('a report about the origin', () => {
-  it('is believed for a minute, and names the file that the origin serves', () => {
+describe('a peer’s report of a checksum mismatch at the origin', () => {
+  it('pauses downloads for a minute, and names the checksum that the origin serves', () => {
     const { record } = scene(ADA)
     expect(record.isReported).toBe(true)
     expect(record.hear(0)?.message).toContain(WRONG)
     expect([record.hasFailed(MINUTE_MS - 1), record.hasFailed(MINUTE_MS)]).toEqual([true, false])
-    // A node that did not ask the origin does not pass it on.
+    // A node does not forward a report that it has not verified at the origin.
     expect(record.wrong(0)).toBeNull()
   })
 
-  it('of one member is believed once, so it can keep nobody from the right file', () => {
+  it('is trusted only once per member, so that one member cannot block the download', () => {
     const { record, reports } = scene(ADA)
     record.hear(0)
     reports.splice(0, 1, { ...ADA, found: sha256(noise(16)) })
@@ -34,7 +34,7 @@ describe('a report about the origin', () => {
     expect(record.hasFailed(MINUTE_MS)).toBe(false)
   })
 
-  it('of a second member doubles the pause', () => {
+  it('doubles the pause if it comes from a second member', () => {
     const { record, reports } = scene(ADA)
     record.hear(0)
     reports.push(BEA)
@@ -42,21 +42,21 @@ describe('a report about the origin', () => {
     expect([record.hasFailed(2 * MINUTE_MS - 1), record.hasFailed(2 * MINUTE_MS)]).toEqual([true, false])
   })
 
-  it('is believed again from a member that this node found to be right', () => {
+  it('is trusted again after this node has confirmed the member’s earlier report', () => {
     const { record } = scene(ADA)
     record.hear(0)
     record.failed(checksumMismatch(ARTEFACT, 'there', WRONG), WRONG, true, 0)
     expect(record.wrong(0)).toBe(WRONG)
     expect(record.isReported).toBe(true)
-    // Others have their turn before the node that just asked.
+    // Other nodes retry before the node that has just tried.
     expect([record.hasFailed(4 * MINUTE_MS - 1), record.hasFailed(4 * MINUTE_MS)]).toEqual([true, false])
   })
 
-  it('with the wanted checksum means nothing', () => {
+  it('is ignored if it names the expected checksum', () => {
     expect(scene({ ...ADA, found: ARTEFACT.sha256 }).record.isReported).toBe(false)
   })
 
-  it('clears those who passed on a wrong file, even if it comes a moment later', async () => {
+  it('clears peers that relayed the wrong file of blame, even if it arrives slightly later', async () => {
     const { record, reports } = scene()
     const { signal } = new AbortController()
     const asked = record.gave(WRONG, signal)
@@ -65,7 +65,7 @@ describe('a report about the origin', () => {
   })
 })
 
-it('an origin that is rate limiting is left alone for as long as it says', () => {
+it('an origin that returns HTTP 429 is not contacted until its retry delay has passed', () => {
   const { record } = scene()
   const fault = new OriginError('HTTP status 429', false, { restMs: 30 * MINUTE_MS })
   record.failed(originContentError('k3s', ARTEFACT.url ?? '', fault), null, true, 0)

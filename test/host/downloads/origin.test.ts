@@ -11,7 +11,7 @@ import { OFFICIAL_K3S } from '../../../src/core/kubernetes/k3s-release.ts'
 import { releaseChecksum } from '../../../src/host/downloads/k3s-release.ts'
 import { type OriginOptions, openOrigin } from '../../../src/host/downloads/origin.ts'
 
-/** With a certificate of a private CA, and a proxy that notes the requested hosts. */
+/** The origin has a certificate from a private CA. The proxy records the requested hosts. */
 let origin: Server
 let proxy: Server
 let directory: string
@@ -65,7 +65,7 @@ async function read(url: string, options: OriginOptions): Promise<string> {
   return text
 }
 
-describe('an origin', () => {
+describe('a download server', () => {
   it('with a certificate of a private CA is trusted only if that CA is configured', async () => {
     const url = `https://127.0.0.1:${portOf(origin)}/k3s`
     await expect(read(url, { caFile: null, env: {} })).rejects.toThrow(/certificate/)
@@ -90,12 +90,12 @@ describe('the checksums of a release of k3s', () => {
       new AbortController().signal,
     )
 
-  it('come through the proxy, too', async () => {
+  it('are downloaded through the proxy', async () => {
     const env = { HTTPS_PROXY: `http://127.0.0.1:${portOf(proxy)}` }
     expect(await checksum('https://files.shop.example', env)).toBe(SUM)
   })
 
-  it('are not taken from where https redirects to http', async () => {
+  it('are rejected after a redirect from HTTPS to HTTP', async () => {
     await expect(checksum(`https://127.0.0.1:${portOf(origin)}/plain`)).rejects.toThrow('a URL without https')
   })
 })

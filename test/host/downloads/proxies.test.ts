@@ -15,7 +15,7 @@ it.each([
   ['https://s3.example.org', '.example.org'],
   ['http://s3.example.org:9000', 's3.example.org:9000'],
   ['http://anywhere', '*'],
-])('%s is reached without the proxy by NO_PROXY=%s', (url, exempt) => {
+])('%s bypasses the proxy with NO_PROXY=%s', (url, exempt) => {
   expect(isDirect(url, exempt)).toBe(true)
 })
 
@@ -26,11 +26,11 @@ it.each([
   ['https://my-example.org', 'example.org'],
   ['http://s3.example.org', 's3.example.org:9000'],
   ['http://anywhere', ''],
-])('%s goes by the proxy with NO_PROXY=%s', (url, exempt) => {
+])('%s uses the proxy with NO_PROXY=%s', (url, exempt) => {
   expect(isDirect(url, exempt)).toBe(false)
 })
 
-it('a proxy needs no http:// in front', () => {
+it('a proxy URL without a scheme defaults to http://', () => {
   expect(proxyEnvFor(new URL('https://a.example'), { https_proxy: 'proxy:3128' })).toEqual({
     https_proxy: 'http://proxy:3128',
   })

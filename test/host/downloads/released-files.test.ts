@@ -10,19 +10,19 @@ const bytesOf = (seed: string): Buffer =>
 const WHOLE = bytesOf('whole')
 const PART = bytesOf('part')
 
-/** Just updated. */
+/** Starts a node on the files that an earlier release left. */
 async function updated(): Promise<{ readonly nodes: Nodes; readonly node: ContentNode }> {
   const nodes = makeNodes()
   onTestFinished(() => nodes.end())
   const directory = await nodes.directory()
   await cp(LEFT, directory, { recursive: true })
   await writeFile(join(directory, sha256(WHOLE)), WHOLE)
-  // As long as the whole, with holes.
+  // The partial file has the full length, but contains holes.
   await writeFile(join(directory, `${sha256(PART)}.part`), Buffer.from(PART).fill(0, 500_000, 900_000))
   return { nodes, node: await nodes.start({ directory }) }
 }
 
-it('whole files that b34da5e0 stored are used as they are, and partial ones are downloaded again', async () => {
+it('complete downloads from release b34da5e0 are reused, and partial ones are downloaded again', async () => {
   const { nodes, node } = await updated()
   const origin = await nodes.origin(PART)
   expect(await node.content.find(sha256(WHOLE))).toBe(join(node.directory, sha256(WHOLE)))

@@ -22,14 +22,14 @@ const RACKS = [
 const LINES = '10.86.0.1 rack-1.shop-12.muster # muster0\n10.86.0.2 rack-2.shop-12.muster # muster0\n'
 const USUAL = '127.0.0.1\tlocalhost\n::1 localhost ip6-localhost\n'
 
-describe('the text', () => {
-  it('gets the names behind the lines of others, once', () => {
+describe('editing the contents of /etc/hosts', () => {
+  it('appends the machine names idempotently', () => {
     const text = withNames(USUAL, 'muster0', RACKS)
     expect(text).toBe(USUAL + LINES)
     expect(withNames(text, 'muster0', RACKS)).toBe(text)
   })
 
-  it('loses the name of a machine that left, and keeps what a person wrote among them', () => {
+  it('removes a departed machine, and keeps user lines between muster’s lines', () => {
     const mixed = `${LINES}192.0.2.1 printer\n${LINES}`
     expect(withNames(mixed, 'muster0', RACKS.slice(1))).toBe(
       '192.0.2.1 printer\n10.86.0.2 rack-2.shop-12.muster # muster0\n',
@@ -40,18 +40,18 @@ describe('the text', () => {
     ['cloud-init', '\t', '# '],
     ['Puppet', '\t', '\t# '],
     ['an editor of Windows', ' ', ' # ', '\r'],
-  ])('has no name twice, nor any for ever, where %s wrote all lines anew', (_, gap, comment, end = '') => {
+  ])('still recognises muster’s lines after %s has reformatted them', (_, gap, comment, end = '') => {
     const written = RACKS.map(({ name, address }) => `${address}${gap}${name}${comment}muster0${end}\n`)
     expect(withNames(USUAL + written.join(''), 'muster0', RACKS)).toBe(USUAL + LINES)
     expect(withNames(USUAL + written.join(''), 'muster0', [])).toBe(USUAL)
   })
 
-  it('keeps the names of another muster on this machine', () => {
+  it('keeps the names from another muster instance on the machine', () => {
     const other = '10.87.0.1 till.shop-13.muster # mesh1\n'
     expect(withNames(other + LINES, 'muster0', [])).toBe(other)
   })
 
-  it('is as it was once the names are gone, whatever else is in it', () => {
+  it('restores any original text exactly when the names are removed', () => {
     const line = fc.string({ unit: 'binary' }).filter((text) => !text.includes('.muster'))
     fc.assert(
       fc.property(fc.array(line), (lines) => {
@@ -63,7 +63,7 @@ describe('the text', () => {
   })
 })
 
-describe('the file', () => {
+describe('/etc/hosts', () => {
   let directory: string
   let path: string
   beforeEach(() => {
@@ -73,7 +73,7 @@ describe('the file', () => {
   afterEach(() => rmSync(directory, { recursive: true }))
   const text = (): string => readFileSync(path, 'latin1')
 
-  it('keeps its rights and every byte of others, and nothing is left beside it', async () => {
+  it('keeps its mode and all unrelated bytes, and no temporary file remains', async () => {
     writeFileSync(path, Buffer.from([0x23, 0xff, 0xfe, 0x0a]), { mode: 0o640 })
     expect(await writeHostNames(path, 'muster0', RACKS)).toBe(true)
     expect(text()).toBe(`#\xff\xfe\n${LINES}`)
@@ -81,7 +81,7 @@ describe('the file', () => {
     expect(readdirSync(directory)).toEqual(['hosts'])
   })
 
-  it('keeps what another program writes into it meanwhile', async () => {
+  it('keeps a concurrent change by another program', async () => {
     writeFileSync(path, USUAL)
     const tools = mkdtempSync(join(tmpdir(), 'muster-tools-'))
     onTestFinished(() => {
@@ -96,19 +96,19 @@ describe('the file', () => {
     expect(text()).toBe(`${USUAL}192.0.2.1 printer\n${LINES}`)
   })
 
-  it('is not written where it is right already', async () => {
+  it('is not rewritten if it is already correct', async () => {
     writeFileSync(path, USUAL + LINES)
     const before = statSync(path).ino
     expect(await writeHostNames(path, 'muster0', RACKS)).toBe(false)
     expect(statSync(path).ino).toBe(before)
   })
 
-  it('is made where there is none', async () => {
+  it('is created if it is missing', async () => {
     await writeHostNames(path, 'muster0', RACKS)
     expect(text()).toBe(LINES)
   })
 
-  it('that is a symbolic link stays one', async () => {
+  it('stays a symbolic link if it was one', async () => {
     writeFileSync(join(directory, 'real'), USUAL)
     symlinkSync('real', path)
     await writeHostNames(path, 'muster0', RACKS)
@@ -116,7 +116,7 @@ describe('the file', () => {
     expect(text()).toBe(USUAL + LINES)
   })
 
-  it('is not made in place of a symbolic link that leads nowhere', async () => {
+  it('is not created over a dangling symbolic link', async () => {
     symlinkSync('nowhere', path)
     await expect(writeHostNames(path, 'muster0', RACKS)).rejects.toThrow('EEXIST')
     expect(readlinkSync(path)).toBe('nowhere')
@@ -128,7 +128,7 @@ describe('the file', () => {
       'is a mount of its own in a read-only directory',
       'mount --bind -o ro "$1" "$1" && mount --bind "$2" "$1/hosts"',
     ],
-  ])('that %s is written in its place', { tags: ['root'] }, async (_, mounts) => {
+  ])('is written in place if it %s', { tags: ['root'] }, async (_, mounts) => {
     const other = `${directory}.other`
     onTestFinished(() => rmSync(other))
     writeFileSync(path, '')

@@ -1,4 +1,4 @@
-/** A new voter of etcd 3.6 serves no clients for some fifteen seconds. */
+/** A new etcd 3.6 voter serves no clients for about fifteen seconds. */
 import { expect, it } from 'vitest'
 import { type EtcdClient, EtcdError, type EtcdMember } from '../../../../src/host/distribution/etcd/client.ts'
 import { observeEtcd } from '../../../../src/host/distribution/kubernetes/observe-etcd.ts'
@@ -12,9 +12,9 @@ const refused = (): Promise<never> =>
 const silent = (): Promise<never> => new Promise(() => undefined)
 
 /**
- * Only bob's etcd answers clients.
- * @param isLearner the member here, which has not published its name
- * @param own how it treats clients
+ * A fake client for a cluster in which only bob's etcd answers.
+ * @param isLearner whether the local member, which has not published its name, is a learner
+ * @param own how the local member responds to clients
  */
 function etcdOfBob(isLearner: boolean, own: () => Promise<never>): EtcdClient {
   const members: EtcdMember[] = [
@@ -43,7 +43,7 @@ const look = (early: 'voter' | 'learner' | null, own = silent) =>
     async () => early,
   )
 
-it('counts as the voter that it is, among the members that another one names', async () => {
+it('a new etcd voter that serves no clients yet is recognised from another member’s list', async () => {
   const seen = await look('voter')
   expect(seen).toMatchObject({ memberState: 'voter', isEarly: true, hasQuorum: true, isLeaderless: false })
   expect(seen.members.map(({ node, isHealthy }) => [node, isHealthy])).toEqual([
@@ -52,12 +52,12 @@ it('counts as the voter that it is, among the members that another one names', a
   ])
 })
 
-it('is known as a learner, so that it can be promoted', async () => {
+it('a local etcd learner that serves no clients is recognised, so that it can be promoted', async () => {
   const seen = await look('learner')
   expect(seen).toMatchObject({ memberState: 'learner', hasQuorum: false })
   expect(seen.members.at(-1)).toMatchObject({ node: order.self.name, isLearner: true })
 })
 
-it('is unknown where its etcd says nothing', async () => {
+it('the member state is unknown if the local etcd refuses connections', async () => {
   expect(await look(null, refused)).toMatchObject({ memberState: 'unknown', isEarly: false, members: [] })
 })

@@ -16,7 +16,7 @@ const responding = (...responses: (object | string | number)[]) => ({
   }),
 })
 
-it('a list continues past an empty page, and keeps its selector', async () => {
+it('listing pods continues past an empty page, and keeps the label selector', async () => {
   const api = responding({ metadata: { continue: 'next' }, items: null }, { items: [{ metadata: POD }] })
   const options = { namespace: 'shop', labelSelector: 'app=web', isRequired: true }
   expect(await mapPods(api, options, (pod) => pod.metadata.name)).toEqual(['web'])
@@ -26,13 +26,13 @@ it('a list continues past an empty page, and keeps its selector', async () => {
   )
 })
 
-it('HTTP 404 is an empty list, unless the list is required', async () => {
+it('listing pods treats HTTP 404 as an empty list, unless the list is required', async () => {
   expect(await listPods(responding(404), {})).toEqual([])
   await expect(listPods(responding(404), { isRequired: true })).rejects.toMatchObject({ status: 404 })
 })
 
 it.each(['<html>', 'null', '{}', '[]', '{"items":[{}]}'])(
-  '%s is not mistaken for an empty list',
+  'the response %s is not mistaken for an empty pod list',
   async (body) => {
     await expect(listPods(responding(body), {})).rejects.toMatchObject({
       code: 'MUSTER_E_KUBERNETES_MALFORMED',

@@ -22,7 +22,7 @@ const VOTES: ClusterObservation = {
 const SERVES: ClusterObservation = { ...VOTES, apiReady: true, nodes: [NODE], self: NODE }
 
 describe('an agent', () => {
-  it('that reaches no server says so, and is no reason to halt a rollout', () => {
+  it('that reaches no server reports a warning, which does not halt a rollout', () => {
     const servers = [member('bob', '10.86.0.2'), member('cy', '10.86.0.3')]
     const order = k3sOrder({ role: 'agent', clusterId: CA_HASH, members: servers, servers })
     const problemsWith = (unreachable: readonly string[]) =>
@@ -41,7 +41,7 @@ describe('an agent', () => {
 })
 
 describe('a server', () => {
-  it('whose datastore is full says so, whether it is ready or not, and whatever else is wrong', () => {
+  it('reports a full datastore first, regardless of readiness and other problems', () => {
     const order = k3sOrder({ clusterId: CA_HASH })
     const other = { code: 'k3s.certificates', severity: 'warning', message: '', hint: '' } as const
     for (const observed of [SERVES, VOTES, { ...VOTES, hasQuorum: false }])
@@ -54,14 +54,14 @@ describe('a server', () => {
       }
   })
 
-  it('that initialises lets nobody in before its API answers', () => {
+  it('that initialises the cluster is healthy only once its API server responds', () => {
     const order = k3sOrder({ action: 'initialise' })
     expect(isHealthy(order, VOTES)).toBe(false)
     expect(isHealthy(order, { ...SERVES, clusterId: null })).toBe(false)
     expect(isHealthy(order, SERVES)).toBe(true)
   })
 
-  it('that joins is in as soon as it votes, and not as a learner', () => {
+  it('that joins is healthy as soon as it is an etcd voter, but not as a learner', () => {
     const order = k3sOrder({ action: 'join', clusterId: CA_HASH })
     expect(isHealthy(order, VOTES)).toBe(true)
     expect(isHealthy(order, { ...VOTES, memberState: 'learner' })).toBe(false)
@@ -69,7 +69,7 @@ describe('a server', () => {
     expect(isHealthy(order, { ...VOTES, clusterId: 'd'.repeat(64) })).toBe(false)
   })
 
-  it('is ready when API and Node are, too, or where it has no kubelet', () => {
+  it('is ready when its API server and its Node, if it has one, are ready', () => {
     const order = k3sOrder({ clusterId: CA_HASH })
     expect(isReady(order, SERVES, true)).toBe(true)
     for (const lacking of [{ apiReady: false }, { self: null }, { self: { ...NODE, ready: false } }])
@@ -77,7 +77,7 @@ describe('a server', () => {
     expect(isReady(order, { ...SERVES, self: null }, false)).toBe(true)
   })
 
-  it('has a kubelet, unless people say that it has none', () => {
+  it('has a Node unless the user disables its kubelet', () => {
     const { hasNode } = k3sDistro({
       directory: '/var/lib/muster/k3s',
       runDirectory: '/run/muster.run',

@@ -14,7 +14,7 @@ const BLOCK = corefileBlock(RACKS, 'rack-1')
 const tell = (api: KubernetesApi, names = RACKS) => updateCoreDns(api, names, 'rack-1')
 
 describe('a Corefile', () => {
-  it('has the names once, and is as it was without them', () => {
+  it('gets the machine names idempotently, and is restored exactly when they are removed', () => {
     const text = withBlock(K0S, BLOCK)
     expect(text).toContain('        10.86.0.2 rack-2.shop-12.muster\n')
     expect(withBlock(text, BLOCK)).toBe(text)
@@ -43,7 +43,7 @@ function apiWith(maps: Record<string, Data>): KubernetesApi {
 }
 
 describe('CoreDNS', () => {
-  it('of k3s gets the names in a key of their own, beside those of people', async () => {
+  it('in k3s gets the machine names in a separate coredns-custom key, next to the user’s keys', async () => {
     const maps: Record<string, Data> = { coredns: { Corefile: K3S } }
     expect(await tell(apiWith(maps))).toBeNull()
     expect(maps).toEqual({
@@ -55,7 +55,7 @@ describe('CoreDNS', () => {
     expect(maps['coredns-custom']).toEqual({ 'own.server': 'example.org {}' })
   })
 
-  it('of k0s gets them in its Corefile, whose other text stays', async () => {
+  it('in k0s gets the machine names appended to its Corefile', async () => {
     const maps: Record<string, Data> = { coredns: { Corefile: K0S } }
     await tell(apiWith(maps))
     expect(maps).toEqual({ coredns: { Corefile: K0S + BLOCK } })
@@ -63,7 +63,7 @@ describe('CoreDNS', () => {
     expect(maps).toEqual({ coredns: { Corefile: K0S } })
   })
 
-  it('keeps what a person set for the same domain, because it does not start with two', async () => {
+  it('is left unchanged, with a warning, if the user has configured the same domain', async () => {
     const maps = { coredns: { Corefile: K3S }, 'coredns-custom': { 'own.server': 'Shop-12.muster {}' } }
     const before = structuredClone(maps)
     expect(await tell(apiWith(maps))).toContain('does not add the machine names')
@@ -71,7 +71,7 @@ describe('CoreDNS', () => {
   })
 
   it.each(['web-shop-12.muster:53 {}', 'rewrite name till.example rack-2.shop-12.muster'])(
-    'gets them beside what a person set for others: %s',
+    'gets the machine names despite this unrelated user setting: %s',
     async (own) => {
       const maps: Record<string, Data> = {
         coredns: { Corefile: K3S },
@@ -82,18 +82,21 @@ describe('CoreDNS', () => {
     },
   )
 
-  it.each([K0S, K3S])('loses the names only where they are those of who takes them', async (corefile) => {
-    const maps: Record<string, Data> = { coredns: { Corefile: corefile } }
-    await tell(apiWith(maps))
-    const written = structuredClone(maps)
-    await clearCoreDns(apiWith(maps), (writer) => writer === 'rack-2')
-    expect(maps).toEqual(written)
-    await clearCoreDns(apiWith(maps), (writer) => writer === 'rack-1')
-    expect(JSON.stringify(maps)).not.toContain('rack')
-    expect(maps.coredns).toEqual({ Corefile: corefile })
-  })
+  it.each([K0S, K3S])(
+    'loses the machine names only if they belong to the cluster that removes them',
+    async (corefile) => {
+      const maps: Record<string, Data> = { coredns: { Corefile: corefile } }
+      await tell(apiWith(maps))
+      const written = structuredClone(maps)
+      await clearCoreDns(apiWith(maps), (writer) => writer === 'rack-2')
+      expect(maps).toEqual(written)
+      await clearCoreDns(apiWith(maps), (writer) => writer === 'rack-1')
+      expect(JSON.stringify(maps)).not.toContain('rack')
+      expect(maps.coredns).toEqual({ Corefile: corefile })
+    },
+  )
 
-  it('that is not there is not made', async () => {
+  it('gets no ConfigMap if it is not installed', async () => {
     const maps = {}
     expect(await tell(apiWith(maps))).toBeNull()
     expect(maps).toEqual({})

@@ -19,7 +19,7 @@ afterAll(() => rmSync(directory, { recursive: true }))
 
 let disks = 0
 
-/** An order of epoch 2 meets a disk. @returns what was done, then the new marker or the problem */
+/** Applies a desired state of epoch 2 to a disk. Returns the actions, followed by the new marker or the problem. */
 async function meets(
   action: 'initialise' | 'join' | 'run',
   found: { genesis?: Marker['genesis']; epoch?: number; isPresent?: boolean } | null,
@@ -57,17 +57,20 @@ async function meets(
   }
 }
 
-describe('data of another cluster, or of a later epoch,', () => {
-  it.each(['initialise', 'join', 'run'] as const)('is left alone, whether it is to %s', async (action) => {
-    for (const found of [{ genesis: OTHERS }, { epoch: 3 }])
-      expect(await meets(action, found)).toEqual(['end', 'datastore.foreign-data'])
-    expect(await meets(action, { genesis: OTHERS }, { isMember: false })).toEqual([
-      'end',
-      'datastore.foreign-data',
-    ])
-  })
+describe('datastore data from another cluster or a later epoch', () => {
+  it.each(['initialise', 'join', 'run'] as const)(
+    'is reported and left untouched for the action %s',
+    async (action) => {
+      for (const found of [{ genesis: OTHERS }, { epoch: 3 }])
+        expect(await meets(action, found)).toEqual(['end', 'datastore.foreign-data'])
+      expect(await meets(action, { genesis: OTHERS }, { isMember: false })).toEqual([
+        'end',
+        'datastore.foreign-data',
+      ])
+    },
+  )
 
-  it('may be half of a restore, which is taken back', async () => {
+  it('is rolled back if it comes from an unfinished restore', async () => {
     expect(await meets('run', { genesis: OTHERS }, { isHalfRestored: true })).toEqual([
       'end',
       'undo',
@@ -76,29 +79,29 @@ describe('data of another cluster, or of a later epoch,', () => {
   })
 })
 
-it('an earlier epoch is moved aside for a new beginning, and never for a member that shall go on', async () => {
+it('data from an earlier epoch is moved aside to initialise or join, but never for an existing member', async () => {
   expect(await meets('initialise', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('join', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('run', { epoch: 1 })).toEqual(['end', 'datastore.foreign-data'])
 })
 
-it('a founding that was cut off begins anew', async () => {
+it('the data of a broken bootstrap is moved aside before initialising again', async () => {
   expect(await meets('initialise', {})).toEqual(['epoch 2'])
   expect(await meets('initialise', {}, { isBootstrapBroken: true })).toEqual(['aside', 'epoch 2'])
 })
 
-it('a disk without data gets a marker before a start, and makes no member that shall go on', async () => {
+it('an empty data directory gets an epoch marker to initialise or join, but is a problem for an existing member', async () => {
   expect(await meets('initialise', null)).toEqual(['epoch 2'])
   expect(await meets('join', { epoch: 1, isPresent: false })).toEqual(['epoch 2'])
   expect(await meets('run', null)).toEqual(['datastore.no-data'])
 })
 
-it('a member that was removed joins anew when it is told so', async () => {
+it('a removed etcd member moves its data aside only when told to rejoin', async () => {
   expect(await meets('run', {}, { wasRemoved: true })).toEqual(['end', 'datastore.member-removed'])
   expect(await meets('join', {}, { wasRemoved: true })).toEqual(['aside', 'epoch 2'])
 })
 
-it('a server that is an agent now has no use for its data', async () => {
+it('a server that is demoted to an agent moves its datastore aside', async () => {
   expect(await meets('run', {}, { isMember: false })).toEqual(['aside', 'epoch none'])
   expect(await meets('run', null, { isMember: false })).toEqual(['epoch none'])
 })

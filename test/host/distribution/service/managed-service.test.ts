@@ -85,8 +85,8 @@ afterEach(() => rmSync(root, { recursive: true }))
 
 const unitPath = (role: NodeRole): string => join(root, `${role}.service`)
 
-describe('k3s as a service of the machine', () => {
-  it('may run only while muster says so, and is told cluster-init for this start alone', async () => {
+describe('the k3s system service', () => {
+  it('runs only with muster’s permit file, and gets --cluster-init for one start only', async () => {
     await service.start(LAUNCH)
     expect(service.isRunning).toBe(true)
     expect(existsSync(permitPath(run))).toBe(true)
@@ -99,11 +99,11 @@ describe('k3s as a service of the machine', () => {
     expect(existsSync(permitPath(run))).toBe(false)
     expect(asked.slice(-3)).toEqual(['stop server', 'disable server', 'reload'])
     expect(service.isRunning).toBe(false)
-    // The second holds secrets.
+    // The environment file contains secrets.
     expect([unitPath('server'), `${unitPath('server')}.env`].filter(existsSync)).toEqual([])
   })
 
-  it('is adopted with its unit, and a change of role ends the other', async () => {
+  it('can be adopted, and a role change stops and disables the old role’s unit', async () => {
     await service.start({ ...LAUNCH, role: 'agent', args: ['agent'] })
     expect(await service.adopt()).toBe(true)
     await service.start(LAUNCH)
@@ -111,7 +111,7 @@ describe('k3s as a service of the machine', () => {
     expect(asked).toContain('disable agent')
   })
 
-  it('that a boot has started, and that waits for the word, is not taken for running', async () => {
+  it('does not count as running while it waits for the permit file after a boot', async () => {
     await service.start(LAUNCH)
     rmSync(permitPath(run))
     seen.set('server', { ...RUNS, pid: null })
@@ -121,14 +121,14 @@ describe('k3s as a service of the machine', () => {
     expect(await service.adopt()).toBe(true)
   })
 
-  it('has its log kept small also while it is not well, for it says most then', async () => {
+  it('has its log rotated even while it is unhealthy', async () => {
     await service.start(LAUNCH)
     expect(asked).not.toContain('rotate')
     await service.checkExit(0)
     expect(asked).toContain('rotate')
   })
 
-  it('of somebody else is neither taken over nor stopped', async () => {
+  it('is neither adopted nor stopped if muster did not install it', async () => {
     writeFileSync(unitPath('server'), '[Unit]\nDescription=Lightweight Kubernetes\n')
     seen.set('server', RUNS)
     seen.set('agent', RUNS)
@@ -143,7 +143,7 @@ describe('k3s as a service of the machine', () => {
     expect(asked.filter((each) => each.endsWith('server'))).toEqual([])
   })
 
-  it('tells of ends that its keeper mended', async () => {
+  it('reports crashes after which the service manager restarted it', async () => {
     await service.start(LAUNCH)
     expect(await service.checkExit(0)).toBe(false)
     seen.set('server', { ...RUNS, restarts: 2 })
@@ -154,7 +154,7 @@ describe('k3s as a service of the machine', () => {
   })
 })
 
-describe('units', () => {
+describe('the k3s service definition', () => {
   const place = {
     program: K3S,
     role: 'server' as const,
@@ -165,7 +165,7 @@ describe('units', () => {
     log: '/var/log/k3s',
   }
 
-  it('of systemd say words as they are, and wait for muster', () => {
+  it('for systemd quotes its arguments and waits for muster’s permit file', () => {
     const text = systemdUnit(place)
     expect(text).toContain(
       'ExecStart="/opt/my k3s" server "--kubelet-arg=a=%%n$$HOME" "it\'s" $MUSTER_K3S_START',
@@ -174,7 +174,7 @@ describe('units', () => {
     expect(text).toContain('Conflicts=k3s-agent.service')
   })
 
-  it('of OpenRC wait for muster, too', () => {
+  it('for OpenRC waits for muster’s permit file', () => {
     const text = openrcScript(place)
     expect(text.startsWith('#!/sbin/openrc-run\n')).toBe(true)
     // OpenRC's helpers need their own PATH, which k3s' environment must not replace.

@@ -22,7 +22,7 @@ const NASTY = `--kubelet-arg=a b$c%d"e'f\\g\`h`
 
 let root: string
 let place: UnitSettings
-/** The program's arguments. */
+/** The file in which the fake k3s records its arguments. */
 let told: string
 
 beforeEach(() => {
@@ -45,20 +45,20 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(root, { recursive: true }))
 
-describe('the unit for systemd', () => {
+describe('the systemd unit of k3s', () => {
   it.each(['server', 'agent'] as const)(
-    'of a %s is one by systemd’s own word',
+    'passes systemd-analyze verify for the role %s',
     { tags: ['systemd'] },
     async (role) => {
       const path = join(root, role === 'server' ? 'k3s.service' : 'k3s-agent.service')
       writeFileSync(path, systemdUnit({ ...place, role }))
-      // It exits with 0 despite unknown keys, so its output counts.
+      // systemd-analyze exits with 0 despite unknown keys, so check its output.
       const { stderr } = await run('systemd-analyze', ['verify', '--man=no', path])
       expect(stderr.split('\n').filter((line) => line.includes('k3s'))).toEqual([])
     },
   )
 
-  it('waits for muster’s word, reads what is said once from /run, and says no cluster-init', () => {
+  it('waits for the permit file, reads one-time flags from /run, and never contains cluster-init', () => {
     const unit = systemdUnit(place)
     expect(unit).toContain(`until [ -e ${permitPath(place.run)} ]`)
     expect(unit).toContain(`EnvironmentFile=-${startPath(place.run)}`)
@@ -67,7 +67,7 @@ describe('the unit for systemd', () => {
     expect(unit + openrcScript(place)).not.toContain('cluster-init')
   })
 
-  it('keeps its command beside a drop-in that has another, as Kairos’ provider leaves one', {
+  it('overrides the ExecStart of a drop-in left by the Kairos provider', {
     tags: ['systemd'],
   }, async () => {
     const units = join(root, 'etc/systemd/system')
@@ -84,14 +84,14 @@ describe('the unit for systemd', () => {
     expect(commands.slice(-2)).toEqual(['ExecStart=', commands[0]])
   })
 
-  it('has what muster fetched started by env, for SELinux lets systemd run no data', () => {
+  it('starts a downloaded binary through env, because SELinux forbids systemd to execute data files', () => {
     const started = (binary: string) => /^ExecStart=(\S+)/m.exec(systemdUnit({ ...place, binary }))?.[1]
     expect(started('/var/lib/muster/k3s/bin/k3s')).toBe('/usr/bin/env')
     expect(started('/srv/muster/k3s/bin/k3s')).toBe('/usr/bin/env')
     expect(started('/usr/local/bin/k3s')).toBe('/usr/local/bin/k3s')
   })
 
-  it('with a mistake in it is found so', { tags: ['systemd'] }, async () => {
+  it('fails systemd-analyze verify if a key is misspelled', { tags: ['systemd'] }, async () => {
     const path = join(root, 'k3s.service')
     writeFileSync(path, systemdUnit(place).replace('KillMode=process', 'KillMood=process'))
     const { stderr } = await run('systemd-analyze', ['verify', '--man=no', path])
@@ -99,7 +99,7 @@ describe('the unit for systemd', () => {
   })
 })
 
-describe('the script for OpenRC', () => {
+describe('the OpenRC script of k3s', () => {
   /** Like openrc-run: reads the script, then calls its functions. */
   const asOpenrc = (then: string): Promise<unknown> => {
     const script = join(root, 'k3s.initd')
@@ -107,7 +107,7 @@ describe('the script for OpenRC', () => {
     return run('/bin/sh', ['-e', '-c', `need() { :; }; use() { :; }; want() { :; }; . ${script}; ${then}`])
   }
 
-  it('starts k3s with every word as it is, and with what is said at this start alone', async () => {
+  it('passes all arguments verbatim, plus the one-time flags', async () => {
     writeFileSync(startPath(place.run), 'MUSTER_K3S_START="--cluster-init"\n')
     writeFileSync(permitPath(place.run), '')
     await asOpenrc('depend; start_pre; eval "$command $command_args"')
@@ -119,8 +119,8 @@ describe('the script for OpenRC', () => {
     ])
   })
 
-  it('does not start it before muster’s word', async () => {
-    // At the second `sleep` the permission appears.
+  it('does not start k3s before the permit file exists', async () => {
+    // The permit file appears at the second `sleep`.
     const waits = `n=0; sleep() { n=$((n+1)); [ $n -lt 2 ] || : >${permitPath(place.run)}; }`
     await asOpenrc(`${waits}; MUSTER_K3S_START=; start_pre; echo $n >${root}/waited`)
     expect(readFileSync(join(root, 'waited'), 'utf8')).toBe('2\n')

@@ -1,7 +1,4 @@
-/**
- * A mesh in a process of its own, for a host of the lab. Commands are JSON lines, and so are facts and
- * events.
- */
+/** Runs a mesh in a separate process on a lab host. Commands, facts and events are JSON lines. */
 import { createInterface } from 'node:readline'
 import type { MeshOrder } from '../../../../src/core/plan/orders.ts'
 import { type Mesh, startMesh } from '../../../../src/host/net/mesh/mesh.ts'
@@ -14,12 +11,12 @@ export type MeshCommand =
       readonly listenPort: number
       readonly privateKey: string
     }
-  /** `peers` are others' addresses. `key` is libp2p's, in base64. */
+  /** `peers` holds the addresses of other nodes. `key` is the libp2p private key in base64. */
   | { readonly kind: 'join'; readonly key: string; readonly peers: readonly string[] }
   | { readonly kind: 'apply'; readonly order: MeshOrder }
   | { readonly kind: 'stop'; readonly keep: boolean }
 
-/** Keys are base64. */
+/** Encodes a command as JSON, with keys in base64. */
 export const encodeMeshCommand = (command: MeshCommand): string =>
   JSON.stringify(command, (_, value) =>
     value instanceof Uint8Array ? { base64: Buffer.from(value).toString('base64') } : value,
@@ -81,7 +78,7 @@ if (process.argv[1] === import.meta.filename) {
       await mesh?.stop(command.keep)
       await network?.stop()
       say({ stopped: true })
-      // Nothing of the mesh may keep the process alive.
+      // The mesh must leave no handle that keeps the process alive.
       process.stdin.destroy()
       break
     }

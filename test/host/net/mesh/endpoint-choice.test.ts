@@ -25,7 +25,7 @@ const seen = (endpoint: string | null, handshakeS: number | null = null): Wiregu
   sentBytes: 0,
 })
 
-/** One path: each call is a look, `now` milliseconds after the start, with a correct wall clock. */
+/** Tracks one path. Each call is a poll at `now` milliseconds after the start, with a correct wall clock. */
 function watch(repeats = false) {
   let state: EndpointSearch | null = null
   return (
@@ -48,7 +48,7 @@ function watch(repeats = false) {
   }
 }
 
-describe('a path without a handshake', () => {
+describe('a WireGuard path without a handshake', () => {
   it('tries the first endpoint at once, then the others, quickly in the first round and slowly later', () => {
     const look = watch()
     const tries: [number, string][] = []
@@ -68,7 +68,7 @@ describe('a path without a handshake', () => {
     ])
   })
 
-  it('restarts the handshake with each endpoint, unless the peer was heard', () => {
+  it('restarts the handshake for each endpoint, unless packets from the peer have arrived', () => {
     const look = watch()
     expect(look(0, [A, B], null).isAnew).toBe(false)
     const heard = { ...seen(A), receivedBytes: 148 }
@@ -79,7 +79,7 @@ describe('a path without a handshake', () => {
     expect(other(CANDIDATE_UNHEARD_MS, [A, B], seen(A))).toMatchObject({ endpoint: B, isAnew: true })
   })
 
-  it('is restarted by one side if both began at once and dropped the answers', () => {
+  it('is restarted by only one side after simultaneous handshakes collide', () => {
     const heard = { ...seen(A), receivedBytes: 148 }
     const [one, other] = [watch(true), watch(false)]
     for (const look of [one, other]) {
@@ -101,13 +101,13 @@ describe('a path without a handshake', () => {
     expect(look(3 * CANDIDATE_UNHEARD_MS + 250, [A, B], seen(A)).endpoint).toBe(B)
   })
 
-  it('leaves its only endpoint alone', () => {
+  it('does not reset its only endpoint', () => {
     const look = watch()
     expect(look(0, [A], null).endpoint).toBe(A)
     for (let now = 250; now < 60_000; now += 250) expect(look(now, [A], seen(A)).endpoint).toBeNull()
   })
 
-  it('begins once an endpoint is announced', () => {
+  it('starts connecting once an endpoint is announced', () => {
     const look = watch()
     expect(look(0, [], null).endpoint).toBeNull()
     expect(look(250, [], seen(null)).endpoint).toBeNull()
@@ -127,7 +127,7 @@ describe('a path without a handshake', () => {
   })
 })
 
-it('after its tunnel broke, a path is direct only once something arrives directly', () => {
+it('after its TCP tunnel breaks, a path counts as direct only once a packet arrives directly', () => {
   const link = '127.0.0.1:40000'
   let state: EndpointSearch | null = null
   const look = (
@@ -155,7 +155,7 @@ it('after its tunnel broke, a path is direct only once something arrives directl
   expect(look(4_000, null, A, 232).path).toBe('direct')
 })
 
-describe('a direct path', () => {
+describe('a direct WireGuard path', () => {
   it('keeps the endpoint to which WireGuard roamed', () => {
     const look = watch()
     look(0, [A], null)
@@ -171,7 +171,7 @@ describe('a direct path', () => {
     expect(look(1_250, [B], seen(B, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
   })
 
-  it('keeps a withdrawn endpoint while the peer is heard there', () => {
+  it('keeps a withdrawn endpoint while packets still arrive from it', () => {
     const look = watch()
     look(0, [A, B], null)
     look(250, [A, B], seen(B, WALL_S))
@@ -181,11 +181,11 @@ describe('a direct path', () => {
     expect(look(100_000, [A, C], heard)).toMatchObject({ path: 'direct', endpoint: null })
   })
 
-  it('takes the next endpoint of a peer that withdrew the one in use', () => {
+  it('switches to a newly announced endpoint if the one in use is withdrawn and idle', () => {
     const look = watch()
     look(0, [A, B], null)
     look(250, [A, B], seen(B, WALL_S))
-    // The peer may have nothing to say.
+    // The peer may just be idle.
     for (const now of [1_000, 100_000]) expect(look(now, [A], seen(B, WALL_S)).endpoint).toBeNull()
     expect(look(101_000, [A, C], seen(B, WALL_S)).endpoint).toBe(C)
   })
@@ -206,14 +206,14 @@ describe('a direct path', () => {
     })
   })
 
-  it('stays direct while handshakes come, however the wall clock jumps', () => {
+  it('stays direct while handshakes continue, despite wall clock jumps', () => {
     fc.assert(
       fc.property(fc.array(fc.integer({ min: -7_200_000, max: 7_200_000 })), (errors) => {
         const look = watch()
         look(0, [A], null)
         errors.forEach((error, index) => {
           const now = (index + 1) * 30_000
-          // A handshake since the last look, with a wall clock that is wrong by as much.
+          // A handshake happened since the last poll, and the wall clock is off by `error`.
           const stamp = WALL_S + Math.round((now + error) / 1_000)
           expect(look(now, [A], seen(A, stamp), error).path).toBe('direct')
         })
@@ -221,7 +221,7 @@ describe('a direct path', () => {
     )
   })
 
-  it('of a previous run counts from its own stamp', () => {
+  it('adopted from a previous daemon is judged by its last handshake time', () => {
     expect(watch()(0, [A], seen(A, WALL_S - 100)).path).toBe('direct')
     expect(watch()(0, [A], seen(A, WALL_S - 300)).path).toBe('none')
   })

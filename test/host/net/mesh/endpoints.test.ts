@@ -11,8 +11,8 @@ const event = (...addresses: string[]) => {
   return made
 }
 
-describe('the addresses of a machine', () => {
-  it('become one WireGuard endpoint for each IP, in brackets where it is IPv6', () => {
+describe('the announced addresses of a machine', () => {
+  it('yield one WireGuard endpoint per IP address, with IPv6 in brackets', () => {
     const { endpoints } = event(
       '/ip4/192.0.2.1/tcp/7946',
       '/ip4/192.0.2.1/tcp/7947',
@@ -21,13 +21,13 @@ describe('the addresses of a machine', () => {
     expect(endpoints).toEqual(['192.0.2.1:51871', '[2001:db8::1]:51871'])
   })
 
-  it('name the first IPv4 as that of the local network', () => {
+  it('use the first IPv4 address as the LAN address', () => {
     expect(event('/ip6/2001:db8::1/tcp/1', '/ip4/192.0.2.1/tcp/1').lanAddress).toBe('192.0.2.1')
     expect(event('/ip6/2001:db8::1/tcp/1').lanAddress).toBe('2001:db8::1')
     expect(event().lanAddress).toBeNull()
   })
 
-  it('begin with the LAN’s, even if a user’s own tunnel was there first', () => {
+  it('list the LAN address before that of a user’s VPN', () => {
     const on = (address: string) => [
       { address, netmask: '', family: 'IPv4' as const, mac: '', internal: false, cidr: null },
     ]
@@ -54,7 +54,7 @@ describe('the addresses of a machine', () => {
     expect(new Set(endpoints).size).toBe(16)
   })
 
-  it('stay within what a record holds', () => {
+  it('are limited to 32 addresses and 16 endpoints', () => {
     const { addresses, endpoints } = event(
       ...Array.from({ length: 100 }, (_, i) => `/ip4/192.0.2.${i}/tcp/7946`),
     )

@@ -16,14 +16,14 @@ export const INITIATION = Buffer.from(
 )
 export const RECEIVER = Buffer.from('073b9371d8fe24428b05ec5f6e66736df1636fc5c048af7ae81b873e2e91e503', 'hex')
 
-/** With noise in place of the encrypted parts: only the receiver could tell. */
+/** Builds an initiation with random bytes in the encrypted fields, which only the receiver could detect. */
 export function initiationTo(publicKey: Uint8Array): Buffer {
   const sealed = Buffer.concat([INITIATION.subarray(0, 4), randomBytes(112)])
   const key = blake2s(Buffer.concat([Buffer.from('mac1----'), publicKey]))
   return Buffer.concat([sealed, blake2s(sealed, { key, dkLen: 16 }), Buffer.alloc(16)])
 }
 
-/** As this sender's WireGuard sends it at `wallMs` (whitepaper, 5.4.2). */
+/** Builds the initiation that this sender's WireGuard would send at `wallMs` (WireGuard whitepaper, 5.4.2). */
 export function initiationAt(
   wallMs: number,
   { privateKey, publicKey }: WireguardKeys,
@@ -47,7 +47,7 @@ export function initiationAt(
   }
   absorb(ephemeral.publicKey)
   chain = hkdf(blake2s, ephemeral.publicKey, chain, undefined, 32)
-  // TAI64N: seconds since 1970 and 2^62, then nanoseconds.
+  // TAI64N: 2^62 plus the seconds since 1970, followed by nanoseconds.
   const stamp = Buffer.alloc(12)
   stamp.writeBigUInt64BE(2n ** 62n + BigInt(Math.floor(wallMs / 1_000)))
   const sealed = Buffer.concat([

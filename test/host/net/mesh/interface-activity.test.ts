@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { InterfaceActivity } from '../../../../src/host/net/mesh/interface-activity.ts'
 import { POLL_ACTIVE_MS, POLL_BUSY_MS } from '../../../../src/host/net/mesh/mesh-timing.ts'
 
-/** Until WireGuard's state is due. `sent` and `received` are packets per second. */
+/** Returns the seconds until WireGuard is next polled. `sent` and `received` are packets per second. */
 function secondsUntilDue(sent: number, received: number, isDoubted = false): number {
   const pulse = new InterfaceActivity()
   pulse.recordPoll({ sent: 100, received: 100 }, isDoubted, 0)
@@ -20,6 +20,6 @@ it.for<[string, number, number]>([
     POLL_BUSY_MS / 1_000,
   ],
   ['never for what is only received', secondsUntilDue(0, 5), Number.POSITIVE_INFINITY],
-])('peers are looked at %s', ([, seconds, expected]) => {
+])('WireGuard peers are polled %s', ([, seconds, expected]) => {
   expect(seconds).toBe(expected)
 })

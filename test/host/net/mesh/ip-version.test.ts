@@ -13,6 +13,6 @@ it.for<[string, string[], string[], boolean]>([
     false,
   ],
   ['one gave itself an address of IPv4', ['192.0.2.1:51871'], ['169.254.7.7', '2001:db8::2'], false],
-])('machines have a common IP version, or not: %s', ([, endpoints, own, expected]) => {
+])('haveCommonIpVersion gives the right result when %s', ([, endpoints, own, expected]) => {
   expect(haveCommonIpVersion(endpoints, own)).toBe(expected)
 })

@@ -19,21 +19,24 @@ const run = promisify(execFile)
 const sh = (command: string): string => execFileSync('sh', ['-ec', command], { encoding: 'utf8' })
 
 export interface MeshLab {
-  /** With the LAN addresses 192.168.77.`number` and fd77::`number`, and the mesh address 10.86.0.`number`. */
+  /**
+   * Creates a host with the LAN addresses 192.168.77.`number` and fd77::`number`, and the mesh address
+   * 10.86.0.`number`.
+   */
   host(number: number, identity?: MeshIdentity): MeshHost
-  /** Ends every agent and wireguard-go, too. */
+  /** Removes the lab, and stops every agent and wireguard-go process. */
   end(): Promise<void>
 }
 
-/** Its identity in a libp2p network. */
+/** A host's libp2p identity. */
 export interface MeshIdentity {
   readonly id: NodeId
-  /** libp2p's protobuf form. */
+  /** The private key in libp2p's protobuf encoding. */
   readonly key: Uint8Array
 }
 
 export interface AgentOptions {
-  /** Runs the agent, such as `setpriv …`. */
+  /** A wrapper command for the agent, such as `setpriv …`. */
   readonly wrap?: readonly string[]
   readonly path?: string
 }
@@ -45,18 +48,18 @@ export interface MeshHost {
   readonly lan6: string
   readonly mesh: string
   readonly privateKeyText: string
-  /** As others see this host. */
+  /** Describes this host as a peer for other hosts. */
   peer(endpoints?: readonly string[]): MeshPeer
   start(options?: AgentOptions): void
-  /** By default over IPv4. The host needs an identity. */
+  /** Connects to the other hosts through libp2p, by default over IPv4. The host needs an identity. */
   join(others: readonly MeshHost[], by?: 'lan' | 'lan6'): void
   apply(peers: readonly MeshPeer[], changes?: Partial<MeshOrder>): void
   facts(): MeshFacts
-  /** Oldest first. */
+  /** The logged events, oldest first. */
   events(): readonly string[]
   said(): string
   stop(keep: boolean): Promise<void>
-  /** Only the agent. */
+  /** Kills the agent, but not wireguard-go. */
   kill(): Promise<void>
   freeze(isFrozen: boolean): void
   exec(command: string): Promise<string>
@@ -202,21 +205,21 @@ function userspaceOf(interfaceName: string): number | null {
       const words = readFileSync(`/proc/${entry}/cmdline`, 'utf8').split('\0')
       if (words[0]?.endsWith('wireguard-go') && words.includes(interfaceName)) return Number(entry)
     } catch {
-      // It has exited.
+      // The process has already exited.
     }
   }
   return null
 }
 
 export interface Tools {
-  /** For PATH: only the named tools. */
+  /** A directory for PATH that contains only the named tools. */
   readonly path: string
   /** One line for each run: name, arguments and environment. */
   runs(): readonly string[]
   end(): void
 }
 
-/** They note their calls, then do their work. */
+/** Creates wrappers that record each call and then run the real tool. */
 export function makeTools(names: readonly string[]): Tools {
   const path = mkdtempSync('/tmp/muster-mesh-tools-')
   const log = `${path}/runs.log`

@@ -1,6 +1,6 @@
 /**
- * A mesh on a machine without any network. Argument: the interface's name. A beacon makes WireGuard send to a
- * socket here, while the order changes. Prints the result as JSON.
+ * Runs a mesh in an empty network namespace, on the interface named by the argument. A beacon makes WireGuard send
+ * to a local socket while the desired state changes. Prints the result as JSON.
  */
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -93,7 +93,7 @@ if (process.argv[1] === import.meta.filename) {
   const links = run('ip -brief link')
   const wayToPeer = run('ip route get 10.86.0.2')
   const marked = run('ip -details rule').includes('to 10.86.0.0/16 lookup main proto kernel')
-  /** Milliseconds until the route is back; far below the minute between looks. */
+  /** Returns the milliseconds until the route is restored, which must be far below the one-minute poll interval. */
   const restored = async (command: string): Promise<number> => {
     run(command)
     const at = performance.now()

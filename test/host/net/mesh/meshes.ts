@@ -1,4 +1,4 @@
-/** What tests of meshes share. */
+/** Helpers for the mesh tests. */
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -7,13 +7,13 @@ import { nodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshPeer } from '../../../../src/core/plan/orders.ts'
 import { type AgentOptions, type MeshHost, type MeshLab, makeMeshLab, makeTools, type Tools } from './lab.ts'
 
-/** Says nothing about speed. */
+/** A generous timeout. It is not a performance requirement. */
 export const WAIT = { timeout: 180_000, interval: 50 }
 /** WireGuard renews keys after 120 s, which would bring any machine back. */
 export const BEFORE_KEYS_EXPIRE = { timeout: 90_000, interval: 50 }
-/** WireGuard's answer to an initiation. */
+/** The message type of WireGuard's handshake response. */
 export const RESPONSE = 2
-/** Unused on the LAN. */
+/** An endpoint that is unused on the LAN. */
 export const NOBODY = '192.168.77.250:51871'
 export const WITHOUT_NET_ADMIN = ['setpriv', '--bounding-set=-net_admin', '--inh-caps=-net_admin']
 export const WITHOUT_TUN = ['unshare', '--mount', 'sh', '-c', 'mount -t tmpfs none /dev/net; exec "$@"', 'sh']
@@ -101,7 +101,7 @@ export function endUserspace(host: MeshHost, signal: NodeJS.Signals): void {
   if (pid !== null) process.kill(pid, signal)
 }
 
-/** From the port of `from`'s WireGuard. @returns the type of the answer */
+/** Sends the datagram from the WireGuard port of `from`, and returns the message type of the response. */
 export async function answerTo(datagram: Uint8Array, from: MeshHost, to: MeshHost): Promise<number> {
   const hex = Buffer.from(datagram).toString('hex')
   const script = `const s = require('node:dgram').createSocket('udp4'); s.bind(51871)
@@ -110,7 +110,7 @@ export async function answerTo(datagram: Uint8Array, from: MeshHost, to: MeshHos
   return Number(await from.exec(`'${process.execPath}' -e "${script}"`))
 }
 
-/** @returns gives it back */
+/** Occupies the WireGuard port, and returns a function that releases it. */
 export async function takePort(host: MeshHost): Promise<() => void> {
   const script = `const s = require('node:dgram').createSocket('udp4'); s.bind(51871); process.stdin.resume()
     process.stdin.on('end', () => s.close())`

@@ -21,16 +21,16 @@ const step = (from: string, to: string, args: readonly string[] = []): Promise<v
 }
 const refusal = { problem: { code: 'k3s.no-cgroups', message: expect.stringContaining('v1.35.1+k3s1') } }
 
-it('a machine with cgroup v1 keeps its release where the next one would refuse it', async () => {
+it('a machine with cgroup v1 refuses an upgrade to a Kubernetes release that requires cgroup v2', async () => {
   await expect(step('v1.34.3+k3s1', 'v1.35.1+k3s1')).rejects.toMatchObject(refusal)
   await expect(step('v1.33.3+k3s1', 'v1.34.1+k3s1')).resolves.toBeUndefined()
-  // It runs this version already, so a person has configured its kubelet elsewhere.
+  // The machine already runs this minor version, so the user must have configured the kubelet elsewhere.
   await expect(step('v1.35.0+k3s1', 'v1.35.1+k3s1')).resolves.toBeUndefined()
   writeFileSync(join(root, 'groups/cgroup.controllers'), 'cpu memory\n')
   await expect(step('v1.34.3+k3s1', 'v1.35.1+k3s1')).resolves.toBeUndefined()
 })
 
-it('it goes on where people have told the kubelet to take cgroup v1, wherever they did', async () => {
+it('a machine with cgroup v1 accepts the upgrade if a kubelet flag or file allows cgroup v1', async () => {
   const taken = ['--kubelet-arg=fail-cgroupv1=false']
   await expect(step('v1.34.3+k3s1', 'v1.35.1+k3s1', taken)).resolves.toBeUndefined()
   const configurations = join(pathsIn(root).data, 'agent/etc/kubelet.conf.d')

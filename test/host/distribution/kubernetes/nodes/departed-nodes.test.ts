@@ -20,8 +20,8 @@ const NODE: KubernetesNode = {
   taints: [],
 }
 
-describe('a Node that left', () => {
-  it('is deleted, changed where it stays, and then freed of what k3s has not finished', async () => {
+describe('the Node of a departed machine', () => {
+  it('is deleted, patched if it lingers, and finally stripped of the k3s finalizers', async () => {
     const asked: string[] = []
     const api = {
       deleteNode: async (name: string) => asked.push(`delete ${name}`) > 0,
@@ -53,7 +53,7 @@ describe('a Node that left', () => {
   })
 })
 
-describe('a learner', () => {
+describe('an etcd learner', () => {
   const LEARNER: ObservedMember = {
     id: '7',
     name: 'bob-1a2b3c4d',
@@ -64,7 +64,7 @@ describe('a learner', () => {
     isOwn: false,
   }
 
-  /** Milliseconds until a server removes it; null where it stays for an hour. */
+  /** Returns the milliseconds until a server removes the learner, or null if it stays for an hour. */
   async function lasts(learner: Partial<ObservedMember>, evict: string[], unstartedMs: number | null) {
     const removed: string[] = []
     const client = {
@@ -81,15 +81,15 @@ describe('a learner', () => {
     return null
   }
 
-  it('that is silent goes, soon where its join was given up', async () => {
+  it('is removed if it stays unreachable, and sooner if its join was abandoned', async () => {
     expect(await lasts({}, ['bob'], null)).toBe(10_000)
     expect(await lasts({ name: '' }, [], 90_000)).toBe(90_000)
-    // Its snapshot may take minutes over a slow line. Or it lost its data, and blocks its next attempt.
+    // Its snapshot may take minutes over a slow link. It may also have lost its data, which blocks its next join.
     expect(await lasts({}, [], 90_000)).toBe(600_000)
     expect(await lasts({}, [], null)).toBeNull()
   })
 
-  it('that answers is on its way in, whatever became of its last try', async () => {
+  it('is kept while it responds, even if its previous join was abandoned', async () => {
     for (const unstartedMs of [null, 90_000])
       expect(await lasts({ isHealthy: true }, ['bob'], unstartedMs)).toBeNull()
   })

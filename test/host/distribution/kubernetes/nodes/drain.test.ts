@@ -33,7 +33,7 @@ const refusal = (status: number): KubernetesApiError =>
 const silence = (): KubernetesApiError =>
   new KubernetesApiError('MUSTER_E_KUBERNETES_UNREACHABLE', 'connection refused', null)
 
-/** An evicted pod is gone at the second look. */
+/** A fake cluster in which an evicted pod is gone by the second poll. */
 class Cluster {
   node: { version: number; isCordoned: boolean; mark: string | null } | null = {
     version: 1,
@@ -41,10 +41,10 @@ class Cluster {
     mark: null,
   }
   pods: Pod[] = []
-  /** By pod: how many evictions a disruption budget refuses. */
+  /** For each pod, the number of evictions that a disruption budget rejects. */
   readonly kept = new Map<string, number>()
   readonly calls: string[] = []
-  /** Others' change, just before each patch. */
+  /** A concurrent change that is made just before each patch. */
   meanwhile: (() => void) | null = null
   silentFor = 0
   open = 0
@@ -124,8 +124,8 @@ const drainer = (changes: Partial<DrainOptions> = {}): NodeDrainer =>
     ...changes,
   })
 
-describe('a Node that is emptied', () => {
-  test('is cordoned first, and waits until its pods are gone', async () => {
+describe('draining a Node', () => {
+  test('cordons it first, then waits until its pods are gone', async () => {
     cluster.pods = [
       pod('web'),
       pod('log', { controller: { kind: 'DaemonSet', name: 'log' } }),
@@ -139,14 +139,14 @@ describe('a Node that is emptied', () => {
     expect(cluster.open).toBe(0)
   })
 
-  test('asks again for whom a budget keeps, and who leaves already is not asked', async () => {
+  test('retries evictions that a disruption budget blocks, and skips terminating pods', async () => {
     cluster.pods = [pod('web'), pod('old', { isTerminating: true })]
     cluster.kept.set('web', 3)
     await drainer().drain(signal)
     expect(cluster.calls).toEqual(['cordon', 'evict web'])
   })
 
-  test('names who does not leave in time, and why', async () => {
+  test('names the remaining pods and the reason on timeout', async () => {
     cluster.pods = [pod('a'), pod('b'), pod('c'), pod('d'), pod('e')]
     for (const { metadata } of cluster.pods) cluster.kept.set(metadata.name, Number.POSITIVE_INFINITY)
     const emptied = drainer({ timeoutMs: 5 }).drain(signal)
@@ -154,19 +154,19 @@ describe('a Node that is emptied', () => {
     await expect(emptied).rejects.toThrow(/default\/d and 1 more could not be evicted .*violate the budget/)
   })
 
-  test('is only cordoned where pods are not to be asked', async () => {
+  test('only cordons it if the timeout is zero', async () => {
     cluster.pods = [pod('web')]
     expect(await drainer({ timeoutMs: 0 }).drain(signal)).toBe(true)
     expect(cluster.calls).toEqual(['cordon'])
   })
 
-  test('goes on when the API server is silent for a moment', async () => {
+  test('continues after a brief API server outage', async () => {
     cluster.silentFor = 3
     expect(await drainer().drain(signal)).toBe(true)
     expect(cluster.open).toBe(0)
   })
 
-  test('that a person cordons in the same moment is theirs', async () => {
+  test('preserves a cordon that a user sets concurrently', async () => {
     cluster.meanwhile = () => {
       cluster.node = { version: 9, isCordoned: true, mark: null }
     }
@@ -176,7 +176,7 @@ describe('a Node that is emptied', () => {
     expect(cluster.node).toMatchObject({ isCordoned: true, mark: null })
   })
 
-  test('ends at once when nobody wants it any more', async () => {
+  test('stops immediately when aborted', async () => {
     cluster.pods = [pod('web')]
     cluster.kept.set('web', Number.POSITIVE_INFINITY)
     const controller = new AbortController()
@@ -185,7 +185,7 @@ describe('a Node that is emptied', () => {
     await expect(emptied).rejects.toThrow()
   })
 
-  test('is nothing where there is no Node, no kubelet, or no k3s', async () => {
+  test('does nothing without a Node, a kubelet or k3s', async () => {
     cluster.node = null
     expect(await drainer().drain(signal)).toBe(false)
     expect(await drainer({ connect: async () => null }).drain(signal)).toBe(false)
@@ -193,7 +193,7 @@ describe('a Node that is emptied', () => {
     await drainer().uncordon()
   })
 
-  test('is not said to be restored while it is not known what runs here', async () => {
+  test('fails to uncordon while the local Node is unknown', async () => {
     const unknown = drainer({
       name: () => {
         throw silence()
@@ -203,7 +203,7 @@ describe('a Node that is emptied', () => {
   })
 })
 
-describe('which pods go', () => {
+describe('a drain', () => {
   const word = fc.string({ minLength: 1, maxLength: 12 })
   const document = fc.record(
     {
@@ -240,7 +240,7 @@ describe('which pods go', () => {
     { requiredKeys: ['metadata'] },
   )
 
-  test('are those that a controller makes again elsewhere, whatever the document leaves out', () => {
+  test('evicts exactly the pods that a controller recreates elsewhere, even with optional fields missing', () => {
     fc.assert(
       fc.property(fc.array(document), (items) => {
         const pods = podSchema.array().parse(items)

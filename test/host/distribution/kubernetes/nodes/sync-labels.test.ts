@@ -12,7 +12,7 @@ import {
 } from '../../../../../src/host/distribution/kubernetes/nodes/sync-labels.ts'
 import { k3sOrder, plainNode } from '../../k3s/fixtures.ts'
 
-describe('labels and taints', () => {
+describe('Node label and taint sync', () => {
   const rules = [
     { match: { names: null, role: null }, labels: { 'example.org/a': '1' }, taints: [] },
     {
@@ -27,7 +27,7 @@ describe('labels and taints', () => {
     },
   ]
 
-  it('come from every rule that matches, the later wins, and each taint is there once', () => {
+  it('merges all matching rules, lets later rules win, and deduplicates taints', () => {
     expect(labelsAndTaintsFor(rules, 'edge-1', 'server')).toEqual({
       labels: { 'example.org/a': '2' },
       taints: ['a=b:NoExecute', 'edge:NoSchedule'],
@@ -38,7 +38,7 @@ describe('labels and taints', () => {
     })
   })
 
-  it('has each taint with one value, that of the last rule: a kubelet does not start with two', () => {
+  it('keeps only the last value for each taint key and effect', () => {
     const taint = (text: string) => ({ match: { names: null, role: null }, labels: {}, taints: [text] })
     const both = [taint('for=web:NoSchedule'), taint('for=ml:NoSchedule'), taint('for=web:NoExecute')]
     expect(labelsAndTaintsFor(both, 'edge-1', 'agent').taints).toEqual([
@@ -54,7 +54,7 @@ describe('labels and taints', () => {
     ['topology.kubernetes.io/zone', true],
     ['node-role.kubernetes.io/worker', false],
     ['kubernetes.io/anything', false],
-  ])('a kubelet may give itself %s: %s', (label, may) => {
+  ])('lets the kubelet set the label %s itself: %s', (label, may) => {
     expect(isForKubelet(label)).toBe(may)
   })
 
@@ -63,13 +63,13 @@ describe('labels and taints', () => {
     ['a:NoExecute', { key: 'a', effect: 'NoExecute' }],
     ['a=b', null],
     ['a:Sometimes', null],
-  ])('%s as a taint', (text, taint) => {
+  ])('parses or rejects the taint %s', (text, taint) => {
     expect(parseTaint(text)).toEqual(taint)
   })
 
   const NODE = plainNode('edge-1', false)
 
-  it('never overwrite the taints of a Node that has changed since it was read', async () => {
+  it('never overwrites the taints of a Node that has changed since it was read', async () => {
     const order = k3sOrder({ settings: { ...k3sOrder().settings, rules } })
     const patchNode = async (_: string, { metadata }: { metadata?: { resourceVersion?: string } }) => {
       if ((metadata?.resourceVersion ?? '2') !== '2')
@@ -82,7 +82,7 @@ describe('labels and taints', () => {
     expect(changed).toEqual(['edge-2', 'core-1'])
   })
 
-  it('of a Node follow the rules, and people’s own stay', () => {
+  it('applies the rules and keeps labels and taints that users set', () => {
     const node = {
       ...NODE,
       labels: { 'people/own': 'x', 'example.org/old': '1' },
@@ -122,18 +122,21 @@ describe('labels and taints', () => {
     ['["agent","--node-ip","10.86.0.4"]', { 'k3s.io/external-ip': null }],
     ['["agent","--node-external-ip","192.168.7.4"]', null],
     [undefined, null],
-  ])('the address at the former home goes once k3s is not told it any more: %s', (said, gone) => {
-    const annotations = {
-      'k3s.io/external-ip': '192.168.7.4',
-      ...(said === undefined ? {} : { 'k3s.io/node-args': said }),
-    }
-    const node = { ...NODE, annotations }
-    const patch = labelPatch(node, { labels: {}, taints: [] })
-    if (gone === null) expect(patch).toBeNull()
-    else expect(patch).toMatchObject({ metadata: { annotations: gone } })
-  })
+  ])(
+    'removes a stale external-ip annotation only if k3s no longer has the flag (arguments: %s)',
+    (said, gone) => {
+      const annotations = {
+        'k3s.io/external-ip': '192.168.7.4',
+        ...(said === undefined ? {} : { 'k3s.io/node-args': said }),
+      }
+      const node = { ...NODE, annotations }
+      const patch = labelPatch(node, { labels: {}, taints: [] })
+      if (gone === null) expect(patch).toBeNull()
+      else expect(patch).toMatchObject({ metadata: { annotations: gone } })
+    },
+  )
 
-  describe('a machine whose address on the LAN changes while k3s runs', () => {
+  describe('after a LAN address change', () => {
     const NOTE = '["server","--node-ip","10.86.0.1","--node-external-ip","192.168.7.4"]'
     const patchFor = async (annotations: Readonly<Record<string, string>>, address: string | null) => {
       const patches: object[] = []
@@ -143,7 +146,7 @@ describe('labels and taints', () => {
     }
     const told = { 'k3s.io/node-args': NOTE, 'k3s.io/external-ip': '192.168.7.4' }
 
-    it('has the one of now at its Node, so that load balancers leave the former one to whoever has it', async () => {
+    it('updates the Node’s external-ip annotation, so that load balancers drop the old address', async () => {
       expect(await patchFor(told, '10.1.0.9')).toEqual([
         { metadata: { annotations: { 'k3s.io/external-ip': '10.1.0.9' } } },
       ])
@@ -153,7 +156,7 @@ describe('labels and taints', () => {
       expect(await patchFor(told, '192.168.7.4')).toEqual([])
     })
 
-    it('gets none where k3s was told none', async () => {
+    it('adds no external IP if k3s was started without one', async () => {
       expect(
         await patchFor({ 'k3s.io/node-args': '["server","--node-ip","10.86.0.1"]' }, '10.1.0.9'),
       ).toEqual([])

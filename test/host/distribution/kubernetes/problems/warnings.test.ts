@@ -40,7 +40,7 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(root, { recursive: true }))
 
-/** This version last ran here, as a server. */
+/** Records that this version last ran here as a server. */
 async function ran(k3s: string): Promise<string> {
   const { state } = pathsIn(root)
   mkdirSync(state, { recursive: true })
@@ -49,8 +49,8 @@ async function ran(k3s: string): Promise<string> {
   return state
 }
 
-describe('certificates that the program made at its start', () => {
-  it('are told of two months before they end, with the way to new ones', async () => {
+describe('k3s certificates', () => {
+  it('cause a warning with renewal instructions two months before they expire', async () => {
     const path = join(root, 'client-admin.crt')
     const { crt } = await sign(await createAuthority('ca'), { commonName: 'admin', uses: ['client'] })
     writeFileSync(path, crt)
@@ -67,11 +67,11 @@ describe('certificates that the program made at its start', () => {
     expect(await told(400)).toMatchObject([{ message: expect.stringContaining(' expired on ') }])
   })
 
-  it('are none where the program has not started yet', async () => {
+  it('cause no warning before k3s has first started', async () => {
     expect(await expiryWarnings('agent', pathsIn(root), join(root, 'none.crt'))).toEqual([])
   })
 
-  it('that are too old are not taken for a wrong clock alone', () => {
+  it('get a renewal hint if they have expired, and a clock hint if they are not yet valid', () => {
     const said = 'x509: certificate has expired or is not yet valid: current time 2026-01-02T00:00:00Z is'
     expect(clockSkew('k3s', `${said} after 2026-01-01T00:00:00Z`).hint).toContain(
       'To renew the certificates, restart',
@@ -80,8 +80,8 @@ describe('certificates that the program made at its start', () => {
   })
 })
 
-describe('a backup of another token', () => {
-  it('is refused where k3s could never change it: nobody else would get in', async () => {
+describe('a backup made with a different token', () => {
+  it('is rejected if k3s is too old to rotate the token', async () => {
     await ran('v1.24.9+k3s1')
     const paths = pathsIn(root)
     writeFileSync(paths.serverToken, 'K10ab::server:own\n')
@@ -92,7 +92,7 @@ describe('a backup of another token', () => {
   })
 })
 
-describe('backups of k0s before a rollout', () => {
+describe('k0s backups before a rollout', () => {
   const MAKES =
     '#!/bin/sh\nwhile [ "$1" != --save-path ]; do shift; done\necho data >"$2/k0s_backup_1.tar.gz"\n'
   const FAILS =
@@ -104,7 +104,7 @@ describe('backups of k0s before a rollout', () => {
     return path
   }
 
-  it('leave nothing of a try that was cut off, and the last two stay', async () => {
+  it('are pruned to the last two, and interrupted attempts are removed', async () => {
     const paths = k0sPlacesOf({
       directory: root,
       runDirectory: root,
@@ -132,7 +132,7 @@ describe('backups of k0s before a rollout', () => {
 })
 
 describe('snapshots that k3s makes before rollouts', () => {
-  it('do not fill the disk in years: two of each kind stay, and whatever a person made', async () => {
+  it('are pruned to two of each kind, while manual snapshots are kept', async () => {
     const made = ['muster-1', 'muster-2', 'muster-3', 'muster-os-1', 'muster-os-2', 'muster-os-3']
     const files = made.map((name) => `${name}-0123abcd-ada-1767323045`)
     for (const [age, file] of [...files, 'etcd-snapshot-ada-1', 'muster-friday'].entries()) {

@@ -34,20 +34,20 @@ const started = (digit: string, before: LastStart | null): LastStart => ({
   ...artefactsToNote(naming(digit), before),
 })
 
-describe('of what was fetched, a machine keeps', () => {
-  it('what the plan names, what runs, and what ran before that', () => {
+describe('artefact garbage collection keeps', () => {
+  it('the planned, running and previous k3s binaries', () => {
     const runs = started('c', started('b', started('a', null)))
     expect(keptArtefacts([naming('c'), naming('d')], runs)).toEqual([sum('b'), sum('c'), sum('d')])
   })
 
-  it('what ran before also when the same is started again and again', () => {
+  it('the previous binary even after repeated restarts of the current one', () => {
     const twice = started('b', started('b', started('a', null)))
     expect(keptArtefacts([naming('b')], twice)).toEqual([sum('a'), sum('b')])
   })
 })
 
-describe('a program that was on the machine before', () => {
-  it('is offered to the others once it is known to be what they want', async () => {
+describe('a preinstalled k3s binary', () => {
+  it('is offered to peers once it is known to match the settings', async () => {
     const root = mkdtempSync(join(tmpdir(), 'muster-k3s-offer-'))
     onTestFinished(() => rmSync(root, { recursive: true }))
     const text = "#!/bin/sh\necho 'k3s version v1.33.10+k3s1 (0123)'\n"

@@ -88,15 +88,15 @@ const artefact = (text: string, url: string | null = null): ReturnType<typeof pl
 })
 const code = (name: string): object => ({ problem: { code: `k3s.${name}` } })
 
-describe('the k3s program', () => {
-  it('is the one that the machine’s configuration names, or in the search path', async () => {
+describe('finding the k3s binary', () => {
+  it('uses the configured path, or else searches PATH', async () => {
     const named = put(join(root, 'named'), script(VERSION))
     expect(await find(named)).toMatchObject({ path: named, version: VERSION })
     const found = put(join(root, 'path/k3s'), script('v1.32.1+k3s1'))
     expect(await find(null)).toMatchObject({ path: found, version: 'v1.32.1+k3s1' })
   })
 
-  it('is used only where it says the right version', async () => {
+  it('rejects a binary with the wrong version', async () => {
     const named = put(join(root, 'named'), script('v1.32.1+k3s1'))
     await expect(find(named, { ...plainKubernetes(), version: VERSION })).rejects.toMatchObject(
       code('wrong-version'),
@@ -112,18 +112,18 @@ describe('the k3s program', () => {
     ['a page that a proxy sent', '<html>403 Forbidden, and no program at all</html>', 'no-program'],
     ['a program that fails', '#!/bin/sh\necho broken >&2\nexit 1\n', 'unusable-binary'],
     ['another program', '#!/bin/sh\necho kubectl v1\n', 'unusable-binary'],
-  ])('%s is told as such', async (_what, text, name) => {
+  ])('reports a specific problem for %s', async (_what, text, name) => {
     await expect(find(put(join(root, 'named'), text))).rejects.toMatchObject(code(name))
   })
 
-  it('that is nowhere is told with where it was looked for', async () => {
+  it('reports the searched path if the binary is missing', async () => {
     const path = join(root, 'nowhere')
     await expect(find(path)).rejects.toMatchObject({
       problem: { code: 'k3s.no-binary', message: expect.stringContaining(path) },
     })
   })
 
-  it('comes from a server where there is none here or another, and stays for the time without servers', async () => {
+  it('downloads it from a server if the local one is missing or differs, and caches it', async () => {
     const path = put(join(root, 'named'), script('v1.32.1+k3s1'))
     const file = put(join(root, 'of-the-server'), script(VERSION))
     const given = { version: VERSION, sha256: sha256(script(VERSION)) }
@@ -151,19 +151,19 @@ describe('the k3s program', () => {
     expect(await found(join(root, 'nowhere'), async () => null)).toMatchObject({ path: asked.path })
   })
 
-  it('with a checksum is put into the state directory, and believed only if it has it', async () => {
+  it('copies a pinned binary to the state directory only if its checksum matches', async () => {
     const named = put(join(root, 'named'), script(VERSION))
     const program = await find(named, artefact(script(VERSION)))
     expect(dirname(program.path)).toBe(dirname(paths.binary))
     await expect(find(named, artefact('other'))).rejects.toMatchObject(code('wrong-checksum'))
   })
 
-  it('in the search path is taken where it has the checksum', async () => {
+  it('uses a binary from PATH if its checksum matches', async () => {
     put(join(root, 'path/k3s'), script(VERSION))
     expect(dirname((await find(null, artefact(script(VERSION)))).path)).toBe(dirname(paths.binary))
   })
 
-  it('is fetched once, where it can be', async () => {
+  it('downloads a pinned binary once and verifies it', async () => {
     const settings = artefact(script(VERSION), 'https://example.org/k3s')
     await expect(find(null, settings)).rejects.toMatchObject({
       problem: { code: 'k3s.not-fetched', hint: expect.stringContaining(sha256(script(VERSION))) },
@@ -182,7 +182,7 @@ describe('the k3s program', () => {
     )
   })
 
-  it('that does not come says why meanwhile, and where that is mended', async () => {
+  it('reports the cause and a fix while the download fails', async () => {
     const told: (HostProblem | null)[] = []
     const ensure: Ensure = async (artefact, { progress } = {}) => {
       const from = { origin: 0, peers: 0 }
@@ -200,12 +200,12 @@ describe('the k3s program', () => {
       message: `cannot get k3s ${VERSION}: HTTP status 404`,
       hint: expect.stringContaining(`muster.distribution.download.${arch}`),
     })
-    // The cure is on this machine, not in the configuration.
+    // The fix is on this machine, not in the configuration.
     expect(told[1]).toMatchObject({ code: 'k3s.not-fetched', hint: 'free some' })
     expect(told[2]).toBeNull()
   })
 
-  it('of another architecture alone is not there', async () => {
+  it('fails if the settings list only another architecture', async () => {
     const settings = artefact('x')
     const other = arch === 'arm64' ? 'amd64' : 'arm64'
     const artefacts = settings.artefacts.map((each) => ({ ...each, arch: other }) as const)
@@ -213,14 +213,14 @@ describe('the k3s program', () => {
   })
 })
 
-describe('installing', () => {
+describe('installing the k3s binary', () => {
   const fetched = (digit: string): InstalledProgram => ({
     path: put(join(dirname(paths.binary), `k3s-${digit.repeat(16)}`), script(VERSION)),
     version: VERSION,
     identity: null,
   })
 
-  it('changes the program by one rename, and removes only what muster fetched', async () => {
+  it('switches it atomically, and removes only files that muster downloaded', async () => {
     const [one, two] = [fetched('1'), fetched('2')]
     const uninstaller = put(join(dirname(paths.binary), 'k3s-uninstall.sh'), 'x')
     expect(await install(one, paths, new Set())).toBe(paths.binary)
@@ -231,7 +231,7 @@ describe('installing', () => {
     expect([existsSync(one.path), existsSync(uninstaller)]).toEqual([true, true])
   })
 
-  it('leaves what was on the machine where it is', async () => {
+  it('leaves a preinstalled binary in place', async () => {
     const path = put(join(root, 'usr/k3s'), script(VERSION))
     expect(await install({ path, version: VERSION, identity: null }, paths, new Set())).toBe(path)
     const beside = put(join(dirname(paths.binary), 'k3s'), script(VERSION))
@@ -240,7 +240,7 @@ describe('installing', () => {
   })
 })
 
-describe('archives of images', () => {
+describe('image archives', () => {
   const settings = {
     ...plainKubernetes(),
     images: [{ name: 'airgap.tar.zst', url: 'https://example.org/airgap', sha256: sha256('images') }],
@@ -254,7 +254,7 @@ describe('archives of images', () => {
     )
   }
 
-  it('are put where k3s imports them from, once their checksum is right', async () => {
+  it('are placed in the k3s import directory once their checksum is verified', async () => {
     const path = join(paths.images, 'airgap.tar.zst')
     await expect(place(null)).rejects.toMatchObject({
       problem: { code: 'k3s.not-fetched', hint: expect.stringContaining(path) },
@@ -268,7 +268,7 @@ describe('archives of images', () => {
     ['airgap', 'airgap.tar.gz'],
     ['airgap.tar', 'airgap.tar.tar.gz'],
     ['airgap.TGZ', 'airgap.TGZ.tar.gz'],
-  ])('say how they are compressed, because k3s does not look: %s lies in %s', async (name, file) => {
+  ])('get the extension that k3s needs for their compression: %s is stored as %s', async (name, file) => {
     const bytes = gzipSync('images')
     const images = [{ name, url: null, sha256: createHash('sha256').update(bytes).digest('hex') }]
     const place = (store: ArtefactStore | null): Promise<void> =>
@@ -283,7 +283,7 @@ describe('archives of images', () => {
     await place(null)
   })
 
-  it('that 0536c11 named wrongly are named anew', async () => {
+  it('are renamed if release 0536c11 gave them the wrong extension', async () => {
     const bytes = gzipSync('images')
     put(join(paths.images, 'airgap.tar'), bytes)
     const images = [{ name: 'airgap', url: null, sha256: createHash('sha256').update(bytes).digest('hex') }]

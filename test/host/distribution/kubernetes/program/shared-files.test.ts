@@ -1,4 +1,4 @@
-/** Such as the CA of a recovered k0s, which joiners need. */
+/** Tests sharing files with peers, such as the CA of a recovered k0s, which joining machines need. */
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { startContent } from '../../../../../src/host/downloads/content.ts'
 
 const AUTHORITY = { sha256: 'a'.repeat(64), path: '/var/lib/k0s/pki/ca.crt' }
 
-test('a file is offered once, and anew after it was not kept for a time', async () => {
+test('a shared file is offered to peers once, and again after it was dropped', async () => {
   const offered: string[] = []
   const library: ArtefactStore = {
     ensure: async () => AUTHORITY.path,

@@ -40,7 +40,7 @@ async function ask(whom: 'servers' | 'members') {
   return { told: holders.map(({ name, versionReport }) => [name, versionReport]) }
 }
 
-it('asks the leader first, and takes nonsense for no answer', async () => {
+it('the k3s version query asks the leader first, and ignores malformed answers', async () => {
   expect(await ask('servers')).toEqual({
     told: [
       ['leader', HAS],
@@ -51,6 +51,6 @@ it('asks the leader first, and takes nonsense for no answer', async () => {
   })
 })
 
-it('asks, of the other machines, only agents that are alive', async () => {
+it('the k3s version query skips unreachable agents', async () => {
   expect((await ask('members')).told.slice(4)).toEqual([['agent', HAS]])
 })

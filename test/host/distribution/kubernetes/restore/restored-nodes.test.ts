@@ -28,7 +28,7 @@ function setUp(serversHaveNodes = true) {
   return { calls, api, nodes: new RestoredNodes(() => serversHaveNodes) }
 }
 
-it('releases only the pods of restored Nodes that match no machine', async () => {
+it('after a restore, pods are deleted only from restored Nodes that match no machine', async () => {
   const { calls, api, nodes } = setUp()
   const all = [ADA, restored('bob'), OLD, plainNode('registered-later', false)]
   expect(await nodes.release(LEADER, all, api, 0)).toEqual(['old'])
@@ -39,25 +39,25 @@ it('releases only the pods of restored Nodes that match no machine', async () =>
   ])
 })
 
-it('leaves the decision to the leader', async () => {
+it('after a restore, only the leader releases the pods of obsolete Nodes', async () => {
   const { calls, api, nodes } = setUp()
   expect(await nodes.release(k3sOrder({ epoch: 2 }), [ADA, BOB, OLD], api, 0)).toEqual([])
   expect(calls).toEqual([])
 })
 
-it('waits up to three minutes until every machine can take pods', async () => {
+it('releasing restored pods waits up to three minutes until every machine can run pods', async () => {
   const { api, nodes } = setUp()
   expect(await nodes.release(LEADER, [ADA, OLD], api, 0)).toEqual([])
   expect(await nodes.release(LEADER, [ADA, { ...BOB, ready: false }, OLD], api, 179_000)).toEqual([])
   expect(await nodes.release(LEADER, [ADA, OLD], api, 180_000)).toEqual(['old'])
 })
 
-it('does not wait for the Node of a server without a kubelet', async () => {
+it('releasing restored pods does not wait for a server without a kubelet', async () => {
   const { api, nodes } = setUp(false)
   expect(await nodes.release(LEADER, [BOB, OLD], api, 0)).toEqual(['old'])
 })
 
-it('lets a restore finish if the API keeps rejecting the annotation', async () => {
+it('a restore finishes even if the API keeps rejecting the Node annotation', async () => {
   const { api, nodes } = setUp()
   const error = new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'failed calling webhook', 500)
   const refusing = { ...api, nodes: async () => [ADA], request: () => Promise.reject(error) }

@@ -39,7 +39,7 @@ async function stops(...orders: KubernetesOrder[]): Promise<boolean[]> {
   return results
 }
 
-it('stops an agent’s pods once, when the rebuilt datastore is available', async () => {
+it('a restore stops an agent’s pods once, when the rebuilt datastore is available', async () => {
   expect(await stops(agent(1), agent(2, []), agent(2), agent(2))).toEqual([false, false, true, false])
 })
 
@@ -55,7 +55,7 @@ it('stops the pods of an agent on which muster is updated during a restore', asy
   expect(await stops(agent(2, []), agent(2))).toEqual([false, true])
 })
 
-it.each(['reset', 'join'] as const)('stops a server’s pods once before its %s', async (action) => {
+it.each(['reset', 'join'] as const)('a restore stops a server’s pods once before its %s', async (action) => {
   const order = k3sOrder({ action, epoch: 2 })
   expect(await stops(order, order)).toEqual([true, false])
 })
@@ -69,7 +69,7 @@ it('stops no pods on a machine where muster never started Kubernetes', async () 
   expect(await stops(k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false])
 })
 
-it('repeats an interrupted cleanup', async () => {
+it('an interrupted clean-up of stale pods is repeated', async () => {
   await stops(agent(1))
   await expect(
     new StalePods(state).clear(agent(2), () => Promise.reject(new Error('crash'))),

@@ -11,11 +11,11 @@ it.each([
   ['with one', { HTTPS_PROXY }, { HTTPS_PROXY, NO_PROXY: '10.86.0.1/16' }],
   ['with exceptions', { HTTPS_PROXY, NO_PROXY: 'a.b' }, { HTTPS_PROXY, NO_PROXY: 'a.b,10.86.0.1/16' }],
   ['in small letters', { https_proxy: 'x', no_proxy: 'a' }, { https_proxy: 'x', no_proxy: 'a,10.86.0.1/16' }],
-])('machines reach each other around a proxy: %s', (_, given, told) => {
+])('NO_PROXY keeps mesh traffic off any HTTP proxy: %s', (_, given, told) => {
   expect(withNoProxy(given, k3sOrder(), machine)).toEqual(told)
 })
 
-it('an environment that a person replaces is theirs alone', () => {
+it('NO_PROXY is not added if the user replaces the environment', () => {
   const plain = plainKubernetes()
   const settings = { ...plain, server: { ...plain.server, replaceEnv: true } }
   expect(withNoProxy({ HTTPS_PROXY }, k3sOrder({ settings }), machine)).toEqual({ HTTPS_PROXY })

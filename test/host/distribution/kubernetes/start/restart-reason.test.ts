@@ -27,7 +27,7 @@ function temporary(): string {
   return directory
 }
 
-it('an agent starts anew once a backup has brought another authority', async () => {
+it('an agent restarts k3s after a restore changes the cluster CA', async () => {
   const state = temporary()
   const why = (clusterId: string): string | null => {
     const wanted = { machine: MACHINE, target: STARTED.target, version: null, started: STARTED, alike: [] }
@@ -45,17 +45,20 @@ it.each([
   ['never joined', Number.POSITIVE_INFINITY, 'it connects through another server now'],
   ['was ready until a server stalled 15 s ago', 15_000, null],
   ['has found no server for a minute', 60_000, 'it connects through another server now'],
-])('an agent whose first server is gone, and that %s', (_what, sinceReadyMs, why) => {
-  const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started: STARTED, alike: [] }
-  const found = {
-    started: STARTED,
-    authority: null,
-    hasLog: false,
-    isCutOff: false,
-    hasStalePods: false,
-    answers: () => true,
-  }
-  const program = { path: '/usr/bin/k3s', version: STARTED.k3s, identity: '' }
-  const order = k3sOrder({ role: 'agent', revision: STARTED.revision })
-  expect(restartReason(order, wanted, program, { ...found, sinceReadyMs })).toBe(why)
-})
+])(
+  'the restart decision is correct for an agent that lost its first server and %s',
+  (_what, sinceReadyMs, why) => {
+    const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started: STARTED, alike: [] }
+    const found = {
+      started: STARTED,
+      authority: null,
+      hasLog: false,
+      isCutOff: false,
+      hasStalePods: false,
+      answers: () => true,
+    }
+    const program = { path: '/usr/bin/k3s', version: STARTED.k3s, identity: '' }
+    const order = k3sOrder({ role: 'agent', revision: STARTED.revision })
+    expect(restartReason(order, wanted, program, { ...found, sinceReadyMs })).toBe(why)
+  },
+)

@@ -10,12 +10,12 @@ type Router = 'none' | 'port-restricted' | 'symmetric' | 'blocks UDP'
 
 const LINK = 'tunnel'
 
-/** A machine's router, and where its WireGuard sends. */
+/** Models a machine's NAT router and the endpoint to which its WireGuard sends. */
 class Side {
   readonly name: string
   readonly router: Router
   endpoint = LINK
-  /** By address: the port that sent there, and is let in from there. */
+  /** The NAT mappings: for each destination, the source port that also accepts replies from it. */
   readonly #sentTo = new Map<string, string>()
 
   constructor(name: string, router: Router) {
@@ -23,7 +23,7 @@ class Side {
     this.router = router
   }
 
-  /** As members that see it directly report it. */
+  /** The public endpoint, as reported by directly connected members. */
   get outside(): string {
     return `${this.name}:1`
   }
@@ -94,7 +94,7 @@ it.for<[Router, Router]>([
   ['port-restricted', 'port-restricted'],
   ['none', 'symmetric'],
   ['symmetric', 'none'],
-])('%s and %s: both sides send directly in the end', async (routers) => {
+])('hole punching finds a direct path between the NAT types "%s" and "%s"', async (routers) => {
   const { found, ends } = await search(routers)
   expect(found.map(({ direct }) => direct)).toEqual([true, true])
   expect(ends.map((end) => end.split(':')[0])).toEqual(['b', 'a'])
@@ -105,7 +105,7 @@ it.for<[Router, Router]>([
   ['symmetric', 'symmetric'],
   ['none', 'blocks UDP'],
   ['blocks UDP', 'port-restricted'],
-])('%s and %s: both go on over the tunnel', async (routers) => {
+])('hole punching falls back to the TCP tunnel between the NAT types "%s" and "%s"', async (routers) => {
   const { found, ends } = await search(routers)
   expect(found.map(({ direct, heard }) => [direct, heard])).toEqual([
     [false, false],
@@ -114,7 +114,7 @@ it.for<[Router, Router]>([
   expect(ends).toEqual([LINK, LINK])
 })
 
-it('finds the path between busy machines, each of whose turns takes 1.5 s', async () => {
+it('hole punching succeeds between overloaded machines that take 1.5 s per step', async () => {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const searching = search(['port-restricted', 'port-restricted'], 1_500)
@@ -122,7 +122,7 @@ it('finds the path between busy machines, each of whose turns takes 1.5 s', asyn
   expect((await searching).found.map(({ direct }) => direct)).toEqual([true, true])
 })
 
-it('takes each turn once, however often the other side says it', async () => {
+it('hole punching runs each step once despite duplicate messages', async () => {
   const said: TunnelMessage[] = []
   const probe = vi.fn(async () => undefined)
   const search = new HolePunching(

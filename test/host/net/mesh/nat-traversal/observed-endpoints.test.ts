@@ -13,16 +13,16 @@ const seenAt = (...endpoints: (string | null)[]): ObservedEndpoint[] =>
 const outside = (sightings: readonly ObservedEndpoint[]) => publicEndpoints(sightings, own, PORT)
 
 describe('a machine', () => {
-  it('on the LAN of all others has no other endpoint than its own', () => {
+  it('on the same LAN as all peers announces no public endpoint', () => {
     expect(outside(seenAt('192.168.1.10:51871', '192.168.1.10:51871'))).toEqual({ endpoints: [], nat: null })
   })
 
-  it('behind a NAT with a steady port announces it', () => {
+  it('behind a NAT with a stable port announces its public endpoint', () => {
     const seen = ['203.0.113.7:51871', '203.0.113.7:51871', '192.168.1.10:51871', null]
     expect(outside(seenAt(...seen))).toEqual({ endpoints: ['203.0.113.7:51871'], nat: 'steady' })
   })
 
-  it('announces it even if only one member sees it, but no type of NAT', () => {
+  it('announces an endpoint that only one member observes, but no NAT type', () => {
     expect(outside(seenAt('203.0.113.7:40001', null))).toEqual({
       endpoints: ['203.0.113.7:40001'],
       nat: null,
@@ -36,7 +36,7 @@ describe('a machine', () => {
     })
   })
 
-  it('believes the majority, and not the member that reports another port', () => {
+  it('announces the public port that the majority of members observe', () => {
     const [honest, lie] = ['203.0.113.7:51871', '203.0.113.7:40002']
     expect(outside(seenAt(honest, lie, honest))).toEqual({ endpoints: [honest], nat: 'steady' })
   })
@@ -50,15 +50,15 @@ describe('a machine', () => {
   })
 })
 
-it('the forwarded port of an IPv6 address is written as the machine writes its own', () => {
+it('a forwarded IPv6 endpoint uses brackets, and is not announced twice', () => {
   const seen = [{ endpoint: null, dialled: 'fd00::2' }]
   expect(publicEndpoints(seen, new Set(), PORT).endpoints).toEqual([`[fd00::2]:${PORT}`])
   expect(publicEndpoints(seen, new Set([`[fd00::2]:${PORT}`]), PORT).endpoints).toEqual([])
 })
 
-describe('where only a few members are asked at a time', () => {
+describe('when peers are polled in rotation for a machine’s public endpoint,', () => {
   const peers = ['c1', 'a2', 'c2', 'a3', 'a4', 'a5'] as NodeId[]
-  /** Four peers in each round. @returns the conclusion after each */
+  /** Polls four peers per round, and returns the result after each round. */
   const rounds = (sightings: ObservedEndpoints, sees: (peer: NodeId) => string | null, from: number) =>
     Array.from({ length: 12 }, (_, round) => {
       for (let i = 0; i < 4; i++) {
@@ -87,7 +87,7 @@ describe('where only a few members are asked at a time', () => {
     expect(outside(sightings.all(100))).toEqual({ endpoints: [honest], nat: 'steady' })
   })
 
-  it('one that is off does not outvote the only other for hours', () => {
+  it('a stale report from an offline member soon yields to a fresh report', () => {
     const sightings = new ObservedEndpoints()
     const say = (peer: string, endpoint: string, at: number): void =>
       sightings.add(peer as NodeId, { endpoint, dialled: null }, at)
@@ -106,7 +106,7 @@ describe('where only a few members are asked at a time', () => {
   })
 })
 
-it('a machine whose WireGuard nobody sees announces its own port at its router’s address', () => {
+it('a machine without an observed endpoint announces its own port at its router’s address', () => {
   expect(publicEndpoints([], own, PORT, '198.51.100.7').endpoints).toEqual([`198.51.100.7:${PORT}`])
   const seen = [{ endpoint: '198.51.100.7:61001', dialled: null }]
   expect(publicEndpoints(seen, own, PORT, '198.51.100.7').endpoints).toEqual(['198.51.100.7:61001'])

@@ -6,8 +6,8 @@ const PEERS = Array.from({ length: 9 }, (_, i) => nodeId(`peer-${i}`))
 const ROUNDS = 500
 
 /**
- * @param sees whether a peer sees the machine at all
- * @returns how many are asked in each round
+ * Returns how many peers are asked in each round.
+ * @param sees whether a peer observes an endpoint for the machine
  */
 function asked(
   witnesses: Observers,
@@ -23,19 +23,19 @@ function asked(
 }
 const sum = (counts: readonly number[]): number => counts.reduce((a, b) => a + b, 0)
 
-it('on a LAN each is asked once, and later one in five minutes', () => {
+it('endpoint discovery on a LAN asks each peer once, then one peer every five minutes', () => {
   const counts = asked(new Observers(), false)
   expect(counts.slice(0, 4)).toEqual([4, 4, 1, 0])
   expect(sum(counts.slice(4))).toBe(4)
 })
 
-it('behind a router several go on being asked', () => {
+it('endpoint discovery behind a NAT keeps asking several peers', () => {
   const counts = asked(new Observers(), true)
   expect(counts.slice(0, 20)).toEqual(Array(20).fill(4))
   expect(sum(counts.slice(20))).toBe(4 * 4)
 })
 
-it('a peer that does not see the machine is asked again, and the others are asked too', () => {
+it('endpoint discovery reaches every peer even while it retries those that observe nothing', () => {
   const witnesses = new Observers()
   const seen = new Set<string>()
   asked(witnesses, false, (peer) => {
@@ -45,7 +45,7 @@ it('a peer that does not see the machine is asked again, and the others are aske
   expect(seen.size).toBe(PEERS.length)
 })
 
-it('a machine that has moved asks everybody again', () => {
+it('endpoint discovery asks all peers again after the machine changes networks', () => {
   const witnesses = new Observers()
   const before = asked(witnesses, false)
   witnesses.restart()
@@ -55,7 +55,7 @@ it('a machine that has moved asks everybody again', () => {
 it.each([
   ['once if it sees the machine', true, 1],
   ['ten times if it does not', false, 10],
-])('a peer whose path becomes direct after the first minute is asked at once: %s', (_, sees, times) => {
+])('endpoint discovery immediately asks a peer whose path becomes direct later: %s', (_, sees, times) => {
   const witnesses = new Observers()
   for (let round = 0; round < 30; round++) witnesses.next(PEERS, false, new Set())
   const counts = asked(witnesses, false, () => sees, PEERS.slice(4, 5))

@@ -36,7 +36,9 @@ function heard(stream: Stream): number[][] {
   return frames
 }
 
-it('sends nothing into a closing stream, and goes on with the next', async ({ tunnel }) => {
+it('the TCP tunnel does not write to a closing stream, and continues on the next stream', async ({
+  tunnel,
+}) => {
   const [first] = await streamPair()
   tunnel.use(first)
   const closed = first.close()
@@ -52,7 +54,7 @@ it('sends nothing into a closing stream, and goes on with the next', async ({ tu
   await eventually(() => expect(frames).toContainEqual([0, 4, 7]))
 })
 
-it('is lost once the connection below its stream is dead', async ({ tunnel, lost }) => {
+it('the TCP tunnel closes when its underlying connection is dead', async ({ tunnel, lost }) => {
   const [stream] = await streamPair()
   tunnel.use(stream)
   vi.spyOn(stream, 'send').mockImplementation(() => {

@@ -13,8 +13,8 @@ import {
 const byte = fc.integer({ min: 0, max: 255 })
 const frame = fc.uint8Array({ minLength: 1, maxLength: 300 })
 
-describe('a stream of frames', () => {
-  it('arrives as it was sent, however it is split', () => {
+describe('the tunnel frame reader', () => {
+  it('returns the original frames regardless of chunk boundaries', () => {
     fc.assert(
       fc.property(
         fc.array(frame, { maxLength: 20 }),
@@ -33,13 +33,13 @@ describe('a stream of frames', () => {
     )
   })
 
-  it('ends with a frame that no datagram can be', () => {
+  it('throws on an impossible datagram length', () => {
     expect(() => new FrameReader().read(Uint8Array.of(0, 0))).toThrow(RangeError)
     expect(() => new FrameReader().read(Uint8Array.of(255, 255, 1))).toThrow(RangeError)
   })
 })
 
-it('each message is decoded as it was encoded, and is no datagram', () => {
+it('tunnel control messages round-trip, and are never mistaken for WireGuard datagrams', () => {
   const words: fc.Arbitrary<TunnelMessage> = fc.oneof(
     fc.constantFrom({ kind: 'please' } as const, { kind: 'udp' } as const),
     fc.record({ kind: fc.constant('turn' as const), turn: byte, heard: fc.boolean() }),
@@ -55,11 +55,11 @@ it('each message is decoded as it was encoded, and is no datagram', () => {
   )
 })
 
-it('a later release’s message is ignored', () => {
+it('an unknown tunnel message from a later release is ignored', () => {
   expect(decodeTunnelMessage(Uint8Array.of(0, 99, 1, 2, 3))).toBeNull()
 })
 
-it('only what begins like a WireGuard message is a datagram', () => {
+it('a tunnel frame counts as a WireGuard datagram only with a valid type and length', () => {
   const message = (first: number, length: number): Uint8Array => new Uint8Array(length).fill(first, 0, 1)
   expect([1, 2, 3, 4].map((kind) => isWireguardMessage(message(kind, 32)))).toEqual([true, true, true, true])
   expect([message(0, 32), message(5, 32), message(4, 31), message(71, 100)].some(isWireguardMessage)).toBe(

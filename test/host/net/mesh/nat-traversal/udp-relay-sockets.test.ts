@@ -26,7 +26,7 @@ async function endAt(address: string, port: number): Promise<{ socket: Socket; h
   return { socket, heard }
 }
 
-it('answers each end from the address that this one asked, also where the address came later', async ({
+it('the UDP relay replies from the address that each client contacted, including addresses added later', async ({
   onTestFinished,
 }) => {
   const relay = new UdpRelay({
