@@ -26,7 +26,7 @@ const holder = (place: number, said: Partial<FilePeer> = {}): FilePeer => ({
 const whole = (place: number, said: Partial<FilePeer> = {}): FilePeer =>
   holder(place, { bytes: 1_000, isWhole: true, wants: false, ...said })
 
-/** For the node at this place of the order, which has just begun to look. */
+/** Chooses a source for the node at this position in the download order, just after it starts searching. */
 const choose = (place: number, others: readonly FilePeer[], more: Partial<SourceView> = {}): FileSource =>
   chooseSource({
     ...{ sha256: ARTEFACT, self: at(place), now: millis(NOW), bytes: 0, size: 1_000, source: null },
@@ -36,19 +36,19 @@ const choose = (place: number, others: readonly FilePeer[], more: Partial<Source
 const idleFor = (ms: number): Partial<SourceView> => ({ idleSince: millis(NOW - ms) })
 const from = (place: number, others = 0): FileSource => ({ kind: 'member', id: at(place), others })
 
-describe('a node takes an artefact', () => {
-  it('from who has more of it, and rather from one that gives it to nobody else', () => {
+describe('when choosing a peer to download a file from, a node', () => {
+  it('picks a peer with more bytes, preferring one that serves no other node', () => {
     expect(choose(0, [holder(1, { bytes: 10 }), holder(2)])).toEqual(from(1))
     expect(choose(0, [holder(1, { bytes: 10, followers: 1 }), holder(2, { bytes: 9 })])).toEqual(from(2))
     expect(choose(0, [whole(1), holder(2, { bytes: 2_000 })])).toEqual(from(1))
   })
 
-  it('from nobody who has as much or less, and so never in a circle', () => {
+  it('never picks a peer with the same or fewer bytes, which prevents cycles', () => {
     const behind = [holder(1, { bytes: 50 }), holder(2, { bytes: 49 })]
     expect(choose(0, behind, { bytes: 50, originAt: null }).kind).toBe('none')
   })
 
-  it('from one that gives it to another, unless somebody who gives it to nobody soon has more', () => {
+  it('picks a busy peer unless an idle peer will soon be ahead', () => {
     const busy = whole(1, { followers: 1 })
     expect(choose(0, [busy])).toEqual(from(1, 1))
     expect(choose(0, [whole(1, { followers: FOLLOWERS_MAX })]).kind).toBe('none')
@@ -59,7 +59,7 @@ describe('a node takes an artefact', () => {
     expect(choose(0, [busy, next], { ...half, isPatient: false })).toEqual(from(1, 1))
   })
 
-  it('still from its source where it has all that this one has, while that gets more', () => {
+  it('keeps its source after catching up with it, as long as the source makes progress', () => {
     const source = holder(1, { bytes: 50, asks: true })
     const following = { bytes: 50, source: at(1) }
     expect(choose(0, [source], following)).toEqual(from(1))
@@ -67,13 +67,13 @@ describe('a node takes an artefact', () => {
     expect(choose(0, [stalled], following)).toEqual({ kind: 'origin' })
   })
 
-  it('from another where its source is slow, and from the slow one where no other is', () => {
+  it('leaves a slow source only if another peer is available', () => {
     const slow = whole(1, { isSlow: true })
     expect(choose(0, [slow, whole(2)], { source: at(1) })).toEqual(from(2))
     expect(choose(0, [slow, whole(2, { followers: 2 })], { source: at(1) })).toEqual(from(1))
   })
 
-  it('over the line between two sites by one machine, and then from that one', () => {
+  it('prefers its own site, so that only one machine downloads over the WAN link', () => {
     const far = whole(1, { isFar: true })
     expect(choose(0, [far, holder(2)])).toEqual(from(1))
     expect(choose(2, [far, holder(0)]).kind).toBe('none')
@@ -84,13 +84,13 @@ describe('a node takes an artefact', () => {
   })
 })
 
-describe('the origin is asked', () => {
-  it('by a node alone, at once', () => {
+describe('a file is downloaded from its origin URL', () => {
+  it('immediately by a node without peers', () => {
     expect(choose(0, [])).toEqual({ kind: 'origin' })
     expect(choose(0, [], { originAt: null }).kind).toBe('none')
   })
 
-  it('by the first in an order that everyone computes alike, and that differs between artefacts', () => {
+  it('by the first node in a per-file order that all nodes compute identically', () => {
     for (const given of [NODES, [...NODES].reverse()]) expect(originOrder(ARTEFACT, given)).toEqual(ORDER)
     const firsts = Array.from({ length: 64 }, (_, i) => originOrder(`${i}`, NODES)[0])
     expect(new Set(firsts).size).toBe(NODES.length)
@@ -100,38 +100,38 @@ describe('the origin is asked', () => {
     expect(choose(2, [holder(0), holder(1)], idleFor(DOWNLOAD_STAGGER_MS)).kind).toBe('none')
   })
 
-  it('by nobody before the others had a moment to say what they have', () => {
+  it('only after the peers have had time to report what they have', () => {
     expect(choose(0, [], { isComplete: false }).kind).toBe('none')
     expect(choose(0, [], { isComplete: false, ...idleFor(CONTENT_SETTLE_MS) })).toEqual({ kind: 'origin' })
   })
 
-  it('by who needs it: another architecture has another binary', () => {
+  it('without waiting for a peer that does not need the file', () => {
     expect(choose(1, [holder(0, { wants: false })])).toEqual({ kind: 'origin' })
   })
 
-  it('by nobody else while one asks and gets something', () => {
+  it('by no second node while the first makes progress', () => {
     expect(choose(0, [holder(2, { asks: true })]).kind).toBe('none')
     const stalled = holder(2, { asks: true, movedAt: millis(NOW - CONTENT_STALL_MS) })
     expect(choose(0, [stalled])).toEqual({ kind: 'origin' })
   })
 
-  it('by the next, when the first fails', () => {
+  it('by the next node if the first fails', () => {
     expect(choose(1, [holder(0, { failed: true })])).toEqual({ kind: 'origin' })
   })
 
-  it('no more, once somebody has more than who asks it', () => {
+  it('only until a peer has more of the file', () => {
     const asking = { source: 'origin', bytes: 10 } as const
     expect(choose(0, [holder(1, { bytes: 10, asks: true })], asking)).toEqual({ kind: 'origin' })
     expect(choose(0, [holder(1, { bytes: 11, asks: true, followers: 1 })], asking)).toEqual(from(1, 1))
   })
 
-  it('although a member says that it has everything, and gives nothing', () => {
+  it('if a peer claims to have the whole file but never serves it', () => {
     const useless = whole(1, { followers: FOLLOWERS_MAX })
     expect(choose(0, [useless]).kind).toBe('none')
     expect(choose(0, [useless], idleFor(CONTENT_STALL_MS))).toEqual({ kind: 'origin' })
   })
 
-  it('not again at once where it gave nothing good', () => {
+  it('again only after a back-off if the previous attempt failed', () => {
     expect(choose(0, [], { originAt: millis(NOW + 1) }).kind).toBe('none')
     expect(choose(0, [], { originAt: millis(NOW) })).toEqual({ kind: 'origin' })
   })
@@ -142,12 +142,15 @@ interface Machine {
   bytes: number
   source: FileSource
   idleSince: number
-  /** The step in which it began with its source. */
+  /** The step in which the machine started to use its current source. */
   begunAt: number
   isUp: boolean
 }
 
-/** Machines choose four times a second, by news that is half a second old. Links carry 100 bytes a step. */
+/**
+ * Machines choose a source four times a second, from information that is half a second old. Links carry 100 bytes per
+ * step.
+ */
 class Model {
   readonly #size: number
   readonly #nodes: readonly Machine[]
@@ -187,7 +190,7 @@ class Model {
     for (const node of this.#nodes) this.#receive(node, givers)
   }
 
-  /** How many take it from `id`; with `by`, only those that began before it. */
+  /** Counts the machines that download from `id`. With `by`, counts only those that started before `by`. */
   #followersOf(id: NodeId, by?: Machine): number {
     const all = this.#nodes.filter(({ isUp, source }) => isUp && source.kind === 'member' && source.id === id)
     return all.filter((node) => by === undefined || !all.includes(by) || node.begunAt < by.begunAt).length
@@ -216,7 +219,7 @@ class Model {
       ...{ source: now, others, isPatient: this.#now - idleSince < CONTENT_STALL_MS || now !== null },
       ...{ idleSince: millis(idleSince), originAt: millis(0), isComplete: this.#now > 500 },
     })
-    // The source itself decides how many it serves.
+    // The source enforces its own limit on downloaders.
     const isTaken =
       choice.kind === 'member' && choice.id !== now && this.#followersOf(choice.id) > choice.others
     if (choice.kind !== 'member' || choice.id !== now) node.begunAt = ++this.#begun
@@ -244,7 +247,7 @@ class Model {
   }
 }
 
-it('all machines have it about as soon as one alone, from one copy of the origin, whoever dies meanwhile', () => {
+it('all machines get a shared file almost as fast as one would, with about one origin download, even if some crash', () => {
   const deaths = fc.array(fc.record({ node: fc.nat(9), step: fc.nat(300) }), { maxLength: 3 })
   fc.assert(
     fc.property(fc.integer({ min: 2, max: 10 }), deaths, (count, dying) => {
@@ -264,7 +267,7 @@ it('all machines have it about as soon as one alone, from one copy of the origin
   )
 })
 
-it('an artefact is named by a whole SHA-256 in lower case, and its size is bounded', () => {
+it('a download descriptor requires a full lower-case SHA-256, a name and a bounded size', () => {
   const good = { sha256: ARTEFACT, size: null, url: null, name: 'k3s' }
   expect(artefactSchema.parse(good)).toEqual(good)
   for (const bad of [

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { etcdError, type ReleaseFeature, releasesWith } from '../../../src/core/kubernetes/releases.ts'
 
-describe('a release', () => {
+describe('k3s feature support', () => {
   it.each<[ReleaseFeature, string | null, boolean]>([
     ['token-rotation', 'v1.21.3+k3s1', false],
     ['token-rotation', 'v1.25.14+k3s1', false],
@@ -14,28 +14,28 @@ describe('a release', () => {
     ['registry', 'v1.33.10+k3s1', true],
     ['pods-on-mesh', 'v1.28.15+k0s.0', false],
     ['pods-on-mesh', 'v1.36.1+k0s.0', true],
-    // Unknown, so taken to be new.
+    // An unknown version is assumed to be recent.
     ['registry', null, true],
     ['registry', 'a build of my own', true],
-  ])('%s in %s: %s', (feature, version, hasIt) => {
+  ])('for %s in version %s is %s', (feature, version, hasIt) => {
     expect(releasesWith(feature, version) === null).toBe(hasIt)
   })
 
-  it('that lacks something is told which has it', () => {
+  it('lists the releases that have a missing feature', () => {
     expect(releasesWith('token-rotation', 'v1.21.3+k3s1')).toBe(
       'v1.25.15, v1.26.10, v1.27.7, v1.28.3 and later',
     )
   })
 })
 
-describe('etcd 3.6', () => {
+describe('the etcd 3.6 upgrade check', () => {
   it.each([
     ['v1.33.4+k3s1', 'v1.34.1+k3s1', 'v1.33.10+k3s1'],
     ['v1.33.7+k3s1', 'v1.34.1+k3s1', 'v1.33.10+k3s1'],
     ['v1.32.10+k3s1', 'v1.33.13+k3s1', 'v1.33.10+k3s1'],
     ['v1.33.4+k3s1', 'v1.33.13+k3s1', 'v1.33.10+k3s1'],
     ['v1.33.8+k0s.0', 'v1.34.1+k0s.0', 'v1.33.13+k0s.1'],
-  ])('does not follow the etcd of %s with %s', (before, wanted, between) => {
+  ])('rejects going from %s to %s, and names an intermediate version', (before, wanted, between) => {
     expect(etcdError(before, wanted)).toContain(`to ${between} first`)
     expect(etcdError(before, between)).toBeNull()
     expect(etcdError(between, wanted)).toBeNull()
@@ -48,7 +48,7 @@ describe('etcd 3.6', () => {
     ['v1.34.1+k3s1', 'v1.35.0+k3s1'],
     ['v1.30.0+k3s1', 'v1.31.2+k3s1'],
     ['a build of my own', 'v1.34.1+k3s1'],
-  ])('may follow that of %s with %s, or does not come', (before, wanted) => {
+  ])('allows going from %s to %s', (before, wanted) => {
     expect(etcdError(before, wanted)).toBeNull()
   })
 })

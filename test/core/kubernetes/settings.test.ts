@@ -8,30 +8,30 @@ import {
   sameKubernetes,
 } from '../../../src/core/kubernetes/settings.ts'
 
-describe('a version of k3s', () => {
+describe('k3s version parsing', () => {
   test.each([
     ['v1.33.10+k3s1', { kind: 'k3s', major: 1, minor: 33, patch: 10, release: 1 }],
     ['v1.34.0-rc1+k3s2', { kind: 'k3s', major: 1, minor: 34, patch: 0, release: 2 }],
     ['v1.33.4+k0s.0', { kind: 'k0s', major: 1, minor: 33, patch: 4, release: 0 }],
     ['v1.34.0-rc.1+k0s.1', { kind: 'k0s', major: 1, minor: 34, patch: 0, release: 1 }],
-  ])('%s is read', (text, version) => {
+  ])('accepts %s', (text, version) => {
     expect(k3sVersion(text)).toEqual(version)
   })
 
   test.each(['1.33.4+k3s1', 'v1.33.4', 'v1.33+k3s1', 'v1.33.4+k3s', 'stable', 'v1.33.4+rke2r1', ''])(
-    '%j is none',
+    'rejects %j',
     (text) => {
       expect(k3sVersion(text)).toBeNull()
     },
   )
 })
 
-describe('settings of k3s', () => {
-  test('that say nothing are settings', () => {
+describe('k3s settings', () => {
+  test('are valid with only defaults', () => {
     expect(kubernetesSettingsSchema.parse(plainKubernetes())).toEqual(plainKubernetes())
   })
 
-  test('that label nodes by rule are settings', () => {
+  test('are valid with rules for node labels and taints', () => {
     const match = { names: ['till-*'], role: 'agent' as const }
     const rules = [{ match, labels: { 'shop.example/tier': 'shelf' }, taints: ['till=yes:NoSchedule'] }]
     expect(kubernetesSettingsSchema.parse({ ...plainKubernetes(), rules })).toMatchObject({ rules })
@@ -39,28 +39,28 @@ describe('settings of k3s', () => {
 
   test.each([
     ['an unknown key', { ...plainKubernetes(), color: 'red' }],
-    ['a version that is none', { ...plainKubernetes(), version: 'latest' }],
-    ['a checksum that is none', { ...plainKubernetes(), images: [{ name: 'a', url: null, sha256: 'abc' }] }],
+    ['an invalid version', { ...plainKubernetes(), version: 'latest' }],
+    ['an invalid checksum', { ...plainKubernetes(), images: [{ name: 'a', url: null, sha256: 'abc' }] }],
     [
-      'a name of an archive that leads elsewhere',
+      'path traversal in an archive name',
       { ...plainKubernetes(), images: [{ name: '../a', url: null, sha256: '0'.repeat(64) }] },
     ],
     [
-      'a name of a variable that is none',
+      'an invalid environment variable name',
       { ...plainKubernetes(), server: { ...plainKubernetes().server, env: { 'A B': '' } } },
     ],
     [
-      'more than a plan should carry',
+      'more data than the size limit',
       {
         ...plainKubernetes(),
         server: { ...plainKubernetes().server, args: Array.from({ length: 60 }, () => 'x'.repeat(500)) },
       },
     ],
-  ])('with %s are refused', (_what, settings) => {
+  ])('with %s are rejected', (_what, settings) => {
     expect(kubernetesSettingsSchema.safeParse(settings).success).toBe(false)
   })
 
-  test('differ in words that a person can act on', () => {
+  test('that differ from the cluster’s are described field by field', () => {
     const other = { ...plainKubernetes(), version: 'v1.33.10+k3s1', registry: true }
     expect(sameKubernetes(plainKubernetes(), plainKubernetes())).toBe(true)
     expect(sameKubernetes(other, plainKubernetes())).toBe(false)
@@ -71,14 +71,14 @@ describe('settings of k3s', () => {
     expect(k3sDifferences(null, plainKubernetes())).toEqual([])
   })
 
-  test('name manifests that only one side has, as on a machine whose file has only the token', () => {
+  test('are reported as different if only one side has manifests', () => {
     const withApp = { ...plainKubernetes(), manifests: [{ name: 'shop', url: null, sha256: 'a'.repeat(64) }] }
     expect(k3sDifferences(plainKubernetes(), withApp)).toEqual(['different manifests'])
     expect(k3sDifferences(withApp, plainKubernetes())).toEqual(['different manifests'])
   })
 })
 
-describe('a rule', () => {
+describe('a node label rule', () => {
   const rule = (names: string[] | null, role: 'server' | 'agent' | null) => ({
     match: { names, role },
     labels: {},
@@ -93,7 +93,7 @@ describe('a rule', () => {
     [['*'], 'server', 'rack-1', false],
     [['shelf', 'rack-1'], 'agent', 'rack-1', true],
     [['rack.1'], null, 'rack-1', false],
-  ] as const)('for names %j of role %j is for the agent %s: %s', (names, role, name, isFor) => {
+  ] as const)('with names %j and role %j matches the agent %s: %s', (names, role, name, isFor) => {
     expect(matchesRule(rule(names === null ? null : [...names], role), name, 'agent')).toBe(isFor)
   })
 })

@@ -16,16 +16,19 @@ test.each<[string, Partial<HardwareIds>, boolean]>([
   ['all disks and no interface', { disks: [part('e')] }, false],
   ['all disks and one of two interfaces', { networks: [part('d'), part('b')], disks: [part('e')] }, false],
   ['all disks, while no interface is found', { networks: [], disks: [part('e')] }, false],
-])('a machine with other parts is another one: %s', (_, changes, isOther) => {
-  expect(isOtherMachine(KNOWN, { ...KNOWN, ...changes })).toBe(isOther)
-})
+])(
+  'hardware counts as a different machine only if all interfaces and disks changed: %s',
+  (_, changes, isOther) => {
+    expect(isOtherMachine(KNOWN, { ...KNOWN, ...changes })).toBe(isOther)
+  },
+)
 
-test('where nothing was known, nothing speaks for another machine', () => {
+test('hardware does not count as a different machine if no hardware IDs were stored', () => {
   expect(isOtherMachine(NO_HARDWARE_IDS, KNOWN)).toBe(false)
 })
 
 test.each<Partial<HardwareIds>>([{ board: part('f') }, { networks: [] }, { disks: [] }])(
-  'any sign that differs is worth remembering: %o',
+  'hardware IDs compare as different if any one field changes: %o',
   (changes) => {
     expect(sameHardwareIds(KNOWN, { ...KNOWN })).toBe(true)
     expect(sameHardwareIds(KNOWN, { ...KNOWN, ...changes })).toBe(false)
