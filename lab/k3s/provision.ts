@@ -31,6 +31,8 @@ export async function provision(host: LabHost, binary: string): Promise<void> {
     cat >${CONTAINERD_PATH}
     echo '${KUBELET}' >${KUBELET_PATH}
     mv ${DISK_PATH}/pause.tar ${PAUSE_ARCHIVE}
+    # Like muster's OS image, the machine has no iptables, so k3s uses its bundled programs.
+    rm -f /etc/alternatives/ip*tables*
     sync -f ${IMAGES_PATH}`
   const { exitCode, stderr } = await host.exec(['sh', '-ec', script], { input: CONTAINERD })
   if (exitCode !== 0) throw new Error(`cannot prepare ${host.name} for the kubelet: ${stderr}`)

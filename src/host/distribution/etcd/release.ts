@@ -18,6 +18,7 @@ import type { Content } from '../../downloads/content.ts'
 import { problemOf } from '../../downloads/errors.ts'
 import { etcdNotFetched, notAnEtcdRelease } from '../datastore-problems.ts'
 import { POLL_BLOCKED_MS } from '../timing.ts'
+import { isInUse } from '../version-in-use.ts'
 
 export type EtcdArchives = KubernetesSettings['artefacts']
 
@@ -84,7 +85,7 @@ export class EtcdRelease {
   }
 }
 
-/** Extracts etcd's binaries into `directory` atomically, and removes previously extracted releases. */
+/** Extracts etcd's binaries into `directory` atomically, and removes earlier releases that no longer run. */
 async function unpack(archive: string, directory: string): Promise<void> {
   const staging = `${directory}.new`
   await rm(staging, { recursive: true, force: true })
@@ -102,6 +103,6 @@ async function unpack(archive: string, directory: string): Promise<void> {
   await rename(staging, directory)
   await syncDirectory(dirname(directory))
   for (const name of await readdir(dirname(directory)))
-    if (/^program-[0-9a-f]{16}(\.new)?$/.test(name) && name !== basename(directory))
+    if (/^program-[0-9a-f]{16}(\.new)?$/.test(name) && name !== basename(directory) && !(await isInUse(name)))
       await rm(join(dirname(directory), name), { recursive: true, force: true })
 }

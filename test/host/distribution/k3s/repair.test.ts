@@ -1,6 +1,9 @@
 /** The files are laid out as k3s 1.36 leaves them. */
+import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
+import { once } from 'node:events'
 import {
+  copyFileSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -126,6 +129,26 @@ describe('an unpacked k3s', () => {
     expect(await takenAway()).toEqual([])
     put({ [`${BIN}/k3s`]: 'patched' })
     expect(await takenAway()).toEqual([])
+  })
+
+  it.each([
+    ['is kept if k3s has redirected an iptables link to a bundled program', 'xtables-nft-multi', []],
+    ['is removed if a link leads to a missing program', 'missing', [VERSION]],
+  ])('%s', async (_, target, removed) => {
+    put({ [`${BIN}/.links`]: 'aux/iptables iptables-detect.sh\n', [`${BIN}/aux/xtables-nft-multi`]: 'nft' })
+    symlinkSync(target, at(`${BIN}/aux/iptables`))
+    expect(await takenAway()).toEqual(removed)
+  })
+
+  it('is kept while a process runs from it, even if it is corrupt', async () => {
+    put({ [`${BIN}/k3s`]: 'k' })
+    copyFileSync('/bin/sh', at(`${BIN}/sh`))
+    const shim = spawn(at(`${BIN}/sh`))
+    const removed = await takenAway()
+    shim.stdin.end()
+    await once(shim, 'exit')
+    expect(removed).toEqual([])
+    expect(await takenAway()).toEqual([VERSION])
   })
 
   it.each([

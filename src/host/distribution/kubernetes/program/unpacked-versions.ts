@@ -8,6 +8,7 @@ import { basename, join } from 'node:path'
 import { sha256Of } from '../../../base/files/checksum.ts'
 import { syncDirectory, syncTree, writeDurably } from '../../../base/files/durable-file.ts'
 import { runProgram } from '../../../base/run-program.ts'
+import { isInUse } from '../../version-in-use.ts'
 import { filesIn, isBlank } from '../power-cut/torn-files.ts'
 
 const UNPACKED = /^[0-9a-f]{64}$/
@@ -32,18 +33,16 @@ export async function removeOldVersions(data: string): Promise<void> {
   const names = await versionsIn(directory)
   const links = await Promise.all(LINKS.map((link) => readlink(join(directory, link)).catch(() => '')))
   const old = names.filter((name) => !links.some((path) => basename(path) === name))
-  if (old.length === 0) return
-  const running = await runningPrograms()
-  for (const name of old) {
-    const isInUse = running.some((program) => program.includes(`/${name}/`))
-    if (!isInUse) await removeVersion(directory, name)
-  }
+  for (const name of old) if (!(await isInUse(name))) await removeVersion(directory, name)
 }
 
 /** A flag file in each extracted k3s version that muster has verified and flushed, so that it is verified only once. */
 const CHECKED = '.muster-checked'
 
-/** Deletes corrupt extracted versions, which k3s extracts again, and returns their paths. k3s must be stopped. */
+/**
+ * Deletes corrupt extracted versions that no process runs from, and returns their paths. k3s extracts them again. k3s
+ * must be stopped.
+ */
 export async function removeTornVersions(data: string): Promise<string[]> {
   const directory = join(data, 'data')
   const current = join(directory, 'current')
@@ -58,6 +57,8 @@ export async function removeTornVersions(data: string): Promise<string[]> {
       await writeDurably(join(path, CHECKED), '')
       continue
     }
+    // containerd's shims outlive k3s, and containerd loses a pod's sandbox if the program of its shim is gone.
+    if (await isInUse(name)) continue
     // Remove k3s' `data/current` symlink if it points to the corrupt directory. Otherwise k3s would rename it to
     // `data/previous` at its next start, and so lose the link to the last good version.
     if (isCurrent) await rm(current)
@@ -76,8 +77,11 @@ async function isIntact(bin: string): Promise<boolean> {
   const files = (await filesIn(bin, { recursive: true })).filter((path) => !basename(path).startsWith('.'))
   for (const path of files) if (!sums.has(path) && (await isBlank(path))) return false
   for (const [path, sum] of sums) if ((await sha256Of(path).catch(() => null)) !== sum) return false
-  for (const [name, target] of await pairsIn(bin, '.links'))
-    if ((await readlink(join(bin, name)).catch(() => null)) !== target) return false
+  for (const [name, listed] of await pairsIn(bin, '.links')) {
+    const link = join(bin, name)
+    // A link may lead to another program than the listed one, because k3s redirects its iptables links at first use.
+    if (!existsSync(link) && (await readlink(link).catch(() => null)) !== listed) return false
+  }
   return sums.size > 0
 }
 
@@ -103,9 +107,4 @@ async function removeVersion(directory: string, name: string): Promise<void> {
   await rename(join(directory, name), removed)
   await syncDirectory(directory)
   await rm(removed, { recursive: true })
-}
-
-async function runningPrograms(): Promise<string[]> {
-  const processes = (await readdir('/proc')).filter((name) => /^\d+$/.test(name))
-  return await Promise.all(processes.map((pid) => readlink(`/proc/${pid}/exe`).catch(() => '')))
 }
