@@ -7,22 +7,35 @@
  *     lib/muster/carried/   in the tarball: what systems with another C library, or few tools, lack (carried.ts)
  *     lib/systemd/          the units and their preset, where systemd looks below either prefix
  *     share/muster/         the OpenRC service, and the steps that make a system of Debian (config/debian)
- *     share/man/man1/       a page for each verb; beside it what shells need to complete command lines (manual.ts)
+ *     share/man/man1/       a page for each command; beside it what shells need to complete command lines (manual.ts)
  *     share/doc/muster/     README and docs, example configurations in config, licences
  */
 import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
+import { parseArgs } from 'node:util'
 import { execaSync } from 'execa'
 import packageJson from '../package.json' with { type: 'json' }
 import { LICENCES_PLACE, packageFiles } from '../src/tools/system/package-files.ts'
 import { BUNDLE, bundle, ROOT, replaceFile } from './bundle.ts'
-import { carry } from './carried.ts'
+import { carry, whyNoTools } from './carried.ts'
 import { debianPackage } from './debian.ts'
 import { nodeLicence } from './licences.ts'
 import { manualFiles } from './manual.ts'
 
 const name = `muster-${packageJson.version}-${process.platform}-${process.arch}`
+
+const { tools } = parseArgs({
+  options: { tools: { type: 'boolean', default: true } },
+  allowNegative: true,
+}).values
+const obstacle = tools ? whyNoTools() : null
+if (obstacle !== null) {
+  process.stderr.write(`build: ${obstacle}
+build: "npm run build -- --no-tools" builds the same Debian package, and a tarball that does not run on Kairos or Alpine.
+`)
+  process.exit(1)
+}
 
 await bundle()
 const work = mkdtempSync(join(tmpdir(), 'muster-build-'))
@@ -34,7 +47,8 @@ try {
 }
 
 function tarball(directory: string): string {
-  const files = [...assemble(directory, '/usr/local'), ...carry(directory, join(directory, LICENCES_PLACE))]
+  const files = assemble(directory, '/usr/local')
+  if (tools) files.push(...carry(directory, join(directory, LICENCES_PLACE)))
   // Only files: an entry for a directory would change owner and mode of /usr/local/bin and the like.
   const paths = files.map((file) => `${name}/${file}`)
   const owner = ['--owner=root:0', '--group=root:0']

@@ -1,18 +1,18 @@
 /**
- * What the tarball carries for systems that lack it. Kairos' images and Alpine have musl and busybox. They
- * have no loader for Node, no WireGuard tools, an `ip` without JSON, a `tar` without extended attributes, and
- * perhaps no `flock`, `arping` or `sfdisk`. So glibc and these programs come from the machine that builds:
+ * Adds glibc and system tools from the build computer to the tarball. Kairos images and Alpine have musl and BusyBox:
+ * they cannot load Node, their `ip` prints no JSON, their `tar` drops extended attributes, and other tools are missing.
  *
  *     lib/muster/carried/
- *       choose        read by the launcher: which Node, and whose tools come first
- *       node          Node by the loader beside it
- *       tools/        ip, wg, tar and their like: last in PATH, and first where the system's own can do less
- *       lib/, real/   the loader and its libraries, the programs themselves
+ *       choose        sourced by the launcher; selects Node and sets PATH
+ *       node          starts Node with the bundled loader
+ *       tools/        last on PATH, or first on systems with musl or BusyBox
+ *       lib/, real/   the loader with its libraries, and the programs
  */
 import {
   appendFileSync,
   chmodSync,
   copyFileSync,
+  existsSync,
   mkdirSync,
   readFileSync,
   realpathSync,
@@ -22,10 +22,21 @@ import { basename, dirname, join } from 'node:path'
 import { execaSync } from 'execa'
 
 const HOME = 'lib/muster/carried'
-const TOOLS = [
-  ...['ip', 'ss', 'arping', 'wg', 'wireguard-go', 'tar', 'flock', 'fsfreeze'],
-  ...['mke2fs', 'tune2fs', 'e2fsck', 'debugfs', 'resize2fs', 'sfdisk', 'partx'],
-]
+/** The bundled programs, by Debian package. */
+const TOOLS: Readonly<Record<string, readonly string[]>> = {
+  e2fsprogs: ['mke2fs', 'tune2fs', 'e2fsck', 'debugfs', 'resize2fs'],
+  fdisk: ['sfdisk'],
+  iproute2: ['ip', 'ss'],
+  'iputils-arping': ['arping'],
+  restic: ['restic'],
+  rsync: ['rsync'],
+  tar: ['tar'],
+  'util-linux': ['flock', 'fsfreeze', 'ionice', 'partx', 'setpriv'],
+  'wireguard-go': ['wireguard-go'],
+  'wireguard-tools': ['wg'],
+}
+/** PATH is not used: an ordinary user's PATH lacks sbin, and only packaged programs have a known licence. */
+const SYSTEM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/bin', '/sbin']
 const MUSL: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' }
 
 /**
@@ -55,18 +66,28 @@ exec "$home/lib/loader" --library-path "$home/lib" "$home/${program}" "$@"
 
 const LINE = `\n\n${'='.repeat(80)}\n\n`
 
+const locate = (tool: string, directories: readonly string[]): string | undefined =>
+  directories.map((directory) => join(directory, tool)).find((path) => existsSync(path))
+
+/** Returns why this computer cannot supply the tools, with the fix, or null if it can. */
+export function whyNoTools(directories: readonly string[] = SYSTEM_DIRECTORIES): string | null {
+  const isMissing = (tool: string): boolean => locate(tool, directories) === undefined
+  if (isMissing('dpkg-query'))
+    return 'the tarball includes programs from Debian packages. Build it on Debian or Ubuntu.'
+  const missing = Object.entries(TOOLS).flatMap(([name, tools]) => (tools.some(isMissing) ? name : []))
+  if (missing.length === 0) return null
+  return `the tarball includes programs that this computer lacks. Run: sudo apt install ${missing.join(' ')}`
+}
+
 /**
- * @param directory of the tarball's files, with Node in lib/muster/node
- * @param licences the tarball's file with those of all others, to which more are added
- * @returns the files that were added; none where this machine lacks one of the programs
+ * Adds the tools, and returns the added files. Call {@link whyNoTools} first.
+ * @param directory the tarball's files, with Node in lib/muster/node
+ * @param licences the tarball's file of third-party licences, which is extended
  */
 export function carry(directory: string, licences: string): string[] {
-  const found = TOOLS.map((tool) => execaSync('sh', ['-c', `command -v ${tool}`], { reject: false }).stdout)
-  const missing = TOOLS.filter((_, i) => found[i] === '')
-  if (missing.length > 0) {
-    process.stderr.write(`build: the tarball is for systems with glibc only: no ${missing.join(', ')} here\n`)
-    return []
-  }
+  const found = Object.values(TOOLS)
+    .flat()
+    .map((tool) => locate(tool, SYSTEM_DIRECTORIES) ?? tool)
   const files: string[] = []
   const place = (path: string, mode: number): string => {
     files.push(path)
@@ -92,8 +113,8 @@ export function carry(directory: string, licences: string): string[] {
   copyFileSync(loader, place(`${HOME}/lib/loader`, 0o755))
   for (const library of [...libraries].sort())
     copyFileSync(library, place(`${HOME}/lib/${basename(library)}`, 0o644))
-  for (const [i, tool] of TOOLS.entries()) {
-    const program = found[i] ?? ''
+  for (const program of found) {
+    const tool = basename(program)
     // Some distributions link wireguard-go statically: it needs no loader, and the loader does not take it.
     if (isStatic.has(program)) {
       copyFileSync(program, place(`${HOME}/tools/${tool}`, 0o755))

@@ -29,7 +29,7 @@ jobs:
       - name: The tag names the version in package.json
         if: github.ref_type == 'tag'
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
-      - run: apt-get update && apt-get install -y --no-install-recommends e2fsprogs fdisk iproute2 iputils-arping wireguard-go wireguard-tools
+      - run: apt-get update && apt-get install -y --no-install-recommends e2fsprogs fdisk iproute2 iputils-arping restic rsync wireguard-go wireguard-tools
       - run: npm run build
         env:
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}

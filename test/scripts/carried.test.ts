@@ -1,0 +1,18 @@
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { whyNoTools } from '../../scripts/carried.ts'
+
+it('the build names the Debian package of each program that the tarball would lack', () => {
+  using bin = mkdtempDisposableSync(join(tmpdir(), 'muster-tools-'))
+  for (const name of ['dpkg-query', 'ip', 'ss', 'mke2fs', 'sfdisk', 'tar', 'wg'])
+    writeFileSync(join(bin.path, name), '')
+  expect(whyNoTools([bin.path])).toMatch(
+    /apt install e2fsprogs iputils-arping restic rsync util-linux wireguard-go$/,
+  )
+})
+
+it('the build asks for Debian on a computer without dpkg', () => {
+  expect(whyNoTools([])).toContain('Debian or Ubuntu')
+})
