@@ -19,7 +19,7 @@ export function commitOf(root: string): Commit | null {
     execaSync('git', args, { cwd: root, env: { TZ: 'UTC' }, reject: false }).stdout ?? ''
   const time = git('log', '-1', '--format=%cd', '--date=format-local:%Y%m%d%H%M%S')
   if (time === '') return null
-  const name = execaSync(join(import.meta.dirname, 'commit-name'), [root]).stdout
+  const name = execaSync('sh', [join(import.meta.dirname, 'commit-name'), root]).stdout
   return { name, time, count: Number(git('rev-list', '--count', 'HEAD')) }
 }
 

@@ -97,6 +97,16 @@ describe('the set-up before every script', () => {
     expect(setUp()).toMatchObject({ status: 1, stderr: expect.stringContaining('omit optional packages') })
   })
 
+  it.for(['pnpm.cjs', 'yarn.js'])('installs with npm if %s runs the script, or asks for npm', (runner) => {
+    const env = { npm_execpath: join(root, runner), PATH: root }
+    const run = () =>
+      spawnSync(process.execPath, [join(root, 'scripts/setup.mjs')], { encoding: 'utf8', env })
+    expect(run()).toMatchObject({ status: 1, stderr: expect.stringContaining('needs npm') })
+    writeFileSync(join(root, 'npm'), `#!/bin/sh\nexec "${process.execPath}" npm.cjs "$@"`, { mode: 0o755 })
+    expect(run().status).toBe(0)
+    expect(calls()).toMatch(/^ci /)
+  })
+
   it.for([
     ['darwin', 'macOS'],
     ['win32', 'Windows'],

@@ -55,7 +55,8 @@ export function packageFiles(root: string): PackageFile[] {
       .sort()
   const system = found('config/debian/**', ['config/debian/Dockerfile']).flatMap((file) => {
     const name = file.slice('config/debian/'.length)
-    const mode = statSync(join(root, file)).mode & 0o100 ? 0o755 : 0o644
+    // A checkout made on Windows has no reliable file modes.
+    const mode = readFileSync(join(root, file), 'utf8').startsWith('#!') ? 0o755 : 0o644
     // Install the initramfs files in share/muster as well as share/muster/debian, because users' existing Dockerfiles
     // copy them from share/muster.
     const places = name.startsWith('initramfs-tools/') ? [`debian/${name}`, name] : [`debian/${name}`]
