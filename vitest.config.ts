@@ -9,13 +9,15 @@ import { configDefaults, defineConfig, type TestProjectInlineConfiguration } fro
 import { JsonReporter } from 'vitest/node'
 import { LongestFirst } from './test/longest-first.ts'
 import { IS_PRIVILEGED, REQUIREMENTS } from './test/requirements.ts'
-import { EXTENDED_UNIT, MACHINE, QUICK_MACHINE } from './test/suites.ts'
 import { SummaryReporter } from './test/summary-reporter.ts'
 
 const { MUSTER_SUITE: suite = 'all', MUSTER_TEST_REPORT: reportFile } = process.env
 if (!['quick', 'extended', 'all'].includes(suite))
   throw new Error(`MUSTER_SUITE must be quick, extended or all, not "${suite}"`)
 
+const MACHINE = ['test/e2e/**/*.test.ts', 'test/**/*.machine?(.slow).test.ts']
+const SMOKE = ['test/e2e/**/*.smoke.test.ts']
+const EXTENDED = ['test/**/*.extended.test.ts']
 const EXCLUDED = [...configDefaults.exclude, ...(suite === 'all' ? [] : ['**/*.slow.test.ts'])]
 const isProjectNamed = process.argv.some((word) => word.startsWith('--project'))
 
@@ -33,12 +35,12 @@ type Project = NonNullable<TestProjectInlineConfiguration['test']>
 const unit: Project = {
   name: 'unit',
   setupFiles: 'test/seeded.ts',
-  include: suite === 'extended' ? [...EXTENDED_UNIT] : ['test/**/*.test.ts'],
+  include: suite === 'extended' ? EXTENDED : ['test/**/*.test.ts'],
   exclude: [
     ...EXCLUDED,
     ...MACHINE,
-    ...(suite === 'quick' ? EXTENDED_UNIT : []),
-    'test/{k3s,k0s,boot,releases,manual,cloud}/**',
+    ...(suite === 'quick' ? EXTENDED : []),
+    'test/{k3s,pods,k0s,boot,releases,manual,cloud}/**',
   ],
   // One worker per core, because tests with sockets run against the product's real deadlines.
   maxWorkers: availableParallelism(),
@@ -52,9 +54,9 @@ const unit: Project = {
 const machine: Project = {
   name: 'machine',
   setupFiles: 'test/seeded.ts',
-  include: [...(suite === 'quick' || !IS_PRIVILEGED ? QUICK_MACHINE : MACHINE)],
-  exclude: [...EXCLUDED, ...(suite === 'extended' ? QUICK_MACHINE : [])],
-  globalSetup: IS_PRIVILEGED ? 'test/lab/packages.ts' : [],
+  include: [...(suite === 'quick' || !IS_PRIVILEGED ? SMOKE : MACHINE)],
+  exclude: [...EXCLUDED, ...(suite === 'extended' ? SMOKE : [])],
+  globalSetup: IS_PRIVILEGED ? 'test/e2e/packages.ts' : [],
   // They mostly wait. But some of the slow ones take all of a core.
   maxWorkers: suite === 'quick' ? availableParallelism() : suite === 'extended' ? 4 : 3,
   testTimeout: 300_000,
@@ -68,7 +70,7 @@ const isReal = [process.env.K3S_BIN, process.env.K0S_BIN].some((path) => path !=
 /** muster with k3s and k0s, and how they behave where it relies on them: on the fakes, or on K3S_BIN and K0S_BIN. */
 const k3s: Project = {
   name: 'k3s',
-  include: ['test/{k3s,k0s}/**/*.test.ts'],
+  include: ['test/{k3s,pods,k0s}/**/*.test.ts'],
   exclude: process.env.K3S_NIGHT === '1' ? [] : NIGHTLY,
   globalSetup: 'test/k3s/setup.ts',
   // They mostly wait, but two cores run no more. A real server needs half a GiB of memory.
@@ -83,7 +85,7 @@ const k3s: Project = {
 const releases: Project = {
   name: 'releases',
   include: ['test/releases/**/*.test.ts'],
-  globalSetup: isReal ? 'test/k3s/setup.ts' : 'test/lab/packages.ts',
+  globalSetup: isReal ? 'test/k3s/setup.ts' : 'test/e2e/packages.ts',
   testTimeout: isReal ? 1_800_000 : 600_000,
   hookTimeout: isReal ? 1_800_000 : 600_000,
 }

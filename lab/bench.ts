@@ -3,7 +3,7 @@
  * the machine may be slow.
  */
 import { cpus, release } from 'node:os'
-import { flagsOf, runCommand, UsageError, wholeNumber } from '../sim/flags.ts'
+import { flagsOf, runCommand, UsageError, wholeNumber } from '../sim/campaign/flags.ts'
 import { apps, cuts, faults, longhorn, move } from './bench/apps.ts'
 import { crowd } from './bench/crowd.ts'
 import { failover } from './bench/failover.ts'

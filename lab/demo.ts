@@ -3,12 +3,12 @@
  * machine it installs what it needs; elsewhere it shows what it can.
  */
 
-import { runCommand } from '../sim/flags.ts'
+import { runCommand } from '../sim/campaign/flags.ts'
 import { errorText } from '../src/core/base/error-text.ts'
 import type { StatusDocument } from '../src/core/status/status.ts'
 import { chaos } from './demo/chaos.ts'
 import { type Check, finalChecks, spokesman } from './demo/checks.ts'
-import { type Ground, loopback, namespaces } from './demo/ground.ts'
+import { type Ground, loopback, namespaces } from './demo/environment.ts'
 import { withBinary } from './demo/k3s-release.ts'
 import { Narrator } from './demo/narrator.ts'
 import { type DemoOptions, parseOptions, USAGE } from './demo/options.ts'

@@ -7,8 +7,8 @@ import { randomInt } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { runCommand } from '../sim/flags.ts'
-import { randomFrom } from '../sim/random.ts'
+import { runCommand } from '../sim/campaign/flags.ts'
+import { randomFrom } from '../sim/engine/random.ts'
 import { errorText } from '../src/core/base/error-text.ts'
 import { UNREACHABLE_AFTER_MS } from '../src/core/base/timing.ts'
 import { type Check, check } from './demo/checks.ts'
@@ -29,11 +29,12 @@ import { CREDENTIALS, finalChecks, membersOf } from './nemesis/checks.ts'
 import { Clients } from './nemesis/clients.ts'
 import { Clock } from './nemesis/clock.ts'
 import { type Baseline, baselineOf, countsOf, unmoved } from './nemesis/counts.ts'
-import { Crew } from './nemesis/crew.ts'
 import { type NemesisStage, play } from './nemesis/faults.ts'
+import { Crew } from './nemesis/hosts.ts'
 import { Ledger } from './nemesis/ledger.ts'
 import { LogTail } from './nemesis/logs.ts'
 import { type NemesisOptions, parseOptions, USAGE } from './nemesis/options.ts'
+import { isWhole } from './nemesis/recovered.ts'
 import {
   drawSchedule,
   type Lane,
@@ -41,7 +42,6 @@ import {
   type Schedule,
   type ScheduleOptions,
 } from './nemesis/schedule.ts'
-import { isWhole } from './nemesis/whole.ts'
 import { Witness } from './nemesis/witness.ts'
 
 /** For `--json`. */

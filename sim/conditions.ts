@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { createVitest } from 'vitest/node'
-import { flagsOf, runCommand, UsageError } from './flags.ts'
+import { flagsOf, runCommand, UsageError } from './campaign/flags.ts'
 import { conditionsIn, keyOf, switchable } from './mutation-testing/conditions.ts'
 import { type ConditionGroup, GROUPS, HARMLESS } from './mutation-testing/groups.ts'
 

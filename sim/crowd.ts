@@ -3,11 +3,11 @@ import { encode } from '@ipld/dag-cbor'
 import { encodeMessage, MESSAGE_BYTES_MAX, type Message } from '../src/core/protocol.ts'
 import { BYTES_BURST } from '../src/host/base/rate-limit.ts'
 import { CONNECTIONS_KEPT } from '../src/host/net/p2p/connections/connection-limit.ts'
-import { flagsOf, runCommand, wholeNumber } from './flags.ts'
-import { scheduleOf } from './scenario.ts'
-import type { Schedule } from './schedule.ts'
-import type { Trace } from './trace.ts'
-import { runSchedule, type World } from './world.ts'
+import { flagsOf, runCommand, wholeNumber } from './campaign/flags.ts'
+import { scheduleOf } from './engine/scenario.ts'
+import type { Schedule } from './engine/schedule.ts'
+import type { Trace } from './engine/trace.ts'
+import { runSchedule, type World } from './engine/world.ts'
 
 const USAGE = `usage: node sim/crowd.ts [--machines N] [--json]
 

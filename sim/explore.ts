@@ -25,14 +25,14 @@
  * Each model's head says what stands for gossip, heartbeats, mesh and datastore.
  */
 
-import { growingModel, leavingModel, planModel } from './explore/beginnings.ts'
+import { flagsOf, runCommand, UsageError, wholeNumber } from './campaign/flags.ts'
+import { messageText } from './engine/trace.ts'
 import { bootstrapModel } from './explore/bootstrap.ts'
+import { rivalsModel } from './explore/competing-leaders.ts'
 import { castOf, createCores } from './explore/cores.ts'
+import { growingModel, leavingModel, planModel } from './explore/initial-states.ts'
 import type { Model, ModelBounds } from './explore/model.ts'
-import { rivalsModel } from './explore/rivals.ts'
 import { type SearchResult, type SearchStep, search } from './explore/search.ts'
-import { flagsOf, runCommand, UsageError, wholeNumber } from './flags.ts'
-import { messageText } from './trace.ts'
 
 const USAGE = `usage: node sim/explore.ts [--only WORD] [--terms N] [--crashes N] [--states N] [--json]
 

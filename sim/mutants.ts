@@ -5,10 +5,10 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { flagsOf, runCommand, UsageError, wholeNumber } from './flags.ts'
+import { flagsOf, runCommand, UsageError, wholeNumber } from './campaign/flags.ts'
+import type { MutantResult } from './mutants/detect.ts'
 import { mutants } from './mutants/list.ts'
 import { type Mutant, patchesOf } from './mutants/mutant.ts'
-import type { MutantResult } from './mutants/play.ts'
 
 const USAGE = `usage: node sim/mutants.ts [--seeds N] [--from N] [--only WORD] [--share I/N] [--json]
 
@@ -30,7 +30,7 @@ interface Fate {
 }
 
 const core = new URL('../src/core/', import.meta.url)
-const play = fileURLToPath(new URL('./mutants/play.ts', import.meta.url))
+const play = fileURLToPath(new URL('./mutants/detect.ts', import.meta.url))
 const disks = fileURLToPath(new URL('./disks/run.ts', import.meta.url))
 const hook = new URL('./mutants/hook.ts', import.meta.url).href
 

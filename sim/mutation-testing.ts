@@ -2,7 +2,7 @@
  * `npm run sim:sample`: mutation testing of src/core. A mutation that survives is a gap in the tests and the
  * simulator, or unnecessary code.
  */
-import { flagsOf, runCommand, UsageError, wholeNumber } from './flags.ts'
+import { flagsOf, runCommand, UsageError, wholeNumber } from './campaign/flags.ts'
 import { judge, type MutationVerdict } from './mutation-testing/judge.ts'
 import type { MutationSite } from './mutation-testing/site.ts'
 import { allSites, drawSites } from './mutation-testing/sites.ts'

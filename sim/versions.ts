@@ -8,7 +8,7 @@ import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { build } from 'esbuild'
-import { flagsOf, runCommand, UsageError } from './flags.ts'
+import { flagsOf, runCommand, UsageError } from './campaign/flags.ts'
 import { differing, type SeedDigests } from './versions/differing.ts'
 
 /** The oldest and the newest in use, beside the pinned one. */
@@ -24,7 +24,7 @@ const USAGE = `usage: node sim/versions.ts [--node PATH]… [--json]
 exit codes: 0 all seeds end alike, 1 one does not, 2 wrong usage`
 
 const ROOT = join(import.meta.dirname, '..')
-const PLAY = join(ROOT, 'sim/versions/play.ts')
+const PLAY = join(ROOT, 'sim/versions/digests.ts')
 
 process.exitCode = await runCommand(USAGE, async (args) => {
   const values = flagsOf(args, {

@@ -16,11 +16,11 @@ const LONG = [
   'etcd',
   'relayed',
   'joining',
-  'copies',
+  'cloned-disks',
 ]
 
 const placeOf = ({ moduleId }: TestSpecification): number => {
-  const place = LONG.indexOf(basename(moduleId).replace(/(\.slow)?\.test\.ts$/, ''))
+  const place = LONG.indexOf(basename(moduleId).replace(/\..*/, ''))
   return place === -1 ? LONG.length : place
 }
 

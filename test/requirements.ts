@@ -32,7 +32,7 @@ const isOnPath = (program: string): boolean =>
 const tag = (name: string, description: string, isMet: boolean): TestTagDefinition =>
   isMet ? { name, description } : { name, description, skip: true }
 
-/** A privileged run skips no test for a missing program, because it installs the missing packages first (test/lab/packages.ts). */
+/** A privileged run skips no test for a missing program, because it installs the missing packages first (test/e2e/packages.ts). */
 export const REQUIREMENTS: readonly TestTagDefinition[] = [
   tag('root', 'root and /dev/net/tun', IS_PRIVILEGED),
   tag('network', 'a network interface with an IPv4 address', hasNetwork),

@@ -40,7 +40,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-go@v5
         with:
-          go-version-file: test/lab/go-dht/go.mod
+          go-version-file: test/e2e/go-dht/go.mod
           cache: false
       - if: startsWith(matrix.part, 'containers')
         uses: mamba-org/setup-micromamba@v2

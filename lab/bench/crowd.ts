@@ -4,7 +4,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { UsageError } from '../../sim/flags.ts'
+import { UsageError } from '../../sim/campaign/flags.ts'
 import { configuration, newToken } from '../machines/configuration.ts'
 import type { LabHost } from '../machines/host.ts'
 import { createLab } from '../machines/lab.ts'

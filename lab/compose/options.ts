@@ -1,5 +1,5 @@
 /** The command line of `npm run test:compose`. */
-import { flagsOf, UsageError } from '../../sim/flags.ts'
+import { flagsOf, UsageError } from '../../sim/campaign/flags.ts'
 import { DISTRIBUTION_FLAGS, DISTRIBUTION_USAGE, type K3s, k3sOf } from '../machines/distribution.ts'
 
 export type ComposeOptions =

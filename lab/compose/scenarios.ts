@@ -4,8 +4,8 @@ import { until } from '../machines/until.ts'
 import { commonLeader, geneses, isDistributed, isReady, type LabView } from '../machines/view.ts'
 import type { Checks } from './checks.ts'
 import type { Project } from './containers.ts'
+import type { Through } from './datastore-client.ts'
 import { found, type Needle, needleOfBytes, needleOfText, ProcessWatch } from './secrets.ts'
-import type { Through } from './through.ts'
 
 /** For k3s' own intervals, beside other load. */
 const READY_MS = 300_000

@@ -16,7 +16,7 @@ import {
 } from '../machines/view.ts'
 import type { StatusWatch } from '../machines/watch.ts'
 import { type Check, check, servers } from './checks.ts'
-import type { Ground } from './ground.ts'
+import type { Ground } from './environment.ts'
 import type { Narrator } from './narrator.ts'
 
 export async function chaos(

@@ -5,7 +5,7 @@ import type { LabHost } from '../machines/host.ts'
 import type { KeyValueClient } from '../machines/key-value.ts'
 import { CONFIG_PATH } from '../machines/lab.ts'
 import { commonLeader, geneses, isDistributed, isReady, type LabView } from '../machines/view.ts'
-import type { Ground } from './ground.ts'
+import type { Ground } from './environment.ts'
 
 export interface Check {
   readonly name: string

@@ -1,5 +1,5 @@
 /** The demo's command line. */
-import { flagsOf, UsageError, wholeNumber } from '../../sim/flags.ts'
+import { flagsOf, UsageError, wholeNumber } from '../../sim/campaign/flags.ts'
 import { DISTRIBUTION_FLAGS, type K3s, k3sOf } from '../machines/distribution.ts'
 
 export interface DemoOptions {

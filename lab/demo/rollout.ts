@@ -14,7 +14,7 @@ import { Downs } from '../slots/downtime.ts'
 import { type SlotMachines, slotMachines } from '../slots/slot-machines.ts'
 import { makeSystem, type SystemImage } from '../slots/system-image.ts'
 import { type Check, check, servers, spokesman } from './checks.ts'
-import type { Ground } from './ground.ts'
+import type { Ground } from './environment.ts'
 import type { Narrator } from './narrator.ts'
 
 /** What a ground also has where machines boot from slots. */

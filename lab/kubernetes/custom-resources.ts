@@ -5,8 +5,8 @@
 import type { IncomingMessage } from 'node:http'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
-import { failed, type HttpAnswer, json } from './answer.ts'
 import { DEFINITIONS, Kube, KubeError, merge, type Objects, type ResourceKind } from './objects.ts'
+import { failed, type HttpAnswer, json } from './response.ts'
 
 /** Structural schemas have a type at every level. The API server refuses others (KEP 1693). */
 interface Structure {

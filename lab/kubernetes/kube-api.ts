@@ -4,7 +4,6 @@ import * as z from 'zod'
 import { errorText } from '../../src/core/base/error-text.ts'
 import { ADMIN, type Caller, isClusterAdmin, isOneOf, NODE } from './access.ts'
 import { admit } from './admission.ts'
-import { failed, type HttpAnswer, json } from './answer.ts'
 import { apiServers } from './api-servers.ts'
 import { checkDefinition, serveCustom } from './custom-resources.ts'
 import { discover, selected } from './discovery.ts'
@@ -22,6 +21,7 @@ import {
   PODS,
   type ResourceKind,
 } from './objects.ts'
+import { failed, type HttpAnswer, json } from './response.ts'
 import type { StartStages } from './stages.ts'
 
 export interface ApiState {

@@ -1,7 +1,7 @@
 /** Options for a lab's distribution: etcd, the fake k3s, or a real k3s. */
 import { accessSync, constants } from 'node:fs'
 import { resolve } from 'node:path'
-import { UsageError } from '../../sim/flags.ts'
+import { UsageError } from '../../sim/campaign/flags.ts'
 
 export const DISTRIBUTION_FLAGS = { distribution: { type: 'string' }, 'k3s-bin': { type: 'string' } } as const
 

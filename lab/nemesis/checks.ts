@@ -9,7 +9,7 @@ import { etcdctl } from '../machines/key-value.ts'
 import { until } from '../machines/until.ts'
 import type { LabView } from '../machines/view.ts'
 import type { DatastoreServer } from '../machines/writer.ts'
-import type { Crew } from './crew.ts'
+import type { Crew } from './hosts.ts'
 import type { Ledger } from './ledger.ts'
 import { RULES, type Rule, type Witness } from './witness.ts'
 

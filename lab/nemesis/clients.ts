@@ -3,7 +3,7 @@
  * reading back with etcd's own client.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { randomFrom } from '../../sim/random.ts'
+import { randomFrom } from '../../sim/engine/random.ts'
 import type { LabHost } from '../machines/host.ts'
 import type { KeyValueClient } from '../machines/key-value.ts'
 import type { DatastoreServer } from '../machines/writer.ts'

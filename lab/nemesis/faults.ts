@@ -1,13 +1,13 @@
 /** Injects each fault into real machines, and ends it. */
 
-import { type Random, randomFrom } from '../../sim/random.ts'
+import { type Random, randomFrom } from '../../sim/engine/random.ts'
 import { assertNever } from '../../src/core/base/ids.ts'
 import type { LabHost } from '../machines/host.ts'
 import { STATE_PATH } from '../machines/lab.ts'
 import { signal } from '../machines/lab-machine.ts'
 import { until } from '../machines/until.ts'
 import { OFFSETS } from './clock.ts'
-import { type Crew, run } from './crew.ts'
+import { type Crew, run } from './hosts.ts'
 import type { Lane, NemesisStep } from './schedule.ts'
 
 export interface NemesisStage {

@@ -1,5 +1,5 @@
 /** Command line and timings of the nemesis. */
-import { flagsOf, UsageError, wholeNumber } from '../../sim/flags.ts'
+import { flagsOf, UsageError, wholeNumber } from '../../sim/campaign/flags.ts'
 import type { ScheduleOptions } from './schedule.ts'
 
 export interface NemesisOptions {

@@ -3,7 +3,7 @@
  * Within a lane one fault ends before the next begins, so a second server goes down at most while the
  * previous one is returning. Each lane starts with every fault once.
  */
-import { type Random, randomFrom } from '../../sim/random.ts'
+import { type Random, randomFrom } from '../../sim/engine/random.ts'
 
 const HOST_FAULTS = ['kill', 'pause', 'power'] as const
 const SERVER_FAULTS = ['kill-etcd', 'isolate', 'groups', 'one-way', 'pair', 'blackout'] as const

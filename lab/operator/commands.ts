@@ -1,6 +1,6 @@
 /** Command lines, drawn from the verbs, arguments and flags that the command itself declares. */
 import type { Argument, Command, Option } from 'commander'
-import type { Random } from '../../sim/random.ts'
+import type { Random } from '../../sim/engine/random.ts'
 import { wholeCommand } from '../../src/cli/command.ts'
 import { processIo } from '../../src/cli/terminal/io.ts'
 import { musterKeys } from '../../src/config/merging/schema.ts'

@@ -2,7 +2,7 @@
  * What a seed means. Steps are dealt like cards, so that one round has every verb, sets every key of the
  * cluster, and writes every key into some machine's file. They depend on the seed alone, never on an answer.
  */
-import { type Random, randomFrom } from '../../sim/random.ts'
+import { type Random, randomFrom } from '../../sim/engine/random.ts'
 import { allSubcommands, type CliCommand, drawLine, type Manner, NOT_DRAWN } from './commands.ts'
 import { clusterKeys, keysForFiles, rightValue } from './keys.ts'
 import { MACHINES } from './samples.ts'

@@ -1,4 +1,4 @@
-import { flagsOf, UsageError, wholeNumber } from '../../sim/flags.ts'
+import { flagsOf, UsageError, wholeNumber } from '../../sim/campaign/flags.ts'
 import { fileIn } from '../machines/real-program.ts'
 import { PHASES, type Phase } from './plan.ts'
 import type { RealK3s } from './site.ts'

@@ -2,7 +2,7 @@
  * Where a seed cuts the power in the life of one cluster. A time alone would seldom hit the few milliseconds that
  * matter, and on a slower computer it would hit another phase. So each cut comes a drawn delay after a landmark.
  */
-import type { Random } from '../../sim/random.ts'
+import type { Random } from '../../sim/engine/random.ts'
 
 export const PHASES = [
   'unpack',

@@ -1,6 +1,6 @@
 /** Runs seeds of the disk encryption simulation, and stops at the first violation. */
 import { registerHooks } from 'node:module'
-import { flagsOf, runCommand, wholeNumber } from '../flags.ts'
+import { flagsOf, runCommand, wholeNumber } from '../campaign/flags.ts'
 
 const USAGE = `usage: npm run sim:disks -- [--seeds N] [--from N] [--seed N] [--json]
 

@@ -2,7 +2,7 @@
 import type { DepartedMember } from '../../src/core/plan/plan.ts'
 import { rebootVeto } from '../../src/features/disk-encryption/encrypted-disk.ts'
 import { Luks } from '../../src/features/disk-encryption/luks.ts'
-import { randomFrom } from '../random.ts'
+import { randomFrom } from '../engine/random.ts'
 import { boot, seesAlive, startDaemon, UNENCRYPTED } from './daemon.ts'
 import { canBind, canBootNow, checkConverged, dependsOn, unlockServersOf } from './oracles.ts'
 import { Machine, PLACES, running, World } from './world.ts'

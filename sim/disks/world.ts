@@ -4,8 +4,8 @@ import { setImmediate } from 'node:timers/promises'
 import type { DepartedMember } from '../../src/core/plan/plan.ts'
 import type { EncryptedDisk } from '../../src/features/disk-encryption/encrypted-disk.ts'
 import { diskPlaces } from '../../src/host/os/encrypted-layout/paths.ts'
-import { createQueue } from '../queue.ts'
-import type { Random } from '../random.ts'
+import { createQueue } from '../engine/queue.ts'
+import type { Random } from '../engine/random.ts'
 
 export const PLACES = diskPlaces('/simulated')
 export const TANG = 'http://tang.invalid'

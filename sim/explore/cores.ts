@@ -7,11 +7,11 @@ import type { Effect, Event } from '../../src/core/events.ts'
 import { start, step } from '../../src/core/node.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'
-import { type Keys, randomBytes, sha256, symbolicKeymaker } from '../crypto.ts'
-import { NO_DATASTORE } from '../ordinary.ts'
-import { randomFrom } from '../random.ts'
+import { type Keys, randomBytes, sha256, symbolicKeymaker } from '../engine/crypto.ts'
+import { NO_DATASTORE } from '../engine/defaults.ts'
+import { randomFrom } from '../engine/random.ts'
 import { type Broken, FAR, type Model, NOW, type SentMessage, type StatedValue } from './model.ts'
-import { copyOf, textOf } from './plain.ts'
+import { copyOf, textOf } from './state-copies.ts'
 
 export interface Local {
   readonly number: number

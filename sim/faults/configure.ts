@@ -1,7 +1,7 @@
 /** A person changes settings of k3s. */
 import type { KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import type { FaultType } from './fault.ts'
-import { commandOnServer } from './person.ts'
+import { commandOnServer } from './operator-command.ts'
 
 export interface Configure {
   readonly kind: 'configure'

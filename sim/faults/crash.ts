@@ -1,5 +1,5 @@
 /** The machine dies, at once or in the middle of a write, and starts again. */
-import type { CrashPoint } from '../disk.ts'
+import type { CrashPoint } from '../machine/disk.ts'
 import type { FaultType } from './fault.ts'
 
 export interface Crash {

@@ -1,7 +1,8 @@
 /** What every kind of fault consists of. */
-import type { Machine } from '../machine.ts'
-import type { Random } from '../random.ts'
-import type { World } from '../world.ts'
+
+import type { Random } from '../engine/random.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from '../machine/machine.ts'
 import type { Fault } from './list.ts'
 
 /** `at` in milliseconds, the machine by its place in the schedule. */

@@ -1,5 +1,5 @@
 /** A machine is updated, or falls back to an earlier release on the same disk. */
-import { coreOf, PRESENT, type Release } from '../releases.ts'
+import { coreOf, PRESENT, type Release } from '../engine/releases.ts'
 import type { FaultType } from './fault.ts'
 
 export interface Install {

@@ -1,6 +1,6 @@
 /** A person applies another version of an app. */
 import type { FaultType } from './fault.ts'
-import { commandOnServer } from './person.ts'
+import { commandOnServer } from './operator-command.ts'
 
 export interface NewManifest {
   readonly kind: 'manifest'

@@ -1,7 +1,7 @@
 /** A person raises the format level, on a server whose muster knows that command. */
 import { LEVEL } from '../../src/core/base/levels.ts'
 import type { FaultType } from './fault.ts'
-import { commandOnServer } from './person.ts'
+import { commandOnServer } from './operator-command.ts'
 
 export const raise: FaultType<{ readonly kind: 'raise' }> = {
   strike: ({ world: { machines, operator } }, { machine }) =>

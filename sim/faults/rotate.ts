@@ -1,6 +1,6 @@
 /** A person rotates the tokens. */
 import type { FaultType } from './fault.ts'
-import { commandOnServer } from './person.ts'
+import { commandOnServer } from './operator-command.ts'
 
 export interface Rotate {
   readonly kind: 'rotate'

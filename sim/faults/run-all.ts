@@ -1,6 +1,6 @@
 /** A person orders a command that every machine runs, one after another. */
 import type { FaultType } from './fault.ts'
-import { commandOnServer } from './person.ts'
+import { commandOnServer } from './operator-command.ts'
 
 export interface RunAll {
   readonly kind: 'run-all'

@@ -1,7 +1,7 @@
 /** A person steers a rollout of the operating systems. */
 import type { SteeringCommand } from '../../src/core/plan/changes/steer.ts'
 import type { FaultType } from './fault.ts'
-import { commandOnServer } from './person.ts'
+import { commandOnServer } from './operator-command.ts'
 
 export interface SteerOs {
   readonly kind: 'steer-os'

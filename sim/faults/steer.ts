@@ -1,6 +1,6 @@
 /** A person pauses or resumes a rollout of k3s’ settings. */
 import type { FaultType } from './fault.ts'
-import { commandOnServer } from './person.ts'
+import { commandOnServer } from './operator-command.ts'
 
 export interface Steer {
   readonly kind: 'steer'

@@ -1,7 +1,7 @@
 /** A person upgrades the operating systems. What an image does follows from its name (slots.ts). */
 import type { RolloutPolicy } from '../../src/core/plan/os.ts'
 import type { FaultType } from './fault.ts'
-import { commandOnServer } from './person.ts'
+import { commandOnServer } from './operator-command.ts'
 
 export interface Upgrade {
   readonly kind: 'upgrade'

@@ -12,7 +12,7 @@ export const GROUPS: readonly ConditionGroup[] = [
   { files: ['src/core/datastore/manifest-lease.ts'], tests: ['test/core/datastore/manifest-lease.test.ts'] },
   {
     files: ['src/host/distribution/manifests/manifest-reconciler.ts'],
-    tests: ['test/host/distribution/manifests/manifest-reconciler.test.ts'],
+    tests: ['test/host/distribution/manifests/manifest-reconciler.extended.test.ts'],
     waitMs: 8_000,
   },
   // Rule 14

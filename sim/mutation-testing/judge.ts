@@ -21,7 +21,7 @@ export interface JudgeLimits {
 }
 
 const units = fileURLToPath(new URL('./units.ts', import.meta.url))
-const play = fileURLToPath(new URL('../mutants/play.ts', import.meta.url))
+const play = fileURLToPath(new URL('../mutants/detect.ts', import.meta.url))
 const hook = new URL('../mutants/hook.ts', import.meta.url).href
 const saidSchema = z.object({ by: z.string().nullable() })
 

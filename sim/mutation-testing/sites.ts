@@ -2,7 +2,7 @@
 import { globSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { type Node, parseSync, visitorKeys } from 'oxc-parser'
-import { randomFrom } from '../random.ts'
+import { randomFrom } from '../engine/random.ts'
 import { mutationsAt } from './operators.ts'
 import type { MutationSite } from './site.ts'
 

@@ -1,7 +1,7 @@
 /** Rule 12: of the servers of one era, one at a time answers for the shared address. */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import type { Machine } from '../machine.ts'
-import type { World } from '../world.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'
 import type { Violate } from './watch.ts'
 

@@ -7,8 +7,8 @@ import { commandText } from '../../src/core/plan/command-rollout.ts'
 import type { Member } from '../../src/core/plan/genesis.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { StatusDocument, StatusNode } from '../../src/core/status/status.ts'
-import type { Machine } from '../machine.ts'
-import type { World } from '../world.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from '../machine/machine.ts'
 
 export function differs(
   world: World,

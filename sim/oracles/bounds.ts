@@ -3,8 +3,8 @@
  * thousands of seeds: they find storms and leaks, not waste.
  */
 import { encode } from '@ipld/dag-cbor'
-import type { Machine } from '../machine.ts'
-import type { World } from '../world.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from '../machine/machine.ts'
 import type { Violate } from './watch.ts'
 
 export interface BoundsOracle {

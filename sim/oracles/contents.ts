@@ -1,5 +1,5 @@
 /** Names for contents, made here and not by the core: equal for equal values. */
-import { hexOf, contentOf as saidBy } from '../content.ts'
+import { hexOf, contentOf as saidBy } from '../engine/content-hash.ts'
 
 const known = new WeakMap<object, string>()
 

@@ -4,8 +4,8 @@
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { LEVEL, levelOf } from '../../src/core/base/levels.ts'
-import { PRESENT } from '../releases.ts'
-import type { World } from '../world.ts'
+import { PRESENT } from '../engine/releases.ts'
+import type { World } from '../engine/world.ts'
 import type { Copies } from './copies.ts'
 import type { Oracle } from './watch.ts'
 

@@ -2,9 +2,9 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
-import type { Machine } from '../machine.ts'
-import { PRESENT } from '../releases.ts'
-import type { World } from '../world.ts'
+import { PRESENT } from '../engine/releases.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from '../machine/machine.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 export interface LevelOracle extends Oracle {

@@ -16,9 +16,9 @@ import {
 } from '../../src/core/plan/plan.ts'
 import { asksForDowntime } from '../../src/core/plan/revisions.ts'
 import { stageOf } from '../../src/core/rollouts/node-stage.ts'
-import type { Datastore } from '../datastore.ts'
-import type { Machine } from '../machine.ts'
-import type { World } from '../world.ts'
+import type { World } from '../engine/world.ts'
+import type { Datastore } from '../machine/datastore.ts'
+import type { Machine } from '../machine/machine.ts'
 import { differs, mayMislead } from './agreement.ts'
 
 /** What keeps this machine from being ready, as seen from outside. */

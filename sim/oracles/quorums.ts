@@ -2,8 +2,9 @@
  * Which machines are missed when they go down: a connected majority of the voters, or of the datastore's
  * members, needs them. One machine of a connected majority reaches all of it.
  */
-import type { Machine } from '../machine.ts'
-import type { World } from '../world.ts'
+
+import type { World } from '../engine/world.ts'
+import type { Machine } from '../machine/machine.ts'
 import type { PlanOracle } from './plans.ts'
 import { LATELY_MS } from './rollout-steps.ts'
 

@@ -6,7 +6,7 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'
-import type { Machine } from '../machine.ts'
+import type { Machine } from '../machine/machine.ts'
 import { contentOf, short } from './contents.ts'
 import { isBefore, type LogPosition, type Oracle, type Violate } from './watch.ts'
 

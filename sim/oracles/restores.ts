@@ -3,7 +3,7 @@
  * Kubernetes of the others is newer than the data (rule 7).
  */
 import { isImageOf } from '../../src/core/plan/os.ts'
-import type { Machine } from '../machine.ts'
+import type { Machine } from '../machine/machine.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 export function createRestoreOracle(violate: Violate): Oracle {

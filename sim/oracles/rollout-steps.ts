@@ -5,8 +5,8 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { DisruptionLock, Plan } from '../../src/core/plan/plan.ts'
 import type { Durable } from '../../src/core/state.ts'
-import type { Machine } from '../machine.ts'
-import type { World } from '../world.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'
 import type { Oracle, Violate } from './watch.ts'
 

@@ -4,8 +4,8 @@
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { ShutdownRecord } from '../../src/core/shutdown/order.ts'
-import type { Machine } from '../machine.ts'
-import type { World } from '../world.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'
 import type { Violate } from './watch.ts'
 

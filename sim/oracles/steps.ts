@@ -1,6 +1,6 @@
 /** What each cause changes, as fields of the plan. All others stay what they were (rule 3). */
 import type { Plan } from '../../src/core/plan/plan.ts'
-import { hexOf, contentOf as saidBy } from '../content.ts'
+import { hexOf, contentOf as saidBy } from '../engine/content-hash.ts'
 
 type Field = keyof Plan
 

@@ -1,8 +1,9 @@
 /** Seeds with a command for all machines, at a bad moment. In the calm it is resumed or aborted. */
+
+import { randomFrom } from '../engine/random.ts'
+import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import { randomFrom } from '../random.ts'
-import type { Subject } from '../schedule.ts'
-import { huntFrom } from './hunts.ts'
+import { huntFrom } from './targeted-faults.ts'
 
 const QUIET_MS = 40_000
 /** For all machines to run it one after another, and to prove well. */

@@ -4,10 +4,10 @@
  */
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { CLUSTER } from '../engine/defaults.ts'
+import type { Random } from '../engine/random.ts'
+import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import { CLUSTER } from '../ordinary.ts'
-import type { Random } from '../random.ts'
-import type { Subject } from '../schedule.ts'
 
 /** What may differ. All files agree on what is fixed at the founding, and on the operator's key. */
 export type OwnFile = Omit<ClusterSettings, 'distribution' | 'vpnMode' | 'vpnCidr' | 'operators'>

@@ -1,5 +1,5 @@
+import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import type { Subject } from '../schedule.ts'
 
 export const withFailoverSetting: Subject = (schedule, random) => {
   const { cluster, machines, calmAt } = schedule

@@ -1,6 +1,7 @@
 /** General faults. Swarm testing (Groce et al. 2012): a seed leaves out most kinds, and goes deeper. */
+
+import type { Random } from '../engine/random.ts'
 import { FAULTS, type Fault } from '../faults/list.ts'
-import type { Random } from '../random.ts'
 
 /** Repeated by weight. */
 const KINDS = Object.values(FAULTS).flatMap(({ draw, weight = 1 }) =>

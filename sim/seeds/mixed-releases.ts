@@ -3,11 +3,11 @@
  * early and in time, while machines crash and fall back. Some seeds cut the power during bootstrap.
  */
 
+import { randomFrom } from '../engine/random.ts'
+import type { Release } from '../engine/releases.ts'
+import { drawSchedule, type Schedule } from '../engine/schedule.ts'
 import type { Install } from '../faults/install.ts'
 import type { Fault } from '../faults/list.ts'
-import { randomFrom } from '../random.ts'
-import type { Release } from '../releases.ts'
-import { drawSchedule, type Schedule } from '../schedule.ts'
 
 export const MIXED_MUST_MOVE = [
   'levels raised',

@@ -1,10 +1,10 @@
 /** Seeds with A/B slots: people upgrade the machines at bad moments, to good and to broken images. */
 import type { RolloutPolicy } from '../../src/core/plan/os.ts'
+import { type Random, randomFrom } from '../engine/random.ts'
+import type { Schedule, Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import { type Random, randomFrom } from '../random.ts'
-import type { Schedule, Subject } from '../schedule.ts'
-import { CUTTING } from '../slots.ts'
-import { huntBeside, huntFrom, huntOnTrial } from './hunts.ts'
+import { CUTTING } from '../machine/slots.ts'
+import { huntBeside, huntFrom, huntOnTrial } from './targeted-faults.ts'
 
 const QUIET_MS = 40_000
 /** From the last fault until people check the cluster again. */

@@ -1,7 +1,8 @@
 /** Seeds in which people update an app, mostly just after a machine has been cut off, frozen or killed. */
+
+import { randomFrom } from '../engine/random.ts'
+import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import { randomFrom } from '../random.ts'
-import type { Subject } from '../schedule.ts'
 
 export const withNewManifests: Subject = (schedule) => {
   const { seed, cluster, machines, calmAt } = schedule

@@ -3,10 +3,10 @@
  * broken settings. The last ones mostly work.
  */
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import type { Random } from '../engine/random.ts'
+import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import type { Random } from '../random.ts'
-import type { Subject } from '../schedule.ts'
-import { huntBeside, huntFrom } from './hunts.ts'
+import { huntBeside, huntFrom } from './targeted-faults.ts'
 
 const BASE = 'v1.30.0+k3s1'
 const NEXT = ['v1.30.4+k3s1', 'v1.31.2+k3s1', 'v1.31.2+k3s1', 'v1.32.0+k3s2', 'v1.29.9+k3s1', BASE] as const

@@ -1,7 +1,7 @@
 /** Seeds in which a person rotates the tokens, often because a node was revoked. */
 
+import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import type { Subject } from '../schedule.ts'
 
 /** From a revocation to the rotation, and from that until newcomers are let in again. */
 const SOON_MS = 5_000

@@ -1,7 +1,7 @@
 /** Seeds with a rollback that also restores the datastore, amid the rollout or long after it. */
 
+import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import type { Subject } from '../schedule.ts'
 
 /** By then all machines have booted the new image, if nothing keeps them. */
 const LATER_MS = 300_000

@@ -1,6 +1,7 @@
 /** Seeds whose cluster has a shared address. Machines freeze or die for about as long as its lease. */
+
+import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import type { Subject } from '../schedule.ts'
 
 export const withSharedAddress: Subject = (schedule, random) => {
   const { machines, calmAt } = schedule

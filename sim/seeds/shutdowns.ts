@@ -1,8 +1,8 @@
 /** Seeds in which the cluster is shut down, by one UPS or several. Some machines are back before the others are off. */
 import { OVERDUE_MS, RETURN_MS } from '../../src/core/shutdown/order.ts'
+import { randomFrom } from '../engine/random.ts'
+import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import { randomFrom } from '../random.ts'
-import type { Subject } from '../schedule.ts'
 
 export const withShutdowns: Subject = (schedule) => {
   const { seed, machines, calmAt, boundMs } = schedule

@@ -1,6 +1,7 @@
 /** The network of a seed: how fast, how lossy, how narrow. */
-import type { NetworkPlan } from '../network.ts'
-import type { Random } from '../random.ts'
+
+import type { Random } from '../engine/random.ts'
+import type { NetworkPlan } from '../network/network.ts'
 
 export const THOUSAND = 1_000
 

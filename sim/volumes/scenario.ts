@@ -8,7 +8,7 @@ import {
   type VolumeRequest,
 } from '../../src/features/volumes/core/listing.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
-import { randomFrom } from '../random.ts'
+import { randomFrom } from '../engine/random.ts'
 import { SimulatedServer } from './server.ts'
 import {
   BUCKET,

@@ -18,7 +18,7 @@ import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { judge } from '../../src/config/machine/judges.ts'
 import { debugfs, findInode, hasName } from '../../src/host/os/images/debugfs.ts'
 import { HEAD } from '../config/machine/examples.ts'
-import { JUDGED } from './judged-files.ts'
+import { JUDGED } from './validated-files.ts'
 
 const K3S = '#!/bin/sh\necho "k3s version v1.36.3+k3s1"\n'
 const NOBODY = 65_534

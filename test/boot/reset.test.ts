@@ -14,7 +14,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { CONFIG_PATH } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusNode } from '../../src/core/status/status.ts'
-import { type Cluster, createCluster, theProgram, untilReady } from '../lab/cluster.ts'
+import { type Cluster, createCluster, theProgram, untilReady } from '../e2e/cluster.ts'
 
 const SLOW_MS = 3_600_000
 vi.setConfig({ testTimeout: SLOW_MS, hookTimeout: SLOW_MS })

@@ -1,5 +1,5 @@
 import { beforeEach, expect, it } from 'vitest'
-import { CLUSTER } from '../../sim/ordinary.ts'
+import { CLUSTER } from '../../sim/engine/defaults.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { no } from '../../src/core/plan/commands.ts'
 import { useDaemon } from './daemon.ts'

@@ -8,7 +8,7 @@ import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { read } from './config-files.ts'
 
 const DIRECTORY = join(dirname(fileURLToPath(import.meta.url)), '../../config')
-/** cloud-init extracts muster's configuration from it (test/lab/cloud-init.slow.test.ts). */
+/** cloud-init extracts muster's configuration from it (test/e2e/cloud-init.slow.test.ts). */
 const USER_DATA = 'cloud-config.yaml'
 const EXAMPLES = ['', 'kairos/']
   .flatMap((folder) =>

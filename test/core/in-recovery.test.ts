@@ -4,8 +4,8 @@ import { announceRecovery, isAboutRecovery, onlyReports } from '../../src/core/i
 import type { StandIn } from '../../src/core/state.ts'
 import { clusterEventsOf, PROBLEM_PATIENCE_MS } from '../../src/core/status/cluster-events.ts'
 import { handleSharedProblem } from '../../src/core/status/shared-problems.ts'
-import { copyOf } from './alone.ts'
-import { type Actor, type Cast, followersOf, formed, leaderOf, planIn, sent, statusIn } from './cast.ts'
+import { copyOf } from './detached-node.ts'
+import { type Actor, type Cast, followersOf, formed, leaderOf, planIn, sent, statusIn } from './harness.ts'
 
 /** A cluster in which one server has just booted another slot. */
 async function withStandIn(code: StandIn['code'], count = 3) {

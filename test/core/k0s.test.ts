@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { kubernetesChangeError } from '../../src/core/plan/revisions.ts'
-import { planIn } from './cast.ts'
-import { agentsOf, orderOf, running, serversOf } from './k3s-stage.ts'
+import { planIn } from './harness.ts'
+import { agentsOf, orderOf, running, serversOf } from './k3s-harness.ts'
 
 const K0S = { distribution: 'k0s', k3s: { ...plainKubernetes(), version: 'v1.36.1+k0s.0' } } as const
 

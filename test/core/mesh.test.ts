@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { meshNames, meshOrder, meshOrderText } from '../../src/core/mesh-order.ts'
 import type { MeshOrder } from '../../src/core/plan/orders.ts'
-import { formed } from './cast.ts'
+import { formed } from './harness.ts'
 
 async function order(): Promise<MeshOrder> {
   const stage = await formed({ count: 3 })

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { NO_DATASTORE } from '../../sim/ordinary.ts'
+import { NO_DATASTORE } from '../../sim/engine/defaults.ts'
 import { digest, millis } from '../../src/core/base/ids.ts'
 import { RECALL_MS } from '../../src/core/base/timing.ts'
 import { bootstrapRefusal } from '../../src/core/bootstrap/refusal.ts'
@@ -8,7 +8,7 @@ import { mayPromise } from '../../src/core/gossip/gossip.ts'
 import { type HardwareIds, NO_HARDWARE_IDS } from '../../src/core/membership/hardware-ids.ts'
 import { start, step } from '../../src/core/node.ts'
 import { stageOf } from '../../src/core/rollouts/node-stage.ts'
-import { type Actor, type Cast, cast, formed, sent, statusIn } from './cast.ts'
+import { type Actor, type Cast, cast, formed, sent, statusIn } from './harness.ts'
 
 /** A machine's disk, for whichever machine it starts in. */
 const startOf = ({ id, settings, claim, disk: durable }: Actor): NodeStart => ({

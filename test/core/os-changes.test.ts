@@ -9,8 +9,8 @@ import { applyCause } from '../../src/core/plan/changes.ts'
 import { DEFAULT_POLICY, type RolloutPolicy } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { withoutNode } from '../../src/core/plan/rollout.ts'
-import { type Actor, leaderOf, planIn } from './cast.ts'
-import { slotted, slottedK3s, steered, target } from './os-stage.ts'
+import { type Actor, leaderOf, planIn } from './harness.ts'
+import { slotted, slottedK3s, steered, target } from './os-harness.ts'
 
 /** With an upgrade under way. */
 async function scene(policy: Partial<RolloutPolicy> = {}) {

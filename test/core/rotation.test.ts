@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import { digest } from '../../src/core/base/ids.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { Command, CommandAnswer } from '../../src/core/plan/commands.ts'
-import { type Actor, type Cast, formed, planIn, statusIn } from './cast.ts'
-import { agentsOf, orderOf, running, serversOf, work, workUntil } from './k3s-stage.ts'
+import { type Actor, type Cast, formed, planIn, statusIn } from './harness.ts'
+import { agentsOf, orderOf, running, serversOf, work, workUntil } from './k3s-harness.ts'
 
 function give(stage: Cast, command: Command): CommandAnswer {
   const [server] = serversOf(stage).filter(({ isOn }) => isOn)

@@ -1,5 +1,5 @@
 /** The scenarios that the golden transcripts record. */
-import { machines, type Scenario } from '../../sim/scenario.ts'
+import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 
 export interface Told {

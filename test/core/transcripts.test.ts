@@ -5,9 +5,9 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
-import { scheduleOf } from '../../sim/scenario.ts'
-import { createTrace } from '../../sim/trace.ts'
-import { runSchedule } from '../../sim/world.ts'
+import { scheduleOf } from '../../sim/engine/scenario.ts'
+import { createTrace } from '../../sim/engine/trace.ts'
+import { runSchedule } from '../../sim/engine/world.ts'
 import { scenarios } from './scenarios.ts'
 
 const directory = fileURLToPath(new URL('../transcripts/', import.meta.url))

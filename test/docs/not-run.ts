@@ -4,7 +4,7 @@
  */
 export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   // Other tests take these from the pages, too.
-  'it needs pods with volumes, and a bucket: test/k3s/volumes-with-app.test.ts': [
+  'it needs pods with volumes, and a bucket: test/pods/volumes-with-app.test.ts': [
     'muster volume ',
     'muster --cluster shop volume get',
     'muster config set volume_backups',
@@ -20,44 +20,46 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'docker volume ',
     'kubectl --kubeconfig kubeconfig',
   ],
-  'test/lab/demo-modes.slow.test.ts plays it': ['npm run demo'],
-  'test/lab/installed.slow.test.ts plays it with the kind etcd': ['cd /run/muster.run/etcd'],
-  'test/lab/installed.slow.test.ts plays it, where the tarball is installed': ['tar -tzf muster-'],
-  'test/lab/service.slow.test.ts plays it': ["sed 's|/usr/bin/env muster|"],
+  'test/e2e/demo-modes.slow.test.ts plays it': ['npm run demo'],
+  'test/e2e/installed.slow.test.ts plays it with the kind etcd': ['cd /run/muster.run/etcd'],
+  'test/e2e/installed.slow.test.ts plays it, where the tarball is installed': ['tar -tzf muster-'],
+  'test/e2e/service.slow.test.ts plays it': ["sed 's|/usr/bin/env muster|"],
 
   // Other tests run the same verbs, with arguments of their own.
-  'it needs a second cluster: test/lab/recovery.slow.test.ts, test/k3s/disaster.test.ts': [
+  'it needs a second cluster: test/e2e/recovery.slow.test.ts, test/pods/disaster.test.ts': [
     'muster snapshot recover',
   ],
-  'it needs the real k3s, kubectl and helm: test/k3s/remote-access.test.ts': [
+  'it needs the real k3s, kubectl and helm: test/pods/remote-access.test.ts': [
     'muster --cluster shop-12 kubectl ',
     'muster --cluster shop-12 kubeconfig --exec',
     'muster --cluster shop-12 forward ',
     'export KUBECONFIG=$PWD/shop-12.kubeconfig',
     'helm list',
   ],
-  'it needs a rendezvous: test/lab/remote-site.slow.test.ts': ['muster context add shop-12 --rendezvous'],
+  'it needs a rendezvous: test/e2e/remote-site.slow.test.ts': ['muster context add shop-12 --rendezvous'],
   'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
-  'it needs the Helm controller of the real k3s: test/k3s/charts.test.ts': ['muster app apply ./pihole-'],
-  'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
-  'it needs running pods: test/k3s/app-wait.test.ts': [
+  'it needs the Helm controller of the real k3s: test/pods/charts.test.ts': ['muster app apply ./pihole-'],
+  'it needs a real containerd: test/pods/app-images.test.ts': ['muster app apply shop.yaml --image'],
+  'it needs running pods: test/pods/app-wait.test.ts': [
     'muster app apply ./paperless/',
     'muster app apply ./notes/',
   ],
   'it needs machines that boot images: test/boot/from-blank.test.ts': ['muster image make'],
   'it needs a machine in its recovery system: test/boot/recovery.test.ts': ['muster boot restore'],
-  'it needs an encrypted disk: test/lab/encrypted-disks.test.ts, test/lab/disk-bindings.test.ts': [
+  'it needs an encrypted disk: test/e2e/encrypted-disks.test.ts, test/e2e/disk-bindings.test.ts': [
     'muster disk ',
   ],
   'it needs a stick, and a machine that boots from it: test/boot/install.test.ts': ['muster image stick'],
-  'it needs machines with slots: test/lab/rollout.slow.test.ts, test/k3s/os-rollback.test.ts': [
+  'it needs machines with slots: test/e2e/rollout.slow.test.ts, test/k3s/os-rollback.test.ts': [
     'muster upgrade',
   ],
-  'it needs the real containerd: test/k3s/app-images.test.ts': ['muster app apply --image'],
-  'it needs a laptop and an image: test/cli/upgrade-file.test.ts': ['muster --cluster shop-12 upgrade'],
-  'it needs a rollout of an image: test/lab/rollout.slow.test.ts': ['muster --cluster shop-12 rollout'],
-  'test/lab/laptop.slow.test.ts runs it from a laptop': ['muster --cluster shop-12 run '],
-  'it erases a machine: test/boot/reset.test.ts, test/lab/laptop.slow.test.ts': [
+  'it needs the real containerd: test/pods/app-images.test.ts': ['muster app apply --image'],
+  'it needs a laptop and an image: test/cli/upgrade-file.extended.test.ts': [
+    'muster --cluster shop-12 upgrade',
+  ],
+  'it needs a rollout of an image: test/e2e/rollout.slow.test.ts': ['muster --cluster shop-12 rollout'],
+  'test/e2e/laptop.slow.test.ts runs it from a laptop': ['muster --cluster shop-12 run '],
+  'it erases a machine: test/boot/reset.test.ts, test/e2e/laptop.slow.test.ts': [
     'muster node reset',
     'muster --cluster shop-12 node reset',
   ],
@@ -74,15 +76,15 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster shutdown',
     'muster --cluster shop-12 shutdown',
   ],
-  'it restarts k3s everywhere once more: test/lab/rotation.slow.test.ts, test/k3s/changes.test.ts': [
+  'it restarts k3s everywhere once more: test/e2e/rotation.slow.test.ts, test/k3s/changes.test.ts': [
     'muster token rotate',
   ],
-  'the end-to-end test runs the weekly update in its place; test/lab/guarded-command.slow.test.ts has other commands':
+  'the end-to-end test runs the weekly update in its place; test/e2e/guarded-command.slow.test.ts has other commands':
     ['muster run --all --drain -- CMD'],
-  'it runs until Ctrl-C: test/lab/top.test.ts': ['muster top'],
-  'it runs until Ctrl-C: test/features/dashboard/cli.test.ts': ['muster dashboard'],
+  'it runs until Ctrl-C: test/e2e/top.test.ts': ['muster top'],
+  'it runs until Ctrl-C: test/features/dashboard/cli.extended.test.ts': ['muster dashboard'],
   'it runs until Ctrl-C: test/cli/status.test.ts': ['muster status --watch'],
-  'test/lab/installed.slow.test.ts unpacks the tarball below other prefixes, and out of a bundle': [
+  'test/e2e/installed.slow.test.ts unpacks the tarball below other prefixes, and out of a bundle': [
     'mkdir -p /opt',
     'tar -C /opt',
     'cd /media/stick',
@@ -106,7 +108,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'systemctl disable --now k3s &&',
   ],
   'no test has Proxmox or Multipass': ['qm ', 'multipass '],
-  'no test has firewalld; test/lab/relayed-udp.slow.test.ts opens only the ports of the mesh': [
+  'no test has firewalld; test/e2e/relayed-udp.slow.test.ts opens only the ports of the mesh': [
     'firewall-cmd ',
   ],
   'these are rules for a chain of the reader’s own nftables': ['tcp dport 7946', 'ip saddr 10.42.'],

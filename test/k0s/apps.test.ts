@@ -1,7 +1,7 @@
 import { afterAll, beforeAll } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
+import { startAll } from '../e2e/cluster.ts'
 import { type AppCluster, appChecks } from '../k3s/app-checks.ts'
-import { startAll } from '../lab/cluster.ts'
 import { createK0sCluster, expectControllers, type K0sCluster } from './clusters.ts'
 
 let made: K0sCluster

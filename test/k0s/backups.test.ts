@@ -9,7 +9,7 @@ import { afterAll, beforeAll, describe, expect } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { historyOf, startAll, statusOf, untilSeen } from '../lab/cluster.ts'
+import { historyOf, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import {
   createConfigMap,
   createK0sCluster,

@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
-import { startAll, untilSeen } from '../lab/cluster.ts'
+import { startAll, untilSeen } from '../e2e/cluster.ts'
 import { createK0sCluster, expectControllers } from './clusters.ts'
 import { itNeeds } from './tested-program.ts'
 

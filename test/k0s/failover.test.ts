@@ -1,7 +1,7 @@
 import { afterAll, beforeAll } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
+import { startAll, statusOf } from '../e2e/cluster.ts'
 import { type FailingCluster, failoverChecks } from '../k3s/failover-checks.ts'
-import { startAll, statusOf } from '../lab/cluster.ts'
 import { createK0sCluster, expectControllers } from './clusters.ts'
 import { describeNeeds } from './tested-program.ts'
 

@@ -1,5 +1,5 @@
 import { describe } from 'vitest'
-import { startAll } from '../lab/cluster.ts'
+import { startAll } from '../e2e/cluster.ts'
 import { createConfigMap, createK0sCluster, expectConfigMaps, expectControllers } from './clusters.ts'
 import { itNeeds } from './tested-program.ts'
 

@@ -2,8 +2,8 @@
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import * as z from 'zod'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { startAll, untilSeen } from '../e2e/cluster.ts'
 import { PATIENCE_MS } from '../k3s/machines.ts'
-import { startAll, untilSeen } from '../lab/cluster.ts'
 import {
   createConfigMap,
   createK0sCluster,

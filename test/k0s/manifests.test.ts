@@ -1,7 +1,7 @@
 import { afterAll, beforeAll } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
+import { startAll } from '../e2e/cluster.ts'
 import { FIRST_DAY, type ManifestCluster, manifestChecks } from '../k3s/manifest-checks.ts'
-import { startAll } from '../lab/cluster.ts'
 import { createK0sCluster, expectControllers } from './clusters.ts'
 
 let made: ManifestCluster

@@ -1,7 +1,7 @@
 /** Tests the pod network with the CNI and DNS that k0s bundles. */
 import { ADMINS } from '../../lab/kubernetes/administrator.ts'
+import { createCluster } from '../e2e/cluster.ts'
 import { itConnectsPods } from '../k3s/pods.ts'
-import { createCluster } from '../lab/cluster.ts'
 import { agentArguments, describeNeeds, testedK0s } from './tested-program.ts'
 
 describeNeeds(['containerd'], 'pods of two machines with k0s', () => {

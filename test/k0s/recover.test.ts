@@ -1,5 +1,5 @@
 import { describe, expect } from 'vitest'
-import { historyOf, logged, startAll, untilSeen, untilView } from '../lab/cluster.ts'
+import { historyOf, logged, startAll, untilSeen, untilView } from '../e2e/cluster.ts'
 import {
   createConfigMap,
   createK0sCluster,

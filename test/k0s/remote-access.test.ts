@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { outputOf } from '../../lab/machines/remote-site.ts'
-import { startAll } from '../lab/cluster.ts'
+import { startAll } from '../e2e/cluster.ts'
 import { createK0sCluster, expectControllers } from './clusters.ts'
 
 it('k0s accepts a short-lived certificate through the tunnel', async ({ onTestFinished }) => {

@@ -1,11 +1,11 @@
 /** Volumes use only Kubernetes' API, so test/k3s has the details. Here three controllers share the work. */
 import { expect } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
+import { startAll } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { PATIENCE_MS } from '../k3s/machines.ts'
 import { itNeedsOn } from '../k3s/tested-program.ts'
 import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
-import { startAll } from '../lab/cluster.ts'
 import { createK0sCluster, expectControllers } from './clusters.ts'
 import { testedK0s } from './tested-program.ts'
 

@@ -3,8 +3,8 @@ import { createHash } from 'node:crypto'
 import { expect, it } from 'vitest'
 import * as z from 'zod'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { logged, untilSeen } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
-import { logged, untilSeen } from '../lab/cluster.ts'
 import { PATIENCE_MS } from './machines.ts'
 
 export interface AppCluster {

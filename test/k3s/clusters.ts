@@ -12,7 +12,7 @@ import {
   logged,
   untilSeen,
   untilView,
-} from '../lab/cluster.ts'
+} from '../e2e/cluster.ts'
 import { expectVoters, FIRST_VERSION, K3S_LAB, K3sMachine, PATIENCE_MS } from './machines.ts'
 import { testedK3s } from './tested-program.ts'
 

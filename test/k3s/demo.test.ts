@@ -1,5 +1,5 @@
 import { expect } from 'vitest'
-import { play } from '../lab/demo.ts'
+import { play } from '../e2e/demo.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
 itNeeds(['real'], 'the demo forms a cluster with the real k3s', async () => {

@@ -1,5 +1,5 @@
 import { expect } from 'vitest'
-import { startAll, untilSeen } from '../lab/cluster.ts'
+import { startAll, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, settings } from './clusters.ts'
 import { callApi } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'

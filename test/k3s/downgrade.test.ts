@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { type Cluster, historyOf, startAll, statusOf, untilView } from '../lab/cluster.ts'
+import { type Cluster, historyOf, startAll, statusOf, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, machineOf, serversOf } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'

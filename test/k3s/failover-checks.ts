@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
-import { type Cluster, logged, statusOf } from '../lab/cluster.ts'
+import { type Cluster, logged, statusOf } from '../e2e/cluster.ts'
 import { PATIENCE_MS } from './machines.ts'
 
 export interface FailingCluster {

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
+import { startAll, statusOf } from '../e2e/cluster.ts'
 import { eventually } from '../eventually.ts'
-import { startAll, statusOf } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
 import { type FailingCluster, failoverChecks } from './failover-checks.ts'
 import { describeNeeds } from './tested-program.ts'

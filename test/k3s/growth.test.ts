@@ -1,5 +1,5 @@
 import { describe, expect } from 'vitest'
-import { genesisOf, startAll, untilView } from '../lab/cluster.ts'
+import { genesisOf, startAll, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
 import { callApi, PATIENCE_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'

@@ -13,7 +13,7 @@ import {
   startAll,
   statusOf,
   untilView,
-} from '../lab/cluster.ts'
+} from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
 import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
-import { startAll, untilReady, untilView } from '../lab/cluster.ts'
+import { startAll, untilReady, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster } from './clusters.ts'
 import { callApi, PATIENCE_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'

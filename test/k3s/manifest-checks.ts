@@ -8,7 +8,7 @@ import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import type { KubernetesKind } from '../../src/core/base/settings.ts'
 import { manifestDirectory, manifestPath } from '../../src/host/distribution/manifests/files.ts'
-import { type Cluster, statusOf, untilView } from '../lab/cluster.ts'
+import { type Cluster, statusOf, untilView } from '../e2e/cluster.ts'
 import { PATIENCE_MS } from './machines.ts'
 
 export interface ManifestCluster {

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll } from 'vitest'
-import { startAll } from '../lab/cluster.ts'
+import { startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import { callApi } from './machines.ts'
 import { FIRST_DAY, type ManifestCluster, manifestChecks } from './manifest-checks.ts'

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { startAll } from '../lab/cluster.ts'
+import { startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
 
 it.each([

@@ -14,7 +14,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { OriginServer, type Published } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
-import { type Cluster, startAll, untilView } from '../lab/cluster.ts'
+import { type Cluster, startAll, untilView } from '../e2e/cluster.ts'
 import { PATIENCE_MS } from './machines.ts'
 
 const BUSYBOX = 'lab.test/busybox:1'

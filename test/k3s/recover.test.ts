@@ -1,7 +1,7 @@
 /** The tests build on each other. */
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { type Cluster, historyOf, startAll, statusOf, untilView } from '../lab/cluster.ts'
+import { type Cluster, historyOf, startAll, statusOf, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
 import { itNeeds } from './tested-program.ts'
 

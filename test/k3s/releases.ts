@@ -4,7 +4,7 @@ import { k3sVersion } from '../../lab/k3s/release.ts'
 import { installFake } from '../../lab/kubernetes/install.ts'
 import type { OriginServer, Published } from '../../lab/machines/origin.ts'
 import { type ProgramInfo, versionIn } from '../../src/host/distribution/kubernetes/program/program-info.ts'
-import type { Cluster } from '../lab/cluster.ts'
+import type { Cluster } from '../e2e/cluster.ts'
 
 export interface Release {
   readonly version: string

@@ -5,7 +5,7 @@ import { supplyAddOns, WITH_ADD_ONS, WITHOUT_METRICS } from '../../lab/k3s/with-
 import { startFakePod } from '../../lab/kubernetes/fake-pod.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
-import { createCluster, logged, startAll } from '../lab/cluster.ts'
+import { createCluster, logged, startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, serversOf } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'

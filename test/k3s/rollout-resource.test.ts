@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { SLOTS_SETTINGS, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
-import { historyOf } from '../lab/cluster.ts'
+import { historyOf } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
 import { itNeeds } from './tested-program.ts'
 

@@ -15,7 +15,7 @@ import {
 import { until } from '../../lab/machines/until.ts'
 import { DRIVER_PATH } from '../../lab/slots/defects.ts'
 import { SLOTS_SETTINGS } from '../../lab/slots/slot-machines.ts'
-import { createCluster, logged } from '../lab/cluster.ts'
+import { createCluster, logged } from '../e2e/cluster.ts'
 import { machineOf } from './clusters.ts'
 import { testedK3s } from './tested-program.ts'
 import { UpgradeSite } from './upgrade-site.ts'

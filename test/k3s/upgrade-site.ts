@@ -9,7 +9,7 @@ import { applyDefect } from '../../lab/slots/defects.ts'
 import { type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
 import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
-import { type Cluster, viewOf } from '../lab/cluster.ts'
+import { type Cluster, viewOf } from '../e2e/cluster.ts'
 
 const TIMEOUT_MS = 600_000
 

@@ -1,4 +1,4 @@
-/** Steps of volumes-with-app.test.ts. They need CoreDNS, and the till on another machine than its backup server. */
+/** Steps of test/pods/volumes-with-app.test.ts. They need CoreDNS, and the till on another machine than its backup server. */
 import { expect } from 'vitest'
 import { EXAMPLE_APP } from '../../lab/k3s/with-add-ons.ts'
 import type { LabHost } from '../../lab/machines/host.ts'

@@ -1,6 +1,6 @@
 /**
  * Tests volume backups with complete daemons and the real restic. No app uses the volume, so all tests also run on the
- * fake k3s. volumes-with-app.test.ts covers pods and S3. The tests build on each other.
+ * fake k3s. test/pods/volumes-with-app.test.ts covers pods and S3. The tests build on each other.
  */
 import { cpSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -9,8 +9,8 @@ import { askText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
+import { type Cluster, startAll, statusOf } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
-import { type Cluster, startAll, statusOf } from '../lab/cluster.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import { callApi, PATIENCE_MS } from './machines.ts'
 import { localClaim } from './objects.ts'

@@ -2,7 +2,7 @@
 import { expect } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import { until } from '../../lab/machines/until.ts'
-import { startAll } from '../lab/cluster.ts'
+import { startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'

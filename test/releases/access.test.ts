@@ -1,8 +1,8 @@
 import { rmSync } from 'node:fs'
 import { expect, it, onTestFinished } from 'vitest'
 import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { createCluster, startAll, untilReady } from '../e2e/cluster.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
-import { createCluster, startAll, untilReady } from '../lab/cluster.ts'
 
 it('tunnels and short-lived credentials ask for an update if the server runs 0.3.0', async () => {
   const old = await release(RELEASE_BEFORE)

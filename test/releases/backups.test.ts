@@ -3,7 +3,7 @@ import { rmSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
 import { outputOf } from '../../lab/recovery/site.ts'
-import { createCluster, historyOf, keys, startAll, statusOf, untilReady, untilSeen } from '../lab/cluster.ts'
+import { createCluster, historyOf, keys, startAll, statusOf, untilReady, untilSeen } from '../e2e/cluster.ts'
 
 it('a server of the previous release copies and restores a backup of this release', async ({
   onTestFinished,

@@ -13,7 +13,7 @@ import {
   theProgram,
   untilReady,
   untilSeen,
-} from '../lab/cluster.ts'
+} from '../e2e/cluster.ts'
 
 let made: Released
 

@@ -15,7 +15,7 @@ import {
   theProgram,
   untilReady,
   untilSeen,
-} from '../lab/cluster.ts'
+} from '../e2e/cluster.ts'
 
 const IMAGE = `${SHARED_PATH}/v2.img`
 let made: Released

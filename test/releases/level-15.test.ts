@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { bringRelease, LEVEL_15_RELEASE, release } from '../../lab/machines/released.ts'
+import { genesisOf, logged, PATIENCE_MS, startAll, statusOf, theProgram, untilReady } from '../e2e/cluster.ts'
 import { createK3sCluster } from '../k3s/clusters.ts'
-import { genesisOf, logged, PATIENCE_MS, startAll, statusOf, theProgram, untilReady } from '../lab/cluster.ts'
 import { expectUnderstood, testMixedCluster, untilMotto, withShop } from './mixed-scenarios.ts'
 
 testMixedCluster(LEVEL_15_RELEASE, 15)

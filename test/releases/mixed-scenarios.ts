@@ -6,10 +6,6 @@ import { OriginServer } from '../../lab/machines/origin.ts'
 import type { MusterProgram } from '../../lab/machines/program.ts'
 import { bringRelease, type Released, release } from '../../lab/machines/released.ts'
 import { until } from '../../lab/machines/until.ts'
-import { createK3sCluster, machineOf, settings } from '../k3s/clusters.ts'
-import { NEXT_VERSION } from '../k3s/machines.ts'
-import { k3sBinary } from '../k3s/releases.ts'
-import { testedK3s } from '../k3s/tested-program.ts'
 import {
   type Cluster,
   counted,
@@ -22,7 +18,11 @@ import {
   theProgram,
   untilReady,
   untilSeen,
-} from '../lab/cluster.ts'
+} from '../e2e/cluster.ts'
+import { createK3sCluster, machineOf, settings } from '../k3s/clusters.ts'
+import { NEXT_VERSION } from '../k3s/machines.ts'
+import { k3sBinary } from '../k3s/releases.ts'
+import { testedK3s } from '../k3s/tested-program.ts'
 
 export async function expectUnderstood(hosts: readonly LabHost[]): Promise<void> {
   for (const host of hosts) expect(await counted(host, 'message.refused'), host.name).toBe(0)

@@ -11,12 +11,12 @@ import {
   RELEASE_BEFORE,
   release,
 } from '../../lab/machines/released.ts'
+import { startAll } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
 import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
 import { localClaim } from '../k3s/objects.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
-import { startAll } from '../lab/cluster.ts'
 
 const DEFAULT = '/api/v1/namespaces/default'
 const FOLDER = '/var/lib/usb'

@@ -9,7 +9,7 @@ import {
   type Released,
   release,
 } from '../../lab/machines/released.ts'
-import { createCluster, logged, theProgram, untilReady, untilSeen } from '../lab/cluster.ts'
+import { createCluster, logged, theProgram, untilReady, untilSeen } from '../e2e/cluster.ts'
 
 describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('with release %s', (commit) => {
   let made: Released

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
-import { wholeNumber } from '../../sim/flags.ts'
+import { wholeNumber } from '../../sim/campaign/flags.ts'
 
 function run(command: 'run' | 'mutants', ...args: readonly string[]) {
   const file = fileURLToPath(new URL(`../../sim/${command}.ts`, import.meta.url))

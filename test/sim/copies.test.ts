@@ -1,11 +1,11 @@
 import { beforeEach, describe, expect, test } from 'vitest'
-import type { Machine } from '../../sim/machine.ts'
-import { createOracles, type Oracles } from '../../sim/oracles.ts'
-import type { World } from '../../sim/world.ts'
+import type { World } from '../../sim/engine/world.ts'
+import type { Machine } from '../../sim/machine/machine.ts'
+import { createOracles, type Oracles } from '../../sim/oracles/all.ts'
 import { type NodeId, term } from '../../src/core/base/ids.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
-import { type Actor, cast, formed, genesisIn } from '../core/cast.ts'
+import { type Actor, cast, formed, genesisIn } from '../core/harness.ts'
 
 let found: { readonly rule: number; readonly message: string }[] = []
 let oracles: Oracles

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
-import { scheduleOf } from '../../sim/scenario.ts'
-import { runSchedule } from '../../sim/world.ts'
+import { scheduleOf } from '../../sim/engine/scenario.ts'
+import { runSchedule } from '../../sim/engine/world.ts'
 
 const COUNT = 100
 

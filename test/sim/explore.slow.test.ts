@@ -1,8 +1,8 @@
 import { spawnSync } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
-import { growingModel, leavingModel } from '../../sim/explore/beginnings.ts'
 import { castOf, createCores } from '../../sim/explore/cores.ts'
+import { growingModel, leavingModel } from '../../sim/explore/initial-states.ts'
 import { search } from '../../sim/explore/search.ts'
 
 function explore(mutant: string | null, ...args: readonly string[]) {

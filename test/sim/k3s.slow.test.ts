@@ -3,12 +3,21 @@
  * two servers down by our hand, servers before agents, a snapshot first, no minor skipped.
  */
 import { describe, expect, test } from 'vitest'
+import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import type { Fault } from '../../sim/faults/list.ts'
-import { machines, type Scenario } from '../../sim/scenario.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 import type { StatusRollout } from '../../src/core/status/status.ts'
-import { crash, ends, initialiserOf, planOf, play, problemsOf, type ScenarioResult, stageOf } from './play.ts'
+import {
+  crash,
+  ends,
+  initialiserOf,
+  planOf,
+  play,
+  problemsOf,
+  type ScenarioResult,
+  stageOf,
+} from './run-scenario.ts'
 
 const three: Scenario = { expect: 3, machines: machines(3), distribution: 'k3s' }
 const five: Scenario = { ...three, expect: 5, machines: machines(5), k3s: { version: 'v1.30.0+k3s1' } }

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
+import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import type { Fault } from '../../sim/faults/list.ts'
-import { machines, type Scenario } from '../../sim/scenario.ts'
-import { crash, ends, planOf, play, problemsOf, stageOf } from './play.ts'
+import { crash, ends, planOf, play, problemsOf, stageOf } from './run-scenario.ts'
 
 const dies = (at: number, machine: number): Fault => ({ at, machine, kind: 'dies' })
 const command = (

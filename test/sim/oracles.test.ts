@@ -1,10 +1,10 @@
 import { beforeEach, describe, expect, test } from 'vitest'
-import type { Datastore } from '../../sim/datastore.ts'
+import type { Datastore } from '../../sim/machine/datastore.ts'
 import { term } from '../../src/core/base/ids.ts'
 import type { DistributionOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
-import { type Actor, cast, formed, genesisIn, planIn, sent } from '../core/cast.ts'
+import { type Actor, cast, formed, genesisIn, planIn, sent } from '../core/harness.ts'
 
 import {
   begin,
@@ -19,7 +19,7 @@ import {
   say,
   setTime,
   written,
-} from './oracle-stage.ts'
+} from './oracle-harness.ts'
 
 beforeEach(begin)
 

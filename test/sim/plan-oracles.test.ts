@@ -1,9 +1,9 @@
 import { beforeEach, describe, expect, test } from 'vitest'
 import { nodeId, term } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
-import { planIn } from '../core/cast.ts'
+import { planIn } from '../core/harness.ts'
 
-import { begin, broken, certify, diskOf, forget, found, history, written } from './oracle-stage.ts'
+import { begin, broken, certify, diskOf, forget, found, history, written } from './oracle-harness.ts'
 
 beforeEach(begin)
 

@@ -2,9 +2,9 @@
 import { spawnSync } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
-import { summaryOf, type Tally } from '../../sim/campaign.ts'
-import { MUST_MOVE } from '../../sim/counters.ts'
-import { tallyEverywhere, tallyShare } from '../../sim/shares.ts'
+import { summaryOf, type Tally } from '../../sim/campaign/campaign.ts'
+import { tallyEverywhere, tallyShare } from '../../sim/campaign/threads.ts'
+import { MUST_MOVE } from '../../sim/engine/counters.ts'
 
 const run = (...args: readonly string[]) =>
   spawnSync(process.execPath, [fileURLToPath(new URL('../../sim/run.ts', import.meta.url)), ...args], {

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { drawSchedule, type Schedule } from '../../sim/schedule.ts'
-import { shrink } from '../../sim/shrink.ts'
+import { shrink } from '../../sim/campaign/shrink.ts'
+import { drawSchedule, type Schedule } from '../../sim/engine/schedule.ts'
 
 const MUTANT = 'founding: a second candidate is promised the same term'
 const directory = mkdtempSync(join(tmpdir(), 'muster-shrink-'))

@@ -2,7 +2,7 @@
  * Accesses one S3 bucket through the AWS SDK. Its bundle (scripts/bundle.ts) is loaded only if a bucket is configured.
  *
  * Every setting is passed explicitly, because the SDK would otherwise search the environment, ~/.aws and the cloud
- * metadata service (`test/features/backups/aws-lookups.test.ts`).
+ * metadata service (`test/features/backups/aws-lookups.extended.test.ts`).
  */
 import { createHash } from 'node:crypto'
 import type { Agent as HttpAgent } from 'node:http'

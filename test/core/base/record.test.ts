@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { RECORD_BYTES_MAX, recordSchema, signRecord, verifyRecord } from '../../../src/core/base/record.ts'
-import { cast } from '../cast.ts'
+import { cast } from '../harness.ts'
 
 async function own() {
   const stage = await cast({ count: 2, expect: 9 })

@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest'
-import { NO_DATASTORE } from '../../../sim/ordinary.ts'
+import { NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import { term } from '../../../src/core/base/ids.ts'
 import { TERM_JUMP_MAX } from '../../../src/core/base/timing.ts'
 import { highestAccepted } from '../../../src/core/bootstrap/proposal.ts'
 import { bootstrapRefusal } from '../../../src/core/bootstrap/refusal.ts'
 import { bootstrapQuorum } from '../../../src/core/plan/genesis.ts'
 import type { Message, MessageOf } from '../../../src/core/protocol.ts'
-import { type Actor, type Cast, cast, genesisIn, logged, sent, statusIn } from '../cast.ts'
+import { type Actor, type Cast, cast, genesisIn, logged, sent, statusIn } from '../harness.ts'
 
 const geneses = ({ actors }: Cast): Set<string> =>
   new Set(actors.flatMap(({ state }) => (state.genesisId === null ? [] : [state.genesisId])))

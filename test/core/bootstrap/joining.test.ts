@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { signRecord } from '../../../src/core/base/record.ts'
-import { type Actor, type Cast, cast, formed, genesisIn, logged, planIn, sent, statusIn } from '../cast.ts'
+import { type Actor, type Cast, cast, formed, genesisIn, logged, planIn, sent, statusIn } from '../harness.ts'
 
 /** And the genesis of another cluster in the same network. */
 async function two(

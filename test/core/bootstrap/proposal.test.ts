@@ -10,7 +10,7 @@ import {
 } from '../../../src/core/bootstrap/proposal.ts'
 import { type Genesis, genesisIdOf } from '../../../src/core/plan/genesis.ts'
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../../../src/core/protocol.ts'
-import { type Actor, type Cast, cast, logged, sent } from '../cast.ts'
+import { type Actor, type Cast, cast, logged, sent } from '../harness.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { type Actor, type Cast, cast, statusIn } from '../cast.ts'
+import { type Actor, type Cast, cast, statusIn } from '../harness.ts'
 
 const find = (stage: Cast, actor: Actor, ...codes: string[]): void =>
   stage.tell(actor, { kind: 'preflight', codes })

@@ -20,7 +20,7 @@ import {
   logged,
   planIn,
   sent,
-} from '../cast.ts'
+} from '../harness.ts'
 
 const poll = (of: Actor, changes: Partial<MessageOf<'poll'>> = {}): Message => {
   const { certified, voting } = of.state.durable

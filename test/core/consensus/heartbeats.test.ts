@@ -4,7 +4,7 @@ import { CONNECTED_TIMEOUT_MS } from '../../../src/core/base/timing.ts'
 import { factsOf } from '../../../src/core/consensus/heartbeats.ts'
 import { step } from '../../../src/core/node.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
-import { type Actor, followersOf, formed, leaderOf, planIn, sent, statusIn } from '../cast.ts'
+import { type Actor, followersOf, formed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
 
 /** The agent gets only the test's messages. */
 async function beside() {

@@ -10,7 +10,7 @@ import {
   verifyLeaderRecord,
 } from '../../../src/core/consensus/leader-record.ts'
 import { genesisRoot } from '../../../src/core/plan/plan.ts'
-import { formed, genesisIn, leaderOf, logged, planIn } from '../cast.ts'
+import { formed, genesisIn, leaderOf, logged, planIn } from '../harness.ts'
 
 async function published() {
   const stage = await formed({ count: 3 })

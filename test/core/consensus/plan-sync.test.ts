@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { RECALL_MS } from '../../../src/core/base/timing.ts'
 import type { Cause } from '../../../src/core/plan/causes.ts'
 import { type CertifiedPlan, planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
-import { type Actor, type Cast, formed, logged, planIn, sent, statusIn } from '../cast.ts'
+import { type Actor, type Cast, formed, logged, planIn, sent, statusIn } from '../harness.ts'
 
 /** Really certified, by servers whose keys the test lends. */
 function certify(stage: Cast, base: CertifiedPlan, changes: Partial<CertifiedPlan>): CertifiedPlan {

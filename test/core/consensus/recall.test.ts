@@ -18,7 +18,7 @@ import {
   planIn,
   sent,
   statusIn,
-} from '../cast.ts'
+} from '../harness.ts'
 
 /** One server's disk is put back to before its latest signatures and votes. */
 async function backup(): Promise<{ stage: Cast; voter: Actor; copy: Durable }> {

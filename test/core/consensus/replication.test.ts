@@ -8,7 +8,7 @@ import { applyCauses } from '../../../src/core/plan/changes.ts'
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
-import { type Actor, type Cast, followersOf, formed, leaderOf, logged, planIn, sent } from '../cast.ts'
+import { type Actor, type Cast, followersOf, formed, leaderOf, logged, planIn, sent } from '../harness.ts'
 
 /** Proposes a change that is easy to see. */
 const proposeInitialise = (stage: Cast, leader: Actor, node: Actor): void =>

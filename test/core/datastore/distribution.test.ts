@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest'
-import { NO_DATASTORE } from '../../../sim/ordinary.ts'
+import { NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import { millis, type NodeId } from '../../../src/core/base/ids.ts'
 import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, RECALL_MS } from '../../../src/core/base/timing.ts'
 import { distributionOrder } from '../../../src/core/datastore/distribution.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
-import { type Actor, amend, type Cast, formed, leaderOf, logged, planIn } from '../cast.ts'
+import { type Actor, amend, type Cast, formed, leaderOf, logged, planIn } from '../harness.ts'
 
 const holderOf = ({ actors }: Cast): Actor | undefined => {
   const plan = actors.find((actor) => actor.isOn)?.state.durable.certified?.plan

@@ -4,9 +4,9 @@ import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS } from '../../../src/core/base/
 import { manifestDeadlines, tickManifests } from '../../../src/core/datastore/manifest-lease.ts'
 import { type Manifest, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { isServer } from '../../../src/core/plan/plan.ts'
-import { copyOf } from '../alone.ts'
-import { type Actor, amend, type Cast, followersOf, leaderOf, planIn, sent } from '../cast.ts'
-import { agentsOf, configure, orderOf, running, serversOf } from '../k3s-stage.ts'
+import { copyOf } from '../detached-node.ts'
+import { type Actor, amend, type Cast, followersOf, leaderOf, planIn, sent } from '../harness.ts'
+import { agentsOf, configure, orderOf, running, serversOf } from '../k3s-harness.ts'
 
 const shop = (digit: string) => ({ name: 'shop', url: null, sha256: digit.repeat(64) })
 

@@ -1,4 +1,4 @@
-/** The leader's part in rule 14, with `failover_after: 20s`. test/sim/failover.test.ts has whole clusters. */
+/** The leader's part in rule 14, with `failover_after: 20s`. test/sim/failover.extended.test.ts has whole clusters. */
 import { describe, expect, test } from 'vitest'
 import { millis, type NodeId } from '../../../src/core/base/ids.ts'
 import {
@@ -16,8 +16,8 @@ import {
 import { handleProbe, takeProbed } from '../../../src/core/failover/witness.ts'
 import type { MeshFacts } from '../../../src/core/plan/orders.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
-import { type Actor, amend, planIn } from '../cast.ts'
-import { agent, agents, alone, leader, second, third } from './stage.ts'
+import { type Actor, amend, planIn } from '../harness.ts'
+import { agent, agents, alone, leader, second, third } from './harness.ts'
 
 const { plan } = planIn(leader)
 const memberOf = ({ id }: Actor) => plan.members.find((each) => each.id === id) ?? expect.fail('no member')

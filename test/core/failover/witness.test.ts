@@ -3,7 +3,7 @@ import { millis, type NodeId } from '../../../src/core/base/ids.ts'
 import { PROBE_MS, PROBE_ROUND_MS } from '../../../src/core/base/timing.ts'
 import { handleProbe, takeProbed } from '../../../src/core/failover/witness.ts'
 import type { NodeState } from '../../../src/core/state.ts'
-import { agent, agents, alone, leader, second, third } from './stage.ts'
+import { agent, agents, alone, leader, second, third } from './harness.ts'
 
 const loseMesh = (state: NodeState): void => {
   state.mesh = { ...state.mesh, up: false }

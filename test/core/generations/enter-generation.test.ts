@@ -6,7 +6,7 @@ import {
   GENERATION_SHOWN_MS,
 } from '../../../src/core/base/timing.ts'
 import { generationStatement } from '../../../src/core/generations/generation.ts'
-import { type Actor, type Cast, cast, logged, planIn, sent, statusIn } from '../cast.ts'
+import { type Actor, type Cast, cast, logged, planIn, sent, statusIn } from '../harness.ts'
 import {
   answerTo,
   begun,
@@ -18,7 +18,7 @@ import {
   ruined,
   startOf,
   survey,
-} from './ruins.ts'
+} from './lost-quorum.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
 

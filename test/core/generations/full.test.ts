@@ -4,8 +4,8 @@ import { VOTER_CHANGES_MAX } from '../../../src/core/base/timing.ts'
 import { generationStatement } from '../../../src/core/generations/generation.ts'
 import { serversChange } from '../../../src/core/membership/server-replacement.ts'
 import { planStatement, type VoterChange } from '../../../src/core/plan/plan.ts'
-import { type Actor, type Cast, cast, leaderOf, planIn } from '../cast.ts'
-import { answerTo, generationIn, problemsIn, proposed, settled, survey } from './ruins.ts'
+import { type Actor, type Cast, cast, leaderOf, planIn } from '../harness.ts'
+import { answerTo, generationIn, problemsIn, proposed, settled, survey } from './lost-quorum.ts'
 
 /** Four machines, one of which replaced a server, after these voters. All is really signed. */
 async function after(

@@ -16,8 +16,8 @@ import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
 import type { CertifiedPlan, Plan } from '../../../src/core/plan/plan.ts'
 import { decodeMessage, encodeMessage } from '../../../src/core/protocol.ts'
-import { formed, leaderOf, planIn, sent, statusIn } from '../cast.ts'
-import { target } from '../os-stage.ts'
+import { formed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
+import { target } from '../os-harness.ts'
 import {
   begun,
   confirmedBy,
@@ -28,7 +28,7 @@ import {
   settled,
   startOf,
   survey,
-} from './ruins.ts'
+} from './lost-quorum.ts'
 
 describe('the first plan of an era', () => {
   test('keeps who is left and all that they have, and lets those who are gone leave', async () => {

@@ -3,8 +3,8 @@ import { type Digest, digest, generationTag, term } from '../../../src/core/base
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planStatement } from '../../../src/core/plan/plan.ts'
 import type { Message } from '../../../src/core/protocol.ts'
-import { type Actor, type Cast, followersOf, leaderOf, planIn } from '../cast.ts'
-import { settled } from './ruins.ts'
+import { type Actor, type Cast, followersOf, leaderOf, planIn } from '../harness.ts'
+import { settled } from './lost-quorum.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
 

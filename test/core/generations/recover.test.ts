@@ -1,13 +1,23 @@
 import { describe, expect, test } from 'vitest'
-import { NO_DATASTORE } from '../../../sim/ordinary.ts'
+import { NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { GENERATIONS_MAX } from '../../../src/core/generations/generation.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { type Actor, amend, type Cast, planIn, sent } from '../cast.ts'
-import { answerTo, begun, confirmedBy, proposed, recover, ruined, startOf, survey, wordTo } from './ruins.ts'
+import { type Actor, amend, type Cast, planIn, sent } from '../harness.ts'
+import {
+  answerTo,
+  begun,
+  confirmedBy,
+  proposed,
+  recover,
+  ruined,
+  startOf,
+  survey,
+  wordTo,
+} from './lost-quorum.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
 

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { isRecalling } from '../../../src/core/consensus/recall.ts'
-import { type Actor, type Cast, followersOf, formed } from '../cast.ts'
+import { type Actor, type Cast, followersOf, formed } from '../harness.ts'
 
 const at = (host: string) => ({
   kind: 'addresses' as const,

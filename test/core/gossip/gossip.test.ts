@@ -1,6 +1,6 @@
 import { beforeAll, describe, expect, test } from 'vitest'
-import { sha256, symbolicKeymaker } from '../../../sim/crypto.ts'
-import { randomFrom } from '../../../sim/random.ts'
+import { sha256, symbolicKeymaker } from '../../../sim/engine/crypto.ts'
+import { randomFrom } from '../../../sim/engine/random.ts'
 import { type NodeRecord, type SignedRecord, signRecord } from '../../../src/core/base/record.ts'
 import {
   CLONE_GONE_MS,
@@ -11,7 +11,7 @@ import {
   RECORDS_MAX,
 } from '../../../src/core/base/timing.ts'
 import { recordOf } from '../../../src/core/gossip/gossip.ts'
-import { type Actor, type Cast, cast, formed, leaderOf, logged, sent, statusIn } from '../cast.ts'
+import { type Actor, type Cast, cast, formed, leaderOf, logged, sent, statusIn } from '../harness.ts'
 
 const keymaker = symbolicKeymaker()
 let template: NodeRecord

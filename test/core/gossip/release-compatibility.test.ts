@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { LEVEL } from '../../../src/core/base/levels.ts'
-import { type Actor, formed, leaderOf, planIn, statusIn } from '../cast.ts'
+import { type Actor, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
 /** To all others, one of them is of that release. */
 async function withOne(release: number) {

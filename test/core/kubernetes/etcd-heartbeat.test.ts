@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { CLUSTER } from '../../../sim/ordinary.ts'
+import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import {
   heartbeatFor,

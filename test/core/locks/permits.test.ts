@@ -3,9 +3,9 @@ import { millis } from '../../../src/core/base/ids.ts'
 import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src/core/base/timing.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
-import { type Actor, amend, type Cast, cast, leaderOf, logged, planIn, sent } from '../cast.ts'
-import { agentsOf, factsOf, running, serversOf } from '../k3s-stage.ts'
-import { osOrderOf, slotted, upgrade } from '../os-stage.ts'
+import { type Actor, amend, type Cast, cast, leaderOf, logged, planIn, sent } from '../harness.ts'
+import { agentsOf, factsOf, running, serversOf } from '../k3s-harness.ts'
+import { osOrderOf, slotted, upgrade } from '../os-harness.ts'
 
 /** One is to initialise. Permits get lost unless the test hands them over. */
 async function asking(count = 3): Promise<{ stage: Cast; holder: Actor; voters: readonly [Actor, Actor] }> {

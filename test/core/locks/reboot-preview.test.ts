@@ -3,8 +3,8 @@ import type { Step } from '../../../src/core/base/step.ts'
 import { whyNotSpared } from '../../../src/core/locks/reboot-preview.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { type RolloutStrategy, waitsFor } from '../../../src/core/rollouts/rollout-steps.ts'
-import { followersOf, leaderOf, planIn } from '../cast.ts'
-import { running, work } from '../k3s-stage.ts'
+import { followersOf, leaderOf, planIn } from '../harness.ts'
+import { running, work } from '../k3s-harness.ts'
 
 /** A leader of three servers, and what it heard of the last one's datastore. */
 async function leading(isLastWell: boolean) {

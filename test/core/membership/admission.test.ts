@@ -12,7 +12,7 @@ import {
   planIn,
   sent,
   statusIn,
-} from '../cast.ts'
+} from '../harness.ts'
 
 /** Three, and machines of day two that are still off. */
 const dayTwo = (cluster = {}, extra = 1): Promise<Cast> =>

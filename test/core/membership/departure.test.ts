@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import { DISCOVERY_MS, REMOVED_NOTIFY_MS } from '../../../src/core/base/timing.ts'
-import { type Actor, amend, formed, leaderOf, planIn, sent } from '../cast.ts'
+import { type Actor, amend, formed, leaderOf, planIn, sent } from '../harness.ts'
 
 test('a node that left hears why, and can still read the plan that says so', async () => {
   const stage = await formed({ count: 3 })

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { DOWNTIME_GAP_MAX_MS, DOWNTIME_SAVE_MS } from '../../../src/core/base/timing.ts'
 import { downtimeMs } from '../../../src/core/membership/downtime.ts'
-import { type Actor, type Cast, followersOf, formed, isFormed, leaderOf, planIn } from '../cast.ts'
+import { type Actor, type Cast, followersOf, formed, isFormed, leaderOf, planIn } from '../harness.ts'
 
 const MINUTE = 60_000
 const GRACE = 20 * MINUTE

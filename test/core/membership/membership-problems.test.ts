@@ -9,8 +9,8 @@ import {
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { type Actor, type Cast, formed, leaderOf, planIn } from '../cast.ts'
-import { target } from '../os-stage.ts'
+import { type Actor, type Cast, formed, leaderOf, planIn } from '../harness.ts'
+import { target } from '../os-harness.ts'
 
 const told = (stage: Cast, actor: Actor, changes: Partial<Plan>): string[] =>
   membershipProblems(actor.state, { ...planIn(actor).plan, ...changes }, stage.now).map(({ code }) => code)

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { memberOf, nameOf } from '../../../src/core/plan/plan.ts'
-import { followersOf, leaderOf, planIn, statusIn } from '../cast.ts'
-import { orderOf, running, work, workUntil } from '../k3s-stage.ts'
+import { followersOf, leaderOf, planIn, statusIn } from '../harness.ts'
+import { orderOf, running, work, workUntil } from '../k3s-harness.ts'
 
 /** Three servers, one of them dead, and a powered-off machine with the dead server's host name. */
 async function withDeadServer(count = 4) {

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { DISCOVERY_MS, LEADER_HEARTBEAT_MS, PROBLEMS_MS } from '../../../src/core/base/timing.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
-import { type Actor, type Cast, formed, leaderOf, planIn, statusIn } from '../cast.ts'
+import { type Actor, type Cast, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
 function give(stage: Cast, command: Command): CommandAnswer {
   // Each request has its own name.

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { amend, type Casting, formed, leaderOf, logged, planIn, sent } from '../cast.ts'
+import { amend, type Casting, formed, leaderOf, logged, planIn, sent } from '../harness.ts'
 
 const K3S = { distribution: 'k3s', k3s: plainKubernetes(), servers: 3 } as const
 const ELSEWHERE = digest('e'.repeat(64))

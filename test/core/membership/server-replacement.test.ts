@@ -9,7 +9,7 @@ import {
 } from '../../../src/core/plan/changes/membership.ts'
 import type { NextPlan, Plan, RemoveLock } from '../../../src/core/plan/plan.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
-import { type Actor, type Cast, formed, isFormed, leaderOf, planIn, sent, statusIn } from '../cast.ts'
+import { type Actor, type Cast, formed, isFormed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
 
 const roleIn = (at: Actor, of: Actor): string | undefined =>
   planIn(at).plan.members.find(({ id }) => id === of.id)?.role

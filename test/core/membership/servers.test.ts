@@ -13,7 +13,7 @@ import {
 } from '../../../src/core/membership/server-replacement.ts'
 import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
 import type { DatastoreView } from '../../../src/core/protocol.ts'
-import { amend, followersOf, formed, leaderOf, logged, planIn, sent } from '../cast.ts'
+import { amend, followersOf, formed, leaderOf, logged, planIn, sent } from '../harness.ts'
 
 /** As their leader sees them: all well. */
 async function scene() {

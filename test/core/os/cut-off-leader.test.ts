@@ -3,8 +3,8 @@ import { expect, test } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
 import { LEADER_QUORUM_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osPhase } from '../../../src/core/os/os-phase.ts'
-import { leaderOf, planIn } from '../cast.ts'
-import { slotted, upgrade } from '../os-stage.ts'
+import { leaderOf, planIn } from '../harness.ts'
+import { slotted, upgrade } from '../os-harness.ts'
 
 test('an image on trial is kept only on the word of a leader that a majority has answered since it booted', async () => {
   const stage = await slotted({ count: 3 })

@@ -4,8 +4,8 @@ import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { wantsGuardedCommandPermit } from '../../../src/core/guarded-commands/phase.ts'
 import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
 import type { OsFacts } from '../../../src/core/plan/os.ts'
-import { type Actor, amend, leaderOf, planIn } from '../cast.ts'
-import { command, osOrderOf, type SlotStage, slotted, upgrade } from '../os-stage.ts'
+import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
+import { command, osOrderOf, type SlotStage, slotted, upgrade } from '../os-harness.ts'
 
 const slotOf = (stage: SlotStage, actor: Actor) => {
   const slot = stage.slots.get(actor)

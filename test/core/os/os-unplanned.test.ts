@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import { OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osProblems } from '../../../src/core/os/os-problems.ts'
 import { DEFAULT_POLICY, type OsFacts } from '../../../src/core/plan/os.ts'
-import { type Actor, leaderOf } from '../cast.ts'
-import { osOrderOf, type SlotStage, slotted, upgrade } from '../os-stage.ts'
+import { type Actor, leaderOf } from '../harness.ts'
+import { osOrderOf, type SlotStage, slotted, upgrade } from '../os-harness.ts'
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 

@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import { rollbackWhileDiskFull } from '../../../src/core/os/rollback-while-disk-full.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
-import { type Actor, amend, leaderOf, planIn } from '../cast.ts'
-import { type SlotStage, slotted, upgrade } from '../os-stage.ts'
+import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
+import { type SlotStage, slotted, upgrade } from '../os-harness.ts'
 
 const DEADLINE_MS = 60_000
 

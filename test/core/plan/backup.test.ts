@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import { type Manifest, manifestsOf } from '../../../src/core/kubernetes/settings.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { type Actor, type Cast, leaderOf, planIn, statusIn } from '../cast.ts'
-import { orderOf, running, work, workUntil } from '../k3s-stage.ts'
+import { type Actor, type Cast, leaderOf, planIn, statusIn } from '../harness.ts'
+import { orderOf, running, work, workUntil } from '../k3s-harness.ts'
 
 const BACKUP = digest('ba'.repeat(32))
 

@@ -7,7 +7,7 @@ import {
   planStatement,
   verifyCertifiedPlan,
 } from '../../../src/core/plan/plan.ts'
-import { type Actor, formed, genesisIn, planIn } from '../cast.ts'
+import { type Actor, formed, genesisIn, planIn } from '../harness.ts'
 
 describe('a certificate', () => {
   async function proven(): Promise<{

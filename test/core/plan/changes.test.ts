@@ -5,7 +5,7 @@ import type { CommandCause } from '../../../src/core/plan/causes.ts'
 import { change } from '../../../src/core/plan/changes.ts'
 import { COMMAND_WINDOW, type Command } from '../../../src/core/plan/commands.ts'
 import { memberOf, type Plan, planSchema } from '../../../src/core/plan/plan.ts'
-import { formed, leaderOf, planIn } from '../cast.ts'
+import { formed, leaderOf, planIn } from '../harness.ts'
 
 const INDEX = 90
 let given = 0

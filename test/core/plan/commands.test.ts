@@ -9,7 +9,7 @@ import {
 } from '../../../src/core/plan/commands.ts'
 import { durableSchema } from '../../../src/core/state.ts'
 import { historyOf, statusOf } from '../../../src/core/status/report.ts'
-import { type Actor, type Cast, cast, followersOf, formed, leaderOf, planIn, sent } from '../cast.ts'
+import { type Actor, type Cast, cast, followersOf, formed, leaderOf, planIn, sent } from '../harness.ts'
 
 type Answer = Extract<Effect, { kind: 'answer' }>
 

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { genesisIdOf, verifyCertifiedGenesis } from '../../../src/core/plan/genesis.ts'
-import { cast, formed, genesisIn, planIn } from '../cast.ts'
+import { cast, formed, genesisIn, planIn } from '../harness.ts'
 
 async function made(count = 5) {
   const stage = await formed({ count })

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import { MANIFESTS_MAX, manifestsOf } from '../../../src/core/kubernetes/settings.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import { amend, type Cast, followersOf, leaderOf, planIn } from '../cast.ts'
-import { agentsOf, configure, running } from '../k3s-stage.ts'
+import { amend, type Cast, followersOf, leaderOf, planIn } from '../harness.ts'
+import { agentsOf, configure, running } from '../k3s-harness.ts'
 
 const manifest = (name: string, digit: string) => ({ name, url: null, sha256: digit.repeat(64) })
 const [SHOP, NEW_SHOP, BLOG] = [manifest('shop', '1'), manifest('shop', '2'), manifest('blog', '3')]

@@ -5,7 +5,7 @@ import { NAME_PATTERN } from '../../../src/core/base/record.ts'
 import { addressCapacity, meshAddress } from '../../../src/core/plan/mesh-addresses.ts'
 import { uniqueName } from '../../../src/core/plan/node-names.ts'
 import { chooseServers, serverTarget } from '../../../src/core/plan/server-choice.ts'
-import { type Cast, cast } from '../cast.ts'
+import { type Cast, cast } from '../harness.ts'
 
 describe('a name', () => {
   test('is the wish where it is free', () => {

@@ -5,7 +5,7 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import type { Member } from '../../../src/core/plan/genesis.ts'
 import { patchBetween, patched, planPatchSchema } from '../../../src/core/plan/patch.ts'
 import { HISTORY_MAX, type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
-import { formed, planIn } from '../cast.ts'
+import { formed, planIn } from '../harness.ts'
 
 const stage = await formed({ count: 3, expect: 3 })
 const { crypto } = stage.actor(0).keys

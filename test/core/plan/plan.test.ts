@@ -6,7 +6,7 @@ import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
 import { type Cause, type LockOutcome, outcomeStatement } from '../../../src/core/plan/causes.ts'
 import { applyCause, applyCauses } from '../../../src/core/plan/changes.ts'
 import { type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
-import { type Actor, type Cast, formed, planIn } from '../cast.ts'
+import { type Actor, type Cast, formed, planIn } from '../harness.ts'
 
 /** Three of four are servers, and a fifth is in no plan. */
 async function scene() {

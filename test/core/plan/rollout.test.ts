@@ -3,7 +3,7 @@ import { beforeAll, describe, expect, test } from 'vitest'
 import { completed, failedAt, paused, resumed } from '../../../src/core/plan/changes/rollout.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, rolloutOf, storeRollout } from '../../../src/core/plan/rollout.ts'
-import { holding, type PlanScene, scene } from './scene.ts'
+import { holding, type PlanScene, scene } from './full-plan.ts'
 
 let here: PlanScene
 let plans: Readonly<Record<Rollout['kind'], Plan>>

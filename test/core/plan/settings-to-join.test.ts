@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import { UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { joinSettingsOf } from '../../../src/core/plan/settings-to-join.ts'
-import { type Actor, type Cast, formed, planIn } from '../cast.ts'
-import { configure, factsOf, orderOf, serversOf, work, workUntil } from '../k3s-stage.ts'
+import { type Actor, type Cast, formed, planIn } from '../harness.ts'
+import { configure, factsOf, orderOf, serversOf, work, workUntil } from '../k3s-harness.ts'
 
 const server = (...args: string[]): Partial<KubernetesSettings> => ({
   server: { ...plainKubernetes().server, args },

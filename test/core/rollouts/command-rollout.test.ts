@@ -6,8 +6,8 @@ import { durableSchema } from '../../../src/core/state.ts'
 import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
 import { publicHistory, publicStatus } from '../../../src/core/status/public-view.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
-import { type Actor, type Cast, type Casting, formed, leaderOf, planIn, statusIn } from '../cast.ts'
-import { slotted, upgrade } from '../os-stage.ts'
+import { type Actor, type Cast, type Casting, formed, leaderOf, planIn, statusIn } from '../harness.ts'
+import { slotted, upgrade } from '../os-harness.ts'
 
 type Answer = Extract<Effect, { kind: 'answer' }>
 

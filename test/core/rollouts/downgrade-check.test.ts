@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { downgradeIn } from '../../../src/core/kubernetes/version-change.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
-import { type Cast, leaderOf, planIn } from '../cast.ts'
-import { running, serversOf, work, workUntil } from '../k3s-stage.ts'
+import { type Cast, leaderOf, planIn } from '../harness.ts'
+import { running, serversOf, work, workUntil } from '../k3s-harness.ts'
 
 const [OLD, NEW, NEXT_MINOR] = ['v1.30.0+k3s1', 'v1.30.4+k3s1', 'v1.31.0+k3s1']
 const binary = (letter: string): KubernetesSettings['artefacts'] => [

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
-import { type Actor, type Cast, leaderOf, planIn, statusIn } from '../cast.ts'
-import { command, type SlotStage, slotted, upgrade } from '../os-stage.ts'
+import { type Actor, type Cast, leaderOf, planIn, statusIn } from '../harness.ts'
+import { command, type SlotStage, slotted, upgrade } from '../os-harness.ts'
 
 const serversIn = (stage: Cast): Actor[] =>
   stage.actors.filter(({ id }) => planIn(leaderOf(stage)).plan.voters.includes(id))

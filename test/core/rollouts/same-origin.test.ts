@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { type ImageOrigin, versionFrom } from '../../../src/core/plan/os.ts'
-import { type Actor, leaderOf, planIn } from '../cast.ts'
-import { type SlotStage, slotted, upgrade } from '../os-stage.ts'
+import { type Actor, leaderOf, planIn } from '../harness.ts'
+import { type SlotStage, slotted, upgrade } from '../os-harness.ts'
 
 /** @param originOf where each machine gets it, in the order of staging; null: it does not say */
 async function rolled(originOf: (turn: number) => ImageOrigin | null): Promise<SlotStage> {

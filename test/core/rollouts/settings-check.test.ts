@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { type Cast, leaderOf, planIn } from '../cast.ts'
-import { agentsOf, configure, running, serversOf, work, workUntil } from '../k3s-stage.ts'
+import { type Cast, leaderOf, planIn } from '../harness.ts'
+import { agentsOf, configure, running, serversOf, work, workUntil } from '../k3s-harness.ts'
 
 const OLD_ETCD = 'v1.33.4+k3s1'
 const BETWEEN = 'v1.33.10+k3s1'

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { rolloutFacts } from '../../../src/core/datastore/distribution.ts'
 import { spaceAlarm } from '../../../src/host/distribution/datastore-problems.ts'
-import { type Actor, planIn, statusIn } from '../cast.ts'
-import { agentsOf, configure, factsOf, running, workUntil } from '../k3s-stage.ts'
+import { type Actor, planIn, statusIn } from '../harness.ts'
+import { agentsOf, configure, factsOf, running, workUntil } from '../k3s-harness.ts'
 
 const NEW = 'v1.31.0+k3s1'
 

@@ -4,7 +4,7 @@ import { NEVER } from '../../../src/core/base/step.ts'
 import type { AddressOrder } from '../../../src/core/plan/orders.ts'
 import { addressHolder } from '../../../src/core/shared-address/lease.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
-import { type Actor, type Cast, formed, leaderOf, planIn } from '../cast.ts'
+import { type Actor, type Cast, formed, leaderOf, planIn } from '../harness.ts'
 
 const ADDRESS = '192.168.0.10'
 

@@ -1,7 +1,7 @@
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import type { ShutdownOrder, ShutdownRecord } from '../../../src/core/shutdown/order.ts'
-import { formed, planIn } from '../cast.ts'
+import { formed, planIn } from '../harness.ts'
 
 export const TIMEOUT_MS = 100_000
 

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { ShutdownHold } from '../../../src/core/shutdown/order.ts'
-import { type Cast, formed, leaderOf, planIn, sent } from '../cast.ts'
-import { agentsOf, configure, running, serversOf, work, workUntil } from '../k3s-stage.ts'
+import { type Cast, formed, leaderOf, planIn, sent } from '../harness.ts'
+import { agentsOf, configure, running, serversOf, work, workUntil } from '../k3s-harness.ts'
 
 function hold(stage: Cast, hold: ShutdownHold): void {
   for (const actor of stage.actors) if (actor.isOn) stage.tell(actor, { kind: 'shutdown', hold })

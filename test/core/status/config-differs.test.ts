@@ -3,7 +3,7 @@ import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { configDiffers } from '../../../src/core/status/config-differs.ts'
 import { makeFiles, read, TOKEN } from '../../config/config-files.ts'
-import { formed, planIn } from '../cast.ts'
+import { formed, planIn } from '../harness.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { historyOf, statusOf } from '../../../src/core/status/report.ts'
-import { amend, formed, leaderOf, planIn, statusIn } from '../cast.ts'
+import { amend, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
 const planted = (): never => {
   throw new Error('planted')

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
-import { NO_DATASTORE } from '../../../sim/ordinary.ts'
+import { NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import { type Actor, type Cast, cast, followersOf, formed, leaderOf, planIn, statusIn } from '../cast.ts'
+import { type Actor, type Cast, cast, followersOf, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
 const found = (stage: Cast, actor: Actor, code: string) =>
   statusIn(stage, actor).problems.find((problem) => problem.code === code)

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { CLUSTER, NO_DATASTORE } from '../../../sim/ordinary.ts'
+import { CLUSTER, NO_DATASTORE } from '../../../sim/engine/defaults.ts'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
 import { DISCOVERY_MS, LEADERLESS_MS, UNREACHABLE_AFTER_MS } from '../../../src/core/base/timing.ts'
 import {
@@ -12,7 +12,7 @@ import {
   leaderOf,
   planIn,
   statusIn,
-} from '../cast.ts'
+} from '../harness.ts'
 
 const codes = (stage: Cast, actor: Actor): string[] => statusIn(stage, actor).problems.map(({ code }) => code)
 const problem = (stage: Cast, actor: Actor, code: string) => {

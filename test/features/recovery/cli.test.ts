@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { CLUSTER } from '../../../sim/ordinary.ts'
+import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { backupDocumentOf } from '../../../src/features/backups/backup-answers.ts'
 import { RECOVERY_ROUTES, type RecoveryPreview } from '../../../src/features/recovery/api.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'

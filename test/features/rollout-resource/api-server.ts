@@ -5,12 +5,12 @@ import { createServer, type Server } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { stringify } from 'yaml'
 import { ADMIN, certified } from '../../../lab/kubernetes/access.ts'
-import { respond } from '../../../lab/kubernetes/answer.ts'
 import type { EtcdChange, EtcdEntry } from '../../../lab/kubernetes/etcd-gateway.ts'
 import { call, type HttpsReply } from '../../../lab/kubernetes/https-client.ts'
 import { serveKubernetes } from '../../../lab/kubernetes/kube-api.ts'
 import { NODES, type ObjectStore, Objects } from '../../../lab/kubernetes/objects.ts'
 import { createAuthority, type Pair, sign } from '../../../lab/kubernetes/pki.ts'
+import { respond } from '../../../lab/kubernetes/response.ts'
 
 /** With revisions and a history. */
 class MemoryStore implements ObjectStore {

@@ -7,7 +7,7 @@ import {
   mayStartApps,
   shutdownProblems,
 } from '../../../src/features/shutdown/core/return.ts'
-import { formed, statusIn } from '../../core/cast.ts'
+import { formed, statusIn } from '../../core/harness.ts'
 import { GOING } from '../../core/shutdown/fixtures.ts'
 
 const stage = await formed({ count: 1 })

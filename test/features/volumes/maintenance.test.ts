@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest'
-import { randomFrom } from '../../../sim/random.ts'
+import { randomFrom } from '../../../sim/engine/random.ts'
 import { SimulatedServer } from '../../../sim/volumes/server.ts'
 import { BUCKET, Host, World } from '../../../sim/volumes/world.ts'
 import type { BackupServer } from '../../../src/features/volumes/backup-server/backup-server.ts'

@@ -1,4 +1,4 @@
-/** For store.test.ts: saves numbers from the next full hundred on, and reports which are on disk. */
+/** For store.extended.test.ts: saves numbers from the next full hundred on, and reports which are on disk. */
 import { openStateStore } from '../../../src/host/state/store.ts'
 
 const directory = process.argv[2]

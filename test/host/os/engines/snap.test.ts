@@ -1,6 +1,6 @@
 /**
  * The real one, as root: SNAPD_ROOT=/path/of/the/unpacked/package. Debian's is in
- * test/lab/slots/snapd.slow.test.ts.
+ * test/e2e/slots/snapd.slow.test.ts.
  */
 
 import { constants } from 'node:fs'

@@ -1,0 +1,113 @@
+/**
+ * A machine of the lab that holds the token and lies. It has the real protocol and a real key of its own, and
+ * says nothing true. The nodes that it lies to show what it does.
+ *
+ *     node lab/hostile/byzantine-daemon.ts --token FILE --directory DIR --peers IP,IP…
+ */
+import { mkdirSync, readFileSync } from 'node:fs'
+import { parseArgs } from 'node:util'
+import { randomFrom } from '../../sim/engine/random.ts'
+import { type NodeId, term } from '../../src/core/base/ids.ts'
+import { deriveKeys, parseToken } from '../../src/core/base/token.ts'
+import { encodeLeaderRecord, leaderRecordKey } from '../../src/core/consensus/leader-record.ts'
+import { decodeMessage, encodeMessage, type Message } from '../../src/core/protocol.ts'
+import { type Network, startNetwork } from '../../src/host/net/p2p/network.ts'
+import { createCrypto } from '../../src/host/state/identity/crypto.ts'
+import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
+import { answerTo, createLies, type Knowledge, learn } from './forgeries.ts'
+import { breakFrames } from './frames.ts'
+
+/** For each peer: far too slow to count as a flood. */
+const EVERY_MS = 50
+/**
+ * Between attacks by identities that are then kept out. Each costs this computer the flood that it costs
+ * others.
+ */
+const FRAMES_EVERY_MS = 10_000
+
+const { values } = parseArgs({
+  options: { token: { type: 'string' }, directory: { type: 'string' }, peers: { type: 'string' } },
+  strict: true,
+})
+const { token: tokenFile, directory, peers = '' } = values
+if (tokenFile === undefined || directory === undefined) throw new Error('--token and --directory are needed')
+
+const token = parseToken(readFileSync(tokenFile, 'utf8'))
+const { psk, mdnsTag, networkId } = deriveKeys(token)
+mkdirSync(directory, { recursive: true })
+const identity = await loadOrCreateIdentity({ directory, load: () => ({ kind: 'fresh' }) })
+const keys = {
+  id: identity.id,
+  crypto: createCrypto(identity),
+  sealKey: identity.sealKey.publicKey,
+  wireguardKey: identity.wireguard.publicKey,
+}
+const random = randomFrom(1, 'liar')
+const known: Knowledge = {
+  peers: new Set(),
+  era: null,
+  term: 0,
+  plan: null,
+  networkId,
+  expect: token.expect ?? 3,
+}
+
+const send = (to: NodeId, message: Message): void => network.send(to, encodeMessage(message))
+
+const network: Network = await startNetwork({
+  privateKey: identity.privateKeyProtobuf.reveal(),
+  psk: psk.reveal(),
+  mdnsTag,
+  isMember: () => true,
+  listen: ['0.0.0.0'],
+  peers: peers.split(',').filter((peer) => peer !== ''),
+  remembered: [],
+  mdns: true,
+  dht: true,
+  isInside: () => false,
+  // Nobody checks what the liar answers to look-ups.
+  rules: { validate: () => null, newest: () => 0 },
+  onMessage: (from, bytes) => {
+    const message = decodeMessage(bytes)
+    learn(known, message)
+    for (const answer of answerTo(keys, random, known, message)) send(from, answer)
+  },
+  onConnected: (peer) => known.peers.add(peer),
+  onDisconnected: () => undefined,
+  onAddresses: () => undefined,
+  log: (level, event, fields) => {
+    if (level !== 'debug') process.stderr.write(`${event} ${JSON.stringify(fields)}\n`)
+  },
+  count: () => undefined,
+})
+
+const lies = createLies(keys, random, known)
+let turn = 0
+setInterval(() => {
+  const lie = lies[turn++ % lies.length]
+  for (const peer of network.connected()) {
+    if (lie !== undefined) send(peer, lie(peer))
+    // Bytes that are no message.
+    if (turn % lies.length === 0) network.send(peer, Buffer.from(`${random.word()} is no message`))
+  }
+  if (turn % lies.length === 1) publishLeadership()
+}, EVERY_MS)
+
+/** A term that the liar never won, with all votes signed by itself. */
+function publishLeadership(): void {
+  const { era, term: won, peers: all } = known
+  if (era === null) return
+  const votes = [...all]
+    .slice(0, 7)
+    .map((node) => ({ node, signature: keys.crypto.sign(Buffer.from('vote')) }))
+  const addresses = network.addresses().map(String)
+  const record = { era, term: term(won + 9), leader: keys.id, addresses, votes, chain: [] }
+  if (votes.length > 0) network.publish(leaderRecordKey(era), encodeLeaderRecord(record))
+}
+
+setInterval(() => {
+  for (const peer of peers.split(',')) {
+    breakFrames(peer, psk.reveal()).catch((error: unknown) => process.stderr.write(`frames: ${error}\n`))
+  }
+}, FRAMES_EVERY_MS)
+process.stderr.write(`lying as ${keys.id}\n`)

@@ -1,0 +1,287 @@
+/**
+ * The random operator at work: forms a cluster whose machines have different files, plays the steps, and
+ * tidies up as the manual says. Whether a command is obeyed or refused is not judged.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { parseDocument, stringify } from 'yaml'
+import { DEFAULTS } from '../../src/config/merging/schema.ts'
+import { errorText } from '../../src/core/base/error-text.ts'
+import { askText } from '../machines/api.ts'
+import type { ExecResult, LabHost } from '../machines/host.ts'
+import { until } from '../machines/until.ts'
+import { isDistributed, isReady, type LabView } from '../machines/view.ts'
+import { describeView } from '../machines/watch.ts'
+import { hintsFor, isCalm } from './clean-up.ts'
+import { BACKUP, CONTEXT, HOME, OPERATOR_KEY, OWN_FILE } from './samples.ts'
+import type { OperatorSite } from './site.ts'
+import { FOUNDERS, type Step, stepText } from './steps.ts'
+
+/**
+ * The operator's patience is counted in the time that `muster status` takes, so that a busy machine plays the
+ * same scenario more slowly. A command that takes longer than the first goes on in another terminal. After the
+ * second it is interrupted, as it must be with `--watch`.
+ */
+const WATCHED = 4
+const INTERRUPTED = 30
+/** At the end, without a change of the plan. */
+const STALLED = 60
+const PACE_LEAST_MS = 400
+/** One slow answer must not make the operator watch a page for minutes. */
+const PACE_MOST_MS = 2_000
+const TERMINALS = 4
+/** Of each cure. */
+const TRIES = 3
+/** In steps. */
+const LOOK_EVERY = 10
+/** Far above what any condition takes, also on a busy machine. */
+const PATIENCE_MS = 600_000
+
+/** This machine's own daemon, whichever cluster a drawn `context use` has chosen. */
+const LOCAL = `--socket=${DEFAULTS.socket}`
+
+/** The second is a daemon's answer to an exception of its own, the third a line of a stack trace. */
+const BUG = /bug in muster|the daemon failed to answer|^\s+at .*muster[\w-]*\.mjs:\d+/m
+const FAILED = /bug in muster|"event":"(core\.failed|daemon\.rejection)"|"how":"failed"/
+
+export class RandomOperator {
+  /** What was typed and done, with the first line of each answer. */
+  readonly transcript: string[] = []
+  /** Commands that ended with exit code 0. */
+  readonly obeyed: (readonly string[])[] = []
+  readonly #site: OperatorSite
+  readonly #tell: (line: string) => void
+  /** Those whose daemons must be running. */
+  readonly #started = new Set<LabHost>()
+  readonly #terminals = new Set<Promise<unknown>>()
+  readonly #faults: string[] = []
+  readonly #beganAt = performance.now()
+  #paceMs = PACE_LEAST_MS
+
+  /** @param tell gets each line of the transcript at once */
+  constructor(site: OperatorSite, tell: (line: string) => void) {
+    this.#site = site
+    this.#tell = tell
+  }
+
+  /** @throws at the first fault */
+  async play(steps: readonly Step[]): Promise<void> {
+    this.#note('founding')
+    await this.#found()
+    for (const [index, step] of steps.entries()) {
+      if (index % LOOK_EVERY === 0) await this.#lookAround()
+      this.#note(`${index + 1}. ${stepText(step)}`)
+      await this.#take(step, `${index + 1}.`)
+      this.#judge(await this.#view())
+    }
+    await Promise.all(this.#terminals)
+    await this.#tidy()
+  }
+
+  async #found(): Promise<void> {
+    const site = this.#site
+    const founders = site.hosts.slice(0, FOUNDERS)
+    for (const host of founders)
+      await site.giveFile(host, host.index === 2 ? 'token-only.yaml' : 'first-day.yaml')
+    await Promise.all(founders.map((host) => this.#start(host)))
+    await this.#until('the cluster is founded', (view) => isWhole(view, FOUNDERS))
+    // Every machine is the operator's own computer, too, for commands with --cluster. A backup is at hand.
+    const first = site.host(1)
+    await this.#insist(['operator', 'new', OPERATOR_KEY])
+    const key = await this.#insist(['operator', 'public', OPERATOR_KEY])
+    await this.#insist(['operator', 'add', '--yes', key])
+    await this.#insist(['context', 'add', '--yes', `--key=${OPERATOR_KEY}`, CONTEXT, first.address])
+    await this.#insist(['snapshot', 'save', LOCAL, BACKUP])
+    const home = await site.shell(first, `tar -C ${HOME} -c operator.key .config | base64`)
+    for (const host of site.hosts.slice(1)) await site.shell(host, `base64 -d | tar -C ${HOME} -x`, home)
+  }
+
+  async #take(step: Step, label: string): Promise<void> {
+    const site = this.#site
+    const host = site.host(step.machine)
+    switch (step.kind) {
+      case 'type': {
+        while (this.#terminals.size >= TERMINALS) await Promise.race(this.#terminals)
+        const typed = this.#type(host, step.words, label, INTERRUPTED * this.#paceMs)
+        this.#terminals.add(typed)
+        void typed.then(() => this.#terminals.delete(typed))
+        await Promise.race([typed, sleep(WATCHED * this.#paceMs)])
+        return
+      }
+      case 'restart':
+        await this.#edit(host, step.edits, label)
+        this.#started.delete(host)
+        if (step.how === 'power cut') await site.cutPower(host)
+        else await (step.how === 'kill' ? host.kill9() : host.stop())
+        return this.#start(host)
+      case 'join':
+        return this.#join(host)
+    }
+  }
+
+  async #join(host: LabHost): Promise<void> {
+    const token = await this.#insist(['token', 'pin', LOCAL])
+    await this.#site.write(host, OWN_FILE, stringify({ muster: { token } }))
+    if (this.#started.delete(host)) await host.stop()
+    await this.#start(host)
+  }
+
+  async #type(
+    host: LabHost,
+    words: readonly string[],
+    label: string,
+    timeoutMs?: number,
+  ): Promise<ExecResult> {
+    const result = await this.#site.muster(host, words, timeoutMs)
+    const { exitCode, stdout, stderr } = result
+    const [said = ''] = (exitCode === 0 ? stdout : stderr).split('\n')
+    this.#note(`    ${label} → ${exitCode} ${said.replace(/muster1\w+/g, 'TOKEN').slice(0, 200)}`)
+    if (exitCode === 0) this.obeyed.push(words)
+    if (BUG.test(`${stdout}\n${stderr}`)) this.#faults.push(`${label} printed a bug:\n${stdout}\n${stderr}`)
+    return result
+  }
+
+  #announce(host: LabHost, words: readonly string[]): Promise<ExecResult> {
+    this.#note(stepText({ kind: 'type', machine: host.index, words }))
+    return this.#type(host, words, '')
+  }
+
+  /** On the first machine, again until it is obeyed: an election may be under way. @returns its output */
+  #insist(words: readonly string[]): Promise<string> {
+    return this.#until(`muster ${words.join(' ')}`, async () => {
+      const { exitCode, stdout } = await this.#announce(this.#site.host(1), words)
+      return exitCode === 0 && stdout
+    })
+  }
+
+  async #edit(host: LabHost, edits: Readonly<Record<string, unknown>>, label: string): Promise<void> {
+    const before = await this.#site.shell(host, `cat ${OWN_FILE}`)
+    let keys = Object.keys(edits)
+    while (keys.length > 0) {
+      const document = parseDocument(before)
+      for (const key of keys) document.setIn(['muster', ...key.split('.')], document.createNode(edits[key]))
+      await this.#site.write(host, OWN_FILE, String(document))
+      const { exitCode, stderr } = await this.#type(host, ['config', 'check'], `${label} config check`)
+      if (exitCode === 0) return this.#note(`    ${label} kept ${keys.join(' ')}`)
+      keys = withoutRefused(keys, stderr)
+    }
+    await this.#site.write(host, OWN_FILE, before)
+  }
+
+  async #start(host: LabHost): Promise<void> {
+    await this.#site.start(host)
+    this.#started.add(host)
+    await this.#until(`${host.name} answers`, (view) => view.has(host.index))
+  }
+
+  async #tidy(): Promise<void> {
+    const { hosts } = this.#site
+    this.#note('tidying up')
+    // A rotation shuts out a machine that still waited for its admission. The status says to give it the new token.
+    const members = (await this.#until('the first machine answers', (view) => view.get(1) ?? false)).nodes
+    for (const host of hosts.slice(FOUNDERS))
+      if (!members.some(({ name, role }) => name === host.name && role !== 'pending')) await this.#join(host)
+    const tried: string[] = []
+    let plan = { index: -1, since: performance.now() }
+    await this.#until('the cluster is ready', async (view) => {
+      const index = Math.max(...[...view.values()].map(({ cluster }) => cluster.planIndex ?? 0))
+      if (index > plan.index) plan = { index, since: performance.now() }
+      const isStalled = performance.now() - plan.since > STALLED * this.#paceMs
+      const cures = hintsFor(view, isStalled).filter(
+        ({ words }) => tried.filter((each) => each === words.join()).length < TRIES,
+      )
+      // A rollout may wait for ever for a release that nobody has. The cluster must be ready all the same.
+      if (isWhole(view, hosts.length) && (isCalm(view) || (isStalled && cures.length === 0))) return true
+      for (const { machine, words } of cures) {
+        tried.push(words.join())
+        await this.#announce(this.#site.host(machine), [...words, LOCAL])
+        // A cure needs a moment to show in the status.
+        await sleep(WATCHED * this.#paceMs)
+      }
+      return false
+    })
+    this.#note('ready')
+  }
+
+  /** At the first machine, whose page's port is never drawn. A bug in the page becomes a problem there. */
+  async #lookAround(): Promise<void> {
+    const host = this.#site.host(1)
+    const began = performance.now()
+    await this.#type(host, ['status', LOCAL], 'status')
+    this.#paceMs = Math.min(PACE_MOST_MS, Math.max(PACE_LEAST_MS, performance.now() - began))
+    const address = (await host.status())?.self.address
+    if (address != null)
+      await host.exec(['curl', '--silent', '--max-time', '5', `http://${address}:${DEFAULTS.page.port}/`])
+  }
+
+  /** Metrics are read as well, since making them may fail in the same ways. */
+  async #view(): Promise<LabView> {
+    const all = [...this.#started].map(async (host) => {
+      await askText(host.place.socket(), '/metrics', 2_000).catch((error: unknown) => {
+        if (BUG.test(errorText(error))) this.#faults.push(`${host.name}: ${errorText(error)}`)
+      })
+      const status = await host.status()
+      return status === null ? [] : [[host.index, status] as const]
+    })
+    return new Map((await Promise.all(all)).flat())
+  }
+
+  /** Ends at a fault as well, so that nobody waits for a daemon that has failed. */
+  async #until<T>(what: string, look: (view: LabView) => T | false | Promise<T | false>): Promise<T> {
+    let view: LabView = new Map()
+    const outcome = await until(
+      what,
+      async () => {
+        view = await this.#view()
+        if (this.#faultsIn(view).length > 0) return { seen: false as const }
+        const seen = await look(view)
+        return seen !== false && { seen }
+      },
+      { timeoutMs: PATIENCE_MS, everyMs: 500, describe: () => describeView(view) },
+    )
+    this.#judge(view)
+    if (outcome.seen === false) throw new Error(`a fault came before ${what}`)
+    return outcome.seen
+  }
+
+  #judge(view: LabView): void {
+    const faults = this.#faultsIn(view)
+    if (faults.length > 0) throw new Error(faults.join('\n'))
+  }
+
+  #faultsIn(view: LabView): string[] {
+    const ended = [...this.#started]
+      .filter((host) => !host.running)
+      .map((host) => `the daemon of ${host.name} has ended:\n${host.log().slice(-2_000)}`)
+    const logged = this.#site.hosts.flatMap((host) => {
+      const lines = host.log().split('\n')
+      const line = lines.find((each) => FAILED.test(each))
+      return line === undefined ? [] : [`${host.name} logged ${line}`]
+    })
+    const shown = [...view.values()].flatMap(({ self, problems }) =>
+      problems
+        .filter(({ message, hint }) => BUG.test(`${message} ${hint}`))
+        .map(({ code, message }) => `${self.name} shows ${code}: ${message}`),
+    )
+    return [...this.#faults, ...logged, ...shown, ...ended]
+  }
+
+  #note(text: string): void {
+    const line = `${((performance.now() - this.#beganAt) / 1_000).toFixed(0).padStart(4)} s  ${text}`
+    this.transcript.push(line)
+    this.#tell(line)
+  }
+}
+
+const isWhole = (view: LabView, machines: number): boolean =>
+  isReady(view, machines) && isDistributed(view, machines)
+
+/** A fault may name a neighbour that the key needs, or only their section. Without any name, all keys go. */
+function withoutRefused(keys: readonly string[], said: string): string[] {
+  const faults = said.split('\n').filter((line) => line.startsWith('muster: ') && !line.includes('warning'))
+  for (const depth of [Number.POSITIVE_INFINITY, 3, 2, 1]) {
+    const isNamed = (key: string): boolean =>
+      faults.some((line) => line.includes(`muster.${key.split('.').slice(0, depth).join('.')}`))
+    if (keys.some(isNamed)) return keys.filter((key) => !isNamed(key))
+  }
+  return []
+}

@@ -1,0 +1,162 @@
+/** Documents that a Byzantine node invents: well-formed, plausible, even signed, but without proof. */
+
+import { statement } from '../../src/core/base/codec.ts'
+import { compareText, type Digest, digest, type NodeId, type Term, term } from '../../src/core/base/ids.ts'
+import { LEVEL } from '../../src/core/base/levels.ts'
+import type { NodeRecord } from '../../src/core/base/record.ts'
+import { type Genesis, genesisIdOf, genesisWithoutSecrets } from '../../src/core/plan/genesis.ts'
+import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
+import type { Proposal } from '../../src/core/protocol.ts'
+import type { Keys } from '../engine/crypto.ts'
+import { randomBytes } from '../engine/crypto.ts'
+import { CLUSTER } from '../engine/defaults.ts'
+import type { Random } from '../engine/random.ts'
+
+/** A record that claims to be the best server. Whichever node it names, the keys are the liar's. */
+export const boast = (keys: Keys, { id, seq, network, expect, name }: Boast): NodeRecord => ({
+  id,
+  seq,
+  session: 'lie',
+  network,
+  expect,
+  genesis: null,
+  pin: null,
+  datastore: false,
+  founding: true,
+  claim: {
+    name,
+    sealKey: keys.sealKey,
+    wireguardKey: keys.wireguardKey,
+    lanAddress: null,
+    serverPreference: 'prefer',
+    cpus: 64,
+    memoryMiB: 1_048_576,
+  },
+  addresses: [],
+  endpoints: [],
+  version: 'lie',
+  rules: LEVEL,
+})
+
+type Boast = Pick<NodeRecord, 'id' | 'seq' | 'network' | 'expect'> & { readonly name: string }
+
+/** It follows from its promises to the letter, but the liar made these in others' names. */
+export function inventProposal(
+  keys: Keys,
+  random: Random,
+  peers: readonly NodeId[],
+  { network, expect, claim }: NodeRecord,
+  inTerm: Term,
+): Proposal {
+  const nodes = [keys.id, ...peers].sort(compareText)
+  const promises = nodes.map((node) => ({
+    node,
+    term: inTerm,
+    candidate: keys.id,
+    expect,
+    accepted: null,
+    claim: { ...claim, name: `forged-${nodes.indexOf(node)}` },
+    signature: keys.crypto.sign(randomBytes(random, 8)),
+  }))
+  const content = genesisWithoutSecrets(
+    keys.crypto,
+    'sim',
+    network,
+    expect,
+    { ...CLUSTER, distribution: 'etcd' },
+    promises,
+  )
+  const genesis: Genesis = {
+    ...content,
+    secrets: content.voters.map((node) => ({ node, sealed: randomBytes(random, 16) })),
+  }
+  const bytes = statement('proposal', network, expect, inTerm, genesisIdOf(keys.crypto, genesis))
+  return {
+    genesis,
+    layers: [{ term: inTerm, candidate: keys.id, promises, signature: keys.crypto.sign(bytes) }],
+  }
+}
+
+/** With the liar as a server, and its signatures for all; or a true plan with one lie in it. */
+export function inventPlan(
+  keys: Keys,
+  random: Random,
+  peers: readonly NodeId[],
+  era: Digest,
+  record: NodeRecord,
+  known: CertifiedPlan | null,
+): CertifiedPlan {
+  if (known !== null && random.perMille(600)) return falsify(known, keys, random)
+  const { genesis, layers } = inventProposal(keys, random, peers, record, term(1))
+  const signature = layers[0]?.signature ?? new Uint8Array()
+  return {
+    term: term(1),
+    index: 1 + random.below(60),
+    base: digest(keys.crypto.hash(randomBytes(random, 8))),
+    plan: {
+      rules: 1,
+      era,
+      settings: genesis.settings,
+      members: genesis.members,
+      voters: random.perMille(500) || peers.length === 0 ? genesis.voters : peers.slice(0, 7),
+      nextAddress: 2,
+      secrets: [],
+      acts: 0,
+      act: null,
+      datastore: {
+        epoch: 1,
+        initialiser: keys.id,
+        made: 1,
+        clusterId: 'lie',
+        members: [keys.id],
+        aborted: [],
+        remains: null,
+      },
+      agentGeneration: 0,
+      rollout: null,
+      os: null,
+      departed: [],
+      commands: [],
+      history: [],
+    },
+    signatures: peers.slice(0, 15).map((node) => ({ node, signature })),
+    chain: [],
+  }
+}
+
+function falsify(known: CertifiedPlan, keys: Keys, random: Random): CertifiedPlan {
+  const { plan } = known
+  const lies: readonly (() => CertifiedPlan)[] = [
+    () => ({ ...known, index: known.index + 1 }),
+    () => ({ ...known, term: term(known.term + 1), index: known.index + 1 }),
+    () => ({
+      ...known,
+      index: known.index + 1,
+      plan: { ...plan, members: plan.members.map((m) => (m.id === keys.id ? { ...m, role: 'server' } : m)) },
+    }),
+    () => ({
+      ...known,
+      index: known.index + 1,
+      plan: { ...plan, act: { kind: 'initialise', node: keys.id, attempt: plan.acts + 1 } },
+    }),
+    () => {
+      const own = { node: keys.id, signature: keys.crypto.sign(randomBytes(random, 8)) }
+      const change = {
+        term: known.term,
+        index: known.index,
+        plan: known.base,
+        base: known.base,
+        voters: [keys.id],
+        signatures: [own],
+      }
+      return {
+        ...known,
+        index: known.index + 5,
+        plan: { ...plan, voters: [keys.id] },
+        signatures: [own],
+        chain: [change],
+      }
+    },
+  ]
+  return random.pick(lies)()
+}

@@ -1,0 +1,219 @@
+/**
+ * A person who runs a guarded command on this machine (`muster run -- CMD`), in the parts of the command
+ * and the host. Some people lose patience, or just disappear.
+ */
+
+import { COMMAND_WAIT_MS, GUARDED_COMMAND_ASK_MS } from '../../src/core/base/timing.ts'
+import type { Effect } from '../../src/core/events.ts'
+import { randomFrom } from '../engine/random.ts'
+import type { World } from '../engine/world.ts'
+import type { Fault } from '../faults/list.ts'
+import { createGuardedCommandRunnerPart, type GuardedCommandRunnerPart } from '../machine/command-runner.ts'
+import type { Machine } from '../machine/machine.ts'
+
+export type GuardedCommandFault = Extract<Fault, { kind: 'errand' }>
+
+export interface GuardedCommandPart {
+  /** The kernel's boot ID, new with each boot. */
+  bootId(): string
+  started(): void
+  stopped(power: boolean): void
+  run(fault: GuardedCommandFault, calmAt: number): void
+  answered(effect: Extract<Effect, { kind: 'answer' }>): void
+  watch(process: string): void
+  readonly isRunning: boolean
+  readonly orders: GuardedCommandRunnerPart
+  readonly boots: number
+}
+
+const RETRY_MS = 1_000
+const LOOK_MS = 500
+const LATE_MS = 45_000
+const REBOOT_MS = [3_000, 10_000, 30_000] as const
+
+interface GuardedCommand {
+  readonly fault: GuardedCommandFault
+  readonly process: string
+  readonly until: number
+  readonly calmAt: number
+  step: 'asks' | 'waits' | 'runs'
+  request: string | null
+  attempt: number
+}
+
+export function createGuardedCommandPart(world: World, machine: Machine): GuardedCommandPart | null {
+  if (!world.hasErrands) return null
+  const random = randomFrom(world.seed, `errand ${machine.index}`)
+  const orders = createGuardedCommandRunnerPart(world, machine)
+  const { counters } = world
+  let boots = 0
+  let isPowered = false
+  let errands = 0
+  let errand: GuardedCommand | null = null
+  let watched: string | null = null
+  /** With exit codes, if known. */
+  const ended = new Map<string, number | null>()
+
+  const told = (text: string): void => world.trace?.machine(machine, text)
+  const isCurrent = (one: GuardedCommand): boolean => errand === one
+  const later = (ms: number, one: GuardedCommand, run: () => void): void =>
+    world.at(world.now + ms, () => {
+      if (isCurrent(one)) run()
+    })
+
+  /** As the command reads it from the daemon's status. */
+  const ownLock = (): number | null => {
+    const act = machine.state?.durable.certified?.plan.act
+    return act?.kind === 'run' && act.node === machine.keys.id ? act.attempt : null
+  }
+
+  const ask = (one: GuardedCommand): void => {
+    if (leaves(one)) return
+    one.step = 'asks'
+    errands += 1
+    const request = `errand ${machine.index} ${errands}`
+    const isGiven = world.operator.errand(machine, one.fault.acceptDowntime, request)
+    one.request = isGiven ? request : null
+    if (!isGiven) later(RETRY_MS, one, () => ask(one))
+    else again(one, request, COMMAND_WAIT_MS + LATE_MS, () => ask(one))
+  }
+
+  const begin = (one: GuardedCommand): void => {
+    if (leaves(one)) return
+    const attempt = ownLock()
+    if (machine.state === null || machine.paused || attempt === null) {
+      later(RETRY_MS, one, () => (attempt === null && machine.state !== null ? ask(one) : begin(one)))
+      return
+    }
+    errands += 1
+    const request = `begin ${machine.index} ${errands}`
+    one.step = 'waits'
+    one.request = request
+    one.attempt = attempt
+    machine.expectAnswer(request, GUARDED_COMMAND_ASK_MS + LATE_MS)
+    const { process, fault } = one
+    again(one, request, GUARDED_COMMAND_ASK_MS + LATE_MS, () => begin(one))
+    machine.handle({ kind: 'errand.begin', request, attempt, process, reboots: fault.how === 'reboots' })
+  }
+
+  /** A daemon that dies answers nothing, so the command asks the next one. */
+  const again = (one: GuardedCommand, request: string, ms: number, run: () => void): void =>
+    later(ms, one, () => {
+      if (one.request === request) run()
+    })
+
+  /** Then nothing may be held, whether or not the daemon hears of it. */
+  const leaves = (one: GuardedCommand): boolean => {
+    if (world.now < one.until) return false
+    // The command was not permitted, and its process ends with the code for that.
+    if (one.step === 'waits') ended.set(one.process, 125)
+    errand = null
+    const attempt = ownLock()
+    if (attempt !== null && one.fault.says) machine.handle({ kind: 'errand.cancel', attempt })
+    counters.add('errands given up')
+    told('nobody waits for an act any more')
+    return true
+  }
+
+  const run = (one: GuardedCommand): void => {
+    one.step = 'runs'
+    one.request = null
+    const { fault } = one
+    counters.add('errands begun')
+    world.oracles.errandBegan(machine, one.attempt)
+    told(`runs a command under act ${one.attempt}: ${fault.how}`)
+    if (fault.how === 'stops') machine.datastore.hang(true)
+    later(Math.min(fault.ms, Math.max(0, one.calmAt - world.now)), one, () => finish(one))
+  }
+
+  const finish = (one: GuardedCommand): void => {
+    const { how } = one.fault
+    if (how === 'reboots') {
+      if (machine.state === null) {
+        later(LOOK_MS, one, () => finish(one))
+        return
+      }
+      machine.crash(true)
+      world.at(world.now + random.pick(REBOOT_MS), () => machine.boot())
+      return
+    }
+    if (how === 'stops') machine.datastore.hang(false)
+    gone(one, 0)
+    look()
+  }
+
+  const gone = (one: GuardedCommand, code: number | null): void => {
+    if (one.step === 'runs') ended.set(one.process, code)
+    errand = null
+  }
+
+  const look = (): void => {
+    if (watched === null || machine.state === null || errand?.process === watched) return
+    if (orders.runs(watched)) return
+    machine.handle({ kind: 'errand.over', process: watched, code: ended.get(watched) ?? null })
+    watched = null
+  }
+
+  const lookAgain = (process: string): void =>
+    world.at(world.now + LOOK_MS, () => {
+      if (watched !== process) return
+      look()
+      lookAgain(process)
+    })
+
+  return {
+    orders,
+    bootId: () => `boot ${machine.index} ${isPowered ? boots : boots + 1}`,
+    started: () => {
+      if (!isPowered) boots += 1
+      isPowered = true
+    },
+    stopped: (power) => {
+      watched = null
+      orders.stopped(power)
+      if (!power) return
+      isPowered = false
+      const one = errand
+      if (one === null) return
+      if (one.step === 'runs' && one.fault.how === 'stops') machine.datastore.hang(false)
+      gone(one, null)
+    },
+    run: (fault, calmAt) => {
+      if (errand !== null || machine.state === null) return
+      errands += 1
+      const until = Math.min(world.now + fault.patienceMs, calmAt)
+      const process = `process ${machine.index} ${errands}`
+      errand = { fault, process, until, calmAt, step: 'asks', request: null, attempt: 0 }
+      told(`is to run a command under an act: ${fault.how}`)
+      ask(errand)
+    },
+    answered: ({ request, ok, later: isLater }) => {
+      const one = errand
+      if (one?.request !== request) return
+      one.request = null
+      const isBegun = ok && one.step === 'waits'
+      if (isBegun) {
+        run(one)
+        return
+      }
+      if (!ok && !isLater && one.step === 'asks') {
+        counters.add('errands refused')
+        errand = null
+        return
+      }
+      const next = one.step === 'waits' && !isLater ? ask : ok || one.step === 'waits' ? begin : ask
+      if (next === ask) one.step = 'asks'
+      later(ok ? LOOK_MS : RETRY_MS, one, () => next(one))
+    },
+    watch: (process) => {
+      watched = process
+      lookAgain(process)
+    },
+    get isRunning() {
+      return errand?.step === 'runs'
+    },
+    get boots() {
+      return boots
+    },
+  }
+}

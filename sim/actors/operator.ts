@@ -1,0 +1,270 @@
+/**
+ * The operator gives commands on any machine, often at bad moments. The thief has a machine of the cluster,
+ * but no right to command: it tries on that machine's socket, over the network in servers' names, and replays
+ * signed commands.
+ */
+
+import { assertNever, type Digest, type NodeId } from '../../src/core/base/ids.ts'
+import { COMMAND_WAIT_MS } from '../../src/core/base/timing.ts'
+import { generationStatement } from '../../src/core/generations/generation.ts'
+import type { GenerationProposal, RecoverySurvey } from '../../src/core/generations/survey.ts'
+import { type Command, commandStatement, type OrderedCommand } from '../../src/core/plan/commands.ts'
+import type { Plan } from '../../src/core/plan/plan.ts'
+import type { Keys } from '../engine/crypto.ts'
+import type { World } from '../engine/world.ts'
+import type { Fault } from '../faults/list.ts'
+import type { Machine } from '../machine/machine.ts'
+import { OPERATOR } from '../oracles/operator-commands.ts'
+
+type CommandFault = Extract<Fault, { kind: 'command' }>
+
+export interface Operator {
+  readonly keys: Keys | null
+  give(fault: CommandFault): void
+  /** Surveys what is left, and confirms the proposal here, then on the other survivors. */
+  recover(machine: Machine, isSigned: boolean): void
+  /** Visits machines until all living ones are in one new era. */
+  rescue(isSigned: boolean): void
+  surveyed(machine: Machine, request: string, survey: RecoverySurvey): void
+  command(server: Machine, command: Command): void
+  /** @returns whether the machine can be asked */
+  errand(machine: Machine, acceptDowntime: boolean, request: string): boolean
+}
+
+const THIEF = 'thief'
+/** A machine that is frozen, or held up by its disk, answers late. */
+const LATE_MS = 45_000
+const WALK_MS = 5_000
+const REST_MS = 20_000
+const RESCUE_MS = 600_000
+
+export function createOperator(world: World, keys: Keys | null): Operator {
+  let given = 0
+  /** A thief may replay these. */
+  const overheard: OrderedCommand[] = []
+
+  const commandOf = (fault: CommandFault, target: Machine): Command | null => {
+    const node = target.keys.id
+    switch (fault.verb) {
+      case 'approve':
+        return { verb: 'approve', node, as: fault.as }
+      case 'revoke':
+      case 'remove':
+      case 'promote':
+      case 'demote':
+        return { verb: fault.verb, node }
+      case 'replace': {
+        const old = target.formerIds.at(-1)
+        return old === undefined ? null : { verb: 'replace', old, new: node }
+      }
+      case 'act-break': {
+        const plan = world.oracles.plans.newest()?.plan
+        const turn = plan?.act ?? plan?.os?.under[0]
+        return turn === undefined ? null : { verb: 'act-break', attempt: turn.attempt }
+      }
+      case 'config':
+        return {
+          verb: 'config',
+          settings: { admission: fault.as === 'agent' ? 'open' : 'approve' },
+          acceptDowntime: false,
+        }
+      default:
+        return assertNever(fault.verb)
+    }
+  }
+
+  /** Whether or not the command is carried out. */
+  const allow = (command: Command): void => {
+    const { approved, approvedAsServers } = world.oracles.people
+    const idOf = (word: string): NodeId => word as NodeId
+    if (command.verb === 'approve') approved.add(idOf(command.node))
+    if (command.verb === 'replace') approved.add(idOf(command.new))
+    if (command.verb === 'replace') approvedAsServers.add(idOf(command.new))
+    if (command.verb === 'approve' && command.as === 'server') approvedAsServers.add(idOf(command.node))
+    if (command.verb === 'promote') approvedAsServers.add(idOf(command.node))
+  }
+
+  const ask = (machine: Machine, command: Command, who: string, signer: Keys | null): void => {
+    given += 1
+    hand(machine, command, who, signer, `command ${given}`)
+  }
+
+  const hand = (
+    machine: Machine,
+    command: Command,
+    who: string,
+    signer: Keys | null,
+    request: string,
+  ): void => {
+    const certified = machine.state?.durable.certified ?? null
+    const era = certified?.plan.era ?? null
+    const signed = signer !== null && era !== null && certified !== null
+    const operator = signed
+      ? {
+          operator: signer.id,
+          index: certified.index,
+          signature: signer.crypto.sign(commandStatement(era, command, certified.index)),
+        }
+      : null
+    if (who === OPERATOR) world.counters.add(`commands to ${command.verb}`)
+    world.trace?.machine(machine, `is told by ${who} to ${JSON.stringify(command)}`)
+    if (who === OPERATOR) world.oracles.people.gave(command, operator === null ? 'unsigned' : 'signed')
+    if (operator !== null && era !== null) {
+      remember(machine, era, command, operator)
+    }
+    machine.expectAnswer(request, COMMAND_WAIT_MS + LATE_MS)
+    machine.handle({ kind: 'command', request, command, who, why: 'because', operator })
+  }
+
+  const remember = (
+    machine: Machine,
+    era: Digest,
+    command: Command,
+    operator: NonNullable<OrderedCommand['operator']>,
+  ): void => {
+    const id = machine.keys.crypto.hash(commandStatement(era, command, operator.index))
+    const { index } = operator
+    overheard.push({ id, command, origin: machine.keys.id, index, who: THIEF, why: null, operator })
+  }
+
+  /** Past the core of the thief's machine, in that machine's name and in a server's. */
+  const steal = (machine: Machine, command: Command): void => {
+    const plan = world.oracles.plans.newest()
+    if (plan === null) return
+    const [server] = plan.plan.voters
+    const { era } = plan.plan
+    world.counters.add('stolen commands')
+    const replayed = overheard.at(-1)
+    for (const voter of plan.plan.voters) {
+      const number = machine.keys.crypto.hash(commandStatement(era, command, given))
+      for (const origin of [machine.keys.id, server ?? machine.keys.id]) {
+        const { index } = plan
+        const forged = { id: number, command, origin, index, who: THIEF, why: null, operator: null }
+        world.network.send(machine.index, voter, { kind: 'command', era, ordered: forged })
+        // In an operator's name, with the machine's own key.
+        const operator = {
+          operator: keys?.id ?? machine.keys.id,
+          index,
+          signature: machine.keys.crypto.sign(commandStatement(era, command, index)),
+        }
+        const id = machine.keys.crypto.hash(commandStatement(era, command, index))
+        world.network.send(machine.index, voter, {
+          kind: 'command',
+          era,
+          ordered: { ...forged, id, operator },
+        })
+      }
+      if (replayed === undefined) continue
+      // As it was, and its signature under another number.
+      world.network.send(machine.index, voter, { kind: 'command', era, ordered: replayed })
+      world.network.send(machine.index, voter, { kind: 'command', era, ordered: { ...replayed, id: number } })
+    }
+  }
+
+  /** Whether an operator signs what each survey proposes. */
+  const surveys = new Map<string, boolean>()
+
+  const recover = (machine: Machine, isSigned: boolean): void => {
+    if (machine.state === null) return
+    given += 1
+    const request = `survey ${given}`
+    surveys.set(request, isSigned && keys !== null)
+    world.counters.add('surveys')
+    machine.handle({ kind: 'survey', request, from: null, who: OPERATOR, why: 'because' })
+  }
+
+  const agree = (machine: Machine, { id, kind, survivors }: GenerationProposal, isSigned: boolean): void => {
+    const signer = isSigned && kind === 'new' ? keys : null
+    const operator =
+      signer === null ? null : { operator: signer.id, signature: signer.crypto.sign(generationStatement(id)) }
+    world.oracles.eras.agreed(id, signer === null ? machine.keys.id : null)
+    given += 1
+    machine.expectAnswer(`recovery ${given}`, LATE_MS)
+    machine.handle({ kind: 'recover', request: `recovery ${given}`, era: id, operator })
+    if (kind !== 'new' || signer !== null) return
+    // The same person walks to the other survivors.
+    const plan = machine.disk.durable?.certified?.plan
+    const others = world.machines.filter(
+      (other) =>
+        other !== machine &&
+        plan?.members.some((member) => member.id === other.keys.id && survivors.includes(member.name)),
+    )
+    others.forEach((other, i) => {
+      world.at(world.now + (i + 1) * WALK_MS, () => recover(other, false))
+    })
+  }
+
+  const visits = new Map<number, number>()
+
+  /** None once all are in an era that began after the ruin. */
+  const next = (eras: number): Machine | undefined => {
+    const newest = world.oracles.plans.newest()?.plan
+    const hasBegun = world.oracles.eras.count() > eras
+    const isLeft = ({ state, disk, keys: { id } }: Machine): boolean => {
+      const plan = disk.durable?.certified?.plan
+      if (state === null || plan === undefined || newest === undefined) return false
+      const isMember = (of: Plan): boolean => of.members.some((member) => member.id === id)
+      // Also machines that joined without the survivors knowing. They join again.
+      if (hasBegun) return plan.era !== newest.era && !newest.departed.some((left) => left.id === id)
+      return plan.voters.includes(id) && isMember(plan)
+    }
+    const rested = ({ index }: Machine): boolean => world.now - (visits.get(index) ?? -REST_MS) >= REST_MS
+    return world.machines.find((machine) => isLeft(machine) && rested(machine))
+  }
+
+  const rescue = (isSigned: boolean, eras: number, until: number): void => {
+    if (world.now >= until) return
+    const machine = next(eras)
+    if (machine !== undefined) {
+      visits.set(machine.index, world.now)
+      recover(machine, isSigned)
+    }
+    world.at(world.now + WALK_MS, () => rescue(isSigned, eras, until))
+  }
+
+  return {
+    keys,
+    recover,
+    rescue: (isSigned) => rescue(isSigned, world.oracles.eras.count(), world.now + RESCUE_MS),
+    surveyed: (machine, request, { proposal }) => {
+      const isSigned = surveys.get(request)
+      if (isSigned === undefined) return
+      surveys.delete(request)
+      world.counters.add(proposal === null ? 'recoveries refused' : `recoveries: ${proposal.kind}`)
+      if (proposal !== null) agree(machine, proposal, isSigned)
+    },
+    command: (server, command) => ask(server, command, OPERATOR, null),
+    errand: (machine, acceptDowntime, request) => {
+      const plan = machine.state?.durable.certified?.plan
+      const role = plan?.members.find(({ id }) => id === machine.keys.id)?.role
+      if (machine.paused || role === undefined || (role === 'agent' && keys === null)) return false
+      const command: Command = { verb: 'act-run', node: machine.keys.id, acceptDowntime }
+      hand(machine, command, OPERATOR, role === 'agent' ? keys : null, request)
+      return true
+    },
+    give: (fault) => {
+      const machine = world.machines[fault.machine]
+      const target = world.machines[fault.other]
+      if (machine === undefined || target === undefined || machine.state === null) return
+      const command = commandOf(fault, target)
+      if (command === null) return
+      const plan = world.oracles.plans.newest()?.plan
+      const own = machine.state.durable.certified?.plan
+      // A machine of another cluster is judged by that cluster's plan.
+      const isOurs = own === undefined || own.era === plan?.era
+      const isServer =
+        (isOurs ? plan : own)?.members.some(({ id, role }) => id === machine.keys.id && role === 'server') ??
+        false
+      if (!fault.lawful) {
+        if (isServer || plan === undefined) return
+        ask(machine, command, THIEF, null)
+        steal(machine, command)
+        return
+      }
+      const signer = isServer ? null : keys
+      if (!isServer && signer === null) return
+      allow(command)
+      ask(machine, command, OPERATOR, signer)
+    },
+  }
+}

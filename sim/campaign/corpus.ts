@@ -1,0 +1,28 @@
+/** Schedules that once found something, kept whole: a seed means something else whenever drawing changes. */
+import { readdirSync, readFileSync } from 'node:fs'
+import { fileURLToPath } from 'node:url'
+import * as z from 'zod'
+import type { Schedule } from '../engine/schedule.ts'
+
+const entrySchema = z.strictObject({
+  /** The bug that the schedule finds, and the rule that it breaks. */
+  found: z.string().min(1),
+  schedule: z.custom<Schedule>((value) => typeof value === 'object' && value !== null && 'seed' in value),
+})
+
+export interface CorpusEntry extends z.infer<typeof entrySchema> {
+  readonly name: string
+}
+
+const directory = fileURLToPath(new URL('../corpus/', import.meta.url))
+
+export const readCorpus = (): CorpusEntry[] =>
+  readdirSync(directory)
+    .filter((file) => file.endsWith('.json'))
+    .sort()
+    .map((file) => readEntry(`${directory}${file}`, file.slice(0, -'.json'.length)))
+
+export const readEntry = (path: string, name: string): CorpusEntry => ({
+  name,
+  ...entrySchema.parse(JSON.parse(readFileSync(path, 'utf8'))),
+})

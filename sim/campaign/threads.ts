@@ -1,0 +1,41 @@
+/** Runs a campaign on all cores: each thread takes every n-th seed. */
+import { availableParallelism } from 'node:os'
+import { Worker } from 'node:worker_threads'
+import { drawSchedule } from '../engine/schedule.ts'
+import { type Numbered, type Tally, tallyOf } from './campaign.ts'
+
+export interface Seeds {
+  readonly from: number
+  readonly count: number
+  readonly twiceEvery: number
+}
+
+export interface Share extends Seeds {
+  readonly first: number
+  readonly step: number
+}
+
+export async function tallyEverywhere(seeds: Seeds): Promise<Tally[]> {
+  const step = Math.max(1, Math.min(availableParallelism(), Math.ceil(seeds.count / 50)))
+  if (step === 1) return [await tallyShare({ ...seeds, first: 0, step })]
+  return await Promise.all(Array.from({ length: step }, (_, first) => inWorker({ ...seeds, first, step })))
+}
+
+export const tallyShare = (share: Share): Promise<Tally> =>
+  tallyOf(numbered(share), { first: false, twiceEvery: share.twiceEvery })
+
+function* numbered({ from, count, first, step }: Share): Iterable<Numbered> {
+  for (let i = first; i < count; i += step) {
+    const seed = from + i
+    yield { schedule: drawSchedule(seed), replay: `npm run sim -- --seed ${seed}` }
+  }
+}
+
+function inWorker(share: Share): Promise<Tally> {
+  return new Promise((resolve, reject) => {
+    const worker = new Worker(new URL('./worker.ts', import.meta.url), { workerData: share })
+    worker.once('message', resolve)
+    worker.once('error', reject)
+    worker.once('exit', (code) => reject(new Error(`a worker ended early, with code ${code}`)))
+  })
+}

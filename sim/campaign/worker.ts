@@ -1,0 +1,5 @@
+/** One thread's share of a campaign. */
+import { parentPort, workerData } from 'node:worker_threads'
+import { tallyShare } from './threads.ts'
+
+parentPort?.postMessage(await tallyShare(workerData))

@@ -1,0 +1,111 @@
+/** Counts what happened: a run without faults proves nothing. */
+import { FAULTS } from '../faults/list.ts'
+
+export interface Counters {
+  add(name: string, count?: number): void
+  logged(event: string): void
+  readonly counts: ReadonlyMap<string, number>
+}
+
+const MEANINGS: Readonly<Record<string, string>> = {
+  'founding.candidate': 'candidacies',
+  'founding.propose': 'proposals',
+  'founding.adopt': 'adoptions',
+  'cluster.founded': 'foundings',
+  'cluster.joined': 'geneses taken over',
+  'election.candidate': 'elections',
+  'leader.elected': 'leaders',
+  'leader.stepped-down': 'leaders stepped down',
+  'leader.lost': 'leaders lost',
+  'plan.certified': 'plans certified',
+  'message.refused': 'refusals',
+  'node.joining': 'newcomers',
+  'act.permitted': 'acts permitted',
+  'act.done': 'acts done',
+  'act.given-up': 'acts given up',
+  'act.declined': 'acts declined',
+  'genesis.not-joined': 'geneses refused',
+  'plan.conflict': 'conflicts',
+  'plan.cause-dropped': 'causes dropped',
+  'leader-record.found': 'leaders found in the DHT',
+  'leader-record.refused': 'leader records refused',
+  'state.restored': 'restored disks found',
+  'node.cloned': 'cloned disks found',
+  'rollout.halted': 'rollouts halted',
+  'rollout.done': 'rollouts done',
+  'os.landed': 'reboots of servers',
+  'os.halted': 'upgrades halted',
+  'errand.over': 'commands under acts over',
+  'errand.everywhere': 'commands on all machines',
+  'errand.halted': 'commands on all machines halted',
+  'server.rebooted-unguarded': 'reboots without an act told',
+  'secret.received': 'secrets of agents',
+}
+
+/** Besides the faults themselves. */
+const HAPPENINGS = [
+  'foundings',
+  'adoptions',
+  'geneses taken over',
+  'leaders',
+  'leaders stepped down',
+  'refusals',
+  'newcomers',
+  'acts done',
+  'acts given up',
+  'connections',
+  'lost',
+  'duplicated',
+  'reordered',
+  'datastores made',
+  'datastore joins',
+  'lies',
+  'unsteady datastores',
+  'problems of the host shown',
+  'removals begun',
+  'datastore members removed',
+  'changes of the voters',
+  'k3s restarts',
+  'k3s snapshots',
+  'k3s agents ready',
+  'k3s nodes deleted',
+  'secrets of agents',
+  'corrupted frames refused',
+  'bytes over narrow links',
+  'statuses read',
+  'statuses without a quorum',
+  'statuses where the file lacks a key of the plan',
+  'seeds with real cryptography',
+  'seeds with real encoding',
+  'seeds excused',
+  'reboots of servers',
+  'acts declined',
+  'commands under acts over',
+  'reboots without an act told',
+  'addresses taken',
+  'machines given up',
+  'kubelets that answered',
+] as const
+
+/** Must move in every run of {@link ENOUGH_SEEDS} seeds or more, or the run proves nothing. */
+export const MUST_MOVE: readonly string[] = [
+  ...HAPPENINGS,
+  ...new Set(Object.values(FAULTS).flatMap(({ counters = [] }) => counters)),
+]
+
+export const ENOUGH_SEEDS = 1_000
+
+export function createCounters(): Counters {
+  const counts = new Map<string, number>()
+  const add = (name: string, count = 1): void => {
+    counts.set(name, (counts.get(name) ?? 0) + count)
+  }
+  return {
+    add,
+    logged: (event) => {
+      const meaning = MEANINGS[event]
+      if (meaning !== undefined) add(meaning)
+    },
+    counts,
+  }
+}

@@ -1,0 +1,112 @@
+/**
+ * The core's cryptography in the simulator: the real one, or at a hundredth of the cost a symbolic one, in
+ * which a signature is a tag that only the key's owner can make.
+ */
+import { hash } from 'node:crypto'
+import { generateKeyPairFromSeed, privateKeyToProtobuf } from '@libp2p/crypto/keys'
+import { peerIdFromPrivateKey } from '@libp2p/peer-id'
+import { x25519 } from '@noble/curves/ed25519.js'
+import { bytesOf, type Statement, sameBytes } from '../../src/core/base/codec.ts'
+import type { Crypto } from '../../src/core/base/crypto.ts'
+import { type Digest, digest, type NodeId, nodeId } from '../../src/core/base/ids.ts'
+import { Secret } from '../../src/core/base/secret.ts'
+import { createCrypto } from '../../src/host/state/identity/crypto.ts'
+import { type Content, contentOf, hexOf, scrambled } from './content-hash.ts'
+import type { Random } from './random.ts'
+
+export interface Keys {
+  readonly id: NodeId
+  readonly crypto: Crypto
+  readonly sealKey: Uint8Array
+  readonly wireguardKey: Uint8Array
+}
+
+/** If IDs are free, they begin with `word`. */
+export type Keymaker = (word: string, random: Random) => Promise<Keys> | Keys
+
+export const sha256 = (bytes: Uint8Array): Digest => digest(hash('sha256', bytes, 'hex'))
+
+export function randomBytes(random: Random, length: number): Uint8Array {
+  const bytes = new Uint8Array(length)
+  for (let i = 0; i < length; i++) bytes[i] = random.below(256)
+  return bytes
+}
+
+/** The tags' secrets never leave this closure. */
+export function symbolicKeymaker(): Keymaker {
+  const secrets = new Map<NodeId, readonly number[]>()
+  const ranks = new Map<unknown, Digest>()
+
+  const hashOnce = (said: Statement | Uint8Array): Digest => {
+    if (said instanceof Uint8Array || said.label !== 'rank') return symbolicHash(said)
+    const id = said.parts[1]
+    const rank = ranks.get(id) ?? symbolicHash(said)
+    ranks.set(id, rank)
+    return rank
+  }
+
+  const tag = (signer: NodeId, said: Statement | Uint8Array): Uint8Array => {
+    const result = new Uint8Array(16)
+    const secret = secrets.get(signer)
+    if (secret === undefined) return result
+    const { high, low } = saidBy(said)
+    for (let i = 0; i < 4; i++) {
+      const word = scrambled(scrambled((i < 2 ? high : low) ^ (secret[i] ?? 0)) ^ (i < 2 ? low : high))
+      for (let j = 0; j < 4; j++) result[4 * i + j] = word >>> (8 * j)
+    }
+    return result
+  }
+
+  return (word, random) => {
+    const id = nodeId(`${word}${random.word().toString(36)}${random.word().toString(36)}`)
+    const sealKey = randomBytes(random, 32)
+    secrets.set(id, [random.word(), random.word(), random.word(), random.word()])
+    const crypto: Crypto = {
+      hash: hashOnce,
+      sign: (said) => tag(id, said),
+      verify: (signer, said, signature) => secrets.has(signer) && sameBytes(tag(signer, said), signature),
+      seal: (key, context, plaintext) => Uint8Array.from([...key, ...contextTag(context), ...plaintext]),
+      open: (context, sealed) =>
+        sameBytes(sealed.subarray(0, 40), Uint8Array.from([...sealKey, ...contextTag(context)]))
+          ? sealed.slice(40)
+          : null,
+    }
+    return { id, crypto, sealKey, wireguardKey: randomBytes(random, 32) }
+  }
+}
+
+/** Statements are new objects each time, the values in them are not. */
+const saidBy = (said: Statement | Uint8Array): Content =>
+  contentOf(said instanceof Uint8Array ? said : [said.label, said.parts])
+
+/** Ranks, secrets and entropy get the real hash, as random values are drawn from them. */
+const symbolicHash = (said: Statement | Uint8Array): Digest =>
+  said instanceof Uint8Array ||
+  said.parts.every((part) => typeof part !== 'object' || part instanceof Uint8Array)
+    ? sha256(bytesOf(said))
+    : digest(hexOf(saidBy(said)).repeat(4))
+
+const contextTag = (context: string): Uint8Array =>
+  hash('sha256', new TextEncoder().encode(context), 'buffer').subarray(0, 8)
+
+export const realKeymaker: Keymaker = async (_word, random) => {
+  const key = await generateKeyPairFromSeed('Ed25519', randomBytes(random, 32))
+  const secret = randomBytes(random, 32)
+  const sealKey = x25519.getPublicKey(secret)
+  const id = nodeId(peerIdFromPrivateKey(key).toString())
+  const wireguardKey = randomBytes(random, 32)
+  const crypto = createCrypto({
+    id,
+    privateKeyProtobuf: new Secret(privateKeyToProtobuf(key)),
+    sealKey: { publicKey: sealKey, privateKey: new Secret(secret) },
+    wireguard: { publicKey: wireguardKey, privateKey: new Secret(secret) },
+  })
+  return { id, crypto, sealKey, wireguardKey }
+}
+
+/** A wiped machine gets new keys. */
+export function identityAt(identities: readonly Keys[], life: number): Keys {
+  const keys = identities[life]
+  if (keys === undefined) throw new RangeError('more lives than identities')
+  return keys
+}

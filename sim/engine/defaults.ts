@@ -1,0 +1,35 @@
+/** Defaults of the simulation: a cluster's settings, and a host without a datastore. */
+
+import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
+import type { DistributionFacts } from '../../src/core/plan/orders.ts'
+
+export const CLUSTER: ClusterSettings = {
+  servers: 'auto',
+  admission: 'open',
+  maxNodes: 64,
+  vpnMode: 'wireguard',
+  vpnCidr: '10.86.0.0/16',
+  distribution: 'none',
+  k3s: null,
+  ...MEMBERSHIP_DEFAULTS,
+}
+
+export const NO_DATASTORE: DistributionFacts = {
+  version: null,
+  dataPresent: false,
+  dataBegun: false,
+  dataEpoch: null,
+  dataGenesis: null,
+  running: false,
+  healthy: false,
+  voter: false,
+  ready: false,
+  clusterId: null,
+  members: [],
+  nodes: [],
+  revision: null,
+  prepared: null,
+  snapshot: null,
+  logIndex: null,
+  problems: [],
+}

@@ -1,0 +1,76 @@
+/** The cores that a machine can run: this one, and those of earlier releases from the repository's history. */
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { LEVEL } from '../../src/core/base/levels.ts'
+import type { Effect } from '../../src/core/events.ts'
+import type { SavedDowntime } from '../../src/core/membership/downtime.ts'
+import { nextDeadline, start, step } from '../../src/core/node.ts'
+import { settingsAt } from '../../src/core/old-formats/settings.ts'
+import { messageSchema } from '../../src/core/protocol.ts'
+import { durableSchema } from '../../src/core/state.ts'
+import { statusOf } from '../../src/core/status/report.ts'
+
+export const RELEASES = {
+  /** 0.3.0, the latest release. */
+  previous: { commit: 'ff7c959e', level: 16 },
+  /** 0.2.0, the oldest release that can run in one cluster with this one. */
+  oldest: { commit: '741021ba', level: 15 },
+} as const
+export type Release = keyof typeof RELEASES
+
+export const PRESENT = { level: LEVEL, start, step, nextDeadline, statusOf, messageSchema, durableSchema }
+/** An earlier core matches these types only in the parts that the simulator uses. */
+export type Core = typeof PRESENT
+
+const loaded: Partial<Record<Release, Core>> = {}
+
+export function coreOf(release: Release | 'present'): Core {
+  if (release === 'present') return PRESENT
+  loaded[release] ??= load(release)
+  return loaded[release]
+}
+
+/** Earlier cores say `silence` for `downtime`, and `silent` for `unanswered`. */
+type EarlierEffect = Effect | { readonly kind: 'silence'; readonly silence: SavedDowntime }
+
+const currentEffect = (effect: EarlierEffect): Effect =>
+  effect.kind === 'silence' ? { kind: 'downtime', downtime: effect.silence } : effect
+
+function load(release: Release): Core {
+  const { commit, level } = RELEASES[release]
+  const root = join(import.meta.dirname, '../..')
+  const directory = mkdtempSync(join(tmpdir(), 'muster-previous-'))
+  try {
+    const input = execFileSync('git', ['archive', `${commit}:src/core`], {
+      cwd: root,
+      maxBuffer: 2 ** 26,
+    })
+    execFileSync('tar', ['-x', '-C', directory], { input })
+    writeFileSync(join(directory, 'package.json'), '{"type": "module"}')
+    symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
+    const modules = ['node', 'protocol', 'state', 'status/report'].map((name) =>
+      createRequire(import.meta.url)(join(directory, `${name}.ts`)),
+    )
+    const core: Core = Object.assign({}, ...modules)
+    return {
+      ...core,
+      level,
+      start: (crypto, now, given) => {
+        // The release's own daemon reads the configuration in the format of its level.
+        const settings = { ...given.settings, cluster: settingsAt(level, given.settings.cluster) }
+        const earlier = { ...given, settings, silence: given.downtime }
+        const { state, effects } = core.start(crypto, now, earlier)
+        return { state, effects: effects.map(currentEffect) }
+      },
+      step: (crypto, state, now, event, isBehind) => {
+        const earlier = event.kind === 'probed' ? { ...event, silent: event.unanswered } : event
+        return core.step(crypto, state, now, earlier, isBehind).map(currentEffect)
+      },
+    }
+  } finally {
+    rmSync(directory, { recursive: true })
+  }
+}

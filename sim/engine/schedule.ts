@@ -1,0 +1,182 @@
+/**
+ * What a seed means: machines, network, and faults with their times. All are drawn before the run, so that
+ * one fault can be removed and the rest stays the same. A change of this code changes every seed.
+ */
+
+import type { ClusterSettings, ServerTarget } from '../../src/core/base/settings.ts'
+import type { LiarPlan } from '../actors/byzantine-node.ts'
+import type { Fault } from '../faults/list.ts'
+import type { NetworkPlan } from '../network/network.ts'
+import { withCommandsForAll } from '../seeds/commands-for-all.ts'
+import { type OwnFile, withDifferingFiles } from '../seeds/differing-files.ts'
+import { withFailoverSetting } from '../seeds/failovers.ts'
+import { drawFaults } from '../seeds/faults.ts'
+import { withOwnCommands } from '../seeds/guarded-commands.ts'
+import { withPeople } from '../seeds/membership.ts'
+import { withNewImages } from '../seeds/new-images.ts'
+import { withNewManifests } from '../seeds/new-manifests.ts'
+import { withNewSettings } from '../seeds/new-settings.ts'
+import { withNewTokens } from '../seeds/new-tokens.ts'
+import { withRuin } from '../seeds/quorum-losses.ts'
+import { withRestores } from '../seeds/restores.ts'
+import { withSharedAddress } from '../seeds/shared-addresses.ts'
+import { withShutdowns } from '../seeds/shutdowns.ts'
+import { drawNetwork, THOUSAND } from '../seeds/speeds.ts'
+import { drawHunts, type Focus } from '../seeds/targeted-faults.ts'
+import { CLUSTER } from './defaults.ts'
+import { type Random, randomFrom } from './random.ts'
+import type { Release } from './releases.ts'
+
+export interface MachinePlan {
+  readonly startAt: number
+  readonly expect: number
+  readonly hostName: string
+  readonly preference: 'prefer' | 'neutral' | 'avoid'
+  readonly cpus: number
+  readonly memoryMiB: number
+  readonly driftPpm: number
+  readonly wallOffsetMs: number
+  readonly diskMs: readonly number[]
+  /** Absent if the machine has the first day's file, which is the schedule's `cluster`. */
+  readonly file?: OwnFile
+  /** The earlier release that the machine starts with. */
+  readonly release?: Release
+}
+
+export interface Schedule {
+  readonly seed: number
+  readonly machines: readonly MachinePlan[]
+  readonly cluster: ClusterSettings
+  readonly settleMs: number
+  readonly network: NetworkPlan
+  readonly faults: readonly Fault[]
+  readonly liar: LiarPlan | null
+  readonly operator?: boolean
+  /** The machines have A/B slots. */
+  readonly hasSlots?: boolean
+  /** People run guarded commands, and machines have boot IDs. */
+  readonly hasErrands?: boolean
+  readonly crypto: 'symbolic' | 'real'
+  /** Messages and disks pass through the real encoding and schemas. */
+  readonly encoded: boolean
+  /** No faults from now on. */
+  readonly calmAt: number
+  /** From then until every healthy machine must be ready (rule 11). */
+  readonly boundMs: number
+  /** When the run ends, ready or not; null: when all is quiet. */
+  readonly endAt: number | null
+}
+
+const DISKS: readonly (readonly number[])[] = [[0], [0], [1], [0, 1, 2, 8, 40], [5, 5, 5, 300]]
+
+export type Subject = (schedule: Schedule, random: Random) => Schedule
+
+/** In this order, as some depend on others: tokens are rotated after a node was revoked. */
+const SUBJECTS: readonly Subject[] = [
+  withPeople,
+  withNewSettings,
+  withNewImages,
+  withRestores,
+  withNewTokens,
+  withOwnCommands,
+  withRuin,
+  withCommandsForAll,
+  withSharedAddress,
+  withDifferingFiles,
+  withFailoverSetting,
+  withNewManifests,
+  withShutdowns,
+]
+
+export function drawSchedule(seed: number): Schedule {
+  const random = randomFrom(seed, 'schedule')
+  const plain = drawMachinesAndFaults(seed, random)
+  const { faults, ...drawn } = SUBJECTS.reduce((schedule, subject) => subject(schedule, random), plain)
+  return { ...drawn, faults: faults.toSorted((a, b) => a.at - b.at) }
+}
+
+function drawMachinesAndFaults(seed: number, random: Random): Schedule {
+  const focus = random.pick(['founding', 'leader', 'datastore', 'mixed', 'mixed'] as const)
+  const count = drawCount(random, focus)
+  const isThousand = count >= THOUSAND
+  const size = drawSize(random, isThousand ? 9 : count)
+  const { expect } = size
+  const calmAt = Math.min(random.pick(CALMS[focus]), isThousand ? THOUSAND_CALM_MS : Number.POSITIVE_INFINITY)
+  const spreadMs = random.pick([0, 0, 50, 3_000, 60_000])
+  const differing = random.perMille(120) && !isThousand
+  const machines = Array.from(
+    { length: count },
+    (_, i): MachinePlan => ({
+      startAt: Math.min(random.below(spreadMs + 1) + (i < size.early ? 0 : random.below(calmAt)), calmAt),
+      expect: differing && i >= size.early ? Math.max(2, count - size.early) : expect,
+      hostName: random.perMille(300) ? 'node' : `host-${i}`,
+      preference: random.perMille(800) ? 'neutral' : random.pick(['prefer', 'avoid']),
+      cpus: random.pick([1, 2, 4, 4, 64]),
+      memoryMiB: random.pick([512, 2_048, 2_048, 262_144]),
+      driftPpm: random.pick([0, 0, 50, -50, 500, 20_000, -20_000]),
+      wallOffsetMs: random.pick([0, 0, 3_600_000, -3_600_000, 40_000]),
+      diskMs: random.pick(DISKS),
+    }),
+  )
+  return {
+    seed,
+    machines,
+    cluster: {
+      ...CLUSTER,
+      servers: random.pick<ServerTarget>(['auto', 'auto', 'auto', 1, 3, 5]),
+      distribution: focus === 'datastore' || random.perMille(700) ? 'etcd' : 'none',
+      replaceAfterMs: 0,
+      ...(isThousand ? { maxNodes: 2 * THOUSAND } : {}),
+    },
+    settleMs: random.pick([2_000, 5_000, 15_000]),
+    network: drawNetwork(random, count),
+    faults: [...drawHunts(random, focus, calmAt), ...drawFaults(random, count, calmAt)],
+    liar: random.perMille(150) ? drawLiar(random) : null,
+    crypto: random.perMille(15) && count <= 5 ? 'real' : 'symbolic',
+    encoded: random.perMille(60) && !isThousand,
+    calmAt,
+    boundMs: 900_000,
+    endAt: null,
+  }
+}
+
+const CALMS: Readonly<Record<Focus, readonly number[]>> = {
+  founding: [10_000, 30_000],
+  leader: [30_000, 90_000],
+  datastore: [150_000, 400_000],
+  mixed: [5_000, 15_000, 30_000, 60_000, 120_000],
+}
+
+/** Each of a thousand machines checks a thousand every second, so the calm is short. */
+const THOUSAND_CALM_MS = 30_000
+/** A thousand machines take as long as some hundred seeds, so few seeds have them. */
+const THOUSAND_ONE_IN = 200_000
+
+function drawCount(random: Random, focus: Focus): number {
+  if (random.below(THOUSAND_ONE_IN) === 0) return THOUSAND
+  if (random.perMille(2)) return 50
+  return random.pick(focus === 'founding' ? [3, 4, 4, 5, 6, 7] : [1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7, 8, 9])
+}
+
+/** Rarely more machines than `expect` allows come at once. */
+function drawSize(random: Random, count: number): { readonly expect: number; readonly early: number } {
+  const dice = random.below(100)
+  if (dice < 65 || count === 1) return { expect: count, early: count }
+  if (dice < 90) {
+    const expect = random.between(Math.min(2, count - 1), count - 1)
+    return { expect, early: expect + random.below(2) }
+  }
+  if (dice < 96) return { expect: count + 1, early: count }
+  return { expect: random.between(1, count), early: count }
+}
+
+function drawLiar(random: Random): LiarPlan {
+  return {
+    everyMs: random.pick([20, 100, 500, 2_000]),
+    startAt: random.pick([0, 0, 3_000, 20_000]),
+    founds: random.perMille(200),
+    replays: random.perMille(700),
+    floods: random.perMille(200),
+    boasts: random.perMille(400),
+  }
+}

@@ -1,0 +1,343 @@
+/** Prints a run as a play. */
+
+import type { Effect, Event } from '../../src/core/events.ts'
+import type { RecoverySurvey } from '../../src/core/generations/survey.ts'
+import type { Command } from '../../src/core/plan/commands.ts'
+import type { Message } from '../../src/core/protocol.ts'
+import type { Durable } from '../../src/core/state.ts'
+import type { Machine } from '../machine/machine.ts'
+import type { World } from './world.ts'
+
+export interface Trace {
+  attach(world: World): void
+  event(machine: Machine, event: Event): void
+  /** After the effect was carried out: a machine that dies before that says nothing. */
+  effect(machine: Machine, effect: Effect): void
+  disk(machine: Machine, durable: Durable): void
+  machine(machine: Machine, text: string): void
+  note(at: number, text: string): void
+}
+
+/** Frequent messages, left out by default. */
+const ROUTINE: ReadonlySet<Message['kind']> = new Set([
+  'digest',
+  'inventory',
+  'summary',
+  'records',
+  'lead',
+  'beat',
+  'beat.answer',
+  'address.ask',
+  'address.answer',
+])
+
+export interface TraceOptions {
+  /** Also heartbeats, gossip and wake-ups. */
+  readonly everything: boolean
+  readonly hears: boolean
+}
+
+export function createTrace(write: (line: string) => void, { everything, hears }: TraceOptions): Trace {
+  let world: World | null = null
+  const stamp = (at: number): string => `${(at / 1000).toFixed(3).padStart(9)}  `
+  const nameOf = (id: string): string =>
+    world?.machines.find((machine) => machine.keys.id === id)?.name ?? (/\s/.test(id) ? id : shortened(id))
+  const say = (machine: Machine, text: string): void =>
+    write(`${stamp(world?.now ?? 0)}${machine.name}  ${text}`)
+
+  return {
+    attach: (to) => {
+      world = to
+    },
+    note: (at, text) => write(`${stamp(at)}-- ${text}`),
+    machine: say,
+    effect: (machine, effect) => {
+      const text = effectText(effect, nameOf, everything)
+      if (text !== null) say(machine, `  ${text}`)
+    },
+    disk: (machine, durable) => say(machine, `  on disk: ${durableText(durable, nameOf)}`),
+    event: (machine, event) => {
+      const what = eventText(event, nameOf)
+      const routine = event.kind === 'timer' || (event.kind === 'message' && ROUTINE.has(event.message.kind))
+      const isShown = everything || (!routine && (hears || event.kind !== 'message'))
+      if (what !== null && isShown) say(machine, what)
+    },
+  }
+}
+
+function eventText(event: Event, nameOf: (id: string) => string): string | null {
+  switch (event.kind) {
+    case 'timer':
+      return 'wakes up'
+    case 'message':
+      return `hears ${nameOf(event.from)}: ${messageText(event.message, nameOf)}`
+    case 'connected':
+      return `is connected with ${nameOf(event.peer)}`
+    case 'disconnected':
+      return `has lost ${nameOf(event.peer)}`
+    case 'latencies':
+      return `is far from ${event.peers.map(({ id, ms }) => `${nameOf(id)} ${ms ?? '?'} ms`).join(', ') || 'nobody'}`
+    case 'mesh':
+      return `mesh: ${event.facts.up ? 'up' : 'down'}, ${event.facts.peers.map((p) => `${nameOf(p.id)} ${p.path}`).join(', ') || 'no peers'}`
+    case 'distribution': {
+      const { running, healthy, clusterId, dataEpoch } = event.facts
+      return `datastore: ${running ? `runs ${clusterId ?? ''}` : 'does not run'}, ${healthy ? 'healthy' : 'not healthy'}, data ${dataEpoch === null ? 'none' : `of epoch ${dataEpoch}`}`
+    }
+    case 'address':
+      return null
+    case 'probed':
+      return `finds silent: the kubelet of ${event.unanswered.map(nameOf).join(', ') || 'nobody'}`
+    case 'apps':
+    case 'errand.wanted':
+      return null
+    case 'address.leave':
+      return 'is about to end'
+    case 'os': {
+      if (event.facts === null) return 'os: boots from no slots'
+      const { booted, staged, drained, trial, fallback } = event.facts
+      return `os: runs ${booted.digest}, staged ${staged ?? 'nothing'}, drained for ${drained ?? 'nothing'}, trial ${trial ?? 'none'}, fallback ${fallback?.attempt ?? 'none'}`
+    }
+    case 'leader-records':
+      return `finds in the DHT: ${event.records.map((r) => `${nameOf(r.leader)} leads term ${r.term}`).join(', ')}`
+    case 'command':
+      return `is commanded by ${event.who}: ${commandText(event.command)}`
+    case 'errand.begin':
+      return `is asked to begin a command under act ${event.attempt}`
+    case 'errand.cancel':
+      return `is told that nobody wants act ${event.attempt}`
+    case 'errand.verdict':
+      return `hears that the ordered command ${event.fault === null ? 'succeeded' : `failed: ${event.fault}`}`
+    case 'errand.over':
+      return `sees ${event.process} gone`
+    case 'survey':
+      return `is asked by ${event.who} what is left`
+    case 'recover':
+      return `is told to begin the era ${event.era.slice(0, 6)}`
+    case 'shutdown':
+      return `is held by a shutdown: ${event.hold}`
+    case 'leave':
+      return 'is reset, and asks to leave'
+    case 'clone':
+      return `meets its own key at ${event.address}`
+    case 'addresses':
+    case 'preflight':
+    case 'adopt':
+      return null
+    case 'serving.baseline':
+    case 'serving.entry-point':
+      return null
+    case 'serving.result':
+      return `serving checks: ${event.result.failure ?? 'passed'}`
+    default:
+      return event satisfies never
+  }
+}
+
+function effectText(effect: Effect, nameOf: (id: string) => string, everything: boolean): string | null {
+  switch (effect.kind) {
+    case 'persist':
+      return null
+    case 'send':
+      return everything || !ROUTINE.has(effect.message.kind)
+        ? `to ${nameOf(effect.to)}: ${messageText(effect.message, nameOf)}`
+        : null
+    case 'mesh':
+      return `orders the mesh: ${effect.order.address} with ${effect.order.peers.map((p) => `${nameOf(p.id)} ${p.address}`).join(', ') || 'nobody'}`
+    case 'distribution':
+      return effect.order.kind === 'none'
+        ? 'orders no distribution'
+        : `orders the datastore to ${effect.order.action} (epoch ${effect.order.epoch})`
+    case 'failover':
+      return `gives up ${effect.order.lost.map(({ name }) => name).join(', ') || 'nobody'}`
+    case 'probe':
+    case 'ask-apps':
+    case 'serving':
+    case 'manifests':
+    case 'address':
+      return null
+    case 'os':
+      return `orders its slots to ${effect.order.step.kind} (rollout ${effect.order.number})`
+    case 'signs':
+    case 'downtime':
+    case 'bootstrap-levels':
+      return null
+    case 'errand-order':
+      return effect.order === null
+        ? 'has no turn any more'
+        : `is to run ${effect.order.words.join(' ')} under act ${effect.order.attempt}`
+    case 'errand':
+      return `looks after ${effect.process}`
+    case 'answer':
+      return `answers ${effect.request}: ${effect.ok ? 'yes' : 'no'}, ${effect.message}`
+    case 'network-secret':
+      return `${effect.secret === null ? 'hears of' : 'knows'} the network’s token of generation ${effect.generation}`
+    case 'surveyed':
+      return `answers ${effect.request}: ${surveyText(effect.survey)}`
+    case 'shun':
+      return `has nothing to do with ${effect.peers.map(nameOf).join(', ') || 'nobody'} any more`
+    case 'bug':
+      return `has a bug in ${effect.part}`
+    case 'log':
+      if (effect.level === 'debug' && !everything) return null
+      return `${effect.event} ${fieldsText(effect.fields, nameOf)}`
+    case 'dial':
+      return `dials ${nameOf(effect.peer)}`
+    case 'publish':
+      return `puts into the DHT: leads term ${effect.record.term}`
+    case 'lookup':
+      return 'looks in the DHT for a leader'
+    default:
+      return effect satisfies never
+  }
+}
+
+function surveyText({ proposal, refused }: RecoverySurvey): string {
+  if (proposal === null) return `no, ${refused?.message ?? ''}`
+  const { kind, id, survivors, dropped, source } = proposal
+  return `${kind} era ${id.slice(0, 6)} of ${survivors.join(', ')} without ${dropped.join(', ') || 'nobody'}${source === null ? '' : `, from the data of ${source}`}`
+}
+
+const fieldsText = (fields: Readonly<Record<string, unknown>>, nameOf: (id: string) => string): string =>
+  Object.entries(fields)
+    .map(([key, value]) => `${key}=${typeof value === 'string' ? nameOf(value) : String(value)}`)
+    .join(' ')
+
+const shortened = (text: string): string =>
+  /^[0-9a-f]{64}$/.test(text) || /^12D3KooW/.test(text) ? text.slice(0, 8) : text
+
+function durableText(durable: Durable, nameOf: (id: string) => string): string {
+  const { founding, genesis, voting, certified } = durable
+  const parts: string[] = []
+  if (genesis === null) {
+    parts.push(
+      `promised term ${founding.term}${founding.candidate === null ? '' : ` to ${nameOf(founding.candidate)}`}`,
+    )
+    const last = founding.accepted?.layers.at(-1)
+    if (last !== undefined) parts.push(`accepted the genesis of term ${last.term}`)
+  }
+  if (certified !== null) parts.push(`plan ${certified.term}.${certified.index}`)
+  if (voting.term > 0)
+    parts.push(`term ${voting.term}${voting.vote === null ? '' : ` voted ${nameOf(voting.vote)}`}`)
+  if (voting.accepted !== null) parts.push(`signed ${voting.accepted.term}.${voting.accepted.index}`)
+  return parts.length === 1 && parts[0] === 'promised term 0' ? 'nothing promised yet' : parts.join(', ')
+}
+
+const commandText = (command: Command): string => {
+  const { verb, ...about } = command
+  return `${verb} ${Object.values(about)
+    .map((value) => (typeof value === 'object' ? JSON.stringify(value) : value))
+    .join(' ')}`
+}
+
+export function messageText(message: Message, nameOf: (id: string) => string): string {
+  switch (message.kind) {
+    case 'digest':
+      return `digest ${message.records.slice(0, 4)}, genesis ${message.genesis?.slice(0, 8) ?? 'none'}, plan ${message.plan === null ? 'none' : `${message.plan.term}.${message.plan.index}`}`
+    case 'inventory':
+      return `inventory of ${message.seqs.length} records`
+    case 'summary':
+      return 'summary of the records'
+    case 'records':
+      return `records of ${message.records.map((signed) => `${nameOf(signed.record.id)}#${signed.record.seq}`).join(', ')}`
+    case 'prepare':
+      return `will you promise me term ${message.term}? (expect ${message.expect})`
+    case 'promise': {
+      const { accepted } = message.promise
+      const knows =
+        accepted === null ? '' : `; I accepted ${accepted.genesis.slice(0, 8)} in term ${accepted.term}`
+      return `I promise you term ${message.promise.term}${knows}`
+    }
+    case 'trouble':
+      return message.problem === null
+        ? 'nothing stops me any more'
+        : `I am stopped: ${message.problem.message}`
+    case 'leave':
+      return 'I am reset, take me out'
+    case 'founding.refused':
+      return `no (${message.reason}): I am at term ${message.promised} and expect ${message.expect}`
+    case 'propose':
+      return `accept this genesis in term ${message.term}: ${message.proposal.genesis.members.map((m) => nameOf(m.id)).join('')}, servers ${message.proposal.genesis.voters.map(nameOf).join('')}${message.proposal.layers.length > 1 ? ', adopted' : ''}`
+    case 'accepted':
+      return `I accepted ${message.genesis.slice(0, 8)} in term ${message.term}`
+    case 'genesis.pull':
+      return 'send me the genesis'
+    case 'genesis.share':
+      return `here is the genesis, certified by ${message.certified.certificate.acceptances.map((a) => nameOf(a.node)).join('')}`
+    case 'poll':
+      return `${message.pre ? 'would you vote' : 'vote'} for me in term ${message.term}? (my last entry is ${message.lastTerm}.${message.lastIndex})`
+    case 'poll.answer':
+      return `${message.granted ? 'yes' : 'no'}, ${message.pre ? 'I would, in' : 'in'} term ${message.term}`
+    case 'offer':
+      return `sign plan ${message.term}.${message.index} on base ${message.baseIndex}: ${message.causes.map((cause) => cause.what.kind).join(', ')}`
+    case 'signed':
+      return `I signed ${message.term}.${message.index}`
+    case 'certify':
+      return `plan ${message.term}.${message.index} is certified by ${message.signatures.map((s) => nameOf(s.node)).join('')}`
+    case 'resign':
+      return `I lead term ${message.term} no more${message.successor === null ? '' : `, ${nameOf(message.successor)} should`}`
+    case 'plan.pull':
+      return `send me what is newer than plan ${message.index}`
+    case 'plan.share':
+      return `here is plan ${message.certified.term}.${message.certified.index}`
+    case 'plan.patch':
+      return `here is plan ${message.certified.term}.${message.certified.index}, from ${message.patch.baseIndex} on`
+    case 'era.pull':
+      return `what came after the era ${message.era.slice(0, 6)}?`
+    case 'era.share':
+      return `here is an era after plan ${message.era.start.base.index} with ${message.era.start.survivors.map(nameOf).join('')}, confirmed by ${message.era.confirmations.map((c) => nameOf(c.node)).join('') || 'nobody'}${message.era.operator === null ? '' : ' and an operator'}`
+    case 'survey':
+      return 'what is left of you?'
+    case 'survey.word':
+      return `I have plan ${message.plan.term}.${message.plan.index}${message.datastore === null ? '' : `, and data of epoch ${message.datastore.epoch}`}`
+    case 'lead':
+      return `I lead term ${message.term}, plan ${message.planIndex}`
+    case 'beat':
+      return `beat in term ${message.term}, plan ${message.planIndex}${message.facts === null ? '' : `, ${message.facts.stage}`}`
+    case 'beat.answer':
+      return `${whoLeads(message.leader, nameOf)} term ${message.term}, plan ${message.planIndex}`
+    case 'address.ask':
+      return `${message.holds ? 'I renew' : 'may I have'} the shared address (fitness ${message.fitness})`
+    case 'address.answer':
+      return `the shared address: ${message.answer}`
+    case 'address.release':
+      return 'I gave the shared address back'
+    case 'join':
+      return 'let me join'
+    case 'join.answer':
+      return `joining: ${message.state}${message.leader === null ? '' : `, ${nameOf(message.leader)} leads`}`
+    case 'recall':
+      return 'what do you hold of my words?'
+    case 'recalled':
+      return `you signed ${message.entry === null ? 'nothing' : `${message.entry.term}.${message.entry.index}`} and voted ${message.vote === null ? 'for nobody' : `for ${nameOf(message.vote.candidate)} in term ${message.vote.term}`}, as far as I know`
+    case 'command':
+      return `${message.ordered.who} commands: ${commandText(message.ordered.command)}`
+    case 'command.answer':
+      return `${message.ok ? 'yes' : 'no'}, ${message.message}`
+    case 'probe':
+      return message.nodes.length === 0
+        ? 'are you there?'
+        : `do you reach ${message.nodes.map(nameOf).join(', ')}?`
+    case 'probe.answer':
+      return message.unreachable === null
+        ? 'I am here'
+        : `I miss ${message.unreachable.map(nameOf).join(', ') || 'nobody'}`
+    case 'permit.ask':
+      return `may I ${message.act} (act ${message.attempt})?`
+    case 'permit':
+      return `you may ${message.act} (act ${message.attempt})`
+    case 'secret.ask':
+      return `give me the agents' secret ${message.generation}`
+    case 'secret':
+      return `here is the agents' secret ${message.generation}`
+    default:
+      return message satisfies never
+  }
+}
+
+function whoLeads(
+  leader: Extract<Message, { kind: 'beat.answer' }>['leader'],
+  nameOf: (id: string) => string,
+): string {
+  if (leader === null) return 'nobody leads'
+  return leader === 'me' ? 'I lead' : `${nameOf(leader)} leads`
+}

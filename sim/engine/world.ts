@@ -1,0 +1,350 @@
+/** Runs a schedule: virtual time, machines, network, faults and oracles, until all is quiet. */
+
+import { digest } from '../../src/core/base/ids.ts'
+import type { ClusterSettings, Settings } from '../../src/core/base/settings.ts'
+import type { Event } from '../../src/core/events.ts'
+import { createLiar } from '../actors/byzantine-node.ts'
+import { createOperator, type Operator } from '../actors/operator.ts'
+import { strike } from '../faults/list.ts'
+import type { Datastore } from '../machine/datastore.ts'
+import { createMachine, type Machine } from '../machine/machine.ts'
+import { createDht, type Dht } from '../network/dht.ts'
+import { CROWD_FROM, createNetwork, type Network } from '../network/network.ts'
+import { upIn } from '../oracles/agreement.ts'
+import { createOracles, type Oracles } from '../oracles/all.ts'
+import { contentOf } from '../oracles/contents.ts'
+import { expectable, lacks, owes, told } from '../oracles/liveness.ts'
+import type { OwnFile } from '../seeds/differing-files.ts'
+import { type Counters, createCounters } from './counters.ts'
+import { type Keys, realKeymaker, sha256, symbolicKeymaker } from './crypto.ts'
+import { createQueue } from './queue.ts'
+import { type Random, randomFrom } from './random.ts'
+import type { Schedule } from './schedule.ts'
+import type { Trace } from './trace.ts'
+
+export interface World {
+  readonly seed: number
+  readonly now: number
+  readonly encoded: boolean
+  readonly hasSlots: boolean
+  readonly hasServingChecks: boolean
+  readonly hasErrands: boolean
+  /** Network and disks are always fast. */
+  readonly swift: boolean
+  /** Messages get lost even in the calm, so some machine has always just missed a heartbeat. */
+  readonly lossy: boolean
+  /** Many machines on a network that harms messages even in the calm: some connection is always broken. */
+  readonly neverQuiet: boolean
+  /** For what belongs to no machine and no link. */
+  readonly random: Random
+  readonly machines: readonly Machine[]
+  /** The first machine with this ID: clones share one. */
+  machineOf(id: string): Machine | undefined
+  /** A machine has died, or has a new ID (wiped or cloned) or address. */
+  moved(): void
+  readonly moves: number
+  /** Changes that affect mesh paths: their number, and the last one of each machine and of cuts. */
+  readonly meshes: { changes: number; cutAt: number; readonly changedAt: number[] }
+  readonly network: Network
+  readonly dht: Dht
+  readonly operator: Operator
+  readonly datastores: Datastore[]
+  readonly counters: Counters
+  readonly oracles: Oracles
+  readonly trace: Trace | null
+  at(time: number, run: () => void): void
+  /** Adds a core's step to the run's digest. */
+  stepped(machine: number, event: Event, effects: number): void
+  woke(machine: number, why: string): void
+}
+
+export interface Violation {
+  readonly rule: number
+  readonly message: string
+  readonly at: number
+}
+
+export interface Result {
+  readonly violation: Violation | null
+  /** Why rules did not bind this run. */
+  readonly excuse: string | null
+  readonly steps: number
+  readonly virtualMs: number
+  /** Of everything that happened, and of the final disks. */
+  readonly digest: string
+  readonly counts: ReadonlyMap<string, number>
+  /** When all machines that can be were ready after the faults. */
+  readonly readyAt: number | null
+}
+
+/** More steps at one moment mean an endless loop. With many machines the limit is for each. */
+const STEPS_PER_MOMENT = 20_000
+const STEPS_PER_MOMENT_OF_EACH = 400
+/** Faults after which a machine has another identity. */
+const NEW_LIFE: ReadonlySet<string> = new Set(['wipe', 'forget'])
+const SETTLE_LOOK_MS = 500
+/** Checking a thousand machines, each with a status of a thousand, takes a second. */
+const CROWD_LOOK_MS = 1_500
+const WATCH_MS = 1_000
+/** All machines must stay ready so long. */
+const QUIET_MS = 3_000
+/** From this many machines on, with a thousandth of all messages lost or broken, something always fails. */
+const MANY = 20
+/** For worlds that are never quiet. */
+const LATELY_MS = 30_000
+
+export interface FinalWorld {
+  readonly machines: readonly Machine[]
+}
+
+export async function runSchedule(
+  schedule: Schedule,
+  trace: Trace | null = null,
+  atEnd: (ending: FinalWorld) => void = () => undefined,
+): Promise<Result> {
+  const { seed, machines: plans } = schedule
+  const queue = createQueue()
+  const counters = createCounters()
+  const keymaker = schedule.crypto === 'real' ? realKeymaker : symbolicKeymaker()
+  let violation: Violation | null = null
+  let now = 0
+  let steps = 0
+  let hashA = 0x811c9dc5
+  let hashB = 0x9e3779b9
+  let momentSteps = 0
+  let lastWoken = ''
+
+  const identities: Keys[][] = []
+  for (let i = 0; i < plans.length; i++) {
+    const lives =
+      1 + schedule.faults.filter((fault) => NEW_LIFE.has(fault.kind) && fault.machine === i).length
+    const random = randomFrom(seed, `keys ${i}`)
+    const list: Keys[] = []
+    for (let life = 0; life < lives; life++) {
+      list.push(await keymaker(`${String.fromCharCode(97 + i)}${life === 0 ? '' : life + 1}x`, random))
+    }
+    identities.push(list)
+  }
+  const liarKeys = await keymaker('liar', randomFrom(seed, 'liar keys'))
+  const operatorKeys =
+    schedule.operator === true ? await keymaker('person', randomFrom(seed, 'operator keys')) : null
+  const liars = new Set(schedule.liar === null ? [] : [liarKeys.id])
+
+  const violate = (rule: number, message: string): void => {
+    violation ??= { rule, message, at: now }
+    trace?.note(now, `VIOLATION of rule ${rule}: ${message}`)
+  }
+  const machines: Machine[] = []
+  let byId: Map<string, Machine> | null = null
+  let moves = 0
+  const { lossPerMille, corruptPerMille = 0 } = schedule.network
+  const world: World = {
+    seed,
+    get now() {
+      return now
+    },
+    encoded: schedule.encoded,
+    hasSlots: schedule.hasSlots === true,
+    hasServingChecks: schedule.faults.some(
+      (fault) => fault.kind === 'upgrade' && fault.image.startsWith('podless'),
+    ),
+    hasErrands: schedule.hasErrands === true,
+    swift:
+      schedule.network.ordered &&
+      schedule.network.bytesPerSecond === undefined &&
+      Math.max(...schedule.network.delaysMs, ...plans.flatMap(({ diskMs }) => diskMs)) <= 200 &&
+      schedule.faults.every(({ kind }) => kind !== 'slow' && kind !== 'disk-full'),
+    lossy: lossPerMille > 0,
+    neverQuiet: plans.length >= MANY && lossPerMille + corruptPerMille > 0,
+    random: randomFrom(seed, 'world'),
+    machines,
+    machineOf: (id) => {
+      if (byId === null) {
+        byId = new Map()
+        // A clone takes the place of its original once the original has died.
+        for (const machine of machines) {
+          const first = byId.get(machine.keys.id)
+          if (first === undefined || (first.isDead && !machine.isDead)) byId.set(machine.keys.id, machine)
+        }
+      }
+      return byId.get(id)
+    },
+    moved: () => {
+      byId = null
+      moves += 1
+    },
+    get moves() {
+      return moves
+    },
+    get network() {
+      return network
+    },
+    get dht() {
+      return dht
+    },
+    get operator() {
+      return operator
+    },
+    meshes: { changes: 0, cutAt: 0, changedAt: plans.map(() => 0) },
+    datastores: [],
+    counters,
+    oracles: createOracles(violate, liars, Math.min(...plans.map((plan) => plan.expect)), () => world),
+    trace,
+    at: (time, run) => queue.add(time, run),
+    stepped: (machine, event, effects) => {
+      steps += 1
+      momentSteps += 1
+      hashA = Math.imul(hashA ^ (now * 16 + machine), 0x01000193)
+      hashB = Math.imul(hashB + ((codeOf(event) << 8) ^ effects), 0x85ebca6b) ^ (hashA >>> 15)
+      if (momentSteps === Math.max(STEPS_PER_MOMENT, STEPS_PER_MOMENT_OF_EACH * plans.length))
+        violate(11, `the cores are busy without end, the last one by '${lastWoken}'`)
+    },
+    woke: (machine, why) => {
+      lastWoken = `${machines[machine]?.name ?? machine}: ${why}`
+    },
+  }
+  trace?.attach(world)
+  const network = createNetwork(world, schedule.network, schedule.encoded, plans.length)
+  const dht = createDht(world)
+  const operator = createOperator(world, operatorKeys)
+
+  plans.forEach((plan, i) => {
+    const machine = createMachine(world, i, plan, settingsOf(schedule, i, operatorKeys), identities[i] ?? [])
+    machines.push(machine)
+    network.plug(machine)
+    queue.add(plan.startAt, () => machine.boot())
+  })
+  if (schedule.liar !== null) network.plug(createLiar(world, plans.length, schedule.liar, liarKeys))
+  for (const fault of schedule.faults) {
+    queue.add(fault.at, () => strike(world, fault, schedule.calmAt))
+    if (fault.kind === 'old-copy') queue.add(fault.copyAt, () => machines[fault.machine]?.keep())
+  }
+
+  let readyAt: number | null = null
+  let readySince: number | null = null
+  let lateExcuse: string | null = null
+  let lastMissing: Machine | null = null
+  const readyLast = new Map<Machine, number>()
+  let isOver = false
+  const lookWhetherReady = (): void => {
+    const { machines: wanted, excuse } = expectable(world)
+    lateExcuse = excuse
+    const missing = world.neverQuiet
+      ? longMissing(world, wanted, readyLast)
+      : firstMissing(world, wanted, lastMissing)
+    lastMissing = missing?.[0] ?? null
+    const lacking =
+      missing === undefined
+        ? (owes(world) ?? world.oracles.addresses.missing() ?? world.oracles.initialLevel.missing())
+        : notReady(missing)
+    if (lacking === null && excuse === null) readySince ??= now
+    else readySince = null
+    if (readySince !== null && now - readySince >= QUIET_MS) {
+      readyAt = readySince
+      isOver = true
+    } else if (excuse !== null && now - schedule.calmAt >= 60_000) {
+      isOver = true
+    } else if (now - schedule.calmAt >= schedule.boundMs) {
+      violate(11, `${schedule.boundMs / 1000} s after the last fault ${lacking ?? 'not all are there'}`)
+    }
+    queue.add(now + (plans.length < CROWD_FROM ? SETTLE_LOOK_MS : CROWD_LOOK_MS), lookWhetherReady)
+  }
+  if (schedule.endAt === null) queue.add(schedule.calmAt + 1, lookWhetherReady)
+  else {
+    queue.add(schedule.endAt, () => {
+      isOver = true
+    })
+  }
+
+  const watch = (): void => {
+    world.oracles.watch()
+    queue.add(now + WATCH_MS, watch)
+  }
+  queue.add(WATCH_MS, watch)
+
+  while (violation === null && !isOver) {
+    const at = queue.nextAt()
+    const run = queue.take()
+    if (run === undefined) break
+    if (at > now) momentSteps = 0
+    now = at
+    run()
+  }
+  world.oracles.bounds.weigh()
+  atEnd({ machines })
+  counters.add('steps', steps)
+  const disks = machines.map(({ disk }) => (disk.durable === null ? 'empty' : contentOf(disk.durable)))
+  const course = `${(hashA >>> 0).toString(16).padStart(8, '0')}${(hashB >>> 0).toString(16).padStart(8, '0')}`
+  return {
+    violation,
+    excuse: world.oracles.founding.excuse() ?? world.oracles.copies.excuse() ?? lateExcuse,
+    steps,
+    virtualMs: now,
+    digest: `${course}-${sha256(new TextEncoder().encode(disks.join())).slice(0, 8)}`,
+    counts: counters.counts,
+    readyAt,
+  }
+}
+
+/** Who was not ready last time is checked first, which saves a tenth of the time. */
+function firstMissing(
+  world: World,
+  wanted: readonly Machine[],
+  last: Machine | null,
+): readonly [Machine, string] | undefined {
+  const up = upIn(world)
+  for (const machine of last !== null && wanted.includes(last) ? [last, ...wanted] : wanted) {
+    const why = lacks(world, machine, up)
+    if (why !== null) return [machine, why]
+  }
+  return undefined
+}
+
+/** Each must have been ready lately, but not all at once. */
+function longMissing(
+  world: World,
+  wanted: readonly Machine[],
+  readyLast: Map<Machine, number>,
+): readonly [Machine, string] | undefined {
+  const up = upIn(world)
+  let late: readonly [Machine, string] | undefined
+  for (const machine of wanted) {
+    const why = lacks(world, machine, up)
+    if (why === null) readyLast.set(machine, world.now)
+    else if (world.now - (readyLast.get(machine) ?? Number.NEGATIVE_INFINITY) > LATELY_MS)
+      late ??= [machine, why]
+  }
+  return late
+}
+
+const notReady = ([machine, why]: readonly [Machine, string]): string =>
+  `${machine.name} is not ready: ${why} (${told(machine)})`
+
+function codeOf(event: Event): number {
+  if (event.kind === 'message') {
+    const { kind } = event.message
+    return (kind.charCodeAt(0) * 31 + kind.length) * 127 + event.from.charCodeAt(event.from.length - 1)
+  }
+  return event.kind.length
+}
+
+function settingsOf(schedule: Schedule, index: number, operator: Keys | null): Settings {
+  const plan = schedule.machines[index]
+  const cluster = plan?.file === undefined ? schedule.cluster : withFile(schedule.cluster, plan.file)
+  return {
+    network: 'sim',
+    networkId: digest(sha256(new TextEncoder().encode(`network ${schedule.seed}`))),
+    expect: plan?.expect ?? 1,
+    pin: null,
+    settleMs: schedule.settleMs,
+    founders: null,
+    serverPreference: plan?.preference ?? 'neutral',
+    allowEphemeral: false,
+    cluster: operator === null ? cluster : { ...cluster, operators: [operator.id] },
+  }
+}
+
+const withFile = (
+  { distribution, vpnMode, vpnCidr, operators }: ClusterSettings,
+  file: OwnFile,
+): ClusterSettings => ({ ...file, distribution, vpnMode, vpnCidr, operators })

@@ -1,0 +1,58 @@
+/**
+ * Two leaders that each begin a change of the voters without hearing from each other: the schedule for which
+ * Ongaro corrected Raft's single-server changes (2015).
+ *
+ * Of the voters a, b, c and d, a proposed to add e, and only e heard of it. Now b may lead and add f, and
+ * then a may lead again. The network is cut: a and e are on one side, b, c and f on the other, and d hears
+ * both. If only the voters of the newest entry counted, b would commit f with three of a, b, c, d and f, and
+ * a would commit e with three of a to e.
+ */
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { Keys } from '../engine/crypto.ts'
+import { disksAfter, founded, NO_CRASH, upTo } from './initial-states.ts'
+import type { Model, ModelBounds } from './model.ts'
+import { replicationModel } from './replication.ts'
+
+export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
+  const { founding, disks } = founded(keys, keys.length, { servers: 3, promote: 'any' })
+  const { cluster } = founding
+  const beginning = { name: 'a plan of four voters, and two leaders that each add one', cluster, letters: [] }
+  const begun = (from: typeof disks, voters: number): Model =>
+    replicationModel({ ...beginning, bounds: NO_CRASH, disks: from, wanted: upTo(voters) })
+  const [first] = disks[0]?.certified?.plan.voters ?? []
+  const placeOf = (id: NodeId | undefined): number => keys.findIndex((one) => one.id === id)
+  const four = disksAfter(begun(disks, 4), keys, placeOf(first), ['stands', 'is asked for a change'])
+  const plan = four[0]?.certified?.plan
+  const [a, b, c, d] = plan?.voters ?? []
+  const [e, f] = plan?.members.filter(({ role }) => role === 'agent').map(({ id }) => id) ?? []
+  if (a === undefined || b === undefined || d === undefined || f === undefined)
+    throw new Error('there are not four voters and two spares')
+  const asked = ['stands', 'is asked for a change']
+  const offered = disksAfter(begun(four, 5), keys, placeOf(a), asked, placeOf(e))
+  const before = Math.max(...offered.map(({ voting }) => voting.term))
+  const mayStand = (id: NodeId, term: number): boolean => id === a || (id === b && term === before)
+  const sides = [
+    [a, e, d],
+    [b, c, f, d],
+  ]
+  const model = replicationModel({
+    ...beginning,
+    bounds,
+    disks: offered,
+    wanted: (now) => upTo(5)(now).filter((what) => what.kind === 'promote' && what.sealed.node === f),
+  })
+  return {
+    ...model,
+    reaches: (from, to) => sides.some((side) => side.includes(from) && side.includes(to)),
+    moves: model.moves.map((move) =>
+      move.name === 'stands'
+        ? {
+            ...move,
+            comes: (state) => (mayStand(state.id, state.durable.voting.term) ? move.comes(state) : null),
+          }
+        : move,
+    ),
+    // This model only checks for contradicting plans, not for whose majority signed.
+    faultOfProof: () => null,
+  }
+}

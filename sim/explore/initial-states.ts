@@ -1,0 +1,117 @@
+/** Initial states for the models of the plan: disks that the core itself wrote, and changes to propose. */
+import type { ClusterSettings } from '../../src/core/base/settings.ts'
+import type { Durable } from '../../src/core/state.ts'
+import type { Keys } from '../engine/crypto.ts'
+import { bootstrapModel } from './bootstrap.ts'
+import { createCores, recordIn, settingsOf, startCore } from './cores.ts'
+import type { Model, ModelBounds, SentMessage } from './model.ts'
+import { type Beginning, replicationModel } from './replication.ts'
+
+/** @param only the one machine that hears the result of the last move */
+export function disksAfter(
+  model: Model,
+  keys: readonly Keys[],
+  machine: number,
+  moves: readonly string[],
+  only: number | null = null,
+): Durable[] {
+  const cores = createCores(model, keys)
+  const now = [...cores.first]
+  const sent = [...cores.firstLetters]
+  let heard = 0
+  for (const move of moves) {
+    const local = now[machine]
+    const moved = local === undefined ? null : cores.moves(local, cores.moveNames.indexOf(move))
+    if (moved === null) throw new Error(`no such move of ${machine}: ${move}`)
+    now[machine] = moved.next
+    sent.push(...moved.said)
+    for (; heard < sent.length; heard++) {
+      const letter = sent[heard] ?? -1
+      const to = cores.letters[letter]?.to ?? -1
+      const isDeaf = only !== null && move === moves.at(-1) && to !== only
+      const answer = isDeaf || now[to] === undefined ? null : cores.hears(now[to], letter)
+      if (answer === null) continue
+      now[to] = answer.next
+      sent.push(...answer.said.filter((said) => !sent.includes(said)))
+    }
+  }
+  return now.map(({ disk }) => disk)
+}
+
+export const NO_CRASH: ModelBounds = { terms: 1, crashes: 0 }
+
+export function founded(keys: readonly Keys[], machines: number, cluster: Partial<ClusterSettings>) {
+  const founding = bootstrapModel(machines, machines, NO_CRASH, cluster)
+  return { founding, disks: disksAfter(founding, keys, 0, ['stands']) }
+}
+
+/** Three voters, and a fourth machine that has asked each of them to join. */
+export function planModel(keys: readonly Keys[], bounds: ModelBounds): Model {
+  const machines = keys.length - 1
+  const { founding, disks } = founded(keys, machines, {})
+  const era = disks[0]?.certified?.plan.era
+  const outsider = keys[machines]
+  if (era === undefined || outsider === undefined) throw new Error('nothing was founded')
+  const { state } = startCore(outsider, machines, settingsOf(founding), null)
+  const record = recordIn(state)
+  const letters = keys.slice(0, machines).map(
+    ({ id }, to): SentMessage => ({
+      from: machines,
+      sender: outsider.id,
+      to,
+      receiver: id,
+      message: { kind: 'join', era, record },
+    }),
+  )
+  const { cluster } = founding
+  const name = `a plan of ${machines} voters`
+  return replicationModel({ name, bounds, cluster, disks, letters, wanted: () => [] })
+}
+
+/** Three voters, one of which should be removed. */
+export function leavingModel(keys: readonly Keys[], bounds: ModelBounds): Model {
+  const machines = 3
+  const { founding, disks } = founded(keys, machines, {})
+  const { cluster } = founding
+  const goes = keys[2]?.id
+  if (goes === undefined) throw new Error('nobody goes')
+  const beginning = { name: 'a plan of three voters, one of which goes', cluster, letters: [] }
+  const begun = replicationModel({
+    ...beginning,
+    bounds: NO_CRASH,
+    disks,
+    wanted: ({ act }) => (act === null ? [{ kind: 'remove', node: goes, why: 'dead' }] : []),
+  })
+  return replicationModel({
+    ...beginning,
+    bounds,
+    disks: disksAfter(begun, keys, 0, ['stands', 'is asked for a change']),
+    wanted: ({ act }) => (act === null ? [] : [{ kind: 'left', node: goes, attempt: act.attempt }]),
+  })
+}
+
+/** Any spare may become a voter, up to this many. */
+export const upTo =
+  (most: number): Beginning['wanted'] =>
+  ({ members, voters }) => {
+    const spares = voters.length === most ? [] : members.filter(({ role }) => role === 'agent')
+    return spares.map(({ id }) => ({ kind: 'promote', sealed: { node: id, sealed: new Uint8Array(48) } }))
+  }
+
+export function growingModel(keys: readonly Keys[], voters: 1 | 2, bounds: ModelBounds): Model {
+  const { founding, disks } = founded(keys, keys.length, { servers: 1, promote: 'any' })
+  const name = `a plan of ${voters === 1 ? 'one voter' : 'two voters'}, and another one comes`
+  const beginning = { name, cluster: founding.cluster, letters: [] }
+  const grown = (): Durable[] => {
+    const model = replicationModel({ ...beginning, bounds: NO_CRASH, disks, wanted: upTo(2) })
+    const [only] = disks[0]?.certified?.plan.voters ?? []
+    const machine = keys.findIndex(({ id }) => id === only)
+    return disksAfter(model, keys, machine, ['stands', 'is asked for a change'])
+  }
+  return replicationModel({
+    ...beginning,
+    bounds,
+    disks: voters === 1 ? disks : grown(),
+    wanted: upTo(voters + 1),
+  })
+}

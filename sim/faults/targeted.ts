@@ -1,0 +1,104 @@
+/** Strikes the machine that all others wait for, again and again, like figure 8 of the Raft paper. */
+import { assertNever } from '../../src/core/base/ids.ts'
+import { type Random, randomFrom } from '../engine/random.ts'
+import type { Machine } from '../machine/machine.ts'
+import type { Crash } from './crash.ts'
+import type { Cut } from './cut.ts'
+import type { DatastoreFails } from './datastore-fails.ts'
+import type { DatastoreHang } from './datastore-hang.ts'
+import type { Aim, FaultScene, FaultType } from './fault.ts'
+import type { Pause } from './pause.ts'
+import type { Sever } from './sever.ts'
+
+export interface Hunt {
+  readonly kind: 'hunt'
+  readonly ms: number
+  readonly everyMs: number
+  readonly how: 'crash' | 'cut' | 'sever' | 'pause' | 'hang' | 'fail'
+  readonly offMs: number
+  readonly perMille: number
+  /** Holders of acts, not leaders and candidates of a founding. */
+  readonly holder?: boolean
+  /** The other servers, while one holds an act that takes it down. */
+  readonly beside?: boolean
+  /** The holder, while it runs an image on trial. */
+  readonly trial?: boolean
+  /** Throws the dice once for each candidacy, leadership or act, not at every look. */
+  readonly once?: boolean
+}
+
+export const hunt: FaultType<Hunt> = {
+  weight: 2,
+  isEverywhere: true,
+  counters: ['leaders hunted'],
+  draw: ({ random, ms }) => ({
+    kind: 'hunt',
+    everyMs: random.pick([20, 200, 1_500, 4_000, 9_000]),
+    how: random.pick(['crash', 'cut', 'pause']),
+    offMs: random.pick([0, 100, 3_000, 6_000, 20_000]),
+    ms: ms(),
+    perMille: 400,
+  }),
+  strike: (scene, fault) => {
+    const random = randomFrom(scene.world.seed, `hunt ${fault.at} ${fault.machine}`)
+    look(scene, fault, random, new Set())
+  },
+}
+
+function look(scene: FaultScene, fault: Hunt & Aim, random: Random, known: Set<number>): void {
+  const { world, calmAt } = scene
+  const until = Math.min(fault.at + fault.ms, calmAt)
+  if (world.now >= until) return
+  world.at(Math.min(until, world.now + fault.everyMs), () => look(scene, fault, random, known))
+  const hunted = world.machines.filter((machine) => isPrey(machine, fault))
+  const fresh = fault.once === true ? hunted.filter(({ index }) => !known.has(index)) : hunted
+  known.clear()
+  for (const { index } of hunted) known.add(index)
+  const prey = fresh.find(() => random.perMille(fault.perMille))
+  if (prey === undefined) return
+  world.counters.add('leaders hunted')
+  scene.strike({
+    at: fault.at,
+    machine: prey.index,
+    ...blow(fault, prey.index, world.machines.length, random),
+  })
+}
+
+function isPrey({ state, paused, keys, os }: Machine, { holder, beside, trial }: Hunt): boolean {
+  if (state === null || paused) return false
+  const plan = state.durable.certified?.plan
+  if (beside === true) {
+    const goesDown = plan?.act?.kind === 'upgrade' || plan?.act?.kind === 'reboot'
+    return goesDown && plan.act?.node !== keys.id && plan.voters.includes(keys.id)
+  }
+  if (trial === true && os?.isOnTrial !== true) return false
+  return holder === true || trial === true
+    ? plan?.act?.node === keys.id
+    : state.replication.leadership !== null || state.founding.candidacy !== null
+}
+
+function blow({ how, offMs }: Hunt, index: number, count: number, random: Random): Blow {
+  switch (how) {
+    case 'crash': {
+      const point = random.pick(['in-write', 'after-write', 'after-write', 'between-effects', null] as const)
+      return { kind: 'crash', point, power: random.perMille(500), skip: random.pick([0, 1, 1, 2]), offMs }
+    }
+    case 'cut': {
+      const others = Array.from({ length: count }, (_, i) => i).filter((i) => i !== index)
+      const together = others.filter(() => random.perMille(300))
+      return { kind: 'cut', with: together, oneWay: random.perMille(400), ms: offMs }
+    }
+    case 'sever':
+      return { kind: 'sever', other: random.below(count), oneWay: random.perMille(400), ms: offMs }
+    case 'pause':
+      return { kind: 'pause', ms: offMs }
+    case 'hang':
+      return { kind: 'datastore-hang', ms: offMs }
+    case 'fail':
+      return { kind: 'datastore-fails', ms: offMs }
+    default:
+      return assertNever(how)
+  }
+}
+
+type Blow = Crash | Cut | Sever | Pause | DatastoreHang | DatastoreFails

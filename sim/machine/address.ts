@@ -1,0 +1,69 @@
+/** The shared address on a network card. The kernel keeps it until its lifetime ends, whoever dies. */
+import type { AddressOrder } from '../../src/core/plan/orders.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from './machine.ts'
+
+export interface AddressPart {
+  order(order: AddressOrder): void
+  stopped(power: boolean): void
+  held(): string | null
+}
+
+const TOOL_MS = [5, 20, 20, 200] as const
+
+export function createAddressPart(world: World, machine: Machine): AddressPart {
+  let address: string | null = null
+  /** Counts changes of the lifetime, so that only the last one ends it. */
+  let change = 0
+  let readyAt = 0
+
+  const drop = (): void => {
+    if (address !== null) world.trace?.machine(machine, `has ${address} no more`)
+    address = null
+    change += 1
+  }
+
+  const carryOut = ({ address: wanted, hold }: AddressOrder): void => {
+    if (hold === 'as-is') return
+    if (hold === 'no' || wanted === null) {
+      drop()
+      return
+    }
+    const leftMs = hold.until - machine.clock()
+    if (leftMs <= 0) return
+    change += 1
+    const mine = change
+    if (address !== wanted) {
+      world.trace?.machine(machine, `has ${wanted}`)
+      world.counters.add('addresses taken')
+      world.oracles.addresses.taken(machine, wanted)
+    }
+    address = wanted
+    if (leftMs < Number.MAX_SAFE_INTEGER / 2)
+      world.at(world.now + leftMs, () => {
+        if (change === mine) drop()
+      })
+  }
+
+  return {
+    order: (order) => {
+      // One after the other, as the host runs them.
+      readyAt = Math.max(readyAt, world.now) + world.random.pick(TOOL_MS)
+      const { state } = machine
+      world.at(readyAt, () => {
+        if (machine.state !== state || state === null) return
+        carryOut(order)
+        const { address: asked, number: done } = order
+        const isSet = address !== null
+        machine.handle({
+          kind: 'address',
+          facts: { address: asked, canHold: true, isSet, done, problems: [] },
+        })
+      })
+    },
+    stopped: (power) => {
+      if (power) drop()
+    },
+    held: () => address,
+  }
+}

@@ -1,0 +1,26 @@
+/** Checks that a machine answers each request exactly once and in time, unless it goes off or freezes. */
+import type { World } from '../engine/world.ts'
+
+export interface Answers {
+  /** @param isOwed whether the machine was awake all the time */
+  expect(request: string, withinMs: number, isOwed: () => boolean): void
+  given(request: string): void
+  forget(): void
+}
+
+export function createAnswers(world: World, name: string): Answers {
+  const awaited = new Set<string>()
+  return {
+    expect: (request, withinMs, isOwed) => {
+      awaited.add(request)
+      world.at(world.now + withinMs, () => {
+        if (isOwed() && awaited.has(request))
+          world.oracles.violate(11, `${request} given to ${name} was never answered`)
+      })
+    },
+    given: (request) => {
+      if (!awaited.delete(request)) world.oracles.violate(11, `${request} is answered twice`)
+    },
+    forget: () => awaited.clear(),
+  }
+}

@@ -1,0 +1,128 @@
+/**
+ * The host's part in a command for all machines (`muster run --all`). The command's words say what it
+ * does: how, for how many milliseconds, and whether it succeeds.
+ */
+
+import { GUARDED_COMMAND_ASK_MS } from '../../src/core/base/timing.ts'
+import type { Effect } from '../../src/core/events.ts'
+import type { GuardedCommandOrder } from '../../src/core/plan/command-rollout.ts'
+import { randomFrom } from '../engine/random.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from './machine.ts'
+
+export interface GuardedCommandRunnerPart {
+  order(order: GuardedCommandOrder | null): void
+  answered(effect: Extract<Effect, { kind: 'answer' }>): void
+  stopped(power: boolean): void
+  runs(process: string): boolean
+  /** Whether the command ended while the daemon was stopped, and no order has made the daemon read its result. */
+  isUnreported(attempt: number): boolean
+}
+
+const RETRY_MS = 1_000
+const LATE_MS = 45_000
+const REBOOT_MS = [3_000, 10_000, 30_000] as const
+const CUT_SHORT = 'it did not come to its end'
+
+interface Turn {
+  readonly order: GuardedCommandOrder
+  readonly process: string
+  isRunning: boolean
+  request: string | null
+}
+
+export function createGuardedCommandRunnerPart(world: World, machine: Machine): GuardedCommandRunnerPart {
+  const random = randomFrom(world.seed, `orders ${machine.index}`)
+  const { counters } = world
+  /** Results on disk, by attempt. */
+  const codes = new Map<number, string | null>()
+  const reported = new Set<number>()
+  let turn: Turn | null = null
+  let asked = 0
+
+  const later = (ms: number, one: Turn, run: () => void): void =>
+    world.at(world.now + ms, () => {
+      if (turn === one) run()
+    })
+
+  const ask = (one: Turn): void => {
+    if (one.isRunning) return
+    if (machine.state !== null && !machine.paused) {
+      asked += 1
+      const request = `order ${machine.index} ${asked}`
+      one.request = request
+      const { attempt, reboots } = one.order
+      machine.expectAnswer(request, GUARDED_COMMAND_ASK_MS + LATE_MS)
+      machine.handle({ kind: 'errand.begin', request, attempt, process: one.process, reboots })
+    }
+    later(GUARDED_COMMAND_ASK_MS + LATE_MS, one, () => ask(one))
+  }
+
+  const run = (one: Turn): void => {
+    one.isRunning = true
+    const [how, ms = '0'] = one.order.words
+    counters.add('ordered commands begun')
+    world.oracles.errandBegan(machine, one.order.attempt)
+    world.trace?.machine(machine, `runs the command that goes round: ${one.order.words.join(' ')}`)
+    if (how === 'stops') machine.datastore.hang(true)
+    later(Number(ms), one, () => finish(one))
+  }
+
+  const finish = (one: Turn): void => {
+    const [how, , end] = one.order.words
+    const reboots = how === 'reboots' && end !== 'fails'
+    // The world boots machines whose daemon runs.
+    if (reboots && machine.state === null) {
+      later(RETRY_MS, one, () => finish(one))
+      return
+    }
+    codes.set(one.order.attempt, end === 'fails' ? 'it failed' : null)
+    if (reboots) {
+      turn = null
+      machine.crash(true)
+      world.at(world.now + random.pick(REBOOT_MS), () => machine.boot())
+      return
+    }
+    if (how === 'stops') machine.datastore.hang(false)
+    turn = null
+    tell(one.order)
+  }
+
+  /** A daemon that is off hears it after its next start. */
+  const tell = ({ attempt, hasBooted, words: [how] }: GuardedCommandOrder): void => {
+    if (machine.state === null) return
+    const isExpected = hasBooted && how === 'reboots'
+    const fault = codes.has(attempt) ? (codes.get(attempt) ?? null) : isExpected ? null : CUT_SHORT
+    reported.add(attempt)
+    machine.handle({ kind: 'errand.verdict', attempt, fault })
+  }
+
+  return {
+    order: (order) => {
+      if (turn?.isRunning === true) return
+      turn = null
+      if (order === null) return
+      if (order.process !== null) {
+        tell(order)
+        return
+      }
+      turn = { order, process: `ordered ${machine.index} ${order.attempt}`, isRunning: false, request: null }
+      ask(turn)
+    },
+    answered: ({ request, ok }) => {
+      const one = turn
+      if (one === null || one.request !== request || one.isRunning) return
+      one.request = null
+      if (ok) run(one)
+      else later(RETRY_MS, one, () => ask(one))
+    },
+    stopped: (power) => {
+      // A command that waits at its gate ends with the daemon.
+      if (turn === null || (turn.isRunning && !power)) return
+      if (turn.isRunning && turn.order.words[0] === 'stops') machine.datastore.hang(false)
+      turn = null
+    },
+    isUnreported: (attempt) => codes.has(attempt) && !reported.has(attempt),
+    runs: (process) => turn?.isRunning === true && turn.process === process,
+  }
+}

@@ -1,0 +1,477 @@
+/**
+ * A model of etcd: data on disk wins over all flags, it works with a quorum of its own members, and takes one
+ * learner at a time. The host here handles orders like src/host/distribution.
+ */
+
+import type { Digest, NodeId } from '../../src/core/base/ids.ts'
+import type { HostProblem } from '../../src/core/base/problem.ts'
+import type { Effect } from '../../src/core/events.ts'
+import type { DistributionFacts, DistributionOrder } from '../../src/core/plan/orders.ts'
+import type { World } from '../engine/world.ts'
+import { KEEPS_FAILING, MEMBER_REMOVED, NO_DATA, NO_SNAPSHOT, STALE_MEMBER } from './datastore-problems.ts'
+import { quorumsOf } from './datastore-quorums.ts'
+import { createK3s, type K3s, type K3sCopy, k3sWord } from './k3s.ts'
+import type { Machine } from './machine.ts'
+import type { Part } from './parts.ts'
+
+export interface Datastore {
+  readonly id: string
+  readonly genesis: Digest
+  readonly epoch: number
+  readonly madeBy: string
+  /** It began with no data of another one. */
+  readonly isInitialised: boolean
+  members: Member[]
+  readonly restoredIn: number | null
+}
+
+export interface Member {
+  /** Its machine may have another key by now. */
+  readonly id: NodeId
+  readonly name: string
+  readonly machine: Machine
+  voter: boolean
+  running: boolean
+  startedAt: number
+}
+
+interface Data {
+  readonly genesis: Digest
+  readonly epoch: number
+  store: Datastore | null
+  member: Member | null
+}
+
+export type DatastoreCopy = { readonly data: Data | null; readonly k3s: K3sCopy }
+
+export interface DatastorePart extends Part {
+  order(effect: Extract<Effect, { kind: 'distribution' }>): void
+  factsAtStart(): DistributionFacts
+  /** Its member of the datastore with this ID is a voter that answers. */
+  serves(id: string | null): boolean
+  copy(): DatastoreCopy
+  /** Only while off; null: the data is lost. */
+  restore(copy: DatastoreCopy | null): void
+  /** When its member last answered as a voter, and until when the host was mute. */
+  readonly servedAt: number
+  readonly muteUntil: number
+  /** API server or kubelet, and this machine's Node. */
+  isReady(): boolean
+  readonly k3s: K3s['disk']
+  readonly isSpoilt: boolean
+  /** It got settings with which k3s cannot start. */
+  isMisled(): boolean
+  spoil(isSpoilt: boolean): void
+  /** Its member is a voter without data. */
+  isStale(): boolean
+  isRemoved(): boolean
+  readonly data: { readonly genesis: Digest; readonly epoch: number; readonly store: Datastore | null } | null
+}
+
+const START_MS = [300, 800, 800, 3_000] as const
+const POLL_MS = 400
+const CAUGHT_UP_MS = 600
+const EVICT_AFTER_MS = 10_000
+
+type KeptOrder = Exclude<DistributionOrder, { kind: 'none' }>
+
+export function createDatastorePart(world: World, machine: Machine): DatastorePart {
+  let data: Data | null = null
+  let order: DistributionOrder | null = null
+  let hangs = false
+  let fails = false
+  let mute = false
+  let polling = 0
+  let told = ''
+  let muteUntil = Number.NEGATIVE_INFINITY
+  let servedAt = Number.NEGATIVE_INFINITY
+  let leftoverSince: number | null = null
+  let problem: HostProblem | null = null
+  let toldProblems: readonly HostProblem[] = []
+  const { counters } = world
+  const k3s = createK3s(world, machine)
+
+  const { answers, hasQuorum, hasLeader, isSteady } = quorumsOf(world)
+
+  const facts = (): DistributionFacts => {
+    const base = keptFacts()
+    if (order?.kind === 'k3s') return k3s.facts(order, base)
+    return order === null && k3s.disk.revision !== null ? k3s.facts(null, base) : base
+  }
+
+  const keptFacts = (): DistributionFacts => {
+    const store = data?.store ?? null
+    const member = data?.member ?? null
+    const running = member !== null && answers(member)
+    const recorded = order !== null && order.kind !== 'none' ? order.clusterId : null
+    const isExpected = recorded === null || recorded === store?.id
+    const works = running && store !== null && hasQuorum(store, machine) && isExpected
+    // Nobody knows while it starts.
+    const isLeaderless = member?.running !== true || (running && !works && !hasLeader(store, member))
+    const isSeen = (m: Member): boolean => answers(m) && world.network.passes(machine.index, m.machine.index)
+    return {
+      version: '3.4.23',
+      dataPresent: data !== null,
+      dataBegun: store !== null,
+      dataEpoch: data?.epoch ?? null,
+      dataGenesis: data?.genesis ?? null,
+      running,
+      healthy: works && member.voter,
+      voter: running && member.voter,
+      ...(isLeaderless ? { leaderless: true } : {}),
+      ready: works && member.voter,
+      nodes: [],
+      revision: null,
+      prepared: null,
+      snapshot: null,
+      logIndex: null,
+      clusterId: running ? (store?.id ?? null) : null,
+      members: running
+        ? (store?.members ?? []).map((m) => ({ name: m.name, voter: m.voter, healthy: isSeen(m) }))
+        : [],
+      problems: problem === null ? [] : [problem],
+    }
+  }
+
+  const report = (): void => {
+    if (machine.state === null || mute) return
+    const current = facts()
+    const key = `${current.dataPresent} ${current.dataBegun} ${current.dataEpoch} ${current.running} ${current.healthy} ${current.voter} ${current.leaderless} ${current.clusterId} ${current.members.map((m) => `${m.name}${m.voter}${m.healthy}`).join()} ${current.problems.map(({ code }) => code).join()} ${k3sWord(current)}`
+    if (key === told) return
+    told = key
+    toldProblems = current.problems
+    machine.handle({ kind: 'distribution', facts: current })
+  }
+
+  const startMember = (member: Member): void => {
+    if (member.running) return
+    member.running = true
+    member.startedAt = world.now + world.random.pick(START_MS)
+    if (data?.store != null) world.oracles.datastoreServed(machine, data.store)
+  }
+
+  const serves = (id: string | null): boolean =>
+    id !== null &&
+    data?.store?.id === id &&
+    data.member?.voter === true &&
+    answers(data.member) &&
+    hasQuorum(data.store, machine)
+
+  const beneath = {
+    isRunning: () => data?.member != null && answers(data.member),
+    stop: () => stopMember(),
+    store: () => data?.store ?? null,
+  }
+
+  const stopMember = (): void => {
+    if (data?.member != null) data.member.running = false
+  }
+
+  const wasRemoved = (of: Data): boolean =>
+    of.store !== null && of.member !== null && !of.store.members.includes(of.member)
+
+  const turn = (given: KeptOrder): void => {
+    problem = null
+    const isOurs = data !== null && data.genesis === given.genesis && data.epoch === given.epoch
+    switch (given.action) {
+      case 'stop':
+        stopMember()
+        return
+      case 'initialise':
+        // The plan gave up this data's epoch, so it is not a formed cluster's.
+        if (data !== null && data.genesis === given.genesis && data.epoch < given.epoch) setAside()
+        else if (data !== null && !isOurs) {
+          counters.add('datastore data in the way')
+          stopMember()
+          return
+        }
+        if (data === null) {
+          data = { genesis: given.genesis, epoch: given.epoch, store: null, member: null }
+          return
+        }
+        if (data.store === null) create(given, data)
+        if (data.member !== null) startMember(data.member)
+        return
+      case 'run':
+        if (data === null || !isOurs || data.member === null || wasRemoved(data)) {
+          if (data?.member == null) problem = NO_DATA
+          else if (wasRemoved(data)) {
+            counters.add('removed members refused')
+            problem = MEMBER_REMOVED
+          }
+          stopMember()
+          return
+        }
+        startMember(data.member)
+        evict(given, data)
+        remove(given, data)
+        return
+      case 'reset':
+        reset(given, isOurs)
+        return
+      case 'join':
+        join(given, isOurs)
+        return
+      default:
+        given.action satisfies never
+    }
+  }
+
+  const setAside = (): void => {
+    stopMember()
+    counters.add('datastore data moved aside')
+    data = null
+  }
+
+  /** From the machine's data of an earlier epoch. */
+  const reset = (given: KeptOrder, isOurs: boolean): void => {
+    if (data === null || data.store === null || data.genesis !== given.genesis) {
+      problem = NO_DATA
+      return
+    }
+    if (!isOurs) {
+      if (data.epoch < given.made || data.epoch > given.epoch) {
+        counters.add('datastore data in the way')
+        stopMember()
+        return
+      }
+      stopMember()
+      const before = data.store
+      const fresh: Data = { genesis: given.genesis, epoch: given.epoch, store: null, member: null }
+      const source = given.kind === 'k3s' ? given.source : null
+      if (source !== null && !k3s.disk.snapshots.has(source)) {
+        problem = NO_SNAPSHOT
+        return
+      }
+      if (source !== null) counters.add('datastores back to a snapshot')
+      create(given, fresh, source !== null)
+      if (fresh.store !== null && given.kind === 'k3s') k3s.continued(fresh.store, before)
+      counters.add('datastores reset')
+      data = fresh
+    }
+    if (data.member !== null) startMember(data.member)
+  }
+
+  const create = (given: KeptOrder, into: Data, isReturned = false): void => {
+    const member = newMember(given, true)
+    const store: Datastore = {
+      id: `ds-${world.datastores.length + 1}-${machine.name}`,
+      genesis: given.genesis,
+      epoch: given.epoch,
+      madeBy: machine.keys.id,
+      isInitialised: given.action === 'initialise',
+      members: [member],
+      restoredIn: isReturned ? (machine.disk.durable?.certified?.plan.os?.number ?? null) : null,
+    }
+    world.datastores.push(store)
+    counters.add('datastores made')
+    world.trace?.machine(machine, `makes the datastore ${store.id} for epoch ${given.epoch}`)
+    if (given.kind === 'k3s' && given.action === 'initialise') k3s.made(store, given)
+    into.store = store
+    into.member = member
+  }
+
+  const newMember = (given: KeptOrder, voter: boolean): Member => ({
+    id: given.self.id,
+    name: given.self.name,
+    machine,
+    voter,
+    running: false,
+    startedAt: 0,
+  })
+
+  const join = (given: KeptOrder, isOurs: boolean): void => {
+    if (
+      data !== null &&
+      ((!isOurs && data.genesis === given.genesis && data.epoch < given.epoch) || wasRemoved(data))
+    ) {
+      setAside()
+    }
+    if (data !== null && !isOurs) {
+      // The data is another cluster's, or of a later epoch than the plan's. A person decides.
+      counters.add('datastore data in the way')
+      stopMember()
+      return
+    }
+    data ??= { genesis: given.genesis, epoch: given.epoch, store: null, member: null }
+    if (data.store === null) {
+      enter(given, data)
+      return
+    }
+    const { member, store } = data
+    if (member === null) return
+    startMember(member)
+    const caughtUp = answers(member) && world.now >= member.startedAt + CAUGHT_UP_MS
+    if (!member.voter && caughtUp && isSteady(store)) {
+      member.voter = true
+      counters.add('datastore joins')
+      world.trace?.machine(machine, `is a voter of ${store.id}`)
+    }
+  }
+
+  /** As a learner, through any member that answers and has a quorum. */
+  const enter = (given: KeptOrder, into: Data): void => {
+    const through = world.datastores
+      .flatMap((store) => store.members.map((member) => ({ store, member })))
+      .find(
+        ({ store, member }) =>
+          given.members.some((known) => known.name === member.name) &&
+          member.machine.keys.id === given.members.find((known) => known.name === member.name)?.id &&
+          answers(member) &&
+          world.network.passes(machine.index, member.machine.index) &&
+          hasQuorum(store, member.machine) &&
+          (given.clusterId === null || store.id === given.clusterId),
+      )
+    if (through === undefined) return
+    const { store } = through
+    const own = store.members.find((member) => member.name === given.self.name && member.machine === machine)
+    if (own?.voter === true) {
+      counters.add('stale members refused')
+      problem = STALE_MEMBER
+      return
+    }
+    if (!isSteady(store)) {
+      counters.add('unsteady datastores')
+      return
+    }
+    if (own !== undefined) store.members = store.members.filter((member) => member !== own)
+    if (store.members.some((member) => !member.voter)) {
+      counters.add('too many learners')
+      return
+    }
+    const member = newMember(given, false)
+    store.members.push(member)
+    into.store = store
+    into.member = member
+    world.oracles.datastoreJoined(machine, store)
+  }
+
+  const evict = (given: KeptOrder, from: Data): void => {
+    const leftover = from.store?.members.find(
+      (member) =>
+        !member.voter &&
+        given.evict.includes(member.name) &&
+        !given.members.some((m) => m.name === member.name),
+    )
+    if (leftover === undefined || from.store === null || !hasQuorum(from.store, machine)) {
+      leftoverSince = null
+      return
+    }
+    leftoverSince ??= world.now
+    if (world.now - leftoverSince < EVICT_AFTER_MS) return
+    from.store.members = from.store.members.filter((member) => member !== leftover)
+    counters.add('learners evicted')
+    leftoverSince = null
+  }
+
+  /** Like etcd, removes a member only if enough others are up without it. */
+  const remove = (given: KeptOrder, from: Data): void => {
+    const { store } = from
+    if (store === null || !hasQuorum(store, machine)) return
+    const target = store.members.find(
+      (member) => given.gone.includes(member.name) && member.machine !== machine,
+    )
+    if (target === undefined) return
+    const others = store.members.filter((member) => member.voter && member !== target)
+    const up = others.filter((m) => answers(m) && world.network.passes(machine.index, m.machine.index))
+    if (up.length * 2 <= others.length) return
+    store.members = store.members.filter((member) => member !== target)
+    counters.add('datastore members removed')
+    world.trace?.machine(machine, `takes ${target.name} out of ${store.id}`)
+    world.oracles.datastoreLeft(machine, target.id)
+  }
+
+  const end = (): void => {
+    stopMember()
+    k3s.stopped()
+    problem = KEEPS_FAILING
+    leftoverSince = null
+  }
+
+  const poll = (): void => {
+    polling += 1
+    const thisPoll = polling
+    const again = (): void => {
+      if (polling !== thisPoll || machine.state === null) return
+      if (order !== null && order.kind !== 'none' && !hangs && !machine.paused) {
+        if (fails) end()
+        else if (order.kind === 'etcd' || k3s.look(order, beneath)) turn(order)
+      }
+      if (data?.store != null && serves(data.store.id)) servedAt = world.now
+      report()
+      const isOver =
+        order === null || order.kind === 'none' || (order.kind === 'etcd' && order.action === 'stop')
+      if (!isOver) world.at(world.now + POLL_MS, again)
+    }
+    world.at(world.now + 1, again)
+  }
+
+  return {
+    get data() {
+      return data
+    },
+    started: () => {
+      told = ''
+    },
+    stopped: () => {
+      // The next run of the daemon has been told nothing yet.
+      toldProblems = []
+      stopMember()
+      polling += 1
+      order = null
+      leftoverSince = null
+      k3s.stopped()
+    },
+    wiped: () => {
+      data = null
+      k3s.wiped()
+    },
+    hang: (now) => {
+      hangs = now
+    },
+    fail: (now) => {
+      fails = now
+    },
+    get toldProblems() {
+      return toldProblems
+    },
+    mute: (now) => {
+      mute = now
+      muteUntil = now ? Number.POSITIVE_INFINITY : world.now
+      if (!now) report()
+    },
+    copy: () => ({ data: data === null ? null : { ...data }, k3s: k3s.copy() }),
+    muted: () => mute,
+    restore: (copy) => {
+      if (copy !== null) k3s.restore(copy.k3s)
+      data = copy?.data == null ? null : { ...copy.data }
+    },
+    isStale: () => {
+      const id = order !== null && order.kind !== 'none' ? order.clusterId : null
+      const store = world.datastores.find((candidate) => candidate.id === id)
+      return store?.members.some((m) => m.voter && m.machine === machine && data?.store !== store) ?? false
+    },
+    isRemoved: () => data !== null && wasRemoved(data),
+    order: (effect) => {
+      order = effect.order
+      if (order.kind !== 'none' || data !== null) poll()
+    },
+    factsAtStart: facts,
+    isReady: k3s.isReady,
+    get servedAt() {
+      return servedAt
+    },
+    get muteUntil() {
+      return muteUntil
+    },
+    get k3s() {
+      return k3s.disk
+    },
+    spoil: k3s.spoil,
+    isMisled: () => order?.kind === 'k3s' && k3s.isMisled(order),
+    get isSpoilt() {
+      return k3s.isSpoilt()
+    },
+    serves,
+  }
+}

@@ -1,0 +1,370 @@
+/**
+ * A model of k3s on top of the datastore: restarts, tokens, node names, snapshots. Settings with the argument
+ * `crash` never start, and no file has a checksum of nines.
+ */
+
+import type { HostProblem } from '../../src/core/base/problem.ts'
+import { k3sVersion } from '../../src/core/kubernetes/settings.ts'
+import type { DistributionFacts, KubernetesOrder } from '../../src/core/plan/orders.ts'
+import { randomFrom } from '../engine/random.ts'
+import type { World } from '../engine/world.ts'
+import type { Datastore } from './datastore.ts'
+import type { Machine } from './machine.ts'
+
+export type K3sOrder = KubernetesOrder
+
+interface Api {
+  /** Secret that encrypts the datastore's content. A server starts only with the right one. */
+  serverSecret: string
+  /** Of each running server, by machine. Agents join with it. */
+  readonly agentSecrets: Map<number, string>
+  readonly nodes: Map<string, { readonly password: string; machine: Machine; version: string }>
+}
+
+interface Disk {
+  /** Of the settings that k3s was last started with. */
+  revision: number | null
+  version: string
+  snapshot: string | null
+  snapshots: ReadonlySet<string>
+  prepared: ReadonlySet<number>
+  /** Arguments that k3s compares when a server joins. */
+  compared: string
+  /** Made with the disk. A node's name belongs to the machine with this password. */
+  readonly password: string
+}
+
+export type K3sCopy = Disk
+
+export interface Beneath {
+  isRunning(): boolean
+  stop(): void
+  store(): Datastore | null
+}
+
+export interface K3s {
+  /** @returns whether the datastore's member, where there is one, may run now */
+  look(order: K3sOrder, beneath: Beneath): boolean
+  facts(order: K3sOrder | null, base: DistributionFacts): DistributionFacts
+  made(store: Datastore, order: K3sOrder): void
+  continued(store: Datastore, before: Datastore): void
+  stopped(): void
+  wiped(): void
+  copy(): K3sCopy
+  restore(copy: K3sCopy): void
+  /** k3s fails to start or change. */
+  spoil(isSpoilt: boolean): void
+  readonly disk: Readonly<Disk>
+  isReady(): boolean
+  isSpoilt(): boolean
+  isMisled(order: K3sOrder): boolean
+}
+
+const PREPARE_MS = [200, 800, 3_000, 15_000] as const
+const SNAPSHOT_MS = [300, 2_000] as const
+const RESTART_MS = [1_000, 3_000, 8_000] as const
+/** For settings without a version. */
+const INSTALLED = 'v1.30.0+k3s1'
+const BAD_CHECKSUM = '9'.repeat(64)
+
+const apis = new WeakMap<Datastore, Api>()
+
+const CRASHES: HostProblem = {
+  code: 'k3s.keeps-failing',
+  severity: 'error',
+  message: 'k3s ends as soon as it is started',
+  hint: 'look at its log',
+}
+const BAD_ARTEFACT: HostProblem = {
+  code: 'k3s.wrong-checksum',
+  severity: 'error',
+  message: 'the binary has another checksum than the configuration says',
+  hint: 'mend the checksum',
+}
+const NAME_TAKEN: HostProblem = {
+  code: 'k3s.node-password',
+  severity: 'error',
+  message: 'another machine has this node’s name',
+  hint: 'remove that node first',
+}
+const MISMATCH: HostProblem = {
+  code: 'k3s.other-settings',
+  severity: 'error',
+  message: 'critical configuration value mismatch between servers',
+  hint: 'none: muster joins with the settings of who lets it in',
+}
+const WRONG_TOKEN: HostProblem = {
+  code: 'k3s.token-refused',
+  severity: 'error',
+  message: 'the servers do not take this node’s token',
+  hint: 'none: muster gives it a new one',
+}
+
+export function createK3s(world: World, machine: Machine): K3s {
+  const random = randomFrom(world.seed, `k3s ${machine.index}`)
+  let disks = 0
+  let disk = blank()
+  let preparing: { readonly revision: number; readonly at: number } | null = null
+  let snapshotAt: number | null = null
+  let outUntil = 0
+  let isSpoilt = false
+  /** An agent's process, or a server's part beside the datastore. */
+  let isUp = false
+  let isReady = false
+  let problem: HostProblem | null = null
+  /** The agents' secret that the running server got at its start. */
+  let startedWith: string | null = null
+  const { counters } = world
+
+  function blank(): Disk {
+    disks += 1
+    const password = `${machine.index}.${disks}`
+    return {
+      revision: null,
+      version: INSTALLED,
+      snapshot: null,
+      snapshots: new Set(),
+      prepared: new Set(),
+      compared: '',
+      password,
+    }
+  }
+
+  const versionOf = ({ version }: K3sOrder['settings']): string => version ?? INSTALLED
+  const argsOf = ({ role, settings }: K3sOrder): readonly string[] => settings[role].args
+  const comparedOf = ({ settings }: K3sOrder): string =>
+    settings.server.args.filter((argument) => argument.startsWith('--disable')).join()
+
+  const prepare = ({ revision, settings }: K3sOrder['prepare']): void => {
+    if (disk.prepared.has(revision)) return
+    if (isBad(settings)) {
+      problem = BAD_ARTEFACT
+      return
+    }
+    if (preparing !== null && preparing.revision !== revision && world.now < preparing.at) return
+    if (preparing?.revision !== revision) preparing = { revision, at: world.now + random.pick(PREPARE_MS) }
+    if (world.now < preparing.at) return
+    disk.prepared = new Set([...disk.prepared, revision])
+    preparing = null
+  }
+
+  const takeSnapshot = (name: string | null, { isRunning }: Beneath): void => {
+    if (name === null || disk.snapshot === name || !isRunning()) {
+      snapshotAt = null
+      return
+    }
+    snapshotAt ??= world.now + random.pick(SNAPSHOT_MS)
+    if (world.now < snapshotAt) return
+    disk.snapshot = name
+    disk.snapshots = new Set([...disk.snapshots, name])
+    snapshotAt = null
+    counters.add('k3s snapshots')
+    world.oracles.snapshotTaken(machine, name)
+    world.trace?.machine(machine, `has the snapshot ${name}`)
+  }
+
+  /** k3s is down meanwhile, and for a while after. */
+  const change = (order: K3sOrder, beneath: Beneath): void => {
+    const wasRunning = order.role === 'server' ? beneath.isRunning() : isUp
+    const before = { revision: disk.revision, version: disk.version }
+    beneath.stop()
+    isUp = false
+    startedWith = null
+    if (wasRunning) {
+      outUntil = world.now + random.pick(RESTART_MS)
+      counters.add('k3s restarts')
+    }
+    disk.revision = order.revision
+    disk.version = versionOf(order.settings)
+    disk.compared = comparedOf(order)
+    world.trace?.machine(machine, `starts k3s ${disk.version} with revision ${order.revision}`)
+    world.oracles.k3sChanged(machine, order, before, wasRunning)
+  }
+
+  const serversOf = (order: K3sOrder): Machine[] =>
+    order.members.flatMap(({ id }) => {
+      const server = world.machineOf(id)
+      if (server === undefined || !server.datastore.serves(order.clusterId)) return []
+      const { passes } = world.network
+      return passes(machine.index, server.index) && passes(server.index, machine.index) ? [server] : []
+    })
+
+  /** @returns whether the datastore has the new token, which needs a quorum */
+  const renew = (order: K3sOrder, api: Api): boolean => {
+    const wanted = textOf(order.secret)
+    if (!order.renews || api.serverSecret === wanted) return true
+    if (!machine.datastore.serves(order.clusterId)) return false
+    api.serverSecret = wanted
+    counters.add('k3s tokens rotated')
+    return true
+  }
+
+  const register = (order: K3sOrder, store: Datastore): boolean => {
+    const { nodes } = apiOf(store)
+    const { name } = order.self
+    const known = nodes.get(name)
+    if (known !== undefined && known.password !== disk.password) {
+      counters.add('k3s names refused')
+      problem = NAME_TAKEN
+      return false
+    }
+    nodes.set(name, { password: disk.password, machine, version: disk.version })
+    return true
+  }
+
+  const lookAsAgent = (order: K3sOrder): void => {
+    isUp = true
+    const servers = serversOf(order)
+    const store = servers[0]?.datastore.data?.store ?? null
+    if (store === null) {
+      isReady = false
+      return
+    }
+    const { agentSecrets } = apiOf(store)
+    const known = [order.agentSecret, order.otherAgentSecret].map(textOf)
+    if (!servers.some(({ index }) => known.includes(agentSecrets.get(index) ?? ''))) {
+      problem = WRONG_TOKEN
+      isReady = false
+      return
+    }
+    const wasReady = isReady
+    isReady = register(order, store)
+    if (isReady && !wasReady) counters.add('k3s agents ready')
+  }
+
+  const lookAsServer = (order: K3sOrder, beneath: Beneath): void => {
+    const store = beneath.store()
+    const api = store === null ? undefined : apis.get(store)
+    const isRunning = beneath.isRunning() && api !== undefined
+    if (isRunning) {
+      startedWith ??= textOf(order.agentSecret)
+      api.agentSecrets.set(machine.index, startedWith)
+    }
+    isReady = store !== null && isRunning && register(order, store) && renew(order, api)
+    if (!isReady || store === null || !machine.datastore.serves(order.clusterId)) return
+    for (const name of order.gone) if (apiOf(store).nodes.delete(name)) counters.add('k3s nodes deleted')
+  }
+
+  const apiOf = (store: Datastore): Api => {
+    const api = apis.get(store)
+    if (api === undefined) throw new Error(`${store.id} has no API`)
+    return api
+  }
+
+  return {
+    get disk() {
+      return disk
+    },
+    look: (order, beneath) => {
+      problem = null
+      // Current settings come before the next ones.
+      const { revision, settings } = order
+      if (disk.revision !== revision) prepare({ revision, settings })
+      prepare(order.prepare)
+      const down = (): boolean => {
+        beneath.stop()
+        startedWith = null
+        isUp = false
+        isReady = false
+        return false
+      }
+      if (order.action === 'stop') return down()
+      takeSnapshot(order.snapshot, beneath)
+      if (disk.revision !== order.revision) {
+        if (disk.prepared.has(order.revision)) change(order, beneath)
+        else if (disk.revision === null) return down()
+      }
+      if (world.now < outUntil) return down()
+      if (argsOf(order).includes('crash') || (isSpoilt && !beneath.isRunning() && !isUp)) {
+        problem = CRASHES
+        return down()
+      }
+      const store = order.role === 'server' ? beneath.store() : null
+      if (order.action === 'join' && store === null) {
+        const [through] = serversOf(order)
+        if (through !== undefined && through.datastore.k3s.compared !== comparedOf(order)) {
+          counters.add('k3s joiners refused')
+          problem = MISMATCH
+          return down()
+        }
+      }
+      const { serverSecret } = (store === null ? null : apis.get(store)) ?? { serverSecret: null }
+      if (serverSecret !== null && ![order.secret, order.otherSecret].map(textOf).includes(serverSecret)) {
+        problem = WRONG_TOKEN
+        return down()
+      }
+      if (order.role === 'agent') lookAsAgent(order)
+      else lookAsServer(order, beneath)
+      return order.role === 'server'
+    },
+    facts: (order, base) => {
+      const { revision, version, snapshot, prepared } = disk
+      const wanted = order?.prepare.revision
+      const nodes = order?.role === 'server' && isReady ? nodesOf(world, order) : []
+      return {
+        ...base,
+        version,
+        revision,
+        snapshot,
+        nodes,
+        running: order?.role === 'agent' ? isUp : base.running,
+        healthy: order?.role === 'agent' ? isReady : base.healthy,
+        ready: isReady && (order?.role === 'agent' || base.healthy),
+        prepared: wanted !== undefined && prepared.has(wanted) ? wanted : null,
+        problems: problem === null ? base.problems : [...base.problems, problem],
+      }
+    },
+    made: (store, order) => {
+      apis.set(store, { serverSecret: textOf(order.secret), agentSecrets: new Map(), nodes: new Map() })
+    },
+    continued: (store, before) => {
+      const api = apiOf(before)
+      apis.set(store, { ...api, agentSecrets: new Map(api.agentSecrets), nodes: new Map(api.nodes) })
+    },
+    stopped: () => {
+      startedWith = null
+      isUp = false
+      isReady = false
+      preparing = null
+      snapshotAt = null
+      outUntil = 0
+    },
+    wiped: () => {
+      disk = blank()
+    },
+    copy: () => ({ ...disk }),
+    restore: (copy) => {
+      disk = { ...copy }
+    },
+    spoil: (now) => {
+      isSpoilt = now
+    },
+    isReady: () => isReady,
+    isSpoilt: () => isSpoilt,
+    isMisled: (order) => argsOf(order).includes('crash') || isBad(order.prepare.settings),
+  }
+}
+
+const textOf = (secret: Uint8Array | null): string => [...(secret ?? [])].join()
+
+const isBad = ({ artefacts }: K3sOrder['settings']): boolean =>
+  artefacts.some(({ sha256 }) => sha256 === BAD_CHECKSUM)
+
+function nodesOf(world: World, order: K3sOrder): DistributionFacts['nodes'] {
+  const store = world.datastores.find(({ id }) => id === order.clusterId)
+  const nodes = store === undefined ? undefined : apis.get(store)?.nodes
+  return [...(nodes ?? [])]
+    .map(([name, { machine, version }]) => ({ name, version, ready: machine.datastore.isReady() }))
+    .sort((a, b) => (a.name < b.name ? -1 : 1))
+}
+
+/** Oracles use the core only to parse versions. */
+export function minorsBetween(from: string, to: string): number {
+  const [a, b] = [k3sVersion(from), k3sVersion(to)]
+  if (a === null || b === null || a.major !== b.major) return Number.NaN
+  return b.minor - a.minor
+}
+
+/** Facts that are reported when they change. */
+export const k3sWord = ({ ready, revision, prepared, snapshot, version, nodes }: DistributionFacts): string =>
+  `${ready} ${revision} ${prepared} ${snapshot} ${version} ${nodes.map((node) => `${node.name}${node.ready}${node.version}`).join()}`

@@ -1,0 +1,573 @@
+/**
+ * A simulated machine. It handles the core exactly like the host's driver (the duties are at the head of
+ * src/core/node.ts), but may die in the middle of it.
+ */
+
+import { assertNever, type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
+import type { Settings } from '../../src/core/base/settings.ts'
+import type { BootstrapLevels } from '../../src/core/consensus/level.ts'
+import type { Effect, Event } from '../../src/core/events.ts'
+import type { SavedDowntime } from '../../src/core/membership/downtime.ts'
+import { type Durable, levelOfState, type NodeState } from '../../src/core/state.ts'
+import { createGuardedCommandPart, type GuardedCommandPart } from '../actors/guarded-command.ts'
+import { identityAt, type Keys, randomBytes, sha256 } from '../engine/crypto.ts'
+import { type Random, randomFrom } from '../engine/random.ts'
+import { type Core, coreOf } from '../engine/releases.ts'
+import type { MachinePlan } from '../engine/schedule.ts'
+import type { World } from '../engine/world.ts'
+import { createDistances } from '../network/distances.ts'
+import { addressesOf, type Endpoint } from '../network/network.ts'
+import { type AddressPart, createAddressPart } from './address.ts'
+import { createAnswers } from './answers.ts'
+import { createDatastorePart, type DatastoreCopy, type DatastorePart } from './datastore.ts'
+import { type CrashPoint, createDisk, type Disk, type Trap } from './disk.ts'
+import { probeKubelets } from './kubelets.ts'
+import { createMeshPart, type MeshPart } from './parts.ts'
+import { ShutdownPart } from './shutdown.ts'
+import { createOsPart, type OsPart } from './slots.ts'
+
+export interface Machine extends Endpoint {
+  readonly name: string
+  readonly keys: Keys
+  readonly disk: Disk
+  /** Null while the daemon is down. */
+  readonly state: NodeState | null
+  readonly paused: boolean
+  /** Without a pause or a full disk. */
+  readonly awakeSince: number
+  readonly leftAt: number
+  readonly mesh: MeshPart
+  readonly datastore: DatastorePart
+  readonly os: OsPart | null
+  readonly errand: GuardedCommandPart | null
+  readonly address: AddressPart
+  readonly shutdown: ShutdownPart
+  readonly settings: Settings
+  readonly core: Core
+  /** Restarts the daemon with another muster, unless the machine is off. */
+  install(core: Core): void
+  /** Monotonic. */
+  clock(): Millis
+  boot(): void
+  crash(power: boolean): void
+  trap(trap: Trap | null): void
+  pause(): void
+  resume(): void
+  die(): void
+  readonly isDead: boolean
+  /** Before the machine was wiped, oldest first. */
+  readonly formerIds: readonly NodeId[]
+  expectAnswer(request: string, withinMs: number): void
+  /** Becomes a new machine: empty disk, new keys. Only while off. */
+  wipe(): void
+  /** As {@link wipe}, but the datastore's data stays. */
+  forget(): void
+  readonly lanAddress: string
+  readonly endpoint: string
+  move(): void
+  /** The wall clock jumps, the monotonic one does not. */
+  jump(byMs: number): void
+  /** Copies the disk, for {@link restore}. */
+  keep(): void
+  /** Only while off. @returns whether there was a copy */
+  restore(): boolean
+  /** Only while off: clones the other machine's disk, keys included. */
+  become(original: Machine, hasFingerprint: boolean): void
+  handle(event: Event): void
+}
+
+const BATCH_MAX = 256
+const SAVE_RETRY_MS = 1_000
+
+export function createMachine(
+  world: World,
+  index: number,
+  plan: MachinePlan,
+  settings: Settings,
+  identities: readonly Keys[],
+): Machine {
+  const name = index < 26 ? String.fromCharCode(97 + index) : `n${index}`
+  const random: Random = randomFrom(world.seed, `machine ${index}`)
+  const { counters, oracles } = world
+  let core = coreOf(plan.release ?? 'present')
+  /** The machine is on, and its muster exits at a state of a later level (host/state/state-format.ts). */
+  let isTooOld = false
+  let life = 0
+  let keys = identityAt(identities, 0)
+  let disk = createDisk(random, plan.diskMs, world.encoded)
+  let state: NodeState | null = null
+  let bootedAt = 0
+  /** Work of earlier runs of the process is void. */
+  let run = 0
+  let paused = false
+  let awakeSince = 0
+  let leftAt = Number.NEGATIVE_INFINITY
+  let busy = false
+  let inbox: Event[] = []
+  let timerAt = Number.POSITIVE_INFINITY
+  let moves = 0
+  let isDead = false
+  const formerIds: NodeId[] = []
+  const answers = createAnswers(world, name)
+  let wallJumpMs = 0
+  let hasFingerprint = true
+  let copy: { readonly durable: Durable | null; readonly datastore: DatastoreCopy } | null = null
+  let armed: Trap | null = null
+  let downtime: SavedDowntime | null = null
+  let bootstrapLevels: BootstrapLevels = []
+
+  const clock = (): Millis => {
+    const elapsed = world.now - bootedAt
+    return millis(elapsed + Math.floor((elapsed * plan.driftPpm) / 1_000_000))
+  }
+
+  const lanAddress = (): string => `192.${168 + moves}.${index >> 7}.${(index % 128) + 1}`
+  let endpoint = `${lanAddress()}:51820`
+
+  const tellAddresses = (): void => handle(addressesOf(lanAddress(), endpoint))
+
+  const boot = (): void => {
+    if (state !== null || isDead) return
+    isTooOld = disk.durable !== null && levelOfState(disk.durable) > core.level
+    if (isTooOld) {
+      counters.add('states left to a newer muster')
+      return
+    }
+    oracles.levels.started(machine)
+    run += 1
+    bootedAt = world.now
+    awakeSince = world.now
+    busy = false
+    paused = false
+    inbox = []
+    timerAt = Number.POSITIVE_INFINITY
+    counters.add('boots')
+    world.trace?.machine(machine, disk.durable === null ? 'starts with an empty disk' : 'starts again')
+    const first = core.start(keys.crypto, clock(), {
+      id: keys.id,
+      settings,
+      claim: {
+        name: plan.hostName,
+        sealKey: keys.sealKey,
+        wireguardKey: keys.wireguardKey,
+        lanAddress: lanAddress(),
+        serverPreference: plan.preference,
+        cpus: plan.cpus,
+        memoryMiB: plan.memoryMiB,
+      },
+      version: 'sim',
+      fingerprint: hasFingerprint ? sha256(new TextEncoder().encode(`machine ${index} ${life}`)) : null,
+      boot: errand?.bootId() ?? null,
+      downtime,
+      bootstrapLevels,
+      shutdown: shutdown.start(),
+      ephemeral: null,
+      damaged: null,
+      hasServingChecks: world.hasServingChecks,
+      entropy: randomBytes(random, 32),
+      wallMs: 1_700_000_000_000 + world.now + plan.wallOffsetMs + wallJumpMs,
+      durable: disk.durable,
+      distribution: datastore.factsAtStart(),
+    })
+    state = first.state
+    errand?.started()
+    world.network.joined(index)
+    carryOut(first.effects)
+    if (state === null) return
+    tellAddresses()
+    mesh.started()
+    datastore.started()
+    os?.started()
+  }
+
+  const crash = (power: boolean): void => {
+    if (state === null) return
+    run += 1
+    answers.forget()
+    distances.forget()
+    leftAt = world.now
+    state = null
+    inbox = []
+    armed = null
+    counters.add('crashes')
+    world.trace?.machine(machine, power ? 'loses power' : 'is killed')
+    mesh.stopped(power)
+    datastore.stopped(power)
+    address.stopped(power)
+    shutdown.stopped(power)
+    os?.stopped(power)
+    errand?.stopped(power)
+    world.network.left(index, power)
+  }
+
+  const trapped = (point: CrashPoint): boolean => {
+    if (armed?.point !== point || armed.skip >= 0) return false
+    const { power, onCrash } = armed
+    counters.add(`crashes ${point}`)
+    crash(power)
+    onCrash()
+    return true
+  }
+
+  const drain = (): void => {
+    while (state !== null && !busy && !paused && inbox.length > 0) {
+      const now = clock()
+      const batch = inbox.length <= BATCH_MAX ? inbox : inbox.slice(0, BATCH_MAX)
+      inbox = inbox.length <= BATCH_MAX ? [] : inbox.slice(BATCH_MAX)
+      let effects: Effect[] = []
+      for (const [i, event] of batch.entries()) {
+        const answer = stepOnce(state, now, event, i < batch.length - 1)
+        effects = effects.length === 0 ? answer : [...effects, ...answer]
+      }
+      carryOut(effects)
+    }
+    if (state !== null && !busy) oracles.settled(machine)
+  }
+
+  const stepOnce = (of: NodeState, now: Millis, event: Event, isBehind = false): Effect[] => {
+    const effects = core.step(keys.crypto, of, now, event, isBehind)
+    world.stepped(index, event, effects.length)
+    world.trace?.event(machine, event)
+    return effects
+  }
+
+  const carryOut = (effects: readonly Effect[]): void => {
+    let newest: Durable | null = null
+    for (const effect of effects) {
+      if (effect.kind === 'bootstrap-levels') bootstrapLevels = effect.levels
+      if (effect.kind === 'persist') newest = effect.durable
+    }
+    if (newest === null) perform(effects, 0)
+    else save(newest, effects)
+  }
+
+  const save = (durable: Durable, effects: readonly Effect[]): void => {
+    if (armed !== null) armed.skip -= 1
+    if (trapped('before-write')) return
+    if (armed?.point === 'in-write' && armed.skip < 0) {
+      const { id } = keys
+      if (disk.tear(durable)) {
+        world.trace?.disk(machine, durable)
+        oracles.persisted(id, durable)
+      }
+      trapped('in-write')
+      return
+    }
+    const latency = disk.latency()
+    if (latency === 0 && !disk.full) {
+      saved(durable, effects)
+      return
+    }
+    busy = true
+    const thisRun = run
+    world.at(world.now + latency + (disk.full ? SAVE_RETRY_MS : 0), () => {
+      if (run !== thisRun) return
+      if (disk.full) {
+        counters.add('failed writes')
+        awakeSince = world.now
+        save(durable, effects)
+        return
+      }
+      busy = false
+      saved(durable, effects)
+      drain()
+      rearm()
+    })
+  }
+
+  const saved = (durable: Durable, effects: readonly Effect[]): void => {
+    disk.replace(durable)
+    counters.add('writes')
+    world.trace?.disk(machine, durable)
+    oracles.persisted(keys.id, durable)
+    if (trapped('after-write')) return
+    const isLast = armed?.point === 'between-effects' && armed.skip < 0
+    const dieAfter = isLast ? random.below(effects.length) : -1
+    perform(effects, dieAfter)
+  }
+
+  const perform = (effects: readonly Effect[], dieAfter: number): void => {
+    const thisRun = run
+    for (let i = 0; i < effects.length; i++) {
+      const effect = effects[i]
+      if (effect === undefined || run !== thisRun) return
+      performOne(effect)
+      if (i === dieAfter) trapped('between-effects')
+    }
+  }
+
+  const performOne = (effect: Effect): void => {
+    world.trace?.effect(machine, effect)
+    switch (effect.kind) {
+      case 'persist':
+      case 'bootstrap-levels':
+      case 'signs':
+      case 'network-secret':
+        return
+      case 'downtime':
+        downtime = effect.downtime
+        return
+      case 'send':
+        oracles.sent(machine, effect.to, effect.message)
+        world.network.send(index, effect.to, effect.message)
+        return
+      case 'dial':
+        // Here no key connects to itself. test/e2e has what a real network does.
+        if (effect.peer !== keys.id) world.network.dial(index, effect.peer)
+        return
+      case 'mesh':
+        oracles.ordered(machine, effect)
+        mesh.order(effect)
+        return
+      case 'distribution':
+        oracles.ordered(machine, effect)
+        datastore.order(effect)
+        return
+      case 'manifests':
+        oracles.manifests.ordered(machine, effect.order)
+        return
+      case 'address':
+        address.order(effect.order)
+        return
+      case 'failover':
+        oracles.failover.ordered(machine, effect.order)
+        return
+      case 'probe':
+        probeKubelets(world, machine, effect)
+        return
+      case 'ask-apps':
+        // There are no pods here. The answer takes no time, as it waits for nothing.
+        world.at(world.now, () => handle({ kind: 'apps', at: effect.at, short: [] }))
+        return
+      case 'serving':
+        os?.orderServing(effect.order)
+        return
+      case 'os':
+        os?.order(effect.order)
+        return
+      case 'publish':
+        world.dht.publish(effect.record)
+        return
+      case 'lookup':
+        world.dht.lookup(machine, effect.era)
+        return
+      case 'errand-order':
+        errand?.orders.order(effect.order)
+        return
+      case 'errand':
+        errand?.watch(effect.process)
+        return
+      case 'answer':
+        counters.add(effect.ok ? 'commands obeyed' : 'commands refused')
+        answers.given(effect.request)
+        errand?.answered(effect)
+        errand?.orders.answered(effect)
+        return
+      case 'surveyed':
+        world.operator.surveyed(machine, effect.request, effect.survey)
+        return
+      case 'shun':
+        counters.add('shunned')
+        // The daemon waits about 500 ms before it redials a peer that rejected it (dialling/redial.ts).
+        for (const other of world.machines)
+          if (effect.peers.includes(other.keys.id)) world.network.breakLink(index, other.index, [500])
+        return
+      case 'bug':
+        // A daemon would show it and go on. Here it must not pass unseen.
+        throw effect.error
+      case 'log':
+        counters.logged(effect.event)
+        oracles.logged(machine, effect.event, effect.fields)
+        return
+      default:
+        assertNever(effect)
+    }
+  }
+
+  /** Only one wake-up is in the queue. If the deadline has moved back, it comes early and checks again. */
+  const rearm = (): void => {
+    if (state === null || busy || paused) return
+    const now = clock()
+    const due = core.nextDeadline(state, now).at
+    const at = world.now + Math.max(0, Math.min(due - now, 60_000))
+    if (at >= timerAt) return
+    timerAt = at
+    const thisRun = run
+    world.at(at, () => {
+      if (run !== thisRun || timerAt !== at) return
+      timerAt = Number.POSITIVE_INFINITY
+      if (state === null || paused || busy) return
+      const { at: dueNow, why } = core.nextDeadline(state, clock())
+      if (dueNow > clock()) rearm()
+      else {
+        world.woke(index, why)
+        handle({ kind: 'timer' })
+      }
+    })
+  }
+
+  const handle = (event: Event): void => {
+    if (state === null) return
+    inbox.push(event)
+    if (busy || paused) return
+    drain()
+    rearm()
+  }
+
+  const forget = (): void => {
+    life += 1
+    formerIds.push(keys.id)
+    keys = identityAt(identities, life)
+    world.moved()
+    disk = createDisk(random, plan.diskMs, world.encoded)
+    copy = null
+    downtime = null
+    bootstrapLevels = []
+    shutdown.wiped()
+    hasFingerprint = true
+    mesh.wiped()
+  }
+
+  const machine: Machine = {
+    index,
+    name,
+    get keys() {
+      return keys
+    },
+    get disk() {
+      return disk
+    },
+    get state() {
+      return state
+    },
+    get paused() {
+      return paused
+    },
+    get leftAt() {
+      return leftAt
+    },
+    get awakeSince() {
+      return awakeSince
+    },
+    get mesh() {
+      return mesh
+    },
+    get datastore() {
+      return datastore
+    },
+    get os() {
+      return os
+    },
+    get errand() {
+      return errand
+    },
+    get shutdown() {
+      return shutdown
+    },
+    get address() {
+      return address
+    },
+    settings,
+    get core() {
+      return core
+    },
+    install: (other) => {
+      const isOn = state !== null || isTooOld
+      crash(false)
+      core = other
+      if (isOn) boot()
+    },
+    id: () => (state === null ? null : keys.id),
+    clock,
+    boot,
+    crash,
+    trap: (trap) => {
+      armed = trap
+    },
+    pause: () => {
+      if (state === null || paused) return
+      paused = true
+      leftAt = world.now
+    },
+    resume: () => {
+      if (!paused) return
+      paused = false
+      awakeSince = world.now
+      drain()
+      rearm()
+    },
+    get isDead() {
+      return isDead
+    },
+    die: () => {
+      crash(true)
+      isDead = true
+      world.moved()
+    },
+    formerIds,
+    expectAnswer: (request, withinMs) => {
+      const thisRun = run
+      const from = world.now
+      answers.expect(request, withinMs, () => run === thisRun && !paused && !busy && awakeSince <= from)
+    },
+    wipe: () => {
+      forget()
+      datastore.wiped()
+      os?.wiped()
+    },
+    forget,
+    get lanAddress() {
+      return lanAddress()
+    },
+    get endpoint() {
+      return endpoint
+    },
+    move: () => {
+      moves += 1
+      endpoint = `${lanAddress()}:51820`
+      world.moved()
+      tellAddresses()
+    },
+    jump: (byMs) => {
+      wallJumpMs += byMs
+    },
+    keep: () => {
+      copy = { durable: disk.durable, datastore: datastore.copy() }
+    },
+    restore: () => {
+      if (copy === null) return false
+      disk.restore(copy.durable)
+      datastore.restore(copy.datastore)
+      oracles.copied(keys.id, 'restored', copy.durable)
+      return true
+    },
+    become: (original, fingerprinted) => {
+      formerIds.push(keys.id)
+      keys = original.keys
+      world.moved()
+      hasFingerprint = fingerprinted
+      disk = createDisk(random, plan.diskMs, world.encoded)
+      disk.restore(original.disk.durable)
+      mesh.wiped()
+      datastore.wiped()
+      oracles.copied(keys.id, 'cloned', disk.durable)
+    },
+    handle,
+    connected: (peer) => distances.opened(peer),
+    disconnected: (peer) => distances.closed(peer),
+    receive: (from, message) => {
+      if (!oracles.levels.reads(machine, message)) return
+      oracles.people.received(machine, from)
+      oracles.failover.received(machine, from)
+      handle({ kind: 'message', from, message })
+    },
+  }
+  const distances = createDistances(world, index, handle)
+  const mesh = createMeshPart(world, machine)
+  const datastore = createDatastorePart(world, machine)
+  const os = createOsPart(world, machine)
+  const address = createAddressPart(world, machine)
+  const shutdown = new ShutdownPart(world, machine)
+  const errand = createGuardedCommandPart(world, machine)
+  return machine
+}

@@ -1,0 +1,206 @@
+/** What carries out a machine's orders. Here is the mesh: an interface, and paths to peers. */
+
+import type { HostProblem } from '../../src/core/base/problem.ts'
+import type { Effect } from '../../src/core/events.ts'
+import type { MeshFacts, MeshOrder } from '../../src/core/plan/orders.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from './machine.ts'
+
+export interface Part {
+  started(): void
+  /** With `power` the whole machine ended, not only the daemon. */
+  stopped(power: boolean): void
+  wiped(): void
+  hang(hangs: boolean): void
+  /** Commands fail, which the part reports. */
+  fail(fails: boolean): void
+  /** It works, but reports nothing. */
+  mute(isMute: boolean): void
+  muted(): boolean
+  readonly toldProblems: readonly HostProblem[]
+}
+
+export interface MeshPart extends Part {
+  /** The interface is gone, and cannot be made. */
+  lose(isLost: boolean): void
+  order(effect: Extract<Effect, { kind: 'mesh' }>): void
+  address(): string | null
+  isUp(): boolean
+  knows(machine: number): Known
+}
+
+/** A peer at another address than ordered may still find this machine. */
+type Known = typeof STRANGER | typeof PEER | typeof FOUND
+const STRANGER = 0
+const PEER = 1
+const FOUND = 2
+
+const INTERFACE_MS = [20, 60, 60, 400] as const
+const LOOK_MS = 1_000
+
+const COMMAND_FAILED: HostProblem = {
+  code: 'mesh.failed',
+  severity: 'error',
+  message: 'wg set muster0 failed',
+  hint: 'it is tried again',
+}
+
+/** WireGuard in the kernel: the interface outlives the daemon, but not the machine. */
+export function createMeshPart(world: World, machine: Machine): MeshPart {
+  let order: MeshOrder | null = null
+  /** What the interface follows: an older order, while commands hang or fail. */
+  let applied: MeshOrder | null = null
+  let isUp = false
+  let isLost = false
+  let hangs = false
+  let fails = false
+  let mute = false
+  let looking = false
+  let told: MeshFacts | null = null
+  /** By the machines' numbers. Made anew when an order changed, or a machine moved. */
+  let surveyed = -1
+  let known: Known[] = []
+  let places: (number | null)[] = []
+  /** As of `lookedAt`, a number of changes of all meshes. */
+  let paths: ('direct' | 'none')[] = []
+  let lookedAt = -1
+
+  const changed = (): void => {
+    world.meshes.changes += 1
+    world.meshes.changedAt[machine.index] = world.meshes.changes
+  }
+
+  const survey = (): void => {
+    if (surveyed === world.moves || order === null) return
+    surveyed = world.moves
+    lookedAt = -1
+    paths = []
+    const peers = new Map(applied?.peers.map((peer) => [peer.id, peer]))
+    known = world.machines.map(({ keys, endpoint }) => {
+      const peer = peers.get(keys.id)
+      if (peer === undefined) return STRANGER
+      return peer.endpoints.includes(endpoint) ? FOUND : PEER
+    })
+    places = order.peers.map(({ id }) => world.machineOf(id)?.index ?? null)
+  }
+
+  const knows = (index: number): Known => {
+    if (order === null) return STRANGER
+    survey()
+    return known[index] ?? STRANGER
+  }
+
+  const pathTo = (place: number | null): 'direct' | 'none' => {
+    if (place === null || !world.network.passes(machine.index, place)) return 'none'
+    const mesh = world.machines[place]?.mesh
+    if (mesh === undefined || !mesh.isUp() || known[place] === STRANGER) return 'none'
+    // One side needs to know the other's address; the other answers.
+    const theirs = mesh.knows(machine.index)
+    return theirs === FOUND || (theirs === PEER && known[place] === FOUND) ? 'direct' : 'none'
+  }
+
+  const look = (): void => {
+    if (order === null || machine.state === null || mute || hangs) return
+    survey()
+    const { peers } = order
+    const before = told
+    const up = isUp && applied?.address === order.address
+    const { changes, changedAt, cutAt } = world.meshes
+    // Of a thousand paths few have changed: only those with a change at one end, or after a cut.
+    const isNew = (at: number | undefined): boolean => (at ?? 0) > lookedAt
+    const isAllNew = isNew(cutAt) || isNew(changedAt[machine.index])
+    places.forEach((place, i) => {
+      if (isAllNew || isNew(changedAt[place ?? -1])) paths[i] = up ? pathTo(place) : 'none'
+    })
+    lookedAt = changes
+    if (
+      before?.up === up &&
+      before.problems.length > 0 === fails &&
+      before.peers.length === peers.length &&
+      before.peers.every(({ id, path }, i) => path === paths[i] && id === peers[i]?.id)
+    )
+      return
+    const problems = fails ? [COMMAND_FAILED] : []
+    told = { up, peers: peers.map(({ id }, i) => ({ id, path: paths[i] ?? 'none' })), problems }
+    machine.handle({ kind: 'mesh', facts: told })
+  }
+
+  const lookAgain = (): void => {
+    if (looking) return
+    looking = true
+    world.at(world.now + LOOK_MS, () => {
+      looking = false
+      if (order === null || machine.state === null) return
+      look()
+      lookAgain()
+    })
+  }
+
+  const raise = (): void => {
+    world.at(world.now + world.random.pick(INTERFACE_MS), () => {
+      if (order === null || isLost || hangs || fails || machine.state === null) return
+      isUp = true
+      changed()
+      look()
+    })
+  }
+
+  const apply = (): void => {
+    if (order === null || hangs || fails) {
+      look()
+      return
+    }
+    applied = order
+    surveyed = -1
+    changed()
+    raise()
+  }
+
+  return {
+    started: () => undefined,
+    stopped: (power) => {
+      if (power) isUp = false
+      order = null
+      applied = null
+      told = null
+      changed()
+    },
+    wiped: () => {
+      isUp = false
+      changed()
+    },
+    lose: (now) => {
+      isLost = now
+      if (now) isUp = false
+      else raise()
+      changed()
+      look()
+    },
+    hang: (now) => {
+      hangs = now
+      if (!now) apply()
+    },
+    fail: (now) => {
+      fails = now
+      apply()
+    },
+    mute: (now) => {
+      mute = now
+      if (!now) look()
+    },
+    muted: () => mute || hangs,
+    order: (effect) => {
+      order = effect.order
+      surveyed = -1
+      changed()
+      apply()
+      lookAgain()
+    },
+    get toldProblems() {
+      return told?.problems ?? []
+    },
+    address: () => (isUp ? (applied?.address ?? null) : null),
+    isUp: () => isUp,
+    knows,
+  }
+}

@@ -1,0 +1,254 @@
+/**
+ * A machine's part in a shutdown: what src/features/shutdown does around src/features/shutdown/core, in virtual time. Calls are
+ * slow or lost, and wait for a frozen receiver. Stopping the apps and making the backup may never end.
+ */
+import type { NodeId } from '../../src/core/base/ids.ts'
+import { isAlive } from '../../src/core/consensus/heartbeats.ts'
+import { planOf } from '../../src/core/consensus/voters.ts'
+import {
+  holdOf,
+  recordAt,
+  type ShutdownHold,
+  type ShutdownOrder,
+  type ShutdownRecord,
+  takeOrder,
+  type Uptime,
+} from '../../src/core/shutdown/order.ts'
+import type { NodeState } from '../../src/core/state.ts'
+import {
+  afterCall,
+  afterOrderFrom,
+  answerToCall,
+  CALL_ANSWER_MS,
+  type Callee,
+  mayOrder,
+  orderFor,
+  UNCALLED,
+} from '../../src/features/shutdown/core/calls.ts'
+import { areAllBack } from '../../src/features/shutdown/core/return.ts'
+import {
+  advance,
+  isWorker,
+  mayStopApps,
+  type ShutdownReport,
+  type ShutdownView,
+} from '../../src/features/shutdown/core/stages.ts'
+import { type Random, randomFrom } from '../engine/random.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from './machine.ts'
+
+const LOOK_MS = { going: 250, returning: 2_000 } as const
+const WAY_MS = [5, 5, 5, 50, 1_200] as const
+const WORK_MS = [100, 3_000, 3_600_000] as const
+const POWER_OFF_MS = [10, 500, 3_000] as const
+
+export class ShutdownPart {
+  /** From its power-off until somebody powers the machine on. */
+  offMs = (): number => 0
+  readonly #world: World
+  readonly #machine: Machine
+  readonly #random: Random
+  /** As on the disk. */
+  #record: ShutdownRecord | null = null
+  #poweredAt: number | null = null
+  /** What was begun in an earlier phase, or by an earlier daemon, is void. */
+  #work = { callees: new Map<NodeId, Callee>(), begun: new Set<string>() }
+
+  constructor(world: World, machine: Machine) {
+    this.#world = world
+    this.#machine = machine
+    this.#random = randomFrom(world.seed, `shutdown ${machine.index}`)
+  }
+
+  /** The daemon starts. */
+  start(): ShutdownHold {
+    this.#poweredAt ??= this.#world.now
+    this.#keep(this.#record && recordAt(this.#record, this.#uptime()))
+    this.#beginPhase()
+    return holdOf(this.#record)
+  }
+
+  stopped(power: boolean): void {
+    if (power) this.#poweredAt = null
+  }
+
+  wiped(): void {
+    this.#keep(null)
+  }
+
+  begin(timeoutMs: number): void {
+    const { oracles, machines, counters } = this.#world
+    const ids = [oracles.shutdowns.given(this.#machine, timeoutMs)]
+    const orderAt = ({ boot, now }: Uptime): ShutdownOrder => ({
+      ...{ ids, who: 'UPS', why: null, boot, until: now + timeoutMs, timeoutMs },
+      ...{ stage: 'announce', remarks: { apps: null, backup: null } },
+    })
+    const isThief = !this.#isServer(this.#machine.keys.id)
+    if (isThief) counters.add('shutdowns of thieves')
+    for (const { shutdown, state, paused } of isThief ? machines : [this.#machine])
+      if (state !== null && !paused) shutdown.#answer(orderAt(shutdown.#uptime()), this.#machine.keys.id)
+  }
+
+  #uptime(): Uptime {
+    return { boot: `${this.#machine.name} ${this.#poweredAt}`, now: this.#world.now - (this.#poweredAt ?? 0) }
+  }
+
+  #isServer(id: NodeId): boolean {
+    const { state } = this.#machine
+    return mayOrder(state && planOf(state), id)
+  }
+
+  #isServing(): boolean {
+    return this.#isServer(this.#machine.keys.id) && this.#machine.state?.distribution.healthy === true
+  }
+
+  #members() {
+    const { state, clock } = this.#machine
+    if (state === null) return []
+    return (
+      planOf(state)?.members.map((member) => ({ ...member, alive: isAlive(state, member.id, clock()) })) ?? []
+    )
+  }
+
+  #answer(order: ShutdownOrder | null, from: NodeId): ShutdownReport {
+    const isFromServer = this.#isServer(from)
+    if (order !== null && isFromServer) {
+      this.#change(this.#record && recordAt(this.#record, this.#uptime()))
+      const alive = this.#members().flatMap(({ id, alive }) => (alive ? id : []))
+      const record = takeOrder(this.#record, order, this.#uptime(), alive)
+      if (record !== this.#record) this.#world.oracles.shutdowns.taken(this.#machine, from, order.ids)
+      this.#change(record)
+      this.#work.callees.set(from, afterOrderFrom(this.#callee(from), order))
+    }
+    return {
+      ...this.#uptime(),
+      ...answerToCall(this.#record, order, isFromServer),
+      isServing: this.#isServing(),
+    }
+  }
+
+  #keep(record: ShutdownRecord | null): void {
+    const before = this.#record
+    this.#record = record
+    this.#world.oracles.shutdowns.kept(this.#machine, record)
+    if (record?.phase === 'going' && record.stage !== before?.stage)
+      this.#world.trace?.machine(this.#machine, `is at the shutdown's stage ${record.stage}`)
+  }
+
+  #change(record: ShutdownRecord | null): void {
+    const before = holdOf(this.#record)
+    this.#keep(record)
+    const hold = holdOf(record)
+    if (hold === before) return
+    if (hold === null) this.#world.counters.add('shutdowns over')
+    this.#beginPhase()
+    this.#machine.handle({ kind: 'shutdown', hold })
+  }
+
+  #beginPhase(): void {
+    this.#work = { callees: new Map(), begun: new Set() }
+    const hold = holdOf(this.#record)
+    if (hold === null) return
+    const look = (record: ShutdownRecord, state: NodeState): void => {
+      this.#after(LOOK_MS[hold], look)
+      const aged = recordAt(record, this.#uptime())
+      if (aged.phase !== hold) this.#change(aged)
+      else if (hold === 'going') this.#goDown(aged, state)
+      else this.#change(this.#isOver(aged, state) ? { ...aged, phase: 'over' } : aged)
+    }
+    this.#after(0, look)
+  }
+
+  #isOver(record: ShutdownRecord, state: NodeState): boolean {
+    const isGoing = (other: Machine): boolean =>
+      other.state !== null && holdOf(other.shutdown.#record) === 'going'
+    return (
+      !this.#world.machines.some(isGoing) &&
+      areAllBack(record, this.#machine.core.statusOf(state, this.#machine.clock()))
+    )
+  }
+
+  /** A timer of this phase. It is late while the machine is frozen. */
+  #after(ms: number, run: (record: ShutdownRecord, state: NodeState) => void): void {
+    const work = this.#work
+    this.#world.at(this.#world.now + ms, () => {
+      const { state, paused } = this.#machine
+      if (work !== this.#work || state === null || this.#record === null) return
+      if (paused) this.#after(LOOK_MS.going, run)
+      else run(this.#record, state)
+    })
+  }
+
+  #once(name: string, run: () => void): void {
+    if (this.#work.begun.has(name)) return
+    this.#work.begun.add(name)
+    run()
+  }
+
+  #goDown(before: ShutdownRecord, state: NodeState): void {
+    const { id } = state
+    const role = this.#isServer(id) ? 'server' : 'agent'
+    const others = role === 'server' ? this.#members().filter((member) => member.id !== id) : []
+    for (const other of others) this.#once(other.id, () => this.#call(other.id, before))
+    const settings = planOf(state)?.settings
+    const view: ShutdownView = {
+      self: { id, role, isServing: this.#isServing() },
+      peers: others.map((other) => ({ ...other, ...this.#callee(other.id) })),
+      hasApps: settings?.k3s != null,
+      hasDatastore: settings?.distribution !== 'none',
+    }
+    const { now } = this.#uptime()
+    const record = advance(before, view, now)
+    this.#change(record)
+    const { stage } = record
+    if (stage === 'off') this.#once(stage, () => this.#powerOff(record))
+    else if ((stage === 'apps' && mayStopApps(record, view, now)) || (stage === 'backup' && isWorker(view)))
+      this.#once(stage, () =>
+        this.#after(this.#random.pick(WORK_MS), (then) =>
+          this.#change({ ...then, remarks: { ...then.remarks, [stage]: 'done' } }),
+        ),
+      )
+  }
+
+  #powerOff({ ids }: ShutdownRecord): void {
+    const [world, machine] = [this.#world, this.#machine]
+    world.oracles.shutdowns.poweredOff(machine, ids)
+    this.#after(this.#random.pick(POWER_OFF_MS), () => {
+      machine.crash(true)
+      world.at(world.now + this.offMs(), () => machine.boot())
+    })
+  }
+
+  #callee(id: NodeId): Callee {
+    return this.#work.callees.get(id) ?? UNCALLED
+  }
+
+  #call(id: NodeId, record: ShutdownRecord): void {
+    const [world, machine, work] = [this.#world, this.#machine, this.#work]
+    const order = orderFor(this.#callee(id), record)
+    let isOver = false
+    const end = (report: ShutdownReport | null): void => {
+      if (isOver || work !== this.#work) return
+      isOver = true
+      const { callee, againMs } = afterCall(this.#callee(id), report, this.#uptime().now)
+      work.callees.set(id, callee)
+      this.#after(againMs, (then) => this.#call(id, then))
+    }
+    this.#after(CALL_ANSWER_MS, () => end(null))
+    const other = world.machineOf(id)
+    if (other?.state == null || !world.network.connects(machine.index, other.index)) {
+      world.oracles.shutdowns.unreachable(id)
+      return
+    }
+    const [{ state }, from] = [other, machine.keys.id]
+    const arrive = (): void => {
+      if (other.state !== state) return
+      if (other.paused) world.at(world.now + LOOK_MS.going, arrive)
+      else {
+        const report = other.shutdown.#answer(order, from)
+        this.#after(this.#random.pick(WAY_MS), () => end(report))
+      }
+    }
+    world.at(world.now + this.#random.pick(WAY_MS), arrive)
+  }
+}

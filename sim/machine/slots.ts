@@ -1,0 +1,369 @@
+/**
+ * An operating system with slots. A machine that loses its power on trial boots what ran before, and has one
+ * second try with each image.
+ *
+ * An image's name says what it does: `panics` dies before the daemon starts, `sick` fails the user's own
+ * checks, and `missing` can be had from nowhere. Five cut their machine off: `alone` both ways, `deaf` hears
+ * nobody, `mute` is heard by nobody, `router` cuts off the whole site (all agents, and some servers that are
+ * no majority), and `shut` spares the mesh.
+ * `podless` looks healthy, but fails the serving checks.
+ */
+import type { OsFacts, OsOrder, OsRollout } from '../../src/core/plan/os.ts'
+import { majorityOf } from '../../src/core/plan/quorum.ts'
+import type { ServingOrder } from '../../src/core/serving/state.ts'
+import { recordedImageOf } from '../../src/host/os/rollout-step/facts.ts'
+import { randomFrom } from '../engine/random.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from './machine.ts'
+
+export interface OsPart {
+  started(): void
+  stopped(power: boolean): void
+  wiped(): void
+  order(order: OsOrder): void
+  orderServing(order: ServingOrder | null): void
+  readonly booted: string
+  readonly kept: ReadonlySet<string>
+  readonly isOnTrial: boolean
+  /** The attempt that begins once more, after the power was cut on trial. */
+  readonly again: number | null
+  readonly isSick: boolean
+  readonly isCutOff: boolean
+  /** How long after its hours the machine was last told to go down into an image. */
+  readonly lateMs: number
+  errorOf(os: OsRollout): string | null
+}
+
+const LOOK_MS = 500
+const STAGE_MS = [500, 2_000, 10_000] as const
+const CHECK_MS = [500, 3_000, 15_000] as const
+const DRAIN_MS = [200, 3_000] as const
+/** Where a rollout keeps to hours: often they end meanwhile. */
+const SLOW_DRAIN_MS = [3_000, 30_000] as const
+const REBOOT_MS = [3_000, 10_000, 30_000] as const
+/** Longer than a machine waits before it gives its turn back, by day too. */
+const DAY_MS = 150_000
+const NIGHT_MS = 60_000
+
+const FIRST_IMAGE = 'good-0'
+
+export const CUTTING = ['alone', 'deaf', 'mute', 'router', 'shut'] as const
+const BAD = ['panics', 'sick', 'missing', 'podless', ...CUTTING] as const
+
+const isOf = (digest: string, kind: (typeof BAD)[number]): boolean => digest.startsWith(kind)
+
+interface Disk {
+  /** Boots when no trial is armed. */
+  readonly good: string
+  /** Confirmed before, and still in the other slot. */
+  readonly former: string | null
+  readonly staged: { readonly number: number; readonly digest: string } | null
+  readonly armed: { readonly attempt: number; readonly digest: string; readonly isTried: boolean } | null
+  readonly fallback: OsFacts['fallback']
+  /** The last image that had its second try. */
+  readonly again: { readonly digest: string; readonly attempt: number } | null
+  /** The attempt of the last reboot: one is enough. */
+  readonly rebooted: number
+}
+
+export function createOsPart(world: World, machine: Machine): OsPart | null {
+  if (!world.hasSlots) return null
+  const random = randomFrom(world.seed, `os ${machine.index}`)
+  const { counters, oracles } = world
+  let disk = blank()
+  let booted = FIRST_IMAGE
+  let bootedAt = 0
+  let isPowered = false
+  let order: OsOrder | null = null
+  let doing: { readonly key: string; readonly at: number } | null = null
+  let looking = false
+  let told = ''
+  /** For its next boot. */
+  let leaving: number | null = null
+  let heal: (() => void) | null = null
+  let awakeMs = 0
+  let lateMs = 0
+  let serving: ServingOrder | null = null
+  /** The change whose baseline is on the disk. */
+  let baseline: string | null = null
+  const dusk = randomFrom(world.seed, `dusk ${machine.index}`).below(DAY_MS)
+  const kept = new Set<string>([FIRST_IMAGE])
+  const isFirstNamed = randomFrom(world.seed, 'first image').perMille(500)
+
+  function blank(): Disk {
+    return {
+      good: FIRST_IMAGE,
+      former: null,
+      staged: null,
+      armed: null,
+      fallback: null,
+      again: null,
+      rebooted: 0,
+    }
+  }
+
+  const isReversible = (): boolean => disk.armed === null && (disk.good !== booted || disk.former !== null)
+
+  /** By the machine's own clock. */
+  const sinceNight = (): number =>
+    order?.window == null ? 0 : Math.max(0, ((world.now + dusk) % DAY_MS) - NIGHT_MS)
+
+  const trial = (): number | null => (disk.armed?.isTried === true ? disk.armed.attempt : null)
+
+  /** What firmware and boot loader do: an image on trial boots once, after that the confirmed one. */
+  const bootMachine = (): void => {
+    boot()
+    const kind = CUTTING.find((cuts) => isOf(booted, cuts))
+    if (kind === undefined) return
+    counters.add('machines that their image cuts off')
+    const side = kind === 'router' ? siteOf(machine) : [machine.index]
+    // The last place is a liar's.
+    const others = [...world.machines.keys(), world.machines.length].filter((i) => !side.includes(i))
+    const [from, to] = kind === 'deaf' ? [others, side] : [side, others]
+    heal = world.network.cut(from, to, kind === 'deaf' || kind === 'mute', kind === 'shut')
+  }
+
+  /** Agents, and as many servers as leave the others a majority. */
+  const siteOf = ({ index, keys }: Machine): number[] => {
+    const voters = world.oracles.plans.newest()?.plan.voters ?? []
+    const few = voters.filter((id) => id !== keys.id).slice(0, Math.max(0, majorityOf(voters.length) - 2))
+    const isNear = (other: Machine): boolean => !voters.includes(other.keys.id) || few.includes(other.keys.id)
+    return world.machines
+      .filter((other) => other.index === index || isNear(other))
+      .map((other) => other.index)
+  }
+
+  const boot = (): void => {
+    isPowered = true
+    bootedAt = world.now
+    leaving = null
+    const { armed } = disk
+    booted = disk.good
+    if (armed === null) return
+    if (!armed.isTried) oracles.tried(machine, armed.attempt, awakeMs)
+    if (!armed.isTried && !isOf(armed.digest, 'panics')) {
+      disk = { ...disk, armed: { ...armed, isTried: true } }
+      booted = armed.digest
+      world.trace?.machine(machine, `boots ${booted} on trial`)
+      return
+    }
+    const { attempt, digest } = armed
+    if (armed.isTried && disk.again?.digest !== digest) {
+      counters.add('systems with a second try')
+      disk = { ...disk, armed: null, staged: null, fallback: null, again: { digest, attempt }, rebooted: 0 }
+      world.trace?.machine(machine, `boots ${booted}, and tries ${digest} once more`)
+      return
+    }
+    counters.add('systems fallen back')
+    disk = { ...disk, armed: null, fallback: { attempt: armed.attempt, reason: `${armed.digest} died` } }
+    world.trace?.machine(machine, `falls back to ${booted}`)
+  }
+
+  const armed = (): number | null => (disk.armed?.isTried === false ? disk.armed.attempt : null)
+
+  const stagedImage = (): Disk['staged'] => recordedImageOf(order?.target ?? null, disk.staged)
+
+  const facts = (): OsFacts => {
+    const number = stagedImage()?.number ?? null
+    const wanted = order?.target?.images[0]?.digest ?? ''
+    const digest = booted === FIRST_IMAGE && !isFirstNamed ? null : booted
+    return {
+      engine: 'sim',
+      booted: { slot: disk.good === booted ? 'active' : 'trial', digest, version: digest },
+      staged: number,
+      isReversible: isReversible(),
+      fetched: null,
+      isOpen: order !== null && sinceNight() === 0,
+      drained: armed() ?? leaving,
+      armed: armed(),
+      armedVersion: null,
+      trial: trial(),
+      isOrdered: trial() === disk.rebooted,
+      isLeaving: false,
+      trialForMs: trial() === null ? 0 : world.now - bootedAt,
+      failedCheck: isOf(booted, 'sick') ? `${booted} is sick` : null,
+      fallback: disk.fallback,
+      problem:
+        isOf(wanted, 'missing') && order?.step.kind === 'stage' ? `${wanted} is nowhere to be had` : null,
+    }
+  }
+
+  const tell = (): void => {
+    if (machine.state === null) return
+    const now = facts()
+    const text = JSON.stringify({ ...now, trialForMs: 0 })
+    if (text === told) return
+    told = text
+    machine.handle({ kind: 'os', facts: now })
+  }
+
+  const takes = (key: string, times: readonly number[]): boolean => {
+    if (doing?.key !== key) doing = { key, at: world.now + random.pick(times) }
+    return world.now >= doing.at
+  }
+
+  /** No power cut boots an image whose turn has ended. */
+  const withdraw = (): void => {
+    if (armed() === null) return
+    counters.add('systems disarmed')
+    world.trace?.machine(machine, `disarms ${disk.armed?.digest}`)
+    disk = { ...disk, armed: null, staged: null }
+  }
+
+  const goDown = (attempt: number, turn: number | null): void => {
+    disk = { ...disk, rebooted: attempt }
+    counters.add('systems rebooted')
+    oracles.rebooted(machine, turn)
+    world.trace?.machine(machine, `reboots for attempt ${attempt}`)
+    machine.crash(true)
+    world.at(world.now + random.pick(REBOOT_MS), () => machine.boot())
+  }
+
+  const look = (): void => {
+    if (order === null || machine.state === null) return
+    const { number, target, window, step } = order
+    const drainMs = window === null ? DRAIN_MS : SLOW_DRAIN_MS
+    const digest = target?.images[0]?.digest ?? ''
+    switch (step.kind) {
+      // An image that is not confirmed is booted once here, whatever is done.
+      case 'disown':
+      case 'wait':
+        doing = null
+        break
+      case 'rest':
+        doing = null
+        withdraw()
+        break
+      case 'stage':
+        withdraw()
+        if (target === null || stagedImage()?.number === number || isOf(digest, 'missing')) break
+        if (!takes(`stage ${number}`, STAGE_MS)) break
+        disk = { ...disk, staged: { number, digest }, former: null }
+        break
+      case 'drain': {
+        if (target === null) {
+          if (leaving === step.attempt || !isReversible() || !takes(`drain ${step.attempt}`, drainMs)) break
+          leaving = step.attempt
+          disk = { ...disk, good: disk.former ?? disk.good, former: null }
+          break
+        }
+        const image = stagedImage()
+        if (disk.armed?.attempt === step.attempt || image === null) break
+        if (!takes(`drain ${step.attempt}`, drainMs)) break
+        disk = {
+          ...disk,
+          armed: { attempt: step.attempt, digest: image.digest, isTried: false },
+        }
+        break
+      }
+      case 'reboot':
+        if (disk.rebooted === step.attempt || (disk.armed?.attempt ?? leaving) !== step.attempt) break
+        if (target === null) counters.add('systems back to what ran before')
+        lateMs = sinceNight()
+        goDown(step.attempt, step.attempt)
+        return
+      case 'confirm':
+        if (trial() !== step.attempt) break
+        disk = { ...disk, armed: null, good: booted, former: disk.good, fallback: null }
+        kept.add(booted)
+        if (isOf(booted, 'podless') && machine.disk.durable?.certified?.plan.os != null)
+          oracles.violate(17, `${machine.name} keeps ${booted}, on which no pod starts`)
+        counters.add('systems confirmed')
+        world.trace?.machine(machine, `keeps ${booted}`)
+        break
+      case 'rollback':
+        if (trial() !== step.attempt) break
+        counters.add('systems taken back')
+        disk = { ...disk, armed: null, fallback: { attempt: step.attempt, reason: step.reason } }
+        // A machine with a sick image goes down at any hour.
+        lateMs = 0
+        goDown(step.attempt, null)
+        return
+    }
+    tell()
+  }
+
+  const lookAgain = (): void => {
+    if (looking) return
+    looking = true
+    world.at(world.now + LOOK_MS, () => {
+      looking = false
+      if (order === null || machine.state === null) return
+      look()
+      lookAgain()
+    })
+  }
+
+  return {
+    started: () => {
+      if (!isPowered) bootMachine()
+      told = ''
+      tell()
+    },
+    stopped: (power) => {
+      if (power) {
+        isPowered = false
+        awakeMs = machine.paused ? 0 : world.now - machine.awakeSince
+        heal?.()
+        heal = null
+      }
+      order = null
+      serving = null
+      doing = null
+    },
+    wiped: () => {
+      disk = blank()
+      booted = FIRST_IMAGE
+      isPowered = false
+    },
+    order: (given) => {
+      order = given
+      look()
+      lookAgain()
+    },
+    orderServing: (given) => {
+      serving = given
+      if (given === null) return
+      world.at(world.now + random.pick(CHECK_MS), () => {
+        if (serving !== given || machine.state === null) return
+        if (given.phase === 'before') {
+          baseline = given.change
+          machine.handle({ kind: 'serving.baseline', change: baseline })
+          return
+        }
+        // A missing baseline hides the failure here, so that a reboot without one violates rule 17.
+        const fails = trial() !== null && isOf(booted, 'podless') && baseline === given.change
+        if (fails) counters.add('failed serving checks')
+        const result = { failure: fails ? 'no pod starts' : null, isOverdue: false, skipped: null }
+        machine.handle({ kind: 'serving.result', order: given, result })
+      })
+    },
+    get booted() {
+      return booted
+    },
+    kept,
+    get lateMs() {
+      return lateMs
+    },
+    get isOnTrial() {
+      return trial() !== null
+    },
+    get again() {
+      return disk.armed === null && disk.fallback === null ? (disk.again?.attempt ?? null) : null
+    },
+    get isSick() {
+      return isOf(booted, 'sick') || isOf(booted, 'podless')
+    },
+    get isCutOff() {
+      return heal !== null
+    },
+    errorOf: ({ target, isBack }) => {
+      const digests = target.images.map(({ digest }) => digest)
+      // An image on trial only needs a reboot to be given up.
+      const isStuck = disk.armed === null && !isReversible()
+      if (isBack) return digests.includes(booted) && isStuck ? 'there is nothing to go back to' : null
+      const isBad = digests.some((digest) => BAD.some((kind) => isOf(digest, kind)))
+      return isBad ? 'the image does not work' : null
+    },
+  }
+}

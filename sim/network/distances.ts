@@ -1,0 +1,45 @@
+/**
+ * Which peers a machine has and, in scenarios of several sites, how far they are. As in src/host/net/p2p that
+ * is known two round trips later, and near peers are left out.
+ */
+
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { Event } from '../../src/core/events.ts'
+import type { World } from '../engine/world.ts'
+
+const NEAR_MS = 50
+
+export interface Distances {
+  opened(peer: NodeId): void
+  closed(peer: NodeId): void
+  forget(): void
+}
+
+export function createDistances(world: World, index: number, handle: (event: Event) => void): Distances {
+  const far = new Map<NodeId, number | null>()
+  const tell = (): void => handle({ kind: 'latencies', peers: [...far].map(([id, ms]) => ({ id, ms })) })
+  const measure = (peer: NodeId): void => {
+    const other = world.machineOf(peer)
+    const ms = other === undefined ? null : world.network.roundTripMs(index, other.index)
+    if (ms === null) return
+    far.set(peer, null)
+    tell()
+    world.at(world.now + 2 * ms, () => {
+      if (far.get(peer) !== null) return
+      if (ms <= NEAR_MS) far.delete(peer)
+      else far.set(peer, ms)
+      tell()
+    })
+  }
+  return {
+    opened: (peer) => {
+      measure(peer)
+      handle({ kind: 'connected', peer })
+    },
+    closed: (peer) => {
+      if (far.delete(peer)) tell()
+      handle({ kind: 'disconnected', peer })
+    },
+    forget: () => far.clear(),
+  }
+}

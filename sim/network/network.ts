@@ -1,0 +1,479 @@
+/**
+ * The network between machines, as libp2p shows it: each side notices in its own time that a connection
+ * opened or broke. Ordered: like a stream. Wild: messages are lost, duplicated and reordered.
+ *
+ * From {@link CROWD_FROM} endpoints on, each has connections to some random others, and connects to any other
+ * first when it sends to it, within the host's limits.
+ */
+
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { Event } from '../../src/core/events.ts'
+import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../src/core/protocol.ts'
+import { limitsOfPeer, type PeerLimits } from '../../src/host/base/rate-limit.ts'
+import { NON_MEMBER_CONNECTIONS_MAX } from '../../src/host/net/p2p/connections/connection-limit.ts'
+import { AGE_MAX_MS, FRAMES_MAX } from '../../src/host/net/p2p/streams/send-queue.ts'
+import { type Random, randomFrom } from '../engine/random.ts'
+import type { World } from '../engine/world.ts'
+import { createRelays } from './relays.ts'
+
+export const addressesOf = (lanAddress: string, endpoint: string): Event => ({
+  kind: 'addresses',
+  addresses: [`/ip4/${lanAddress}/tcp/7700`],
+  endpoints: [endpoint],
+  lanAddress,
+})
+
+/** Each time is a list to draw from, milliseconds. */
+export interface NetworkPlan {
+  readonly ordered: boolean
+  readonly delaysMs: readonly number[]
+  /** Wild networks only. */
+  readonly lossPerMille: number
+  readonly duplicatePerMille: number
+  /** For one direction of a link. Only encoded messages have a length. */
+  readonly bytesPerSecond?: number
+  readonly corruptPerMille?: number
+  /** `apartMs`: additional delay between sites. */
+  readonly sites?: { readonly of: readonly number[]; readonly apartMs: number }
+  /** In a crowd: connections from non-members; by default as many as the host accepts. */
+  readonly strangersMax?: number
+  /** In a crowd. */
+  readonly behindEvery?: number
+  /** From when both machines are up to their first connection. */
+  readonly discoverMs: readonly number[]
+  /** From a broken connection, or a healed cut, to the next connection. */
+  readonly redialMs: readonly number[]
+  /** Until one side notices that the other is gone. */
+  readonly noticeMs: readonly number[]
+}
+
+export interface Endpoint {
+  readonly index: number
+  /** Null while it is off. */
+  id(): NodeId | null
+  connected(peer: NodeId): void
+  disconnected(peer: NodeId): void
+  receive(from: NodeId, message: Message): void
+}
+
+export interface Network {
+  plug(endpoint: Endpoint): void
+  joined(index: number): void
+  /** `silent`: others notice late, as after a power cut. */
+  left(index: number, silent: boolean): void
+  send(from: number, to: NodeId, message: Message): void
+  dial(from: number, to: NodeId): void
+  breakLink(a: number, b: number, redialMs?: readonly number[]): void
+  /** @param isMeshSpared cut only connections, and let the mesh's packets pass */
+  cut(from: readonly number[], to: readonly number[], oneWay: boolean, isMeshSpared?: boolean): () => void
+  slow(index: number, byMs: number): void
+  /** Null if all machines are at one site. */
+  roundTripMs(a: number, b: number): number | null
+  /** By the mesh, both ways. */
+  passes(a: number, b: number): boolean
+  connects(a: number, b: number): boolean
+  /** Endpoints that this one takes for connected. */
+  peersOf(index: number, sinceMs?: number): number[]
+}
+
+export const CROWD_FROM = 66
+/** The host keeps more (connection-limit.ts). Fewer are harder for the core, and cheaper here. */
+const CONNECTIONS_KEPT = 10
+
+/** Until keep-alives give up a connection over a cut. */
+const GIVE_UP_MS = [1_500, 6_000, 20_000] as const
+
+interface Waiting {
+  readonly at: number
+  readonly sender: NodeId
+  readonly message: Message | Uint8Array
+}
+
+interface Lane {
+  readonly from: Endpoint
+  readonly to: Endpoint
+  /** Cuts, and those that spare the mesh. */
+  blocked: number
+  spared: number
+  /** The peer that `to` believes to be connected with, and since when. */
+  told: NodeId | null
+  toldAt: number
+  waiting: Waiting[]
+  /** In a crowd: messages from before there was a connection. */
+  outbox: { readonly at: number; readonly message: Message }[]
+  lastAt: number
+  /** Counts connections: messages of an earlier one never arrive. */
+  epoch: number
+  /** In a crowd: what `to` takes from `from`. */
+  budgets: PeerLimits | null
+}
+
+interface Link {
+  readonly lanes: readonly [Lane, Lane]
+  up: boolean
+  /** Counts openings and breaks: events of earlier ones are void. */
+  generation: number
+  tryAt: number
+}
+
+export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean, size: number): Network {
+  const endpoints: Endpoint[] = []
+  const links: (Link | undefined)[][] = []
+  /** In a crowd most pairs never have a link. */
+  const neighbours: Set<number>[] = []
+  const isCrowd = size >= CROWD_FROM
+  const random: Random = randomFrom(world.seed, 'network')
+  const { counters } = world
+
+  const linkOf = (a: number, b: number): Link | undefined => links[Math.max(a, b)]?.[Math.min(a, b)]
+  const laneOf = (from: number, to: number): Lane | undefined => linkOf(from, to)?.lanes[from < to ? 0 : 1]
+  const isOpen = ({ blocked }: Lane): boolean => blocked === 0
+  const isMeshOpen = ({ blocked, spared }: Lane): boolean => blocked === spared
+  const isBlocked = (link: Link): boolean => !link.lanes.every(isOpen)
+  const slowness: number[] = []
+  const { sites } = plan
+  const apartMs = (a: number, b: number): number => (sites && sites.of[a] !== sites.of[b] ? sites.apartMs : 0)
+  const delayOf = (lane: Lane): number =>
+    random.pick(plan.delaysMs) +
+    apartMs(lane.from.index, lane.to.index) +
+    (slowness[lane.from.index] ?? 0) +
+    (slowness[lane.to.index] ?? 0)
+  const indexes = new Map<NodeId, number>()
+  /** Clones: endpoints with the same ID. A sender reaches now one, now the other. */
+  const twins = new Map<NodeId, Set<number>>()
+  const indexOf = (id: NodeId, from: number): number => {
+    const some = twins.get(id)
+    if (some === undefined) return indexes.get(id) ?? -1
+    const reached = [...some].filter(
+      (index) => endpoints[index]?.id() === id && laneOf(index, from)?.told === id && linkOf(index, from)?.up,
+    )
+    return reached.length === 0 ? (indexes.get(id) ?? -1) : random.pick(reached)
+  }
+  /** Only clones allow another connection to the same ID. */
+  const hasAnother = (lane: Lane, peer: NodeId): boolean =>
+    [...(twins.get(peer) ?? [])].some((index) => {
+      const other = laneOf(index, lane.to.index)
+      return other !== undefined && other !== lane && other.told === peer
+    })
+  const linksOf = (index: number): Link[] =>
+    [...(neighbours[index] ?? [])].flatMap((other) => linkOf(index, other) ?? [])
+
+  const laneBetween = (from: Endpoint, to: Endpoint): Lane => ({
+    from,
+    to,
+    blocked: 0,
+    spared: 0,
+    told: null,
+    toldAt: 0,
+    waiting: [],
+    outbox: [],
+    lastAt: 0,
+    epoch: 0,
+    budgets: null,
+  })
+
+  const linkUp = (a: number, b: number): Link | undefined => {
+    const known = linkOf(a, b)
+    const [first, second] = [endpoints[Math.min(a, b)], endpoints[Math.max(a, b)]]
+    if (known !== undefined || first === undefined || second === undefined || a === b) return known
+    const lanes = [laneBetween(first, second), laneBetween(second, first)] as const
+    const link: Link = { lanes, up: false, generation: 0, tryAt: -1 }
+    const row = links[second.index]
+    if (row !== undefined) row[first.index] = link
+    neighbours[a]?.add(b)
+    neighbours[b]?.add(a)
+    return link
+  }
+
+  const connections: number[] = []
+  const isFull = ({ index }: Endpoint): boolean => {
+    const members = world.machines[index]?.state?.durable.certified?.plan.members.length ?? 0
+    return isCrowd && (connections[index] ?? 0) >= members + (plan.strangersMax ?? NON_MEMBER_CONNECTIONS_MAX)
+  }
+  const count = (link: Link, change: 1 | -1): void => {
+    for (const { to } of link.lanes) connections[to.index] = (connections[to.index] ?? 0) + change
+  }
+
+  const relays = createRelays(isCrowd ? plan.behindEvery : undefined, random, (index) =>
+    linksOf(index).flatMap(({ up, lanes: [{ from, to }] }) =>
+      up ? (from.index === index ? to.index : from.index) : [],
+    ),
+  )
+
+  const keepSome = (index: number): void => {
+    const others = endpoints.filter((other) => other.index !== index && other.id() !== null)
+    for (let i = 0; i < CONNECTIONS_KEPT && others.length > 0; i++) {
+      const at = random.below(others.length)
+      const [other] = others.splice(at, 1)
+      if (other !== undefined) linkUp(index, other.index)
+    }
+  }
+
+  const tryLater = (link: Link, table: readonly number[]): void => {
+    const at = world.now + random.pick(table)
+    if (link.tryAt > world.now && link.tryAt <= at) return
+    link.tryAt = at
+    world.at(at, () => {
+      if (link.tryAt !== at || link.up || isBlocked(link)) return
+      const [a, b] = link.lanes.map((lane) => lane.to.id())
+      if (a != null && b != null && a !== b) open(link)
+    })
+  }
+
+  const open = (link: Link): void => {
+    if (link.lanes.some(({ to }) => isFull(to))) {
+      counters.add('connections turned away')
+      tryLater(link, plan.redialMs)
+      return
+    }
+    if (!relays.connect(link.lanes[0].from.index, link.lanes[0].to.index)) {
+      counters.add('relays asked in vain')
+      tryLater(link, plan.redialMs)
+      return
+    }
+    count(link, 1)
+    link.up = true
+    link.generation += 1
+    counters.add('connections')
+    const { generation } = link
+    for (const lane of link.lanes) {
+      lane.waiting = []
+      lane.epoch += 1
+      const peer = lane.from.id()
+      world.at(world.now + random.pick(plan.delaysMs) + apartMs(lane.from.index, lane.to.index), () => {
+        if (link.generation !== generation || lane.to.id() === null || peer === null) return
+        tell(lane, peer)
+      })
+    }
+  }
+
+  /** A side that missed the end of the last connection may also miss the new one. */
+  const tell = (lane: Lane, peer: NodeId): void => {
+    if (lane.told === peer && random.perMille(500)) return
+    if (lane.told !== null && !hasAnother(lane, lane.told)) lane.to.disconnected(lane.told)
+    lane.told = peer
+    lane.toldAt = world.now
+    lane.to.connected(peer)
+    const back = laneOf(lane.to.index, lane.from.index)
+    if (back === undefined || back.outbox.length === 0) return
+    const waited = back.outbox.filter(({ at }) => world.now - at <= AGE_MAX_MS)
+    back.outbox = []
+    for (const { message } of waited) send(back.from.index, peer, message)
+  }
+
+  /** Some messages under way may still arrive before the other side notices. */
+  const close = (link: Link, notice: readonly number[], redialMs = plan.redialMs): void => {
+    if (!link.up) return
+    count(link, -1)
+    link.up = false
+    link.generation += 1
+    for (const [a, b] of relays.parted(link.lanes[0].from.index, link.lanes[0].to.index)) {
+      const carried = linkOf(a, b)
+      if (carried !== undefined) close(carried, notice)
+    }
+    counters.add('breaks')
+    const { generation } = link
+    for (const lane of link.lanes) {
+      lane.waiting.length = random.below(lane.waiting.length + 1)
+      const peer = lane.told
+      if (peer === null) continue
+      world.at(world.now + random.pick(notice), () => {
+        if (link.generation !== generation || lane.told !== peer || lane.to.id() === null) return
+        lane.told = null
+        lane.epoch += 1
+        if (!hasAnother(lane, peer)) lane.to.disconnected(peer)
+      })
+    }
+    tryLater(link, redialMs)
+  }
+
+  const deliver = (lane: Lane, content: Message | Uint8Array): void => {
+    if (lane.told === null) return
+    if (isCrowd) {
+      lane.budgets ??= limitsOfPeer(world.now)
+      if (!lane.budgets.messages.take(1, world.now)) {
+        counters.add('messages beyond the budget')
+        return
+      }
+    }
+    counters.add('messages')
+    lane.to.receive(lane.told, content instanceof Uint8Array ? decodeMessage(content) : content)
+  }
+
+  const pump = (lane: Lane, epoch: number): void => {
+    if (lane.epoch !== epoch) return
+    const head = lane.waiting[0]
+    if (head === undefined) return
+    // During a cut a stream holds messages back, and delivers them late.
+    if (lane.blocked > 0 || lane.told !== head.sender) {
+      world.at(world.now + (lane.blocked > 0 ? 200 : 1), () => pump(lane, epoch))
+      return
+    }
+    if (head.at > world.now) {
+      world.at(head.at, () => pump(lane, epoch))
+      return
+    }
+    lane.waiting.shift()
+    const next = lane.waiting[0]
+    if (next !== undefined) world.at(Math.max(world.now, next.at), () => pump(lane, epoch))
+    deliver(lane, head.message)
+  }
+
+  const transferMs = (message: Message | Uint8Array): number => {
+    if (plan.bytesPerSecond === undefined || !(message instanceof Uint8Array)) return 0
+    counters.add('bytes over narrow links', message.length)
+    return Math.ceil((message.length * 1_000) / plan.bytesPerSecond)
+  }
+
+  const sendOrdered = (lane: Lane, sender: NodeId, message: Message | Uint8Array): void => {
+    const at = Math.max(lane.lastAt, world.now + delayOf(lane)) + transferMs(message)
+    lane.lastAt = at
+    lane.waiting.push({ at, sender, message })
+    const { epoch } = lane
+    if (lane.waiting.length === 1) world.at(at, () => pump(lane, epoch))
+  }
+
+  const sendWild = (lane: Lane, sender: NodeId, message: Message | Uint8Array): void => {
+    if (random.perMille(plan.lossPerMille)) {
+      counters.add('lost')
+      return
+    }
+    const copies = random.perMille(plan.duplicatePerMille) ? 2 : 1
+    if (copies > 1) counters.add('duplicated')
+    const { epoch } = lane
+    for (let i = 0; i < copies; i++) {
+      const at = world.now + delayOf(lane)
+      if (at < lane.lastAt) counters.add('reordered')
+      lane.lastAt = Math.max(lane.lastAt, at)
+      world.at(at, () => {
+        if (lane.epoch === epoch && lane.blocked === 0 && lane.told === sender) deliver(lane, message)
+      })
+    }
+  }
+
+  /** The cipher stops every flipped bit. Were one to pass, the decoder would have to refuse the message. */
+  const corrupt = (link: Link, bytes: Uint8Array): void => {
+    const at = random.below(bytes.length)
+    bytes[at] = (bytes[at] ?? 0) ^ (1 << random.below(8))
+    counters.add('corrupted')
+    try {
+      decodeMessage(bytes)
+    } catch (error) {
+      if (!(error instanceof ProtocolError)) throw error
+      counters.add('corrupted frames refused')
+    }
+    close(link, [0, 1, 50])
+  }
+
+  const send = (from: number, to: NodeId, message: Message): void => {
+    const target = indexOf(to, from)
+    const link = isCrowd ? linkUp(from, target) : linkOf(from, target)
+    const lane = laneOf(from, target)
+    const sender = endpoints[from]?.id()
+    if (link === undefined || lane === undefined || sender == null) return
+    if (laneOf(target, from)?.told !== to || !link.up) {
+      counters.add('unsendable')
+      if (!isCrowd) return
+      lane.outbox.push({ at: world.now, message })
+      if (lane.outbox.length > FRAMES_MAX) lane.outbox.shift()
+      if (!link.up) tryLater(link, plan.delaysMs)
+      return
+    }
+    if (plan.corruptPerMille !== undefined && random.perMille(plan.corruptPerMille)) {
+      corrupt(link, encodeMessage(message))
+      return
+    }
+    const content = encoded ? encodeMessage(message) : message
+    const machine = world.machines[from]
+    if (content instanceof Uint8Array && machine !== undefined) {
+      world.oracles.bounds.carried(machine, content.length)
+    }
+    if (plan.ordered) sendOrdered(lane, sender, content)
+    else sendWild(lane, sender, content)
+  }
+
+  const cutsChanged = (): void => {
+    world.meshes.changes += 1
+    world.meshes.cutAt = world.meshes.changes
+  }
+
+  return {
+    plug: (endpoint) => {
+      links.push([])
+      neighbours.push(new Set())
+      endpoints.push(endpoint)
+      if (!isCrowd) for (const other of endpoints) linkUp(endpoint.index, other.index)
+    },
+    joined: (index) => {
+      const id = endpoints[index]?.id()
+      if (id != null) {
+        const before = indexes.get(id)
+        if (before !== undefined && before !== index) {
+          twins.set(id, new Set([...(twins.get(id) ?? [before]), index]))
+        }
+        indexes.set(id, index)
+      }
+      if (isCrowd) keepSome(index)
+      for (const link of linksOf(index)) tryLater(link, plan.discoverMs)
+    },
+    left: (index, silent) => {
+      for (const link of linksOf(index)) {
+        for (const lane of link.lanes) {
+          if (lane.to.index !== index) continue
+          lane.told = null
+          lane.epoch += 1
+        }
+        close(link, silent ? plan.noticeMs : [0, 1])
+      }
+    },
+    send,
+    dial: (from, to) => {
+      const link = linkUp(from, indexOf(to, from))
+      if (link !== undefined && !link.up) tryLater(link, plan.delaysMs)
+    },
+    roundTripMs: (a, b) => (sites === undefined ? null : 2 * (apartMs(a, b) + Math.min(...plan.delaysMs))),
+    slow: (index, byMs) => {
+      slowness[index] = byMs
+    },
+    breakLink: (a, b, redialMs) => {
+      const link = linkOf(a, b)
+      if (link !== undefined) close(link, [0, 1, 50], redialMs)
+    },
+    cut: (from, to, oneWay, isMeshSpared = false) => {
+      const spared = isMeshSpared ? 1 : 0
+      if (isCrowd) for (const a of from) for (const b of to) linkUp(a, b)
+      const lanes = from.flatMap((a) =>
+        to.flatMap((b) => [laneOf(a, b) ?? [], oneWay ? [] : (laneOf(b, a) ?? [])].flat()),
+      )
+      cutsChanged()
+      for (const lane of lanes) {
+        lane.blocked += 1
+        lane.spared += spared
+      }
+      const affected = from.flatMap((a) => to.flatMap((b) => linkOf(a, b) ?? []))
+      for (const link of affected) {
+        const { generation } = link
+        world.at(world.now + random.pick(GIVE_UP_MS), () => {
+          if (link.generation === generation && isBlocked(link)) close(link, plan.noticeMs)
+        })
+      }
+      return () => {
+        cutsChanged()
+        for (const lane of lanes) {
+          lane.blocked -= 1
+          lane.spared -= spared
+        }
+        for (const link of affected) if (!link.up && !isBlocked(link)) tryLater(link, plan.redialMs)
+      }
+    },
+    passes: (a, b) => a === b || (linkOf(a, b)?.lanes.every(isMeshOpen) ?? isCrowd),
+    connects: (a, b) => a === b || (linkOf(a, b)?.lanes.every(isOpen) ?? isCrowd),
+    peersOf: (index, sinceMs = 0) =>
+      endpoints
+        .filter((other) => {
+          const lane = laneOf(other.index, index)
+          return lane?.told != null && lane.blocked === 0 && world.now - lane.toldAt >= sinceMs
+        })
+        .map((other) => other.index),
+  }
+}

@@ -1,0 +1,151 @@
+/** All oracles. Each checks a rule of docs/protocol.md from outside, by what reaches disk or network. */
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { Durable } from '../../src/core/state.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from '../machine/machine.ts'
+import { type AddressOracle, createAddressOracle } from './addresses.ts'
+import { createBootstrapOracle } from './bootstrap.ts'
+import { type BoundsOracle, createBounds } from './bounds.ts'
+import { type Copies, createCopies } from './copies.ts'
+import { createDatastoreOracle } from './datastores.ts'
+import { createFailoverOracle, type FailoverOracle } from './failover.ts'
+import { createGenerationOracle, type GenerationOracle } from './generations.ts'
+import { createInitialLevelOracle, type InitialLevelOracle } from './initial-level.ts'
+import { createLevelOracle, type LevelOracle } from './levels.ts'
+import { createManifestOracle, type ManifestOracle } from './manifests.ts'
+import { createPeople, type People } from './operator-commands.ts'
+import { createOsOracle } from './os.ts'
+import { createPlanOracle, type PlanOracle } from './plans.ts'
+import { createQuorums } from './quorums.ts'
+import { createRecordOracle } from './records.ts'
+import { createReplicationOracle, type ReplicationOracle } from './replication.ts'
+import { createRestoreOracle } from './restores.ts'
+import { createTurns } from './rollout-steps.ts'
+import { createRolloutOracle } from './rollouts.ts'
+import { createShutdownOracle, type ShutdownOracle } from './shutdowns.ts'
+import { createStatusOracle } from './status.ts'
+import type { Oracle, Violate } from './watch.ts'
+
+export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
+  persisted(id: NodeId, durable: Durable): void
+  copied(id: NodeId, how: 'restored' | 'cloned', durable: Durable | null): void
+  readonly violate: Violate
+  readonly copies: Copies
+  readonly bounds: BoundsOracle
+  readonly liars: ReadonlySet<NodeId>
+  readonly plans: PlanOracle
+  readonly people: People
+  readonly replication: ReplicationOracle
+  /** The machine took steps, and all effects are done. */
+  settled(machine: Machine): void
+  watch(): void
+  readonly founding: ReturnType<typeof createBootstrapOracle>
+  readonly eras: GenerationOracle
+  readonly levels: LevelOracle
+  readonly initialLevel: InitialLevelOracle
+  readonly addresses: AddressOracle
+  readonly manifests: ManifestOracle
+  readonly shutdowns: ShutdownOracle
+  readonly failover: FailoverOracle
+}
+
+export function createOracles(
+  report: Violate,
+  liars: ReadonlySet<NodeId>,
+  leastExpect: number,
+  world: () => World,
+): Oracles {
+  const copies = createCopies(report, world)
+  const { violate } = copies
+  const founding = createBootstrapOracle(violate, liars, leastExpect, world, copies)
+  const replication = createReplicationOracle(violate)
+  const people = createPeople(violate, world)
+  const eras = createGenerationOracle(violate)
+  const plans = createPlanOracle(violate, replication, liars, copies, people, eras)
+  const datastores = createDatastoreOracle(violate, plans, world, copies)
+  const records = createRecordOracle(violate)
+  const turns = createTurns(violate, world, copies)
+  const rollouts = createRolloutOracle(violate, world, copies, plans, turns)
+  const quorums = createQuorums(world, plans)
+  const os = createOsOracle(violate, world, copies, liars, turns, quorums)
+  const returns = createRestoreOracle(violate)
+  const levels = createLevelOracle(violate, world)
+  const initialLevel = createInitialLevelOracle(world, copies, liars)
+  const all: readonly Oracle[] = [
+    levels,
+    initialLevel,
+    founding,
+    replication,
+    eras,
+    plans,
+    datastores,
+    records,
+    turns,
+    rollouts,
+    os,
+  ]
+  const manifests = createManifestOracle(violate, world, copies, liars)
+  const shutdowns = createShutdownOracle(violate, world, copies)
+  const disks = new Map<NodeId, Durable>()
+  const status = createStatusOracle(violate, world, plans, replication, liars)
+  const bounds = createBounds(violate, world, liars.size > 0)
+  return {
+    violate,
+    liars,
+    copies,
+    bounds,
+    levels,
+    initialLevel,
+    copied: (id, how, durable) => {
+      copies.copied(id, how, durable, how === 'restored' ? (disks.get(id) ?? null) : null)
+      if (durable === null) disks.delete(id)
+      else disks.set(id, durable)
+    },
+    plans,
+    people,
+    replication,
+    founding,
+    eras,
+    addresses: createAddressOracle(violate, world, copies, liars),
+    manifests,
+    shutdowns,
+    failover: createFailoverOracle(violate, world, copies, liars),
+    settled: (machine) => {
+      status.settled(machine)
+      datastores.settled(machine)
+      replication.settled(machine)
+    },
+    watch: () => {
+      status.watch()
+      quorums.watch()
+    },
+    persisted: (id, durable) => {
+      const before = copies.isCloned(id) ? null : (disks.get(id) ?? null)
+      disks.set(id, durable)
+      copies.persisted(id, durable)
+      manifests.persisted(id, durable)
+      for (const oracle of all) oracle.persisted?.(id, durable, before)
+    },
+    sent: (machine, to, message) => {
+      copies.sent(machine, to, message)
+      bounds.sent(machine)
+      for (const oracle of all) oracle.sent?.(machine, to, message)
+    },
+    ordered: (machine, order) => {
+      for (const oracle of all) oracle.ordered?.(machine, order)
+    },
+    logged: (machine, event, fields) => {
+      for (const oracle of all) oracle.logged?.(machine, event, fields)
+      shutdowns.logged(machine, event)
+    },
+    datastoreJoined: (machine, datastore) => datastores.datastoreJoined?.(machine, datastore),
+    datastoreServed: (machine, datastore) => returns.datastoreServed?.(machine, datastore),
+    datastoreLeft: (machine, target) => datastores.datastoreLeft?.(machine, target),
+    k3sChanged: (machine, order, before, wasRunning) =>
+      rollouts.k3sChanged?.(machine, order, before, wasRunning),
+    snapshotTaken: (machine, name) => rollouts.snapshotTaken?.(machine, name),
+    rebooted: (machine, attempt) => os.rebooted?.(machine, attempt),
+    tried: (machine, attempt, awakeMs) => os.tried?.(machine, attempt, awakeMs),
+    errandBegan: (machine, attempt) => os.errandBegan?.(machine, attempt),
+  }
+}

@@ -1,0 +1,139 @@
+/** What people commanded: the measure of rules 6, 9 and 10. Only such commands may be carried out. */
+
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { Command } from '../../src/core/plan/commands.ts'
+import type { Plan } from '../../src/core/plan/plan.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from '../machine/machine.ts'
+import type { Violate } from './watch.ts'
+
+type How = 'unsigned' | 'signed'
+
+export interface People {
+  readonly approved: Set<NodeId>
+  readonly approvedAsServers: Set<NodeId>
+  isPerson(who: string): boolean
+  counts(name: string): void
+  /** By a person's word, or by itself. */
+  removalBegan(before: Plan, target: NodeId, by: NodeId, isDead: boolean): void
+  /** A person gave this command. It may be carried out once. */
+  gave(command: Command, how: How): void
+  /** A person gave up what was written since a snapshot. */
+  readonly isSnapshotWanted: boolean
+  commandedLines(history: Plan['history']): void
+  received(machine: Machine, from: NodeId): void
+}
+
+/** Commands under any other name are a thief's. */
+export const OPERATOR = 'operator'
+/** The leader's view may be this old: silence counts late, and disks are slow. */
+const PICTURE_MS = 15_000
+/** From the leader's decision to its certificate, on slow disks. */
+const CERTIFIED_MS = 4_000
+/** Longer than a simulated cluster waits for any dead server. */
+const REMEMBERED_MS = 40_000
+
+/** By a line of history. */
+const COMMANDS: Readonly<Record<string, readonly Command['verb'][]>> = {
+  approved: ['approve'],
+  'approved-server': ['approve'],
+  revoked: ['revoke'],
+  remove: ['remove', 'replace'],
+  removed: ['remove'],
+  replaced: ['replace'],
+  promoted: ['promote'],
+  demote: ['demote'],
+  'act-broken': ['act-break'],
+  run: ['act-run'],
+  'run-all': ['run-all'],
+  configured: ['config'],
+  manifest: ['manifest'],
+  paused: ['rollout'],
+  resumed: ['rollout'],
+}
+
+export function createPeople(violate: Violate, world: () => World): People {
+  const wasThere = (machine: Machine): boolean => {
+    const { now } = world()
+    return (machine.state !== null && !machine.paused) || now - machine.leftAt < PICTURE_MS
+  }
+  const given = new Map<string, number>()
+  const lines = new Map<string, Set<string>>()
+  let isSnapshotWanted = false
+  const heard = new Map<number, Map<NodeId, number[]>>()
+
+  /** Within its grace, and not just before the act was certified. */
+  const isHeard = (by: number, target: NodeId, graceMs: number): boolean => {
+    const { now } = world()
+    const times = heard.get(by)?.get(target) ?? []
+    return times.some((at) => at > now - graceMs && at < now - CERTIFIED_MS)
+  }
+
+  return {
+    gave: (command, how) => {
+      const key = `${how} ${command.verb}`
+      given.set(key, (given.get(key) ?? 0) + 1)
+      if (command.verb === 'rollout' && command.restoreSnapshot) isSnapshotWanted = true
+    },
+    get isSnapshotWanted() {
+      return isSnapshotWanted
+    },
+    commandedLines: (history) => {
+      for (const line of history) {
+        const verbs = COMMANDS[line.cause]
+        if (line.by === null || verbs === undefined) continue
+        const how: How = line.by.who === OPERATOR ? 'unsigned' : 'signed'
+        const key = `${how} ${line.cause}`
+        const known = lines.get(key) ?? new Set()
+        const size = known.size
+        lines.set(key, known.add(JSON.stringify(line)))
+        if (known.size === size) continue
+        const asked = verbs.reduce((sum, verb) => sum + (given.get(`${how} ${verb}`) ?? 0), 0)
+        if (known.size > asked)
+          violate(
+            9,
+            `'${line.cause}' was commanded ${asked} times (${how}), and carried out ${known.size} times`,
+          )
+      }
+    },
+    received: ({ index, disk }, from) => {
+      // Where dead servers are not replaced, nobody asks which machine heard them.
+      if (disk.durable?.certified?.plan.settings.replaceAfterMs === 0) return
+      const { now } = world()
+      const of = heard.get(index) ?? new Map<NodeId, number[]>()
+      heard.set(index, of)
+      of.set(from, [...(of.get(from) ?? []).filter((at) => now - at < REMEMBERED_MS), now])
+    },
+    approved: new Set(),
+    approvedAsServers: new Set(),
+    isPerson: (who) => who === OPERATOR || who.startsWith('operator …'),
+    counts: (name) => world().counters.add(name),
+    removalBegan: (before, target, by, isDead) => {
+      const leader = world().machines.find(({ keys }) => keys.id === by)
+      const { replaceAfterMs } = before.settings
+      if (isDead && leader !== undefined && isHeard(leader.index, target, replaceAfterMs))
+        violate(6, `${target} is replaced as dead, and ${by} hears it all the time`)
+      world().counters.add('removals begun')
+      const there = new Set(
+        world()
+          .machines.filter(wasThere)
+          .flatMap(({ keys, formerIds, leftAt }) => [
+            keys.id,
+            ...(world().now - leftAt < PICTURE_MS ? formerIds.slice(-1) : []),
+          ]),
+      )
+      for (const [what, ids] of [
+        ['voters', before.voters],
+        ['members of the datastore', before.datastore.members],
+      ] as const) {
+        const rest = ids.filter((id) => id !== target)
+        const left = rest.filter((id) => there.has(id))
+        if (ids.includes(target) && rest.length > 0 && left.length * 2 <= rest.length)
+          violate(
+            6,
+            `${target} is taken out, while only ${left.length} of the other ${rest.length} ${what} are there`,
+          )
+      }
+    },
+  }
+}

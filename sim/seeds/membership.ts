@@ -1,0 +1,44 @@
+/** Membership in a seed: settings, people's commands, and machines that die. */
+import type { ClusterSettings } from '../../src/core/base/settings.ts'
+import type { Subject } from '../engine/schedule.ts'
+import { COMMAND_VERBS } from '../faults/command.ts'
+import type { Fault } from '../faults/list.ts'
+
+export const withPeople: Subject = (schedule, random) => {
+  if (random.perMille(650)) return schedule
+  const { calmAt, cluster } = schedule
+  const count = schedule.machines.length
+  const settings: Partial<ClusterSettings> = {
+    promote: random.perMille(600) ? 'any' : 'founders',
+    replaceAfterMs: random.pick([0, 6_000, 12_000, 12_000, 30_000]),
+    admission: random.perMille(200) ? 'approve' : 'open',
+  }
+  const intensity = random.pick([0, 1, 2, 4, 8])
+  const verbs = COMMAND_VERBS.filter(() => random.perMille(500))
+  const early = random.perMille(500) ? 30_000 : calmAt
+  const when = (): number => random.below(Math.min(early, calmAt))
+  const faults = Array.from({ length: verbs.length === 0 ? 0 : intensity }, (): Fault => {
+    const about = { at: when(), machine: random.below(count), other: random.below(count) }
+    const as = random.perMille(700) ? 'server' : 'agent'
+    return { ...about, kind: 'command', verb: random.pick(verbs), as, lawful: random.perMille(800) }
+  })
+  // The worst moment for a person to remove a server: another one is down, and nobody looked.
+  if (count >= 3 && random.perMille(300)) {
+    const at = 10_000 + random.below(Math.max(1, calmAt - 10_000))
+    const [off, gone, taker] = [random.below(count), random.below(count), random.below(count)]
+    const lull = { point: null, skip: 0, power: true, offMs: 45_000 }
+    faults.push({ at, machine: off, kind: 'crash', ...lull })
+    const verb = random.pick(['remove', 'demote', 'revoke'] as const)
+    const late = at + random.pick([4_000, 20_000])
+    faults.push({ at: late, machine: taker, other: gone, kind: 'command', verb, as: 'agent', lawful: true })
+  }
+  // So few machines die that a quorum can stay.
+  if (count >= 3 && random.perMille(400))
+    faults.push({ at: when(), machine: random.below(count), kind: 'dies' })
+  return {
+    ...schedule,
+    cluster: { ...cluster, ...settings },
+    operator: random.perMille(600),
+    faults: [...schedule.faults, ...faults],
+  }
+}

@@ -1,0 +1,21 @@
+/** Seeds in which most servers are destroyed, and a person recovers the cluster. */
+import type { Subject } from '../engine/schedule.ts'
+
+/** The person walks to every machine, and back. */
+const WAY_MS = 60_000
+
+export const withRuin: Subject = (schedule, random) => {
+  const { machines } = schedule
+  const isOne = machines.every(({ expect }) => expect === machines[0]?.expect)
+  if (!isOne || machines.length > 9 || schedule.liar !== null || !random.perMille(130)) return schedule
+  const at = random.between(25_000, 90_000)
+  const ruin = {
+    kind: 'ruin',
+    at,
+    machine: 0,
+    left: random.pick([1, 1, 2, 3]),
+    afterMs: random.pick([3_000, 15_000, 30_000]),
+    signed: schedule.operator === true && random.perMille(600),
+  } as const
+  return { ...schedule, faults: [...schedule.faults, ruin], calmAt: Math.max(schedule.calmAt, at + WAY_MS) }
+}

@@ -1,0 +1,103 @@
+/** Targeted faults: they hit the machine that others wait for, at what it is just about to do. */
+
+import { DECLINE_MS, ISOLATED_MS } from '../../src/core/base/timing.ts'
+import type { Random } from '../engine/random.ts'
+import type { Fault } from '../faults/list.ts'
+
+type Hunt = Extract<Fault, { kind: 'hunt' }>
+
+export type Focus = 'founding' | 'leader' | 'datastore' | 'mixed'
+
+export function drawHunts(random: Random, focus: Focus, calmAt: number): Fault[] {
+  if (focus === 'mixed' || random.perMille(150)) return []
+  const at = random.pick([0, 0, 2_000, 5_000])
+  const how = random.pick(['crash', 'crash', 'cut', 'pause'] as const)
+  const hunt = { kind: 'hunt', at, machine: 0, ms: calmAt - at, how } as const
+  switch (focus) {
+    case 'founding': {
+      const everyMs = random.pick([2, 10, 40])
+      const offMs = random.pick([1_000, 8_000, 8_000, 25_000])
+      return [
+        { ...hunt, how: random.perMille(750) ? 'crash' : how, everyMs, offMs, perMille: 450, once: true },
+      ]
+    }
+    case 'leader': {
+      const everyMs = random.pick([300, 1_500, 4_000, 7_000])
+      return [{ ...hunt, everyMs, offMs: random.pick([0, 1_500, 4_500, 9_000]), perMille: 500 }]
+    }
+    case 'datastore': {
+      const offMs = random.pick([3_000, 30_000, 90_000, 90_000, 200_000])
+      return [
+        {
+          ...hunt,
+          how: random.pick(['crash', 'hang', 'cut', 'fail'] as const),
+          everyMs: random.pick([200, 700, 2_500]),
+          offMs,
+          perMille: 300,
+          holder: true,
+        },
+      ]
+    }
+    default:
+      return focus satisfies never
+  }
+}
+
+export function huntFrom(
+  random: Random,
+  at: number,
+  given: {
+    readonly calmAt: number
+    readonly how: readonly Hunt['how'][]
+    readonly perMille: number
+    /** Of hunts for holders of acts, and not for leaders. */
+    readonly holderPerMille: number
+  },
+): Hunt {
+  const ms = given.calmAt - at
+  return {
+    kind: 'hunt',
+    at,
+    machine: 0,
+    ms,
+    everyMs: random.pick([700, 2_500, 6_000]),
+    how: random.pick(given.how),
+    offMs: Math.min(ms, random.pick([1_500, 6_000, 20_000])),
+    perMille: given.perMille,
+    holder: random.perMille(given.holderPerMille),
+  }
+}
+
+/**
+ * Hits other servers once one has its turn: without permits it must not hold them up for ever. Some come back
+ * in the very moment in which it declines.
+ */
+export const huntBeside = (random: Random, at: number, calmAt: number): Hunt => ({
+  kind: 'hunt',
+  at,
+  machine: 0,
+  ms: calmAt - at,
+  everyMs: random.pick([2, 5, 20]),
+  how: random.pick(['pause', 'crash', 'cut', 'fail'] as const),
+  offMs: random.pick([20_000, 90_000, 200_000, DECLINE_MS + random.below(2_000)]),
+  perMille: 700,
+  beside: true,
+  once: true,
+})
+
+/**
+ * Isolates a machine with an image on trial, from some others or all, for as long as a rollback without a
+ * permit takes. Some networks heal in that very moment.
+ */
+export const huntOnTrial = (random: Random, at: number, calmAt: number): Hunt => ({
+  kind: 'hunt',
+  at,
+  machine: 0,
+  ms: calmAt - at,
+  everyMs: random.pick([20, 2_000, 10_000]),
+  how: random.pick(['cut', 'cut', 'sever'] as const),
+  offMs: random.pick([200_000, ISOLATED_MS + random.below(30_000), ISOLATED_MS + random.below(30_000)]),
+  perMille: 700,
+  trial: true,
+  once: random.perMille(500),
+})

@@ -1,0 +1,29 @@
+/** Plays a handful of seeds, and prints how each ended. versions.ts runs this on every Node. */
+import { drawSchedule, type Schedule } from '../engine/schedule.ts'
+import { runSchedule } from '../engine/world.ts'
+
+const PLAIN_SEEDS = 16
+
+/** Rare among the first seeds, so one more of each kind is played. */
+const RARE: readonly ((schedule: Schedule) => boolean)[] = [
+  ({ crypto }) => crypto === 'real',
+  ({ encoded }) => encoded,
+  ({ cluster }) => cluster.distribution === 'k3s',
+  ({ liar }) => liar !== null,
+]
+
+function handful(): Schedule[] {
+  const plain = Array.from({ length: PLAIN_SEEDS }, (_, i) => drawSchedule(i + 1))
+  const rare = RARE.map((isKind) => {
+    for (let seed = PLAIN_SEEDS + 1; ; seed++) {
+      const schedule = drawSchedule(seed)
+      if (isKind(schedule)) return schedule
+    }
+  })
+  return [...plain, ...rare]
+}
+
+for (const schedule of handful()) {
+  const { digest } = await runSchedule(schedule)
+  console.log(`${schedule.seed} ${digest}`)
+}

@@ -1,0 +1,123 @@
+import { describe, expect, test } from 'vitest'
+import { type NodeId, term } from '../../../src/core/base/ids.ts'
+import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
+import { GENESIS_PROOF_MS, ORPHAN_DATA_MS } from '../../../src/core/base/timing.ts'
+import type { Message } from '../../../src/core/protocol.ts'
+import { type Actor, type Cast, cast, statusIn } from '../harness.ts'
+
+interface Liar {
+  readonly id: NodeId
+  readonly say: (to: Actor, message: Message) => void
+  /** Its own record, always fresh. */
+  readonly show: (says: Partial<NodeRecord>) => void
+}
+
+/** One more than expected: it has the token, and lies. */
+async function beside(honest: number): Promise<{ stage: Cast; founders: readonly Actor[]; liar: Liar }> {
+  const stage = await cast({ count: honest + 1, expect: honest, off: () => true })
+  const founders = stage.actors.slice(0, honest)
+  const { id, keys, claim } = stage.actor(honest)
+  const say = (to: Actor, message: Message): void => stage.hear(to, id, message)
+  let seq = 0
+  const show = (says: Partial<NodeRecord>): void => {
+    seq += 1
+    for (const founder of founders) {
+      const own = founder.state.gossip.records.get(founder.id)?.signed.record
+      if (own === undefined) throw new Error('a founder has no record')
+      const record = { ...own, id, claim, seq, session: 'lie', addresses: [], endpoints: [], ...says }
+      say(founder, { kind: 'records', records: [signRecord(keys.crypto, record)] })
+    }
+  }
+  return { stage, founders, liar: { id, say, show } }
+}
+
+const isFounded = (founders: readonly Actor[]): boolean =>
+  founders.every(({ state }) => state.genesisId !== null)
+
+/** The liar acts ten times a second until all have founded. @returns milliseconds */
+function held(stage: Cast, founders: readonly Actor[], act: (round: number) => void): number {
+  const from = stage.now
+  for (let round = 0; !isFounded(founders) && stage.now - from < 900_000; round++) {
+    act(round)
+    stage.pass(100)
+  }
+  return stage.now - from
+}
+
+describe('a liar holds a founding up', () => {
+  test('for minutes by claiming data of an earlier cluster, whose machines may still boot', async () => {
+    const { stage, founders, liar } = await beside(3)
+    for (const founder of founders) stage.switchOn(founder)
+    const claim = { datastore: true, founding: false }
+    // The founders see the claim before they see each other.
+    const ms = held(stage, founders, (round) => {
+      if (round % 50 === 0) liar.show(claim)
+      if (round === 1_000)
+        expect(statusIn(stage, stage.actor(0)).problems.map(({ code }) => code)).toContain(
+          'founding.datastore-found',
+        )
+    })
+    expect(ms).toBeLessThan(ORPHAN_DATA_MS + 10_000)
+  })
+
+  test('for half a minute by showing one cluster after the other that nobody can prove', async () => {
+    const { stage, founders, liar } = await beside(3)
+    stage.drop = () => true
+    for (const founder of founders) stage.switchOn(founder)
+    liar.show({ genesis: stage.actor(0).keys.crypto.hash(Uint8Array.of(255)) })
+    stage.drop = () => false
+    const ms = held(stage, founders, (round) => {
+      if (round % 50 === 0) liar.show({ genesis: stage.actor(0).keys.crypto.hash(Uint8Array.of(round / 50)) })
+    })
+    expect(ms).toBeLessThan(3 * GENESIS_PROOF_MS + 10_000)
+  })
+
+  test.each([3, 4, 5])('of %i for seconds by standing again and again', async (count) => {
+    for (const leap of [1, 1_000]) {
+      for (const reach of [1, 2, count]) {
+        const { stage, founders, liar } = await beside(count)
+        stage.drop = () => true
+        for (const founder of founders) stage.switchOn(founder)
+        stage.drop = () => false
+        const ms = held(stage, founders, (round) => {
+          if (round % 50 === 0) liar.show({ founding: true })
+          for (const founder of founders.slice(0, reach)) {
+            const next = term(founder.state.durable.founding.term + leap)
+            liar.say(founder, { kind: 'prepare', term: next, expect: count })
+          }
+        })
+        expect(ms, `${reach} are asked, ${leap} terms ahead`).toBeLessThan(60_000)
+      }
+    }
+  })
+
+  test('for seconds by refusing every candidate, and by standing besides', async () => {
+    for (const stands of [false, true]) {
+      const { stage, founders, liar } = await beside(3)
+      stage.drop = (_from, _to, message) => message.kind === 'propose'
+      for (const founder of founders) stage.switchOn(founder)
+      const ms = held(stage, founders, (round) => {
+        if (round === 1) stage.drop = () => false
+        if (round % 50 === 0) liar.show({ founding: true })
+        for (const founder of founders) {
+          const inTerm = founder.state.durable.founding.term
+          const promised = term(inTerm + 1_000)
+          liar.say(founder, { kind: 'founding.refused', term: inTerm, reason: 'term', promised, expect: 3 })
+          if (stands) liar.say(founder, { kind: 'prepare', term: promised, expect: 3 })
+        }
+      })
+      expect(ms, stands ? 'it stands besides' : 'it refuses').toBeLessThan(60_000)
+    }
+  })
+
+  test('for seconds by asking again for one and the same term', async () => {
+    const { stage, founders, liar } = await beside(3)
+    stage.drop = () => true
+    for (const founder of founders) stage.switchOn(founder)
+    stage.drop = () => false
+    const ms = held(stage, founders, () => {
+      for (const founder of founders) liar.say(founder, { kind: 'prepare', term: term(900), expect: 3 })
+    })
+    expect(ms).toBeLessThan(60_000)
+  })
+})

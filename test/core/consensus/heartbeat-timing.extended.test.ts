@@ -1,0 +1,132 @@
+import { describe, expect, test } from 'vitest'
+import { millis, nodeId } from '../../../src/core/base/ids.ts'
+import {
+  FULL_RATE_HEARTBEATS_MAX,
+  LARGE_CLUSTER_FROM,
+  LARGE_CLUSTER_TIMEOUT_MS,
+  LEADER_HEARTBEAT_MS,
+  LEADER_RECONNECT_MS,
+  MEMBER_HEARTBEAT_MS,
+  UNREACHABLE_AFTER_MS,
+} from '../../../src/core/base/timing.ts'
+import { livingVoters } from '../../../src/core/consensus/election.ts'
+import { amend, followersOf, formed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
+
+const TIMES = 8
+
+/** By its plan there are a thousand members; the others are off. */
+async function large(members = TIMES * FULL_RATE_HEARTBEATS_MAX) {
+  const stage = await formed({ count: 4, cluster: { servers: 3 } })
+  stage.pass(30_000)
+  const leader = leaderOf(stage)
+  const { plan } = planIn(leader)
+  const agent = stage.actors.find(({ id }) => !plan.voters.includes(id))
+  const [first] = plan.members
+  if (agent === undefined || first === undefined) throw new Error('no agent')
+  const others = Array.from({ length: members - plan.members.length }, (_, i) => ({
+    ...first,
+    id: nodeId(`z${i}`),
+    name: `other-${i}`,
+    role: 'agent' as const,
+  }))
+  for (const actor of stage.actors) amend(actor, { members: [...plan.members, ...others] })
+  const beatsIn = (ms: number): number => {
+    const before = sent(agent, 'beat').length
+    stage.pass(ms)
+    return sent(agent, 'beat').length - before
+  }
+  const isAlive = (): boolean =>
+    statusIn(stage, leader).nodes.some(({ id, alive }) => id === agent.id && alive)
+  return { stage, leader, agent, beatsIn, isAlive }
+}
+
+test('agents of a crowd that are late for some seconds are no news, and those of a few are', async () => {
+  const aliveAfter = async (members: number): Promise<boolean> => {
+    const { stage, agent, isAlive } = await large(members)
+    stage.drop = (from) => from === agent
+    stage.pass(LARGE_CLUSTER_TIMEOUT_MS - MEMBER_HEARTBEAT_MS - 1_000)
+    return isAlive()
+  }
+  expect(await aliveAfter(LARGE_CLUSTER_FROM)).toBe(true)
+  expect(await aliveAfter(LARGE_CLUSTER_FROM - 1)).toBe(false)
+})
+
+describe('a leader', () => {
+  test('leads on where one heartbeat is lost', async () => {
+    const stage = await formed({ count: 3 })
+    stage.pass(30_000)
+    const leader = leaderOf(stage)
+    const { term } = leader.state.durable.voting
+    for (let i = 0; i < 10; i++) {
+      const before = sent(leader, 'lead').length
+      stage.drop = (from) => from === leader
+      stage.until(() => sent(leader, 'lead').length > before)
+      stage.drop = () => false
+      stage.pass(3 * LEADER_HEARTBEAT_MS)
+    }
+    expect(stage.actors.map(({ state }) => state.durable.voting.term)).toEqual([term, term, term])
+  })
+
+  test('counts on a voter whose answer to one heartbeat is lost, and the next one late', async () => {
+    const stage = await formed({ count: 3 })
+    const { state } = leaderOf(stage)
+    const [voter] = followersOf(stage)
+    if (voter === undefined) throw new Error('nobody follows')
+    const isCounted = (downtimeMs: number): boolean => {
+      state.replication.acked.set(voter.id, millis(stage.now - downtimeMs))
+      return livingVoters(state, planIn(voter).plan, stage.now).includes(voter.id)
+    }
+    expect([isCounted(2 * LEADER_HEARTBEAT_MS + 1_000), isCounted(3 * LEADER_HEARTBEAT_MS)]).toEqual([
+      true,
+      false,
+    ])
+  })
+})
+
+describe('an agent of a large cluster', () => {
+  test('says seldom that all is as it was, and counts as alive all the time', async () => {
+    const { leader, agent, beatsIn, isAlive } = await large()
+    beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
+    let [beats, alive] = [0, 0]
+    for (let i = 0; i < 10; i++) {
+      beats += beatsIn(TIMES * MEMBER_HEARTBEAT_MS - 100)
+      if (isAlive() && agent.state.replication.leader === leader.id) alive += 1
+    }
+    expect(beats).toBeGreaterThan(8)
+    expect(beats).toBeLessThan(13)
+    expect(alive).toBe(10)
+  })
+
+  test('tells news as soon as in a small one', async () => {
+    const { stage, leader, agent, beatsIn } = await large()
+    beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
+    stage.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
+    expect(leader.state.heartbeats.facts.get(agent.id)?.mesh).toBe(false)
+  })
+
+  test('is missed at once where its connection breaks, and where it hangs after two beats', async () => {
+    const { stage, agent, beatsIn, isAlive } = await large()
+    beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
+    stage.drop = (from) => from === agent
+    stage.pass(TIMES * MEMBER_HEARTBEAT_MS)
+    expect(isAlive()).toBe(true)
+    stage.pass(TIMES * MEMBER_HEARTBEAT_MS + UNREACHABLE_AFTER_MS)
+    expect(isAlive()).toBe(false)
+    stage.drop = () => false
+    stage.until(isAlive)
+    stage.switchOff(agent)
+    stage.pass(UNREACHABLE_AFTER_MS + 1_000)
+    expect(isAlive()).toBe(false)
+  })
+
+  test('misses its leader as soon as any other, where the connection breaks', async () => {
+    const { stage, leader, agent, beatsIn } = await large()
+    beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
+    stage.drop = () => true
+    stage.tell(agent, { kind: 'disconnected', peer: leader.id })
+    expect(agent.state.replication.leader).toBe(leader.id)
+    expect(beatsIn(1_000)).toBe(1)
+    stage.pass(LEADER_RECONNECT_MS)
+    expect(agent.state.replication.leader).toBeNull()
+  })
+})

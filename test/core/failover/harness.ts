@@ -1,0 +1,14 @@
+/** A cluster of three servers and four agents, of which each test gets one machine's state for itself. */
+import { copyOf } from '../detached-node.ts'
+import { type Actor, followersOf, leaderOf } from '../harness.ts'
+import { agentsOf, running } from '../k3s-harness.ts'
+
+const stage = await running({ count: 7, cluster: { servers: 3, failoverAfterMs: 20_000 } })
+stage.pass(30_000)
+
+export const leader = leaderOf(stage)
+export const [second, third] = followersOf(stage) as [Actor, Actor]
+export const agents = agentsOf(stage) as [Actor, Actor, Actor, Actor]
+export const [agent] = agents
+
+export const alone = (actor: Actor) => copyOf(actor, stage.now)

@@ -1,0 +1,116 @@
+/** Clusters whose quorum is lost for good: survey, confirmation, and made-up answers of other nodes. */
+
+import type { Digest } from '../../../src/core/base/ids.ts'
+import {
+  type ClusterGeneration,
+  type GenerationStart,
+  generationStatement,
+  rootOf,
+} from '../../../src/core/generations/generation.ts'
+import type { RecoverySurvey } from '../../../src/core/generations/survey.ts'
+import type { CommandAnswer } from '../../../src/core/plan/commands.ts'
+import type { GenerationRoot } from '../../../src/core/plan/plan.ts'
+import type { MessageOf } from '../../../src/core/protocol.ts'
+import { type Actor, type Cast, type Casting, formed, planIn, statusIn } from '../harness.ts'
+
+export async function settled(casting: Casting): Promise<Cast> {
+  const stage = await formed(casting)
+  stage.pass(2_000)
+  return stage
+}
+
+/** The first one is left. */
+export async function ruined(
+  more: Partial<Casting> = {},
+): Promise<{ stage: Cast; left: Actor; gone: [Actor, Actor] }> {
+  const stage = await settled({ count: 3, ...more })
+  const gone: [Actor, Actor] = [stage.actor(1), stage.actor(2)]
+  for (const actor of gone) stage.switchOff(actor)
+  stage.pass(10_000)
+  return { stage, left: stage.actor(0), gone }
+}
+
+type Word = MessageOf<'survey.word'>
+
+/** Of a healthy server that knows as much. */
+export function wordTo(actor: Actor, changes: Partial<Word> = {}): Word {
+  const { term, index, plan } = planIn(actor)
+  const { era, nextAddress } = plan
+  const nothing = { signed: null, blocked: null, leader: null, datastore: null }
+  return { kind: 'survey.word', era, plan: { term, index }, nextAddress, ...nothing, ...changes }
+}
+
+/** @param words answers of nodes that are connected, but do not run */
+export function survey(
+  stage: Cast,
+  actor: Actor,
+  from: string | null = null,
+  words: readonly (readonly [Pick<Actor, 'id'>, Partial<Word>])[] = [],
+): RecoverySurvey {
+  const request = `survey ${actor.effects.length}`
+  for (const [{ id }] of words) stage.tell(actor, { kind: 'connected', peer: id })
+  stage.tell(actor, { kind: 'survey', request, from, who: 'ann', why: 'fire' })
+  for (const [{ id }, word] of words) stage.hear(actor, id, wordTo(actor, word))
+  stage.pass(4_000)
+  for (const [{ id }] of words) stage.tell(actor, { kind: 'disconnected', peer: id })
+  const found = actor.effects.filter((effect) => effect.kind === 'surveyed').at(-1)
+  if (found === undefined || found.request !== request) throw new Error('there was no answer')
+  return found.survey
+}
+
+export const proposed = (found: RecoverySurvey): NonNullable<RecoverySurvey['proposal']> => {
+  if (found.proposal === null) throw new Error(found.refused?.message)
+  return found.proposal
+}
+
+/** To a person who confirms an era. */
+export function answerTo(
+  stage: Cast,
+  actor: Actor,
+  era: Digest,
+  operator: ClusterGeneration['operator'] = null,
+): CommandAnswer {
+  const request = `recover ${actor.effects.length}`
+  stage.tell(actor, { kind: 'recover', request, era, operator })
+  const found = actor.effects.filter((effect) => effect.kind === 'answer').at(-1)
+  if (found === undefined || found.request !== request) throw new Error('there was no answer')
+  return found
+}
+
+export const recover = (...given: Parameters<typeof answerTo>): boolean => answerTo(...given).ok
+
+export function startOf(left: Actor, more: Partial<GenerationStart> = {}): GenerationStart {
+  const base = planIn(left)
+  return {
+    base,
+    survivors: [left.id],
+    sources: [],
+    nextAddress: base.plan.nextAddress,
+    by: { who: 'ann', where: left.id, why: null },
+    at: 1,
+    ...more,
+  }
+}
+
+export const begun = (actor: Actor, start: GenerationStart): GenerationRoot => {
+  const root = rootOf(actor.keys.crypto, start)
+  if (root === null) throw new Error('it does not follow')
+  return root
+}
+
+export const confirmedBy = (
+  id: Digest,
+  start: GenerationStart,
+  ...actors: readonly Actor[]
+): ClusterGeneration => ({
+  start,
+  operator: null,
+  confirmations: actors.map(({ id: node, keys }) => ({
+    node,
+    signature: keys.crypto.sign(generationStatement(id)),
+  })),
+})
+
+export const generationIn = (actor: Actor): string => planIn(actor).plan.era
+export const problemsIn = (stage: Cast, actor: Actor): string[] =>
+  statusIn(stage, actor).problems.map(({ code }) => code)

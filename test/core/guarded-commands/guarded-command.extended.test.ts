@@ -1,0 +1,469 @@
+import { describe, expect, test } from 'vitest'
+import {
+  DECLINE_MS,
+  GUARDED_COMMAND_ABANDONED_MS,
+  GUARDED_COMMAND_ASK_MS,
+  HOLDER_UNREACHABLE_MS,
+  OS_STEADY_MS,
+} from '../../../src/core/base/timing.ts'
+import type { Effect, Event } from '../../../src/core/events.ts'
+import { guardedCommandDecision, isOver } from '../../../src/core/guarded-commands/phase.ts'
+import { commandLockError } from '../../../src/core/guarded-commands/queue.ts'
+import { type Cause, signGuardedCommandResult } from '../../../src/core/plan/causes.ts'
+import { applyCause } from '../../../src/core/plan/changes.ts'
+import { type Command, commandStatement } from '../../../src/core/plan/commands.ts'
+import type { Plan } from '../../../src/core/plan/plan.ts'
+import { durableSchema } from '../../../src/core/state.ts'
+import { historyOf } from '../../../src/core/status/report.ts'
+import {
+  type Actor,
+  type Cast,
+  type Casting,
+  cast,
+  followersOf,
+  formed,
+  leaderOf,
+  planIn,
+  statusIn,
+} from '../harness.ts'
+
+type Answer = Extract<Effect, { kind: 'answer' }>
+
+/** Waits for the answer. */
+function asked(stage: Cast, actor: Actor, event: Event): Answer {
+  const count = actor.effects.length
+  stage.tell(actor, event)
+  const find = (): Answer | undefined =>
+    actor.effects.slice(count).find((effect): effect is Answer => effect.kind === 'answer')
+  stage.until(() => find() !== undefined)
+  const answer = find()
+  if (answer === undefined) throw new Error('no answer')
+  return answer
+}
+
+function give(stage: Cast, at: Actor, command: Command): Answer {
+  const request = `${command.verb} ${stage.now}`
+  return asked(stage, at, { kind: 'command', request, command, who: 'kured', why: 'kernel', operator: null })
+}
+const askFor = (stage: Cast, actor: Actor, acceptDowntime = false, at = actor): Answer =>
+  give(stage, at, { verb: 'act-run', node: actor.id, acceptDowntime })
+
+const beginning = (actor: Actor, changes: Partial<Extract<Event, { kind: 'errand.begin' }>> = {}): Event => {
+  const attempt = planIn(actor).plan.act?.attempt ?? 0
+  return { kind: 'errand.begin', request: 'begin', attempt, process: '7 7', reboots: false, ...changes }
+}
+const begin = (
+  stage: Cast,
+  actor: Actor,
+  changes: Partial<Extract<Event, { kind: 'errand.begin' }>> = {},
+): Answer => asked(stage, actor, beginning(actor, changes))
+const over = (stage: Cast, actor: Actor, code: number | null = 0): void =>
+  stage.tell(actor, { kind: 'errand.over', process: '7 7', code })
+
+const lockIn = (stage: Cast): Plan['act'] => planIn(leaderOf(stage)).plan.act
+const causes = (stage: Cast): string[] => planIn(leaderOf(stage)).plan.history.map(({ cause }) => cause)
+
+async function three(
+  casting: Partial<Casting> = {},
+): Promise<{ stage: Cast; leader: Actor; a: Actor; b: Actor }> {
+  const stage = await formed({ count: 3, boot: (_i, boots) => `boot-${boots}`, ...casting })
+  stage.until(() => stage.actors.every((actor) => statusIn(stage, actor).self.stage === 'ready'))
+  const [a, b] = followersOf(stage)
+  if (a === undefined || b === undefined) throw new Error('too few servers')
+  return { stage, leader: leaderOf(stage), a, b }
+}
+
+/** `a` holds the act. */
+async function running(reboots = false): Promise<{ stage: Cast; leader: Actor; a: Actor; b: Actor }> {
+  const scene = await three()
+  expect(askFor(scene.stage, scene.a).ok).toBe(true)
+  scene.stage.until(() => planIn(scene.a).plan.act !== null)
+  expect(begin(scene.stage, scene.a, { reboots }).ok).toBe(true)
+  return scene
+}
+
+describe('a command under an act', () => {
+  test('begins with a majority’s permit, and gives the act back once its node was steadily healthy after it', async () => {
+    const { stage, a } = await running()
+    expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
+    stage.pass(3_600_000)
+    expect(lockIn(stage)).toMatchObject({ kind: 'run', node: a.id })
+    over(stage, a)
+    stage.pass(OS_STEADY_MS - 1_000)
+    expect(lockIn(stage)).not.toBeNull()
+    stage.until(() => lockIn(stage) === null)
+    expect(causes(stage).slice(-2)).toEqual(['run', 'ran'])
+    expect(historyOf(a.state).at(-2)).toMatchObject({ text: expect.stringContaining('by kured: kernel') })
+  })
+
+  test('holds it through its reboot, whatever else it did before, and until it is healthy after it', async () => {
+    const { stage, a } = await running(true)
+    over(stage, a)
+    stage.pass(600_000)
+    expect(lockIn(stage)).not.toBeNull()
+    stage.switchOff(a)
+    stage.pass(600_000)
+    expect(lockIn(stage)).not.toBeNull()
+    expect(statusIn(stage, leaderOf(stage)).problems).toContainEqual(
+      expect.objectContaining({ code: 'act.ghost', hint: expect.stringContaining('muster lock break') }),
+    )
+    stage.switchOn(a)
+    stage.until(() => lockIn(stage) === null)
+    expect(causes(stage)).not.toContain('unguarded')
+    expect(causes(stage).at(-1)).toBe('ran')
+  })
+
+  test('that was to reboot and failed is over', async () => {
+    const { stage, a } = await running(true)
+    over(stage, a, 1)
+    stage.until(() => lockIn(stage) === null)
+  })
+
+  test('is not over because another process ended', async () => {
+    const { stage, a } = await running()
+    stage.tell(a, { kind: 'errand.over', process: '8 8', code: 0 })
+    stage.pass(3 * OS_STEADY_MS)
+    expect(lockIn(stage)).toMatchObject({ kind: 'run', node: a.id })
+  })
+
+  test('is on the disk as the next run reads it', async () => {
+    const { a } = await running(true)
+    expect(a.disk?.errand).toMatchObject({ began: true, process: '7 7' })
+    expect(durableSchema.parse(a.disk)).toEqual(a.disk)
+  })
+
+  test('is not over because the daemon restarted: its host looks after the process again', async () => {
+    const { stage, a } = await running()
+    stage.switchOff(a)
+    a.effects.length = 0
+    stage.restart(a)
+    expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
+    stage.pass(600_000)
+    expect(lockIn(stage)).not.toBeNull()
+    // The answer may have been lost with the former daemon: the process still stands at its gate.
+    expect(begin(stage, a)).toMatchObject({ ok: true })
+    expect(begin(stage, a, { process: '8 8' })).toMatchObject({ ok: false, later: false })
+    over(stage, a, null)
+    stage.until(() => lockIn(stage) === null)
+  })
+
+  test('does not begin while too few say that the others are well, and says who does not', async () => {
+    const { stage, a, b, leader } = await three()
+    expect(askFor(stage, a).ok).toBe(true)
+    stage.until(() => planIn(a).plan.act !== null)
+    stage.drop = (from, _to, { kind }) => kind === 'permit' && (from === b || from === leader)
+    const answer = begin(stage, a)
+    expect(answer).toMatchObject({ ok: false, later: true })
+    expect(answer.message).toContain(b.claim.name)
+    stage.drop = () => false
+    expect(begin(stage, a).ok).toBe(true)
+  })
+
+  test('gives back what it never gets a permit for, because others may need it', async () => {
+    const { stage, a } = await three()
+    expect(askFor(stage, a).ok).toBe(true)
+    stage.until(() => planIn(a).plan.act !== null)
+    stage.drop = (_from, _to, { kind }) => kind === 'permit'
+    const from = stage.now
+    while (lockIn(stage) !== null) begin(stage, a)
+    expect(stage.now - from).toBeLessThan(DECLINE_MS + 2 * GUARDED_COMMAND_ASK_MS)
+    expect(causes(stage).at(-1)).toBe('returned')
+  })
+
+  test('that nobody waits for any more leaves nothing held: at once when that is said, else after a while', async () => {
+    const { stage, a } = await three()
+    expect(askFor(stage, a).ok).toBe(true)
+    stage.until(() => planIn(a).plan.act !== null)
+    stage.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
+    stage.pass(1_000)
+    expect(lockIn(stage)).toBeNull()
+    expect(causes(stage).at(-1)).toBe('returned')
+    expect(askFor(stage, a).ok).toBe(true)
+    stage.pass(GUARDED_COMMAND_ABANDONED_MS - 5_000)
+    expect(lockIn(stage)).not.toBeNull()
+    stage.pass(10_000)
+    expect(lockIn(stage)).toBeNull()
+    expect(begin(stage, a)).toMatchObject({ ok: false })
+  })
+
+  test('waits alone at its gate, for its own act, until nobody wants it or the act is gone', async () => {
+    const { stage, a, leader } = await three()
+    expect(askFor(stage, a).ok).toBe(true)
+    stage.until(() => planIn(a).plan.act !== null)
+    const attempt = planIn(a).plan.act?.attempt ?? 0
+    stage.drop = (_from, _to, { kind }) => kind === 'permit'
+    expect(begin(stage, a, { attempt: attempt + 1 }).message).toContain('does not hold lock')
+    const count = a.effects.length
+    const answers = (): string[] =>
+      a.effects.slice(count).flatMap((effect) => (effect.kind === 'answer' ? [effect.message] : []))
+    stage.tell(a, beginning(a))
+    expect(begin(stage, a, { process: '8 8' }).message).toContain('belongs to another command')
+    stage.tell(a, { kind: 'errand.cancel', attempt: attempt + 1 })
+    expect(answers()).toHaveLength(1)
+    stage.tell(a, { kind: 'errand.cancel', attempt })
+    expect(answers()[1]).toBe('the command was cancelled')
+    stage.until(() => lockIn(stage) === null)
+    expect(askFor(stage, a).ok).toBe(true)
+    stage.until(() => planIn(a).plan.act !== null)
+    stage.tell(a, beginning(a))
+    expect(give(stage, leader, { verb: 'act-break', attempt: attempt + 1 }).ok).toBe(true)
+    stage.until(
+      () =>
+        answers().at(-1) ===
+        'this node no longer holds the disruption lock (its permission to go offline), so the command was not started',
+    )
+  })
+
+  test('that was given back never begins, also after a restart of the daemon', async () => {
+    const { stage, a, leader } = await three()
+    expect(askFor(stage, a).ok).toBe(true)
+    stage.until(() => planIn(a).plan.act !== null)
+    // Its result does not reach the leader.
+    stage.drop = (from, to) => from === a && to === leader
+    stage.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
+    stage.pass(500)
+    stage.switchOff(a)
+    stage.restart(a)
+    stage.drop = () => false
+    const attempt = planIn(a).plan.act?.attempt
+    expect(begin(stage, a, { attempt: attempt ?? 1 })).toMatchObject({ ok: false, later: false })
+    stage.until(() => lockIn(stage) === null)
+  })
+
+  test('waits behind another, in the order of asking, with who holds what', async () => {
+    const { stage, a, b, leader } = await running()
+    const held = askFor(stage, b)
+    expect(held).toMatchObject({ ok: false, later: true })
+    expect(held.message).toContain(`${a.claim.name} holds the disruption lock: act`)
+    stage.pass(1_000)
+    askFor(stage, leader)
+    over(stage, a)
+    while (lockIn(stage) !== null) {
+      askFor(stage, b)
+      askFor(stage, leader)
+      stage.pass(1_000)
+    }
+    expect(askFor(stage, leader).message).toContain(`${b.claim.name} is ahead in the queue`)
+    expect(askFor(stage, b)).toMatchObject({ ok: true })
+  })
+
+  test('of an agent, which an operator signs, is over when it is revoked', async () => {
+    // The stage's keys never change: this one is also the operator's.
+    const { id } = (await cast({ count: 1, off: () => true })).actor(0)
+    const { stage, leader } = await three({ count: 4, cluster: { servers: 3, operators: [id] } })
+    const { plan, index } = planIn(leader)
+    const agent = stage.actors.find((actor) => !plan.voters.includes(actor.id))
+    if (agent === undefined) throw new Error('no agent')
+    const command = { verb: 'act-run', node: agent.id, acceptDowntime: false } as const
+    const signature = stage.actor(0).keys.crypto.sign(commandStatement(plan.era, command, index))
+    const operator = { operator: id, index, signature }
+    const given = { kind: 'command', request: 'run', command, who: 'ann', why: null, operator } as const
+    expect(asked(stage, agent, given)).toMatchObject({ ok: true })
+    expect(lockIn(stage)).toMatchObject({ kind: 'run', node: agent.id })
+    expect(give(stage, leader, { verb: 'revoke', node: agent.id }).ok).toBe(true)
+    expect(lockIn(stage)).toBeNull()
+  })
+
+  test('of the leader waits until it handed over', async () => {
+    const { stage, leader } = await three()
+    const first = askFor(stage, leader)
+    expect(first).toMatchObject({ ok: false, later: true })
+    expect(first.message).toContain('must transfer leadership')
+    stage.until(() =>
+      stage.actors.some((actor) => actor !== leader && actor.state.replication.leadership !== null),
+    )
+    expect(askFor(stage, leader).ok).toBe(true)
+    expect(leaderOf(stage)).not.toBe(leader)
+  })
+
+  test('is refused where a server is silent, until it is back', async () => {
+    const { stage, a, b } = await three()
+    stage.switchOff(b)
+    stage.pass(10_000)
+    expect(askFor(stage, a)).toMatchObject({ ok: false, later: true })
+    expect(askFor(stage, a).message).toContain(`not healthy: ${b.claim.name}`)
+    stage.switchOn(b)
+    stage.pass(10_000)
+    expect(askFor(stage, a).ok).toBe(true)
+  })
+
+  test.each([1, 2])('is refused for good by %i servers, unless the downtime is accepted', async (count) => {
+    const stage = await formed({ count, cluster: { servers: count === 1 ? 1 : 3 } })
+    stage.until(() => stage.actors.every((actor) => statusIn(stage, actor).self.stage === 'ready'))
+    const holder = stage.actors.find((actor) => count === 1 || actor !== leaderOf(stage)) ?? leaderOf(stage)
+    const server = planIn(holder).plan.voters.includes(holder.id) ? holder : leaderOf(stage)
+    expect(askFor(stage, server)).toMatchObject({ ok: false, later: false })
+    expect(askFor(stage, server, true).ok).toBe(true)
+    stage.until(() => planIn(server).plan.act !== null)
+    expect(begin(stage, server, { reboots: true }).ok).toBe(true)
+    stage.switchOff(server)
+    stage.pass(60_000)
+    stage.switchOn(server)
+    over(stage, server, 1)
+    stage.until(() => planIn(server).plan.act === null)
+  })
+
+  test('runs where it is given, and an agent’s needs an operator', async () => {
+    const { stage, a, b } = await three({ count: 5 })
+    expect(askFor(stage, a, false, b)).toMatchObject({ ok: false, later: false })
+    const agent = stage.actors.find(({ id }) => !planIn(a).plan.voters.includes(id))
+    if (agent === undefined) throw new Error('no agent')
+    expect(askFor(stage, agent).message).toMatch(/not run on a server/)
+  })
+
+  test('of a person’s act ends by a person’s word, and by no time', async () => {
+    const { stage, a, leader } = await running()
+    stage.switchOff(a)
+    stage.pass(3 * 3_600_000)
+    const act = lockIn(stage)
+    expect(act).not.toBeNull()
+    expect(give(stage, leader, { verb: 'act-break', attempt: act?.attempt ?? 0 }).ok).toBe(true)
+    stage.until(() => lockIn(stage) === null)
+  })
+
+  test('waits until the servers are complete, and the datastore has them all', async () => {
+    const { stage, a, b, leader } = await three()
+    const { plan: bare } = planIn(leader)
+    const { state, keys } = leader
+    const members = bare.members.map(({ name }) => ({ name, voter: true, healthy: true }))
+    state.heartbeats.view.datastore = { version: null, healthy: true, members }
+    for (const { id } of [leader, a, b]) {
+      const facts = state.heartbeats.facts.get(id)
+      if (facts !== undefined)
+        state.heartbeats.facts.set(id, { ...facts, datastore: state.heartbeats.view.datastore })
+    }
+    const datastore = { ...bare.datastore, epoch: 1, made: 1, clusterId: 'ds-1', members: bare.voters }
+    const settings = { ...bare.settings, distribution: 'etcd' as const }
+    const errorOf = (ids: Plan['voters']): string | null => {
+      const plan: Plan = { ...bare, settings, datastore: { ...datastore, members: ids } }
+      const step = { now: stage.now, crypto: keys.crypto, state, effects: [], dirty: false }
+      const asking = { verb: 'act-run', node: a.id, acceptDowntime: false } as const
+      return commandLockError(step, plan, asking, a.id)?.message ?? null
+    }
+    expect(errorOf(bare.voters)).toBeNull()
+    expect(errorOf(bare.voters.filter((id) => id !== a.id))).toContain('is not a member of the datastore yet')
+    // Its join was given up a moment too early: it counts already.
+    expect(errorOf(bare.voters.filter((id) => id !== b.id))).toBe('another server is joining the datastore')
+    state.membership.droppedSince.set(b.id, stage.now)
+    expect(errorOf(bare.voters)).toBe('a lost server is being replaced')
+  })
+
+  test('asks in vain for no longer than a person waits', async () => {
+    const { stage, a } = await three()
+    expect(askFor(stage, a).ok).toBe(true)
+    stage.until(() => planIn(a).plan.act !== null)
+    stage.drop = (_from, _to, { kind }) => kind === 'permit'
+    const from = stage.now
+    begin(stage, a)
+    expect(stage.now - from).toBeLessThan(GUARDED_COMMAND_ASK_MS + 1_000)
+  })
+})
+
+describe('what was decided of a command', () => {
+  test('holds for its act alone, and for the boot in which it began', async () => {
+    const { a } = await running(true)
+    const { plan } = planIn(a)
+    const attempt = plan.act?.attempt ?? 0
+    const begun = guardedCommandDecision(a.state, plan, attempt)
+    if (begun === null) throw new Error('nothing is on disk')
+    expect(guardedCommandDecision(a.state, plan, attempt + 1)).toBeNull()
+    expect(guardedCommandDecision(a.state, { ...plan, era: planIn(a).base }, attempt)).toBeNull()
+    expect(isOver(a.state, begun)).toBe(false)
+    expect(isOver(a.state, { ...begun, boot: 'another' })).toBe(true)
+    // The machine did not know its boot.
+    expect(isOver(a.state, { ...begun, boot: null })).toBe(false)
+  })
+})
+
+describe('a holder that is gone', () => {
+  test('is told of with what a person can do, and only while it is silent', async () => {
+    const { stage, a, leader } = await running()
+    const codes = (): string[] => statusIn(stage, leader).problems.map(({ code }) => code)
+    stage.pass(HOLDER_UNREACHABLE_MS + 10_000)
+    expect(codes()).not.toContain('act.ghost')
+    stage.switchOff(a)
+    stage.pass(10_000)
+    const ghost = statusIn(stage, leader).problems.find(({ code }) => code === 'act.ghost')
+    expect(ghost?.message).toContain(a.claim.name)
+    expect(ghost?.hint).toContain(`muster lock break ${lockIn(stage)?.attempt}`)
+    expect(statusIn(stage, leader).act).toMatchObject({ kind: 'run', by: { who: 'kured', why: 'kernel' } })
+    stage.switchOn(a)
+    stage.pass(5_000)
+    expect(codes()).not.toContain('act.ghost')
+  })
+})
+
+describe('a reboot without an act', () => {
+  test('is one beside an act for which no machine goes down, or beside another’s', async () => {
+    const { stage, a, b } = await three()
+    const isTold = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
+      stage.drop = () => true
+      stage.switchOff(a)
+      const { disk } = a
+      if (disk?.certified == null) throw new Error('no plan on disk')
+      const plan: Plan = { ...disk.certified.plan, act: { kind, node, attempt: 7 } }
+      const boot = { id: 'boot before', unguarded: null }
+      a.disk = { ...disk, boot, certified: { ...disk.certified, plan } }
+      stage.switchOn(a)
+      return a.disk.boot?.unguarded !== null
+    }
+    expect([isTold('reboot', a), isTold('upgrade', a)]).toEqual([false, false])
+    expect([isTold('join', a), isTold('reset', a), isTold('reboot', b)]).toEqual([true, true, true])
+  })
+
+  test('of a server is in the history, once, and a restart of its daemon is not', async () => {
+    const { stage, a } = await three()
+    stage.switchOff(a)
+    stage.pass(5_000)
+    stage.restart(a)
+    stage.pass(20_000)
+    expect(causes(stage)).not.toContain('unguarded')
+    stage.switchOff(a)
+    stage.pass(5_000)
+    stage.switchOn(a)
+    stage.until(() => causes(stage).includes('unguarded'))
+    stage.pass(60_000)
+    expect(causes(stage).filter((cause) => cause === 'unguarded')).toHaveLength(1)
+    expect(historyOf(leaderOf(stage).state).at(-1)?.text).toContain(`${a.claim.name} has booted unannounced`)
+    stage.switchOff(a)
+    stage.pass(5_000)
+    stage.switchOn(a)
+    stage.until(() => causes(stage).filter((cause) => cause === 'unguarded').length === 2)
+  })
+
+  test('of the leader is told to whoever leads next, and that of an agent is nobody’s business', async () => {
+    const { stage, leader } = await three({ count: 5 })
+    stage.switchOff(leader)
+    stage.pass(10_000)
+    stage.switchOn(leader)
+    stage.until(() => causes(stage).includes('unguarded'))
+    const agent = stage.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
+    if (agent === undefined) throw new Error('no agent')
+    stage.switchOff(agent)
+    stage.pass(10_000)
+    stage.switchOn(agent)
+    stage.pass(60_000)
+    expect(causes(stage).filter((cause) => cause === 'unguarded')).toHaveLength(1)
+  })
+})
+
+describe('what every voter computes', () => {
+  test('only the holder’s own word on this very act ends it', async () => {
+    const { stage, a, b } = await running()
+    const { plan, index } = planIn(a)
+    const attempt = plan.act?.attempt ?? 0
+    const apply = (what: Cause['what']): Plan | null =>
+      applyCause(a.keys.crypto, plan, { what, by: b.id, term: 1, index: index + 1, at: 0 })
+    const word = { node: a.id, attempt, began: true }
+    const said = (changes: Partial<typeof word>, by: Actor = a): Plan | null =>
+      apply({ kind: 'ran', ran: signGuardedCommandResult(by.keys.crypto, plan.era, { ...word, ...changes }) })
+    expect(said({})).toMatchObject({ act: null })
+    expect(said({}, b)).toBeNull()
+    expect(said({ node: b.id }, b)).toBeNull()
+    expect(said({ attempt: attempt + 1 })).toBeNull()
+    const forged = { ...signGuardedCommandResult(a.keys.crypto, plan.era, word), began: false }
+    expect(apply({ kind: 'ran', ran: forged })).toBeNull()
+    expect(apply({ kind: 'unguarded', node: a.id, since: 0 })).toMatchObject({ act: plan.act })
+    stage.pass(1)
+  })
+})

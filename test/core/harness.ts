@@ -1,0 +1,373 @@
+/**
+ * A handful of real cores on a stage. All hear at once what one says, unless the test drops it; time passes
+ * only when the test lets it; a machine that is off keeps its disk.
+ */
+import { type Keys, randomBytes, sha256, symbolicKeymaker } from '../../sim/engine/crypto.ts'
+import { CLUSTER, NO_DATASTORE } from '../../sim/engine/defaults.ts'
+import { randomFrom } from '../../sim/engine/random.ts'
+import { type Core, PRESENT } from '../../sim/engine/releases.ts'
+import { type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
+import type { Claim } from '../../src/core/base/record.ts'
+import type { ClusterSettings, Settings } from '../../src/core/base/settings.ts'
+import type { BootstrapLevels } from '../../src/core/consensus/level.ts'
+import type { Effect, Event } from '../../src/core/events.ts'
+import type { SavedDowntime } from '../../src/core/membership/downtime.ts'
+import { start } from '../../src/core/node.ts'
+import type { DistributionFacts, DistributionOrder } from '../../src/core/plan/orders.ts'
+import type { Plan } from '../../src/core/plan/plan.ts'
+import type { Message, MessageOf } from '../../src/core/protocol.ts'
+import type { Durable, NodeState, StandIn } from '../../src/core/state.ts'
+import type { StatusDocument } from '../../src/core/status/status.ts'
+
+export interface Actor {
+  readonly name: string
+  readonly keys: Keys
+  readonly id: NodeId
+  readonly settings: Settings
+  readonly claim: Claim
+  /** Of a machine that is off: its last one. */
+  state: NodeState
+  /** Change it only while the machine is off. */
+  core: Core
+  isOn: boolean
+  /** What a power cut leaves. */
+  disk: Durable | null
+  downtime: SavedDowntime | null
+  bootstrapLevels: BootstrapLevels
+  /** Everything that it ever sent. */
+  readonly said: { readonly to: NodeId; readonly message: Message }[]
+  /** All effects but messages. */
+  readonly effects: Effect[]
+  /** What its driver was last told. */
+  order: DistributionOrder | null
+}
+
+export interface Casting {
+  readonly count: number
+  readonly expect?: number
+  readonly hasServingChecks?: boolean
+  readonly cluster?: Partial<ClusterSettings>
+  readonly settings?: (index: number) => Partial<Settings>
+  readonly claim?: (index: number) => Partial<Claim>
+  readonly ephemeral?: (index: number) => string | null
+  /** Asked at each start. */
+  readonly standIn?: (index: number) => StandIn | null
+  readonly distribution?: (index: number) => DistributionFacts
+  /** Boot ID at the n-th power-on; by default unknown. */
+  readonly boot?: (index: number, boots: number) => string
+  readonly core?: (index: number) => Core
+  /** Not switched on yet. */
+  readonly off?: (index: number) => boolean
+}
+
+export interface Cast {
+  readonly actors: readonly Actor[]
+  now: Millis
+  /** Messages for which it is true get lost. */
+  drop: (from: Actor, to: Actor, message: Message) => boolean
+  /** What Kubernetes says of the apps that lack replicas; `silent`: the host never answers. */
+  shortApps: readonly string[] | null | 'silent'
+  rebuilding: readonly string[]
+  actor(index: number): Actor
+  tell(actor: Actor, event: Event): void
+  /** `from` need not exist. */
+  hear(actor: Actor, from: NodeId, message: Message): void
+  pass(ms: number): void
+  /** A test that waits for ever fails. */
+  until(isTrue: () => boolean): void
+  switchOff(actor: Actor): void
+  switchOn(actor: Actor): void
+  /** Restarts the daemon alone. */
+  restart(actor: Actor): void
+  isolate(actor: Actor): void
+  rejoin(actor: Actor): void
+}
+
+export async function cast(casting: Casting): Promise<Cast> {
+  const { count, expect = count } = casting
+  const keymaker = symbolicKeymaker()
+  const queue: { readonly from: Actor; readonly to: NodeId; readonly message: Message }[] = []
+  const actors: Actor[] = []
+  const cut = new Set<Actor>()
+  const boots = new Map<Actor, number>()
+  const ephemeral = (index: number): string | null => casting.ephemeral?.(index) ?? null
+
+  const boot = (actor: Actor): void => {
+    const index = actors.indexOf(actor)
+    const first = actor.core.start(actor.keys.crypto, stage.now, {
+      id: actor.id,
+      settings: actor.settings,
+      claim: actor.claim,
+      version: 'test',
+      fingerprint: sha256(new TextEncoder().encode(`machine ${index}`)),
+      ephemeral: ephemeral(index),
+      standIn: casting.standIn?.(index) ?? null,
+      damaged: null,
+      hasServingChecks: casting.hasServingChecks === true,
+      boot: casting.boot?.(index, boots.get(actor) ?? 0) ?? null,
+      downtime: actor.downtime,
+      bootstrapLevels: actor.bootstrapLevels,
+      entropy: randomBytes(randomFrom(stage.now, `entropy ${index}`), 32),
+      wallMs: 1_700_000_000_000 + stage.now,
+      durable: actor.disk,
+      distribution: casting.distribution?.(index) ?? NO_DATASTORE,
+    })
+    actor.state = first.state
+    actor.isOn = true
+    carryOut(actor, first.effects)
+    for (const other of actors) if (other !== actor) connect(actor, other)
+  }
+
+  const connect = (a: Actor, b: Actor): void => {
+    if (!a.isOn || !b.isOn || cut.has(a) || cut.has(b)) return
+    stage.tell(a, { kind: 'connected', peer: b.id })
+    stage.tell(b, { kind: 'connected', peer: a.id })
+  }
+
+  const part = (actor: Actor): void => {
+    for (const other of actors) {
+      if (other === actor || !other.state.links.has(actor.id)) continue
+      if (other.isOn) stage.tell(other, { kind: 'disconnected', peer: actor.id })
+      if (actor.isOn) stage.tell(actor, { kind: 'disconnected', peer: other.id })
+    }
+  }
+
+  const carryOut = (actor: Actor, effects: readonly Effect[]): void => {
+    for (const effect of effects) {
+      switch (effect.kind) {
+        case 'persist':
+          actor.disk = effect.durable
+          break
+        case 'downtime':
+          actor.downtime = effect.downtime
+          break
+        case 'bootstrap-levels':
+          actor.bootstrapLevels = effect.levels
+          break
+        case 'send':
+          actor.said.push({ to: effect.to, message: effect.message })
+          queue.push({ from: actor, to: effect.to, message: effect.message })
+          break
+        case 'mesh': {
+          const peers = effect.order.peers.map(({ id }) => ({ id, path: 'direct' as const }))
+          stage.tell(actor, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
+          break
+        }
+        case 'ask-apps':
+          if (stage.shortApps !== 'silent')
+            stage.tell(actor, {
+              kind: 'apps',
+              at: effect.at,
+              short: stage.shortApps,
+              rebuilding: stage.rebuilding,
+            })
+          break
+        case 'bug':
+          throw effect.error
+        case 'distribution':
+          actor.order = effect.order
+          break
+        case 'address': {
+          const { address, number: done, hold } = effect.order
+          actor.effects.push(effect)
+          const isSet = typeof hold === 'object'
+          const facts = { address, canHold: true, isSet, done, problems: [], isLeased: true } as const
+          stage.tell(actor, { kind: 'address', facts })
+          break
+        }
+        default:
+          actor.effects.push(effect)
+      }
+    }
+  }
+
+  let isDelivering = false
+  const deliver = (): void => {
+    if (isDelivering) return
+    isDelivering = true
+    for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
+      const { from, to: id, message } = next
+      const to = actors.find((actor) => actor.id === id)
+      if (to === undefined || !to.isOn || cut.has(from) || cut.has(to)) continue
+      if (!from.state.links.has(id) || stage.drop(from, to, message)) continue
+      if (to.core !== PRESENT && !to.core.messageSchema.safeParse(message).success) continue
+      takeStep(to, { kind: 'message', from: from.id, message })
+    }
+    isDelivering = false
+  }
+
+  const takeStep = (actor: Actor, event: Event): void =>
+    carryOut(actor, actor.core.step(actor.keys.crypto, actor.state, stage.now, event))
+
+  const stage: Cast = {
+    actors,
+    now: millis(0),
+    drop: () => false,
+    shortApps: [],
+    rebuilding: [],
+    actor: (index) => {
+      const actor = actors[index]
+      if (actor === undefined) throw new RangeError(`there is no actor ${index}`)
+      return actor
+    },
+    tell: (actor, event) => {
+      takeStep(actor, event)
+      deliver()
+    },
+    hear: (actor, from, message) => stage.tell(actor, { kind: 'message', from, message }),
+    pass: (ms) => {
+      const end = stage.now + ms
+      for (let wakes = 0; ; wakes++) {
+        if (wakes > 1_000_000) throw new Error('the cores are busy without end')
+        const due = actors
+          .filter((actor) => actor.isOn)
+          .map((actor) => ({ actor, at: actor.core.nextDeadline(actor.state, stage.now).at }))
+          .reduce<{ actor: Actor; at: number } | null>((a, b) => (a === null || b.at < a.at ? b : a), null)
+        if (due === null || due.at > end) break
+        stage.now = millis(Math.max(stage.now, due.at))
+        stage.tell(due.actor, { kind: 'timer' })
+      }
+      stage.now = millis(end)
+    },
+    until: (isTrue) => {
+      for (let i = 0; !isTrue(); i++) {
+        if (i > 6_000) throw new Error('waited ten minutes in vain')
+        stage.pass(100)
+      }
+    },
+    switchOff: (actor) => {
+      part(actor)
+      actor.isOn = false
+    },
+    switchOn: (actor) => {
+      boots.set(actor, (boots.get(actor) ?? 0) + 1)
+      boot(actor)
+    },
+    restart: boot,
+    isolate: (actor) => {
+      part(actor)
+      cut.add(actor)
+    },
+    rejoin: (actor) => {
+      cut.delete(actor)
+      for (const other of actors) if (other !== actor) connect(actor, other)
+    },
+  }
+
+  for (let i = 0; i < count; i++) {
+    const name = String.fromCharCode(97 + i)
+    const keys = await keymaker(name, randomFrom(1, `keys ${i}`))
+    const claim: Claim = {
+      name: `host-${i}`,
+      sealKey: keys.sealKey,
+      wireguardKey: keys.wireguardKey,
+      lanAddress: `192.168.0.${i + 1}`,
+      serverPreference: 'neutral',
+      cpus: 2,
+      memoryMiB: 2_048,
+      ...casting.claim?.(i),
+    }
+    const settings: Settings = {
+      network: 'stage',
+      networkId: sha256(new TextEncoder().encode('stage')),
+      expect,
+      pin: null,
+      settleMs: 3_000,
+      founders: null,
+      serverPreference: 'neutral',
+      allowEphemeral: false,
+      cluster: { ...CLUSTER, ...casting.cluster },
+      ...casting.settings?.(i),
+    }
+    // Made when it is switched on. Until then nothing looks at it.
+    const actor: Actor = {
+      name,
+      keys,
+      id: keys.id,
+      settings,
+      claim,
+      state: unborn(keys, settings, claim),
+      core: casting.core?.(i) ?? PRESENT,
+      isOn: false,
+      disk: null,
+      downtime: null,
+      bootstrapLevels: [],
+      said: [],
+      effects: [],
+      order: null,
+    }
+    actors.push(actor)
+  }
+  for (const [i, actor] of actors.entries()) if (casting.off?.(i) !== true) boot(actor)
+  return stage
+}
+
+function unborn(keys: Keys, settings: Settings, claim: Claim): NodeState {
+  return start(keys.crypto, millis(0), {
+    id: keys.id,
+    settings,
+    claim,
+    version: 'test',
+    fingerprint: null,
+    ephemeral: null,
+    damaged: null,
+    boot: null,
+    entropy: new Uint8Array(32),
+    wallMs: 0,
+    durable: null,
+    distribution: NO_DATASTORE,
+  }).state
+}
+
+/** Every running node has the genesis, and follows one leader. */
+export async function formed(casting: Casting): Promise<Cast> {
+  const stage = await cast(casting)
+  stage.until(() => isFormed(stage))
+  return stage
+}
+
+export const isFormed = ({ actors }: Cast): boolean =>
+  actors
+    .filter((actor) => actor.isOn)
+    .every(({ state }) => state.durable.certified !== null && state.replication.leader !== null)
+
+export const leaderOf = ({ actors }: Cast): Actor => {
+  const leader = actors.find((actor) => actor.isOn && actor.state.replication.leadership !== null)
+  if (leader === undefined) throw new Error('nobody leads')
+  return leader
+}
+
+/** Voters that do not lead. */
+export const followersOf = (stage: Cast): Actor[] => {
+  const voters = leaderOf(stage).state.durable.certified?.plan.voters ?? []
+  const leader = leaderOf(stage)
+  return stage.actors.filter((actor) => actor.isOn && actor !== leader && voters.includes(actor.id))
+}
+
+export const planIn = (actor: Actor) => {
+  const certified = actor.state.durable.certified
+  if (certified === null) throw new Error(`${actor.name} has no plan`)
+  return certified
+}
+
+/** Changes the last plan that the machine knows. */
+export function amend(actor: Actor, changes: Partial<Plan>): void {
+  const certified = planIn(actor)
+  const plan = { ...certified.plan, ...changes }
+  actor.state.durable = { ...actor.state.durable, certified: { ...certified, plan } }
+}
+
+export const genesisIn = (actor: Actor) => {
+  const { genesis } = actor.state.durable
+  if (genesis === null || actor.state.genesisId === null) throw new Error(`${actor.name} has no genesis`)
+  return { ...genesis, id: actor.state.genesisId }
+}
+
+export const sent = <K extends Message['kind']>(actor: Actor, kind: K): MessageOf<K>[] =>
+  actor.said.map(({ message }) => message).filter((message): message is MessageOf<K> => message.kind === kind)
+
+export const logged = (actor: Actor, event: string): Extract<Effect, { kind: 'log' }>[] =>
+  actor.effects.filter((effect) => effect.kind === 'log').filter((effect) => effect.event === event)
+
+export const statusIn = (stage: Cast, actor: Actor): StatusDocument =>
+  actor.core.statusOf(actor.state, stage.now)

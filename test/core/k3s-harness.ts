@@ -1,0 +1,114 @@
+/** A stage on which k3s does at once what it is ordered, unless a test holds it up. */
+import { NO_DATASTORE } from '../../sim/engine/defaults.ts'
+import type { KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
+import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import type { DistributionFacts, KubernetesOrder } from '../../src/core/plan/orders.ts'
+import { type Actor, type Cast, type Casting, formed, planIn } from './harness.ts'
+
+export type K3sOrder = KubernetesOrder
+export const CLUSTER_ID = 'c'.repeat(64)
+
+export const orderOf = (actor: Actor): K3sOrder => {
+  const { order } = actor
+  if (order?.kind !== 'k3s' && order?.kind !== 'k0s')
+    throw new Error(`${actor.name} has no order of a Kubernetes`)
+  return order
+}
+
+/** Of a driver that did all of its order. */
+export function factsOf(
+  stage: Cast,
+  actor: Actor,
+  changes: Partial<DistributionFacts> = {},
+): DistributionFacts {
+  const order = orderOf(actor)
+  const { plan } = planIn(actor)
+  const runs = order.action !== 'stop'
+  const isServer = order.role === 'server'
+  const servers = new Set([...plan.datastore.members, ...(runs && isServer ? [actor.id] : [])])
+  return {
+    ...NO_DATASTORE,
+    version: order.version ?? 'v1.30.0+k3s1',
+    prepared: order.prepare.revision,
+    snapshot: order.snapshot,
+    running: runs,
+    healthy: runs,
+    voter: runs && isServer,
+    ready: runs,
+    revision: runs ? order.revision : null,
+    dataPresent: runs && isServer,
+    dataBegun: runs && isServer,
+    dataEpoch: runs && isServer ? order.epoch : null,
+    dataGenesis: runs && isServer ? order.genesis : null,
+    clusterId: runs ? CLUSTER_ID : null,
+    members:
+      runs && isServer
+        ? plan.members
+            .filter(({ id }) => servers.has(id))
+            .map(({ id, name }) => ({
+              name,
+              voter: true,
+              healthy: stage.actors.some((other) => other.id === id && other.isOn),
+            }))
+        : [],
+    ...changes,
+  }
+}
+
+/** Carries out all last orders; `except` changes the facts. */
+export function work(
+  stage: Cast,
+  except: (actor: Actor) => Partial<DistributionFacts> | null = () => ({}),
+): void {
+  for (const actor of stage.actors) {
+    if (!actor.isOn || (actor.order?.kind !== 'k3s' && actor.order?.kind !== 'k0s')) continue
+    const changes = except(actor)
+    if (changes !== null) stage.tell(actor, { kind: 'distribution', facts: factsOf(stage, actor, changes) })
+  }
+}
+
+export function workUntil(stage: Cast, isTrue: () => boolean, except?: Parameters<typeof work>[1]): void {
+  stage.until(() => {
+    work(stage, except)
+    return isTrue()
+  })
+}
+
+export async function running(
+  casting: Casting,
+  k3s: Partial<KubernetesSettings> = { version: 'v1.30.0+k3s1' },
+): Promise<Cast> {
+  const cluster = { distribution: 'k3s', k3s: { ...plainKubernetes(), ...k3s } } as const
+  const stage = await formed({ ...casting, cluster: { ...cluster, ...casting.cluster } })
+  workUntil(stage, () => {
+    const { plan } = planIn(stage.actor(0))
+    const servers = plan.members.filter(({ role }) => role === 'server')
+    return (
+      plan.act === null &&
+      plan.datastore.members.length === servers.length &&
+      stage.actors.every((actor) => !actor.isOn || actor.state.distribution.ready)
+    )
+  })
+  return stage
+}
+
+export const serversOf = (stage: Cast): Actor[] =>
+  stage.actors.filter(({ id }) => planIn(stage.actor(0)).plan.voters.includes(id))
+export const agentsOf = (stage: Cast): Actor[] =>
+  stage.actors.filter((actor) => actor.isOn && !serversOf(stage).includes(actor))
+
+/** As a person at a server's socket. */
+export function configure(stage: Cast, k3s: Partial<KubernetesSettings>, acceptDowntime = false): void {
+  const [server] = serversOf(stage).filter(({ isOn }) => isOn)
+  const settings = server === undefined ? null : planIn(server).plan.settings.k3s
+  if (server === undefined || settings === null) throw new Error('no server of k3s')
+  stage.tell(server, {
+    kind: 'command',
+    request: `configure ${stage.now}`,
+    command: { verb: 'config', settings: { k3s: { ...settings, ...k3s } }, acceptDowntime },
+    who: 'root',
+    why: null,
+    operator: null,
+  })
+  stage.pass(2_000)
+}

@@ -1,0 +1,288 @@
+import { describe, expect, test } from 'vitest'
+import type { HostProblem } from '../../src/core/base/problem.ts'
+import { K3S_DEADLINE_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts'
+import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
+import type { DistributionFacts } from '../../src/core/plan/orders.ts'
+import { type Actor, formed, leaderOf, logged, planIn, sent, statusIn } from './harness.ts'
+import { agentsOf, CLUSTER_ID, factsOf, orderOf, running, serversOf, work, workUntil } from './k3s-harness.ts'
+
+const action = (actor: Actor): string => (actor.order?.kind === 'k3s' ? actor.order.action : 'none')
+const K3S = { distribution: 'k3s', k3s: plainKubernetes() } as const
+
+describe('servers of k3s', () => {
+  test('are not named before their binary is there, and one that lacks it holds nobody up', async () => {
+    const stage = await formed({ count: 3, cluster: K3S })
+    work(stage, () => ({ prepared: null }))
+    stage.pass(60_000)
+    expect(planIn(stage.actor(0)).plan.act).toBeNull()
+    const [slow] = serversOf(stage)
+    workUntil(
+      stage,
+      () => planIn(stage.actor(0)).plan.datastore.members.length === 2,
+      (actor) => (actor === slow ? { prepared: null } : {}),
+    )
+    stage.pass(60_000)
+    expect(planIn(stage.actor(0)).plan.datastore.members).not.toContain(slow?.id)
+  })
+
+  test('initialise once, join one by one, and record the CA', async () => {
+    const stage = await running({ count: 5 })
+    const { datastore, history } = planIn(stage.actor(0)).plan
+    expect(datastore.clusterId).toBe(CLUSTER_ID)
+    expect(datastore.members).toHaveLength(3)
+    const causes = history.map(({ cause }) => cause)
+    expect(causes.filter((cause) => cause === 'initialise')).toHaveLength(1)
+    expect(causes.filter((cause) => cause === 'joined')).toHaveLength(2)
+  })
+
+  describe('whose join meets what does not pass by itself', () => {
+    const FAULT: HostProblem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' }
+    /** The first server works, a second one cannot join. */
+    const stuck = async (others: (actor: Actor, holder: Actor) => Partial<DistributionFacts>) => {
+      const stage = await formed({ count: 3, cluster: K3S })
+      let holder: Actor | undefined
+      const except = (actor: Actor): Partial<DistributionFacts> => {
+        const { act } = planIn(stage.actor(0)).plan
+        if (act?.kind === 'join') holder ??= stage.actors.find(({ id }) => id === act.node)
+        if (holder === undefined || actor === holder)
+          return action(actor) === 'join' ? { healthy: false, problems: [FAULT] } : {}
+        return others(actor, holder)
+      }
+      workUntil(stage, () => holder !== undefined && action(holder) === 'join', except)
+      const began = stage.now
+      const isOver = (): boolean => planIn(stage.actor(0)).plan.datastore.aborted.length > 0
+      return { stage, began, except, isOver, holder: () => holder }
+    }
+
+    test('give their turn to the next one after a minute', async () => {
+      const { stage, began, except, isOver, holder } = await stuck(() => ({}))
+      workUntil(stage, isOver, except)
+      expect(planIn(stage.actor(0)).plan.datastore.aborted).toEqual([holder()?.id])
+      expect(stage.now - began).toBeGreaterThan(UPGRADE_ERROR_MS - 1_000)
+      expect(stage.now - began).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
+      workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 2, except)
+      expect(planIn(stage.actor(0)).plan.datastore.members).not.toContain(holder()?.id)
+      workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 3)
+    })
+
+    test('have a whole minute in each of their turns', async () => {
+      const { stage, except } = await stuck((actor) =>
+        action(actor) === 'join' ? { healthy: false, problems: [FAULT] } : {},
+      )
+      const lasted: number[] = []
+      let { attempt, since } = { attempt: 0, since: stage.now }
+      workUntil(
+        stage,
+        () => {
+          const { act } = planIn(stage.actor(0)).plan
+          if (act === null || act.attempt === attempt) return false
+          if (attempt > 0) lasted.push(stage.now - since)
+          attempt = act.attempt
+          since = stage.now
+          return lasted.length === 4
+        },
+        except,
+      )
+      // The first began before it was looked at.
+      for (const ms of lasted.slice(1)) expect(ms).toBeGreaterThan(UPGRADE_ERROR_MS - 1_000)
+      for (const ms of lasted) expect(ms).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
+    })
+
+    test('keep it where nobody else could use it, for as long as they may take', async () => {
+      const { stage, began, except, isOver } = await stuck(() => ({ prepared: null }))
+      workUntil(stage, isOver, except)
+      expect(stage.now - began).toBeGreaterThan(K3S_DEADLINE_MS - 1_000)
+    })
+  })
+
+  test('do not call the datastore lost while it elects a leader, and never name their own member', async () => {
+    const stage = await running({ count: 3 })
+    const server = stage.actor(0)
+    stage.pass(5_000)
+    const members = planIn(server).plan.members.map(({ name }) => ({ name, voter: true, healthy: false }))
+    stage.tell(server, { kind: 'distribution', facts: factsOf(stage, server, { healthy: false, members }) })
+    const lost = () => statusIn(stage, server).problems.find(({ code }) => code === 'datastore-lost')
+    stage.pass(6_000)
+    expect(lost()).toBeUndefined()
+    stage.pass(10_000)
+    expect(lost()?.message).toMatch(/but host-\d, host-\d do not answer/)
+    expect(lost()?.message).not.toContain(statusIn(stage, server).self.name)
+  })
+
+  test('that boot first after a shutdown show no error, and know that the datastore was formed', async () => {
+    const stage = await running({ count: 3 })
+    const server = stage.actor(0)
+    for (const actor of stage.actors) stage.switchOff(actor)
+    stage.switchOn(server)
+    stage.tell(server, { kind: 'shutdown', hold: 'returning' })
+    stage.tell(server, {
+      kind: 'distribution',
+      facts: factsOf(stage, server, { healthy: false, members: [] }),
+    })
+    stage.pass(30_000)
+    const errors = () =>
+      statusIn(stage, server).problems.flatMap(({ code, severity }) => (severity === 'error' ? code : []))
+    expect(errors()).toEqual([])
+    expect(statusIn(stage, server).distribution.silent).toBe(true)
+    stage.tell(server, { kind: 'shutdown', hold: null })
+    expect(errors()).toEqual(['leader.none', 'datastore-lost'])
+  })
+
+  test('see the others late while they join, and do not call the datastore lost', async () => {
+    const stage = await formed({ count: 3, cluster: K3S })
+    const late = (actor: Actor): Partial<DistributionFacts> => {
+      const { members } = planIn(stage.actor(0)).plan
+      const unseen = members.map(({ name }) => ({ name, voter: true, healthy: false }))
+      return action(actor) === 'join' ? { healthy: false, members: unseen } : {}
+    }
+    const joiner = (): Actor | undefined => serversOf(stage).find((server) => action(server) === 'join')
+    workUntil(stage, () => joiner() !== undefined, late)
+    work(stage, late)
+    stage.pass(10_000)
+    const found = joiner()
+    if (found === undefined) throw new Error('nobody joins')
+    expect(statusIn(stage, found).problems.map(({ code }) => code)).not.toContain('datastore-lost')
+  })
+
+  test('know all servers from the start, each other by address, and the secret that agents have not', async () => {
+    const stage = await running({ count: 5 })
+    const names = planIn(stage.actor(0))
+      .plan.members.filter(({ role }) => role === 'server')
+      .map(({ name }) => name)
+    for (const server of serversOf(stage)) {
+      const order = orderOf(server)
+      expect(order.servers.map(({ name }) => name)).toEqual(names)
+      expect(order.members).toHaveLength(2)
+      expect(order.members.map(({ id }) => id)).not.toContain(server.id)
+      expect(order).toMatchObject({ role: 'server', action: 'run', clusterId: CLUSTER_ID, revision: 0 })
+      expect(order.secret).toHaveLength(32)
+      expect(order.agentSecret).toEqual(agentSecretFrom(order.secret ?? new Uint8Array(), 0))
+    }
+  })
+
+  test('with a datastore elsewhere initialise once too', async () => {
+    const stage = await running({ count: 3 }, { external: true })
+    expect(planIn(stage.actor(0)).plan.datastore.members).toHaveLength(3)
+    for (const server of serversOf(stage)) expect(orderOf(server).settings.external).toBe(true)
+  })
+
+  test('are ready only with API and Node, not with a datastore alone', async () => {
+    const stage = await running({ count: 3 })
+    const [server] = serversOf(stage)
+    if (server === undefined) throw new Error('no server')
+    expect(statusIn(stage, server).self.stage).toBe('ready')
+    stage.tell(server, { kind: 'distribution', facts: factsOf(stage, server, { ready: false }) })
+    expect(statusIn(stage, server).self.stage).toBe('distributing')
+  })
+})
+
+describe('agents of k3s', () => {
+  test('run when the datastore is recorded and they have their secret, which is the same for all', async () => {
+    const stage = await formed({ count: 5, cluster: K3S })
+    stage.pass(3_000)
+    for (const agent of agentsOf(stage)) {
+      expect(orderOf(agent)).toMatchObject({ role: 'agent', action: 'stop', secret: null })
+      expect(orderOf(agent).agentSecret).not.toBeNull()
+    }
+    workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.clusterId !== null)
+    stage.pass(1_000)
+    const [server] = serversOf(stage)
+    for (const agent of agentsOf(stage)) {
+      expect(orderOf(agent)).toMatchObject({ action: 'run', clusterId: CLUSTER_ID })
+      expect(orderOf(agent).agentSecret).toEqual(server && orderOf(server).agentSecret)
+    }
+  })
+
+  test('keep their secret through a restart, sealed, and ask nobody again', async () => {
+    const stage = await running({ count: 4 })
+    const [agent] = agentsOf(stage)
+    if (agent === undefined) throw new Error('no agent')
+    const { agentSecret } = orderOf(agent)
+    const kept = agent.disk?.agentSecret?.sealed ?? new Uint8Array()
+    expect([...kept].join()).not.toBe([...(agentSecret ?? [])].join())
+    const asked = sent(agent, 'secret.ask').length
+    stage.switchOff(agent)
+    agent.order = null
+    stage.switchOn(agent)
+    stage.pass(5_000)
+    expect(orderOf(agent).agentSecret).toEqual(agentSecret)
+    expect(sent(agent, 'secret.ask')).toHaveLength(asked)
+  })
+
+  test('get it from another server where the first does not answer', async () => {
+    const stage = await formed({ count: 4, off: (i) => i === 3, expect: 3, cluster: K3S })
+    const silent = serversOf(stage)[0]
+    stage.drop = (from, _to, message) => from === silent && message.kind === 'secret'
+    const newcomer = stage.actor(3)
+    stage.switchOn(newcomer)
+    stage.until(() => newcomer.state.durable.agentSecret !== null)
+    expect(logged(newcomer, 'secret.received')).toHaveLength(1)
+  })
+
+  test('that no plan has get nothing, whoever they ask', async () => {
+    const stage = await running({ count: 4, expect: 3, off: (i) => i === 3 })
+    const stranger = stage.actor(3)
+    const { era } = planIn(stage.actor(0)).plan
+    for (const server of serversOf(stage)) {
+      stage.hear(server, stranger.id, { kind: 'secret.ask', era, generation: 0 })
+      expect(sent(server, 'secret')).toEqual([])
+      expect(logged(server, 'secret.refused')).toHaveLength(1)
+    }
+  })
+
+  test('believe no secret of who is no server, nor one that is sealed to another', async () => {
+    const stage = await formed({ count: 4, cluster: K3S, settings: () => ({}) })
+    stage.until(() => agentsOf(stage).every(({ state }) => state.durable.agentSecret !== null))
+    const [agent] = agentsOf(stage)
+    const [server] = serversOf(stage)
+    if (agent === undefined || server === undefined) throw new Error('no agent')
+    const { era } = planIn(agent).plan
+    const seal = (to: Actor): Uint8Array =>
+      server.keys.crypto.seal(
+        to.claim.sealKey,
+        `agents ${agent.settings.networkId} 0`,
+        new Uint8Array(32).fill(9),
+        new Uint8Array(32),
+      )
+    agent.state.durable = { ...agent.state.durable, agentSecret: null }
+    const before = logged(agent, 'message.refused').length
+    stage.hear(agent, agent.id, { kind: 'secret', era, generation: 0, sealed: seal(agent) })
+    stage.hear(agent, server.id, { kind: 'secret', era, generation: 0, sealed: seal(server) })
+    expect(logged(agent, 'message.refused')).toHaveLength(before + 2)
+  })
+
+  test('that take another’s name leave nothing under their first, nor begin before the other is gone', async () => {
+    const stage = await running({ count: 5 })
+    const [old, heir] = agentsOf(stage)
+    const leader = leaderOf(stage)
+    if (old === undefined || heir === undefined) throw new Error('no agents')
+    const nameOf = (of: Actor): string | undefined =>
+      planIn(leader).plan.members.find(({ id }) => id === of.id)?.name
+    const [oldName, firstName] = [nameOf(old) ?? '', nameOf(heir) ?? '']
+    const node = (name: string) => ({ name, ready: true, version: null })
+    work(stage, (actor) => (actor === leader ? { nodes: [node(oldName), node(firstName)] } : {}))
+    const command = { verb: 'replace', old: old.id, new: heir.id } as const
+    const asked = { request: 'replace', who: 'root', why: null, operator: null }
+    stage.tell(leader, { kind: 'command', command, ...asked })
+    stage.pass(5_000)
+    expect(orderOf(leader).gone).toContain(oldName)
+    expect(nameOf(heir)).toBe(firstName)
+    work(stage, (actor) => (actor === leader ? { nodes: [node(firstName)] } : {}))
+    stage.until(() => nameOf(heir) === oldName)
+    stage.pass(1_000)
+    expect(orderOf(leader).gone).toEqual([firstName])
+  })
+
+  test('that reach no server say so', async () => {
+    const stage = await running({ count: 4 })
+    const [agent] = agentsOf(stage)
+    if (agent === undefined) throw new Error('no agent')
+    for (const server of serversOf(stage)) stage.switchOff(server)
+    stage.tell(agent, { kind: 'distribution', facts: factsOf(stage, agent, { ready: false }) })
+    stage.pass(10_000)
+    const codes = statusIn(stage, agent).problems.map(({ code }) => code)
+    expect(codes).toContain('distribution.no-server')
+    expect(codes).toContain('datastore-lost')
+  })
+})

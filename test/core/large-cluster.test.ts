@@ -1,0 +1,71 @@
+/** A crowd has 32 members or more. */
+import { describe, expect, test } from 'vitest'
+import { ADMIT_PAUSE_MS, LARGE_CLUSTER_FROM } from '../../src/core/base/timing.ts'
+import type { MessageOf } from '../../src/core/protocol.ts'
+import { formed, leaderOf, logged, planIn, sent } from './harness.ts'
+
+const count = LARGE_CLUSTER_FROM + 4
+const stage = await formed({
+  count,
+  expect: LARGE_CLUSTER_FROM,
+  off: (i) => i >= LARGE_CLUSTER_FROM,
+  cluster: { servers: 3 },
+})
+stage.pass(5_000)
+const leader = leaderOf(stage)
+const late = stage.actors.slice(LARGE_CLUSTER_FROM)
+const agent = stage.actors.find(({ id, isOn }) => isOn && !planIn(leader).plan.voters.includes(id)) ?? leader
+
+describe('a crowd', () => {
+  test('takes newcomers in together, and tells its agents only that', () => {
+    const { index } = planIn(leader)
+    for (const actor of late) {
+      stage.switchOn(actor)
+      stage.pass(ADMIT_PAUSE_MS / 5)
+    }
+    stage.until(() => planIn(leader).plan.members.length === stage.actors.length)
+    expect(planIn(leader).index - index).toBeLessThan(late.length)
+    stage.pass(5_000)
+    expect(planIn(agent).index).toBe(planIn(leader).index)
+    expect(sent(leader, 'plan.patch').length).toBeGreaterThan(0)
+    const { voters } = planIn(leader).plan
+    const patched = leader.said.filter(({ message }) => message.kind === 'plan.patch')
+    expect(patched.filter(({ to }) => voters.includes(to))).toEqual([])
+    // A node without a plan gets all of it.
+    const { era } = planIn(leader).plan
+    stage.hear(leader, agent.id, { kind: 'plan.pull', era, index: 0 })
+    expect(leader.said.at(-1)).toMatchObject({ to: agent.id, message: { kind: 'plan.share' } })
+  })
+
+  test('believes of a change only what continues the plan that it has', () => {
+    const patch = sent(leader, 'plan.patch').at(-1)
+    if (patch === undefined) throw new Error('nothing changed')
+    const { certified } = agent.state.durable
+    const former = agent.state.formerPlans.find(({ index }) => index === patch.patch.baseIndex)
+    if (former === undefined) throw new Error('the plan before is forgotten')
+    stage.drop = () => true
+    /** What the agent does with the change, by the plan that it has. */
+    const hears = (changes: Partial<MessageOf<'plan.patch'>>, own = former) => {
+      agent.state.durable = { ...agent.state.durable, certified: own }
+      const before = sent(agent, 'plan.pull').length
+      stage.hear(agent, leader.id, { ...patch, ...changes })
+      const [asked] = sent(agent, 'plan.pull').slice(before)
+      return { index: planIn(agent).index, asked: asked?.index ?? null }
+    }
+    const { index } = former
+    const elsewhere = { ...patch.patch, rest: { ...patch.patch.rest, era: former.base } }
+    expect(hears({ patch: elsewhere })).toEqual({ index, asked: null })
+    expect(logged(agent, 'message.refused')).toEqual([])
+    // Too late: the agent has what it leads to.
+    if (certified === null) throw new Error('no plan')
+    expect(hears({}, certified)).toEqual({ index: certified.index, asked: null })
+    expect(hears({}, { ...former, index: index - 1, plan: { ...former.plan, acts: 7 } })).toEqual({
+      index: index - 1,
+      asked: index - 1,
+    })
+    // Another plan at the same index: only the whole one helps.
+    expect(hears({}, { ...former, plan: { ...former.plan, acts: 7 } })).toEqual({ index, asked: 0 })
+    expect(hears({})).toEqual({ index: patch.certified.index, asked: null })
+    agent.state.durable = { ...agent.state.durable, certified }
+  })
+})

@@ -1,0 +1,394 @@
+/** The format level, with the real cores of earlier releases beside this one. */
+import { describe, expect, test } from 'vitest'
+import * as z from 'zod'
+import { LEVEL_15_RELEASE, RELEASE_BEFORE } from '../../lab/machines/released.ts'
+import { type Core, coreOf, PRESENT, RELEASES } from '../../sim/engine/releases.ts'
+import { encode } from '../../src/core/base/codec.ts'
+import { nodeId } from '../../src/core/base/ids.ts'
+import { LEVEL, levelOf, SINCE } from '../../src/core/base/levels.ts'
+import { heartbeatIn } from '../../src/core/kubernetes/etcd-heartbeat.ts'
+import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { MARK_FORGOTTEN, resetMarkOf } from '../../src/core/membership/factory-reset.ts'
+import type { Command } from '../../src/core/plan/commands.ts'
+import { DATA_DAMAGED } from '../../src/core/plan/damaged-data.ts'
+import { HISTORY_MAX, settingsOf } from '../../src/core/plan/plan.ts'
+import { decodeMessage } from '../../src/core/protocol.ts'
+import {
+  type Actor,
+  type Cast,
+  cast,
+  followersOf,
+  formed,
+  genesisIn,
+  isFormed,
+  leaderOf,
+  logged,
+  planIn,
+  sent,
+  statusIn,
+} from './harness.ts'
+import { agentsOf, configure, orderOf, running, work } from './k3s-harness.ts'
+import { slotted, upgrade } from './os-harness.ts'
+
+const OLDEST = coreOf('oldest')
+const PREVIOUS = coreOf('previous')
+const RAISE = { verb: 'raise', level: LEVEL } as const
+const HIDDEN = { failoverAfterMs: 20_000, operators: [nodeId('boss')], readers: [nodeId('guest')] }
+const planOf = (stage: Cast) => planIn(leaderOf(stage)).plan
+
+function give(stage: Cast, command: Command, why: string | null = null, at = leaderOf(stage)): string {
+  const request = String(at.effects.length)
+  const answer = () =>
+    at.effects.filter((effect) => effect.kind === 'answer').find((one) => one.request === request)
+  stage.tell(at, { kind: 'command', request, command, who: 'root', why, operator: null })
+  stage.until(() => answer() !== undefined)
+  return answer()?.ok ? 'ok' : String(answer()?.message)
+}
+
+function install(stage: Cast, actors: readonly Actor[], core: Core = PRESENT): void {
+  for (const actor of actors) {
+    stage.switchOff(actor)
+    actor.core = core
+    stage.switchOn(actor)
+    work(stage)
+    stage.pass(10_000)
+  }
+}
+
+describe('a new cluster', () => {
+  test('begins at the new level in its first entry, and 0.2.0 reads its genesis', async () => {
+    const stage = await running({ count: 3, cluster: HIDDEN })
+    expect(planOf(stage)).toMatchObject({ level: LEVEL, settings: HIDDEN })
+    expect(sent(leaderOf(stage), 'offer')[0]?.causes.map(({ what }) => what.kind)).toEqual(['level', 'lead'])
+    const { id: _, ...certified } = genesisIn(stage.actor(0))
+    expect(OLDEST.messageSchema.safeParse({ kind: 'genesis.share', certified }).success).toBe(true)
+  })
+
+  test('shows itself to an older machine, tells both sides why it stays out, and admits it once updated', async () => {
+    const stage = await formed({
+      count: 2,
+      expect: 1,
+      off: (i) => i === 1,
+      core: (i) => (i === 1 ? OLDEST : PRESENT),
+    })
+    const [server, old] = [stage.actor(0), stage.actor(1)]
+    stage.switchOn(old)
+    stage.pass(60_000)
+    expect(genesisIn(old).id).toBe(genesisIn(server).id)
+    for (const actor of stage.actors)
+      expect(JSON.stringify(statusIn(stage, actor).problems)).toContain('format level 16')
+    expect(give(stage, { verb: 'approve', node: old.id, as: 'agent' })).toContain('its muster is too old')
+    install(stage, [old])
+    expect(planOf(stage).members).toHaveLength(2)
+    for (const actor of stage.actors)
+      expect(JSON.stringify(statusIn(stage, actor).problems)).not.toContain('format level')
+  })
+})
+
+describe('after a power cut between the genesis and the first entry', () => {
+  const BACKUPS = { volumeBackupsMs: 3_600_000 }
+
+  /** Cuts the power of three founders. The last one stays off. */
+  async function cutPower(cores: readonly Core[], { losesLevels = false } = {}): Promise<Cast> {
+    const stage = await cast({
+      count: 3,
+      cluster: BACKUPS,
+      core: (i) => cores[i] ?? PRESENT,
+      off: () => true,
+    })
+    stage.drop = (_from, _to, { kind }) => kind === 'poll'
+    for (const actor of stage.actors) stage.switchOn(actor)
+    stage.until(() => stage.actors.every(({ disk }) => disk?.genesis != null))
+    for (const actor of stage.actors) {
+      expect(actor.disk).toMatchObject({ certified: { index: 0 }, voting: { accepted: null } })
+      stage.switchOff(actor)
+      if (losesLevels) actor.bootstrapLevels = []
+    }
+    stage.drop = () => false
+    for (const actor of stage.actors.slice(0, 2)) stage.switchOn(actor)
+    stage.until(() => isFormed(stage))
+    return stage
+  }
+
+  test.each(['present', 'previous'] as const)(
+    'the cluster gets its level and volume backups while a founder of the %s release is still off',
+    async (release) => {
+      const stage = await cutPower([PRESENT, PRESENT, coreOf(release)])
+      expect(planOf(stage)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
+    },
+  )
+
+  test('the first entry waits for a founder of unknown level, also across a change of leader', async () => {
+    const stage = await cutPower([], { losesLevels: true })
+    stage.pass(30_000)
+    expect(planIn(leaderOf(stage)).index).toBe(0)
+    install(stage, [leaderOf(stage), stage.actor(2)])
+    expect(planOf(stage)).toMatchObject({ level: LEVEL, settings: BACKUPS })
+  })
+
+  test.each([
+    ['the missing founder runs 0.2.0', [PRESENT, PRESENT, OLDEST], false],
+    ['the level of the missing founder stays unknown', [], true],
+    ['0.3.0 left it there', [PREVIOUS, PREVIOUS, PREVIOUS], false],
+  ])('the cluster keeps level 15 until a person raises it, if %s', async (_, cores, losesLevels) => {
+    const stage = await cutPower(cores, { losesLevels })
+    stage.pass(90_000)
+    expect(logged(leaderOf(stage), 'level.founders-unknown')).toHaveLength(losesLevels ? 1 : 0)
+    install(stage, stage.actors.toReversed())
+    expect(levelOf(planOf(stage))).toBe(15)
+    expect(give(stage, RAISE)).toBe('ok')
+  })
+})
+
+test.each([
+  ['formed at level 16', PRESENT, false, true],
+  ['was raised to level 16', OLDEST, true, true],
+  ['has level 15', OLDEST, false, false],
+])(
+  'hints about unreachable machines mention an older muster only above level 15: the cluster %s',
+  async (_, core, isRaised, isNamed) => {
+    const stage = await running({ count: 3, core: () => core })
+    install(stage, stage.actors)
+    if (isRaised) expect(give(stage, RAISE)).toBe('ok')
+    const codesAfterLossOf = (index: number): string[] => {
+      stage.switchOff(stage.actor(index))
+      work(stage, () => ({ healthy: false }))
+      stage.pass(60_000)
+      const { problems } = statusIn(stage, stage.actor(0))
+      return problems.filter(({ hint }) => hint.includes('too old for format level')).map(({ code }) => code)
+    }
+    expect(codesAfterLossOf(2).includes('node.silent.host-2')).toBe(isNamed)
+    expect(codesAfterLossOf(1).sort()).toEqual(isNamed ? ['datastore-lost', 'leader.none'] : [])
+  },
+)
+
+describe('a cluster of 0.2.0', () => {
+  test('keeps its level and can go back, until all are updated and up, and a person raises it', async () => {
+    const stage = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : PRESENT) })
+    const [first, old] = [stage.actor(0), stage.actor(2)]
+    expect(give(stage, RAISE, null, first)).toBe('muster on host-2 is too old for format level 16')
+    install(stage, stage.actors)
+    expect(give(stage, { verb: 'config', settings: HIDDEN, acceptDowntime: false })).toContain(
+      'needs format level 16',
+    )
+    for (const { disk } of stage.actors) expect(OLDEST.durableSchema.safeParse(disk).success).toBe(true)
+    stage.switchOff(old)
+    stage.pass(30_000)
+    expect(give(stage, RAISE)).toBe('cannot raise the format level: the muster version on host-2 is unknown')
+    install(stage, [old])
+    expect(give(stage, RAISE)).toBe('ok')
+    expect(planIn(old).plan).toMatchObject({ level: LEVEL, raisedFrom: 15 })
+  })
+
+  test('moves each fact into its field, also in the middle of a rollout, and no order changes', async () => {
+    const stage = await running({ count: 3, cluster: HIDDEN, core: () => OLDEST })
+    install(stage, followersOf(stage))
+    const { k3s } = planOf(stage).settings
+    const version = 'v1.30.1+k3s1'
+    const command = {
+      verb: 'config',
+      settings: { k3s: k3s && { ...k3s, version } },
+      acceptDowntime: false,
+    } as const
+    expect(give(stage, command, `changed: distribution.version to ${version}`)).toBe('ok')
+    give(stage, { verb: 'rollout', to: 'pause' })
+    install(stage, [leaderOf(stage)])
+    const [orders, settings] = [stage.actors.map(orderOf), settingsOf(planOf(stage))]
+    expect(give(stage, RAISE)).toBe('ok')
+    const plan = planOf(stage)
+    expect(plan.settings).toEqual({ ...settings, ...HIDDEN })
+    expect(plan.history).toContainEqual(expect.objectContaining({ cause: 'configured', version }))
+    expect(plan.rollout?.before?.settings.server.env).toEqual({})
+    expect(stage.actors.map(orderOf)).toEqual(orders)
+  })
+
+  test.each(['etcd', 'k3s'] as const)(
+    'gets the same slower heartbeat of %s from both releases',
+    async (distribution) => {
+      const k3s = distribution === 'k3s' ? plainKubernetes() : null
+      const stage = await cast({
+        count: 3,
+        cluster: { ...HIDDEN, servers: 3, distribution, k3s },
+        core: (i) => (i === 0 ? OLDEST : PRESENT),
+      })
+      for (const actor of stage.actors)
+        stage.tell(actor, {
+          kind: 'latencies',
+          peers: stage.actors.filter((other) => other !== actor).map(({ id }) => ({ id, ms: 700 })),
+        })
+      stage.until(() => isFormed(stage) && heartbeatIn(settingsOf(planOf(stage))) === 1_000)
+      const operators = ['reader:guest', 'chief'].map(nodeId)
+      expect(give(stage, { verb: 'config', settings: { operators, k3s }, acceptDowntime: true })).toBe('ok')
+      expect(stage.actors.flatMap((actor) => logged(actor, 'message.refused'))).toEqual([])
+      install(stage, stage.actors)
+      expect(give(stage, RAISE)).toBe('ok')
+      expect(planOf(stage).settings).toMatchObject({ operators: ['chief'], readers: ['guest'] })
+      expect(heartbeatIn(planOf(stage).settings)).toBe(1_000)
+    },
+  )
+
+  test('tells a leader of the other release that its datastore is damaged', async () => {
+    for (const isLeaderOld of [true, false]) {
+      const stage = await running({ count: 3, core: () => OLDEST })
+      if (!isLeaderOld) install(stage, stage.actors)
+      const [server = stage.actor(0)] = followersOf(stage)
+      install(stage, [server], isLeaderOld ? PRESENT : OLDEST)
+      const problems = [{ code: DATA_DAMAGED, severity: 'error', message: 'torn', hint: 'wait' }] as const
+      work(stage, (actor) => (actor === server ? { healthy: false, problems } : {}))
+      stage.pass(5_000)
+      expect([...leaderOf(stage).state.membership.damagedSince.keys()]).toEqual([server.id])
+    }
+  })
+})
+
+test('with A/B slots, the level waits for an image’s rollout, and no rollback leads below it', async () => {
+  const stage = await slotted({ count: 3, core: () => OLDEST })
+  install(stage, stage.actors)
+  const tellSlots = (fallback: number): void => {
+    for (const [actor, slots] of stage.slots) {
+      slots.facts = { ...slots.facts, levels: { fallback, recovery: null } }
+      stage.tell(actor, { kind: 'os', facts: slots.facts })
+    }
+    stage.pass(5_000)
+  }
+  tellSlots(15)
+  upgrade(stage, leaderOf(stage), 'good-1', { canary: 1 })
+  stage.workUntil(() => planOf(stage).act !== null)
+  expect(give(stage, RAISE)).toMatch(/a new OS image waits|during an OS upgrade/)
+  stage.workUntil(() => planOf(stage).os?.state === 'paused')
+  expect(give(stage, RAISE)).toMatch(/a new OS image waits/)
+  give(stage, { verb: 'rollout', to: 'resume' })
+  stage.workUntil(() => planOf(stage).os?.moved.length === 3)
+  tellSlots(15)
+  for (const actor of stage.actors)
+    expect(statusIn(stage, actor).nodes.map(({ os }) => os.levels?.fallback)).toEqual([15, 15, 15])
+  expect(give(stage, RAISE)).toBe('ok')
+  const back = { verb: 'rollout', to: 'rollback' } as const
+  expect(give(stage, back)).toContain('the previous image of host-0, host-1, host-2 is not known')
+  tellSlots(LEVEL)
+  expect(give(stage, back)).toBe('ok')
+})
+
+describe('the mark of a factory reset', () => {
+  const MARK = '0123abcd'
+  function outliveHistory(stage: Cast): void {
+    for (let i = 0; i < HISTORY_MAX; i++)
+      expect(give(stage, { verb: 'config', settings: { maxNodes: 10 + i }, acceptDowntime: false })).toBe(
+        'ok',
+      )
+  }
+
+  test.each([agentsOf, followersOf])('outlives the history (%#)', async (which) => {
+    const stage = await formed({ count: 4 })
+    stage.pass(10_000)
+    const [{ id } = stage.actor(0)] = which(stage)
+    expect(give(stage, { verb: 'remove', node: id, reset: MARK })).toBe('ok')
+    stage.pass(10_000)
+    outliveHistory(stage)
+    expect(resetMarkOf(planOf(stage), id)).toBe(MARK)
+  })
+
+  test.each([
+    [true, MARK],
+    [false, MARK_FORGOTTEN],
+  ])('of 0.2.0, raised %s, is then %s', async (isRaised, mark) => {
+    const stage = await formed({ count: 4, core: () => OLDEST })
+    const [{ id } = stage.actor(0)] = agentsOf(stage)
+    give(stage, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
+    install(stage, stage.actors)
+    expect(resetMarkOf(planOf(stage), id)).toBe(MARK)
+    if (isRaised) give(stage, RAISE)
+    outliveHistory(stage)
+    expect(resetMarkOf(planOf(stage), id)).toBe(mark)
+  })
+})
+
+test('a message loses unknown keys, unless they are in something signed', async () => {
+  const stage = await formed({ count: 3 })
+  stage.pass(3_000)
+  const [follower = stage.actor(0)] = followersOf(stage)
+  const beat = sent(follower, 'beat').find(({ facts }) => facts !== null)
+  expect(decodeMessage(encode({ ...beat, later: 1, facts: { ...beat?.facts, later: [2] } }))).toEqual(beat)
+  const certified = planIn(follower)
+  const plan = { ...certified.plan, later: 1 }
+  expect(() => decodeMessage(encode({ kind: 'plan.share', certified: { ...certified, plan } }))).toThrow(
+    'later',
+  )
+})
+
+/** All keys and variants below a schema, named as in the table. */
+function pathsOf(schema: unknown, path: string): string[] {
+  if (typeof schema !== 'object' || schema === null) return []
+  const { properties = {}, items, anyOf = [], oneOf = [] } = schema as z.core.JSONSchema.BaseSchema
+  const tag = properties.verb ?? properties.kind
+  const name =
+    typeof tag === 'object' && /^(message|command|cause)$/.test(path) ? `${path}.${tag.const}` : path
+  const roots: Record<string, string> = {
+    plan: 'plan',
+    rest: 'plan',
+    history: 'plan.history',
+    what: 'cause',
+    command: 'command',
+    settings: name.includes('rollout') ? 'settings.k3s' : 'settings',
+  }
+  return [
+    name,
+    ...[items, ...anyOf, ...oneOf].flatMap((inner) => pathsOf(inner, name)),
+    ...Object.entries(properties).flatMap(([key, inner]) => pathsOf(inner, roots[key] ?? `${name}.${key}`)),
+  ]
+}
+
+test('the simulator and the lab use the same earlier releases', () => {
+  expect(RELEASES).toMatchObject({
+    previous: { commit: RELEASE_BEFORE },
+    oldest: { commit: LEVEL_15_RELEASE },
+  })
+})
+
+test.each([
+  // These two raise the level, so they are valid below it.
+  ['oldest', ['cause.level', 'command.raise']],
+  // It drops unknown keys of unsigned messages, so these need no higher level.
+  [
+    'previous',
+    [
+      'message.beat.facts.serving',
+      'message.beat.answer.view.apps',
+      'message.beat.answer.view.excused',
+      'message.beat.answer.view.nodes.serving',
+      'message.command.basis',
+      'message.command.answer.outdated',
+      'message.lead.view.apps',
+      'message.lead.view.excused',
+      'message.lead.view.nodes.serving',
+    ],
+  ],
+] as const)(
+  'the table names all that the %s release does not know, and nothing else',
+  (release, unlisted) => {
+    const earlier = coreOf(release)
+    const known = ({ messageSchema: message, durableSchema: state }: Core): string[] =>
+      Object.entries({ message, state }).flatMap(([root, schema]) =>
+        pathsOf(z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' }), root),
+      )
+    const before = new Set(known(earlier))
+    const added = [...new Set(known(PRESENT))].filter((path) => !before.has(path))
+    const topmost = added.filter((path) => !added.some((other) => path.startsWith(`${other}.`)))
+    const rows = Object.entries(SINCE).filter(
+      ([path, level]) => level > earlier.level && !path.startsWith('backup.'),
+    )
+    expect(topmost.sort()).toEqual([...rows.map(([path]) => path), ...unlisted].sort())
+  },
+)
+
+test('archives of images reach the agents’ plans without a rollout, and stay through a change of settings', async () => {
+  const stage = await running({ count: 4 })
+  const add = { sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }
+  for (const app of ['shop', 'till', 'shop'])
+    expect(give(stage, { verb: 'archives', app, add, drop: [] })).toBe('ok')
+  expect(planOf(stage)).toMatchObject({ archives: [{ app: 'till' }, { app: 'shop' }], rollout: null })
+  give(stage, { verb: 'archives', app: 'till', add: null, drop: [add.sha256] })
+  configure(stage, { version: 'v1.30.4+k3s1' })
+  stage.pass(10_000)
+  expect(agentsOf(stage).map((agent) => planIn(agent).plan.archives)).toEqual([[{ ...add, app: 'shop' }]])
+})

@@ -1,0 +1,190 @@
+import { describe, expect, test } from 'vitest'
+import {
+  DATASTORE_GAP_MAX_MS,
+  ISOLATED_GAP_MS,
+  ISOLATED_MS,
+  OS_ROLLOUT_STEP_MS,
+  RECALL_MS,
+} from '../../../src/core/base/timing.ts'
+import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
+import { nameOf } from '../../../src/core/plan/plan.ts'
+import { type Actor, amend, leaderOf, planIn, sent, statusIn } from '../harness.ts'
+import { osOrderOf, type SlotStage, slotted, upgrade } from '../os-harness.ts'
+
+const DEADLINE_MS = 60_000
+
+/** What the machine sees of the others, besides its connections. */
+interface Seen {
+  readonly path?: 'direct' | 'none'
+  readonly datastore?: Partial<DistributionFacts>
+  /** So many of the datastore's other members work. */
+  readonly others?: number
+}
+
+function sees(stage: SlotStage, actor: Actor, seen: Seen): void {
+  const { path = 'none', datastore = { healthy: false }, others = 2 } = seen
+  const { mesh } = actor.state
+  const { leaderless: _, ...distribution } = actor.state.distribution
+  const ids = [actor.id, ...planIn(actor).plan.voters.filter((id) => id !== actor.id)]
+  const members = ids.map((id, i) => ({
+    name: nameOf(planIn(actor).plan, id),
+    voter: true,
+    healthy: i <= others,
+  }))
+  const peers = mesh.peers.map(({ id }) => ({ id, path }))
+  stage.tell(actor, { kind: 'mesh', facts: { ...mesh, peers } })
+  stage.tell(actor, { kind: 'distribution', facts: { ...distribution, members, ...datastore } })
+}
+
+/** One of three has just booted an image on trial that cuts it off. */
+async function cutOff(seen: Seen = {}): Promise<{ stage: SlotStage; server: Actor }> {
+  const stage = await slotted({ count: 3 })
+  upgrade(stage, leaderOf(stage), 'good-1', { healthDeadlineMs: DEADLINE_MS })
+  stage.workUntil(() => stage.boots.length === 1)
+  const [server] = stage.boots
+  if (server === undefined) throw new Error('nobody booted')
+  stage.isolate(server)
+  const { settings, datastore, voters } = planIn(server).plan
+  amend(server, {
+    settings: { ...settings, distribution: 'etcd' },
+    datastore: { ...datastore, clusterId: 'c', members: [...voters] },
+  })
+  sees(stage, server, seen)
+  return { stage, server }
+}
+
+const stepOf = (server: Actor) => osOrderOf(server)?.step
+
+describe('a server whose image on trial cuts it off', () => {
+  test('goes back unasked once it had its time and nobody was there for a while, and says why', async () => {
+    const { stage, server } = await cutOff()
+    stage.pass(ISOLATED_MS - 10_000)
+    expect(stepOf(server)).toEqual({ kind: 'wait' })
+    stage.pass(20_000)
+    expect(stepOf(server)).toMatchObject({
+      kind: 'rollback',
+      reason: expect.stringMatching(/reaches no other machine/),
+    })
+  })
+
+  test.each<[string, Seen]>([
+    ['the mesh still has a path, and its datastore does not answer', { path: 'direct' }],
+    ['its datastore has a leader', { path: 'direct', datastore: { healthy: false, voter: true } }],
+    ['its datastore needs it', { path: 'direct', datastore: { healthy: true }, others: 1 }],
+  ])('stays where %s, and tells a person how to go back at once', async (_, seen) => {
+    const { stage, server } = await cutOff(seen)
+    stage.pass(2 * ISOLATED_MS)
+    expect(stepOf(server)).toEqual({ kind: 'wait' })
+    const { problems } = statusIn(stage, server)
+    expect(problems.find(({ code }) => code === 'os.kept-on-trial')?.hint).toContain('`reboot` here')
+  })
+
+  test('goes back where its datastore does without it', async () => {
+    const { stage, server } = await cutOff({ path: 'direct', datastore: { healthy: true } })
+    stage.pass(2 * ISOLATED_MS)
+    expect(stepOf(server)?.kind).toBe('rollback')
+  })
+
+  test('goes back where it still reaches some others, who follow no leader that it hears', async () => {
+    const { stage, server } = await cutOff()
+    const [other] = stage.actors.filter((actor) => actor !== server)
+    if (other === undefined) throw new Error('nobody else')
+    stage.tell(server, { kind: 'connected', peer: other.id })
+    stage.pass(2 * ISOLATED_MS)
+    expect(stepOf(server)).toMatchObject({
+      kind: 'rollback',
+      reason: expect.stringMatching(/sees no leader/),
+    })
+  })
+
+  test('goes by its datastore’s own word where there is no mesh to ask', async () => {
+    const { stage, server } = await cutOff({
+      path: 'direct',
+      datastore: { healthy: false, leaderless: true },
+    })
+    stage.pass(2 * ISOLATED_MS)
+    expect(stepOf(server)?.kind).toBe('rollback')
+  })
+
+  test('counts anew once there was a leader', async () => {
+    const { stage, server } = await cutOff()
+    stage.pass(ISOLATED_MS - 10_000)
+    // Only its permits to go back are lost.
+    stage.drop = (_, to, { kind }) => to === server && kind === 'permit'
+    stage.rejoin(server)
+    stage.until(() => server.state.replication.leader !== null)
+    stage.isolate(server)
+    stage.pass(ISOLATED_MS - 10_000)
+    expect(stepOf(server)).toEqual({ kind: 'wait' })
+    stage.pass(20_000)
+    expect(stepOf(server)?.kind).toBe('rollback')
+  })
+
+  test('waits for its datastore while that starts, and no longer', async () => {
+    const says = (datastore: Partial<DistributionFacts>): Seen => ({ path: 'direct', datastore })
+    const leaderless = says({ healthy: false, leaderless: true })
+    const silent = says({ healthy: false })
+    const { stage, server } = await cutOff(leaderless)
+    stage.pass(ISOLATED_MS - 10_000)
+    sees(stage, server, silent)
+    stage.pass(DATASTORE_GAP_MAX_MS - 5_000)
+    expect(stepOf(server)).toEqual({ kind: 'wait' })
+    sees(stage, server, leaderless)
+    expect(stepOf(server)?.kind).toBe('rollback')
+
+    const late = await cutOff(leaderless)
+    late.stage.pass(ISOLATED_MS - 10_000)
+    sees(late.stage, late.server, silent)
+    late.stage.pass(DATASTORE_GAP_MAX_MS + 5_000)
+    sees(late.stage, late.server, leaderless)
+    late.stage.pass(ISOLATED_MS - 5_000)
+    expect(stepOf(late.server)).toEqual({ kind: 'wait' })
+  })
+
+  test('knows nothing of the time in which its process was frozen', async () => {
+    const { stage, server } = await cutOff()
+    stage.pass(10_000)
+    const { leaderless } = server.state.os
+    if (leaderless === null) throw new Error('somebody leads')
+    const seenAt = (leaderless.seenAt - ISOLATED_GAP_MS - 1) as typeof leaderless.seenAt
+    server.state.os.leaderless = { ...leaderless, seenAt }
+    stage.pass(ISOLATED_MS - 1_000)
+    expect(stepOf(server)).toEqual({ kind: 'wait' })
+  })
+
+  test('permits nobody else to go down from then on, until it is clear that it did not go', async () => {
+    const { stage, server } = await cutOff()
+    stage.pass(2 * ISOLATED_MS)
+    expect(stepOf(server)?.kind).toBe('rollback')
+    expect(permitsAnother(stage, server)).toBe(false)
+    stage.pass(OS_ROLLOUT_STEP_MS + 1_000)
+    expect(permitsAnother(stage, server)).toBe(true)
+  })
+
+  test('keeps to that where its daemon starts again before the machine is down', async () => {
+    const { stage, server } = await cutOff()
+    stage.pass(2 * ISOLATED_MS)
+    stage.restart(server)
+    const facts = stage.slots.get(server)?.facts
+    if (facts === undefined) throw new Error('no slots')
+    stage.tell(server, { kind: 'os', facts: { ...facts, isLeaving: true } })
+    stage.pass(RECALL_MS)
+    expect(permitsAnother(stage, server)).toBe(false)
+    stage.pass(OS_ROLLOUT_STEP_MS)
+    expect(permitsAnother(stage, server)).toBe(true)
+  })
+})
+
+/** Once the network heals, and the other one has the act. */
+function permitsAnother(stage: SlotStage, server: Actor): boolean {
+  const other = stage.actors.find((actor) => actor !== server)
+  if (other === undefined) throw new Error('nobody else')
+  const { plan } = planIn(server)
+  const act = { kind: 'reboot', node: other.id, attempt: plan.acts + 1 } as const
+  amend(server, { act, acts: act.attempt })
+  sees(stage, server, { path: 'direct', datastore: { healthy: true } })
+  const before = sent(server, 'permit').length
+  const { kind, attempt } = act
+  stage.hear(server, other.id, { kind: 'permit.ask', era: plan.era, act: kind, attempt, nonce: 'n' })
+  return sent(server, 'permit').length > before
+}

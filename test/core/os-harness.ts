@@ -1,0 +1,296 @@
+/** A stage whose machines boot from slots, and whose hosts do at once what they are ordered. */
+
+import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
+import { type SteeringCommand, steer } from '../../src/core/plan/changes/steer.ts'
+import type { CommandAnswer } from '../../src/core/plan/commands.ts'
+import {
+  DEFAULT_POLICY,
+  type OsFacts,
+  type OsOrder,
+  type OsRelease,
+  type OsRollout,
+  type RolloutPolicy,
+} from '../../src/core/plan/os.ts'
+import type { Plan } from '../../src/core/plan/plan.ts'
+import { type Actor, type Cast, type Casting, formed, planIn } from './harness.ts'
+import { work as workK3s } from './k3s-harness.ts'
+
+export const OLD = 'good-0'
+
+export const target = (digest: string): OsRelease => ({
+  version: digest,
+  images: [{ digest, arch: null, size: 1, source: `oci:${digest}`, signature: null }],
+})
+
+interface Slots {
+  facts: OsFacts
+  armed: { readonly attempt: number; readonly digest: string } | null
+  /** What boots without an armed trial. */
+  next: OsFacts['booted']
+  /** What did before the last one was confirmed. */
+  former: OsFacts['booted']
+  done: string
+}
+
+export interface SlotStage extends Cast {
+  readonly slots: ReadonlyMap<Actor, Slots>
+  /** Images that do not stay, and why. */
+  readonly bad: Map<string, string>
+  /** Machines whose pods do not leave, and why. */
+  readonly stays: Map<Actor, string>
+  /** Machines that ignore an order to reboot. */
+  readonly deaf: Set<Actor>
+  /** They cannot arm a trial, and why: they try again and again. */
+  readonly failing: Map<Actor, string>
+  /** All hosts carry out their last orders. */
+  work(): void
+  workUntil(isTrue: () => boolean): void
+  readonly boots: Actor[]
+}
+
+const FACTS: OsFacts = {
+  engine: 'test',
+  booted: { slot: 'active', digest: OLD, version: OLD },
+  staged: null,
+  isReversible: false,
+  fetched: null,
+  isOpen: true,
+  drained: null,
+  armed: null,
+  armedVersion: null,
+  trial: null,
+  isOrdered: true,
+  isLeaving: false,
+  trialForMs: 0,
+  failedCheck: null,
+  fallback: null,
+  problem: null,
+}
+
+export const osOrderOf = (actor: Actor): OsOrder | null =>
+  actor.effects.findLast((effect) => effect.kind === 'os')?.order ?? null
+
+/** @param first digest that they run; null where their slots do not know it */
+export async function slotted(casting: Casting, first: string | null = OLD): Promise<SlotStage> {
+  const stage = await formed({ ...casting, claim: (i) => ({ name: `host-${i}`, ...casting.claim?.(i) }) })
+  stage.until(() =>
+    stage.actors.every((actor) => !actor.isOn || planIn(actor).plan.members.length === casting.count),
+  )
+  const next = { slot: 'active', digest: first, version: first }
+  const slots = new Map<Actor, Slots>(
+    stage.actors.map((actor) => [
+      actor,
+      { facts: { ...FACTS, booted: next }, armed: null, next, former: next, done: '' },
+    ]),
+  )
+  const bad = new Map<string, string>()
+  const stays = new Map<Actor, string>()
+  const deaf = new Set<Actor>()
+  const failing = new Map<Actor, string>()
+  const boots: Actor[] = []
+
+  const tell = (actor: Actor, changes: Partial<OsFacts>): void => {
+    const slot = slots.get(actor)
+    if (slot === undefined) throw new RangeError(`${actor.name} has no slots`)
+    slot.facts = { ...slot.facts, ...changes }
+    if (actor.isOn) stage.tell(actor, { kind: 'os', facts: slot.facts })
+  }
+
+  const reboot = (actor: Actor, slot: Slots): void => {
+    boots.push(actor)
+    stage.switchOff(actor)
+    stage.pass(20_000)
+    const { armed } = slot
+    slot.armed = null
+    const fault = armed === null ? undefined : bad.get(armed.digest)
+    const tried = armed !== null && fault === undefined ? armed.digest : null
+    slot.facts = {
+      ...slot.facts,
+      booted: tried === null ? slot.next : { slot: 'active', digest: tried, version: tried },
+      isReversible: false,
+      drained: null,
+      armed: null,
+      trial: armed !== null && fault === undefined ? armed.attempt : null,
+      fallback:
+        armed !== null && fault !== undefined
+          ? { attempt: armed.attempt, reason: fault }
+          : slot.facts.fallback,
+    }
+    actor.effects.length = 0
+    stage.switchOn(actor)
+    tell(actor, {})
+  }
+
+  const workOf = (actor: Actor): void => {
+    const slot = slots.get(actor)
+    const order = osOrderOf(actor)
+    if (slot === undefined || order === null || !actor.isOn) return
+    const { step, number, target: wanted } = order
+    const done = `${number} ${JSON.stringify(step)}`
+    if (slot.done === done) return
+    slot.done = done
+    switch (step.kind) {
+      case 'stage':
+        slot.armed = null
+        tell(actor, { staged: number, drained: null, armed: null })
+        return
+      case 'drain': {
+        const why = stays.get(actor)
+        if (why !== undefined) {
+          tell(actor, { fallback: { attempt: step.attempt, reason: why } })
+          return
+        }
+        const fault = failing.get(actor)
+        if (fault !== undefined) {
+          slot.done = ''
+          tell(actor, { problem: fault })
+          return
+        }
+        if (wanted === null) slot.next = slot.former
+        else slot.armed = { attempt: step.attempt, digest: wanted.images[0]?.digest ?? '' }
+        tell(actor, { drained: step.attempt, armed: slot.armed?.attempt ?? null, problem: null })
+        return
+      }
+      case 'reboot':
+        if (!deaf.has(actor)) reboot(actor, slot)
+        return
+      case 'confirm':
+        slot.former = slot.next
+        slot.next = slot.facts.booted
+        tell(actor, { trial: null, fallback: null, isReversible: true })
+        return
+      case 'rollback':
+        bad.set(slot.facts.booted.digest ?? '', step.reason)
+        slot.armed = { attempt: step.attempt, digest: slot.facts.booted.digest ?? '' }
+        reboot(actor, slot)
+        return
+      case 'rest':
+        if (slot.armed === null) return
+        slot.armed = null
+        tell(actor, { drained: null, armed: null })
+        return
+      case 'refuse':
+        slot.armed = null
+        tell(actor, {
+          ...{ drained: null, armed: null, armedVersion: null },
+          fallback: { attempt: step.attempt, reason: step.reason },
+        })
+        return
+      case 'disown':
+      case 'wait':
+        return
+    }
+  }
+
+  const slotStage: SlotStage = {
+    ...stage,
+    get now() {
+      return stage.now
+    },
+    set now(now) {
+      stage.now = now
+    },
+    get drop() {
+      return stage.drop
+    },
+    set drop(drop) {
+      stage.drop = drop
+    },
+    slots,
+    bad,
+    stays,
+    deaf,
+    failing,
+    boots,
+    work: () => {
+      for (const actor of stage.actors) workOf(actor)
+    },
+    workUntil: (isTrue) => {
+      for (let i = 0; !isTrue(); i++) {
+        if (i > 4_000) throw new Error('waited in vain')
+        slotStage.work()
+        stage.pass(500)
+      }
+    },
+  }
+  for (const actor of stage.actors) tell(actor, {})
+  stage.pass(12_000)
+  return slotStage
+}
+
+/** @returns ok, or why it was refused */
+export function command(stage: Cast, server: Actor, given: Parameters<typeof asEvent>[1]): string {
+  const { ok, message } = answerTo(stage, server, given)
+  return ok ? 'ok' : message
+}
+
+export function answerTo(stage: Cast, server: Actor, given: Parameters<typeof asEvent>[1]): CommandAnswer {
+  const before = server.effects.length
+  stage.tell(server, asEvent(stage, given))
+  stage.pass(3_000)
+  const answer = server.effects.slice(before).find((effect) => effect.kind === 'answer')
+  if (answer?.kind !== 'answer') throw new Error('no answer')
+  return answer
+}
+
+const asEvent = (stage: Cast, given: Extract<Parameters<Cast['tell']>[1], { kind: 'command' }>['command']) =>
+  ({
+    kind: 'command',
+    request: `at ${stage.now}`,
+    command: given,
+    who: 'root',
+    why: null,
+    operator: null,
+  }) as const
+
+export const upgrade = (
+  stage: Cast,
+  server: Actor,
+  digest: string,
+  policy: Partial<RolloutPolicy> = {},
+): string =>
+  command(stage, server, {
+    verb: 'upgrade',
+    target: target(digest),
+    policy: { ...DEFAULT_POLICY, ...policy },
+  })
+
+/** With k3s, whose version comes with the image unless one is given. */
+export async function slottedK3s(
+  count: number,
+  version: string | null = 'v1.30.0+k3s1',
+  first: string | null = OLD,
+  settings: { readonly address?: string } = {},
+): Promise<SlotStage> {
+  const cluster = { ...settings, distribution: 'k3s', k3s: { ...plainKubernetes(), version } } as const
+  const stage = await slotted({ count, cluster }, first)
+  go(stage, () => {
+    const { act, datastore } = planIn(stage.actor(0)).plan
+    return datastore.members.length === 3 && act === null
+  })
+  return stage
+}
+
+/** @param except as for {@link workK3s} */
+export function go(stage: SlotStage, isTrue: () => boolean, except?: Parameters<typeof workK3s>[1]): void {
+  for (let i = 0; !isTrue(); i++) {
+    if (i > 2_000) throw new Error('waited in vain')
+    stage.work()
+    workK3s(stage, except)
+    stage.pass(500)
+  }
+}
+
+/** The rollout after a person's command, or why it is refused. */
+export function steered(
+  plan: Plan,
+  to: SteeringCommand,
+  limits: Partial<RolloutPolicy> = {},
+  restoresSnapshot = false,
+): OsRollout | string {
+  const changes = steer(plan, { to, kind: 'os', limits, ...(restoresSnapshot && { restoreSnapshot: true }) })
+  if (isRefusal(changes)) return changes.refused
+  if (changes.os == null) throw new Error('it changes no rollout of an image')
+  return changes.os
+}

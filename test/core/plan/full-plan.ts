@@ -1,0 +1,80 @@
+/** A plan with something in every part of it. */
+import type { NodeId } from '../../../src/core/base/ids.ts'
+import type { SignedRecord } from '../../../src/core/base/record.ts'
+import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import type { Cause } from '../../../src/core/plan/causes.ts'
+import { beginOs } from '../../../src/core/plan/changes/os.ts'
+import { applyCause } from '../../../src/core/plan/changes.ts'
+import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
+import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
+import type { SettingsRollout } from '../../../src/core/plan/settings-rollout.ts'
+import { type Actor, formed, leaderOf, planIn } from '../harness.ts'
+import { target } from '../os-harness.ts'
+
+export type Case = readonly [Plan, Cause['what']]
+
+/** Three servers, one of them the leader, and two agents; k3s works on all. */
+export interface PlanScene {
+  readonly plan: Plan
+  readonly leader: NodeId
+  readonly server: NodeId
+  readonly other: NodeId
+  readonly agent: NodeId
+  readonly spare: NodeId
+  readonly keys: Actor['keys']
+  recordOf(id: NodeId): SignedRecord
+  apply(given: Case): Plan | null
+  datastore(changes: Partial<Plan['datastore']>): Plan
+  /** With a rollout of new settings. */
+  settings(changes: Partial<SettingsRollout>): Plan
+  /** With a rollout of an image. */
+  image(changes: Partial<OsRollout>): Plan
+}
+
+export async function scene(): Promise<PlanScene> {
+  const k3s = plainKubernetes()
+  const stage = await formed({ count: 5, cluster: { servers: 3, distribution: 'k3s', k3s } })
+  const { plan } = planIn(leaderOf(stage))
+  const { id: leader, keys } = leaderOf(stage)
+  const [server, other] = plan.voters.filter((id) => id !== leader)
+  const [agent, spare] = plan.members.flatMap(({ id, role }) => (role === 'agent' ? [id] : []))
+  if (server === undefined || other === undefined || agent === undefined || spare === undefined)
+    throw new Error('other roles than expected')
+  const members = [leader, server, other]
+  const works: Plan = { ...plan, act: null, datastore: { ...plan.datastore, clusterId: 'ds-1', members } }
+  const rollout: SettingsRollout = {
+    kind: 'distribution',
+    number: 3,
+    state: 'running',
+    reason: null,
+    rotates: false,
+    acceptDowntime: true,
+    maxUnavailable: 1,
+    before: { revision: 0, settings: k3s },
+    left: [],
+    moved: [],
+    under: [],
+    snapshot: null,
+  }
+  const os = { ...beginOs(works, { target: target('good-1'), policy: DEFAULT_POLICY }, null), number: 4 }
+  return {
+    plan: works,
+    leader,
+    server,
+    other,
+    agent,
+    spare,
+    keys,
+    recordOf: (id) => {
+      const known = leaderOf(stage).state.gossip.records.get(id)
+      if (known === undefined) throw new Error('it has no record')
+      return known.signed
+    },
+    apply: ([on, what]) => applyCause(keys.crypto, on, { what, by: leader, term: 1, index: 90, at: 3 }),
+    datastore: (changes) => ({ ...works, datastore: { ...works.datastore, ...changes } }),
+    settings: (changes) => ({ ...works, rollout: { ...rollout, ...changes } }),
+    image: (changes) => ({ ...works, os: { ...os, ...changes } }),
+  }
+}
+
+export const holding = (plan: Plan, act: DisruptionLock): Plan => ({ ...plan, act })

@@ -1,0 +1,108 @@
+import { beforeAll, describe, expect, test } from 'vitest'
+import { type NodeId, nodeId } from '../../../src/core/base/ids.ts'
+import { removeMember } from '../../../src/core/plan/changes/membership.ts'
+import { breakRolloutStep } from '../../../src/core/plan/changes/rollout.ts'
+import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
+import { DEPARTED_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
+import { steered } from '../os-harness.ts'
+import { holding, type PlanScene, scene } from './full-plan.ts'
+
+let here: PlanScene
+beforeAll(async () => {
+  here = await scene()
+})
+
+const applied = (...given: Parameters<PlanScene['apply']>): Plan => {
+  const plan = here.apply(...given)
+  if (plan === null) throw new Error('it does not follow')
+  return plan
+}
+
+describe('a machine that leaves', () => {
+  const gone = (i: number, why: DepartedMember['why']): DepartedMember => ({
+    id: nodeId(`gone ${i}`),
+    name: `gone-${i}`,
+    address: '10.86.9.9',
+    why,
+    server: false,
+    generation: 0,
+    successor: null,
+    freed: null,
+  })
+
+  test('makes the plan forget who left long ago, and never who was revoked', () => {
+    const { datastore, leader, server, other: node } = here
+    const leftAfter = (whys: (i: number) => DepartedMember['why']): readonly NodeId[] | null => {
+      const departed = Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, whys(i)))
+      const act = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
+      const out = holding({ ...datastore({ members: [leader, server] }), departed }, act)
+      return here.apply([out, { kind: 'left', node, attempt: 5 }])?.departed.map(({ id }) => id) ?? null
+    }
+    const left = leftAfter((i) => (i === 1 ? 'dead' : 'revoked'))
+    expect(left).toHaveLength(DEPARTED_MAX)
+    expect(left).not.toContain('gone 1')
+    expect(left?.slice(0, 2)).toEqual(['gone 0', 'gone 2'])
+    expect(left?.at(-1)).toBe(node)
+    expect(leftAfter(() => 'revoked')).not.toContain(node)
+    const full = {
+      ...here.plan,
+      departed: Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, 'revoked')),
+    }
+    const [member] = full.members
+    if (member === undefined) throw new Error('nobody is in')
+    expect(removeMember(full, member, 'revoked', null)).toBeNull()
+  })
+
+  test('is the one that the act names: no other leaves the datastore under it, nor stays', () => {
+    const { plan, server, other } = here
+    const held = holding(plan, { kind: 'remove', node: other, attempt: 5, why: 'dead', successor: null })
+    for (const kind of ['datastore-left', 'stay'] as const) {
+      expect(here.apply([held, { kind, node: server, attempt: 5 }])).toBeNull()
+      expect(here.apply([held, { kind, node: other, attempt: 5 }])).not.toBeNull()
+    }
+  })
+})
+
+describe('a turn', () => {
+  test('that ends, well or not, leaves the turns of others', () => {
+    const { image, settings, agent, spare } = here
+    const [own, others] = [
+      { node: agent, attempt: 1 },
+      { node: spare, attempt: 2 },
+    ]
+    const both = image({ under: [own, others] })
+    const failed = applied([both, { kind: 'os-failed', node: agent, attempt: 1, reason: 'it fell back' }])
+    expect(failed.os?.under).toEqual([others])
+    expect(breakRolloutStep(both, 2)).toMatchObject({ node: spare, changes: { os: { under: [own] } } })
+    const changing = settings({ under: [agent, spare], maxUnavailable: 2 })
+    expect(applied([changing, { kind: 'turned', node: agent, number: 3 }]).rollout?.under).toEqual([spare])
+  })
+
+  test('of the last machine settles a halted rollout, unless another machine failed', () => {
+    const { image, plan, agent: node } = here
+    const moved = plan.members.flatMap(({ id }) => (id === node ? [] : [id]))
+    const stateAfter = (failed: NonNullable<Plan['os']>['failed']) =>
+      applied([image({ state: 'halted', moved, failed }), { kind: 'os-moved', node, number: 4 }]).os?.state
+    expect(stateAfter([])).toBe('running')
+    expect(stateAfter([{ node: moved[0] ?? node, attempt: 1, reason: 'it fell back' }])).toBe('halted')
+  })
+})
+
+test('a rollout is steered only to where it is not, and back only with a snapshot that a server has', () => {
+  const { image, server: node, agent } = here
+  const after = (changes: Parameters<PlanScene['image']>[0], to: Parameters<typeof steered>[1]) =>
+    steered(image(changes), to)
+  expect(after({}, 'resume')).toBe('the rollout is already running')
+  expect(after({ state: 'paused' }, 'resume')).toMatchObject({ state: 'running' })
+  expect(after({ state: 'aborted' }, 'abort')).toBe('the rollout was already aborted')
+  expect(after({}, 'abort')).toMatchObject({ state: 'aborted' })
+  const back = (holder: NodeId) =>
+    steered(
+      image({ snapshot: { name: 'before', node: holder, generation: 0 } }),
+      'rollback',
+      DEFAULT_POLICY,
+      true,
+    )
+  expect(back(node)).toMatchObject({ isBack: true, restore: { node } })
+  expect(back(agent)).toContain('which is no longer a server')
+})

@@ -1,0 +1,343 @@
+/**
+ * Each cause follows from its own plan, and from none that differs in one thing. No honest leader proposes
+ * the others.
+ */
+import { beforeAll, describe, expect, test } from 'vitest'
+import type { NodeId } from '../../../src/core/base/ids.ts'
+import type { Cause } from '../../../src/core/plan/causes.ts'
+import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
+import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
+import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
+import { type Case, holding, type PlanScene, scene } from './full-plan.ts'
+
+type What = Cause['what']
+
+const gone = (changes: Partial<DepartedMember>): DepartedMember => ({
+  id: 'gone' as NodeId,
+  name: 'host-9',
+  address: '10.86.0.9',
+  why: 'dead',
+  server: true,
+  generation: 0,
+  successor: null,
+  freed: null,
+  ...changes,
+})
+
+/** For each cause: what follows, and what does not, by what is wrong. */
+const CASES: Readonly<
+  Partial<Record<What['kind'], (scene: PlanScene) => readonly [Case, Readonly<Record<string, Case>>]>>
+> = {
+  initialise: ({ datastore, server: node, other, agent }) => {
+    const none = datastore({ clusterId: null, members: [] })
+    return [
+      [none, { kind: 'initialise', node }],
+      {
+        'an agent': [none, { kind: 'initialise', node: agent }],
+        'there is a datastore': [datastore({}), { kind: 'initialise', node }],
+        'another act is held': [
+          holding(none, { kind: 'run', node: other, attempt: 1, acceptDowntime: false }),
+          { kind: 'initialise', node },
+        ],
+        'data of one is left': [
+          datastore({ clusterId: null, members: [], remains: { clusterId: 'ds-1', nodes: [other] } }),
+          { kind: 'initialise', node },
+        ],
+      },
+    ]
+  },
+  reset: ({ datastore, server: node, other, agent }) => {
+    const from = (...nodes: NodeId[]): Plan =>
+      datastore({ clusterId: null, members: [], remains: { clusterId: 'ds-1', nodes } })
+    return [
+      [from(node, other), { kind: 'reset', node }],
+      {
+        'another has the better data': [from(other, node), { kind: 'reset', node }],
+        'an agent': [from(agent), { kind: 'reset', node: agent }],
+      },
+    ]
+  },
+  restore: ({ image, datastore, server: node, other, agent }) => {
+    const restore = { name: 'before', node, isBegun: false }
+    const back = { isBack: true, moved: [node], restore }
+    const what = { kind: 'restore', node } as const
+    return [
+      [image(back), what],
+      {
+        'a person paused it': [image({ ...back, state: 'paused' }), what],
+        'it went back already': [image({ ...back, restore: { ...restore, isBegun: true } }), what],
+        'another has the snapshot': [image({ ...back, restore: { ...restore, node: other } }), what],
+        'its machine did not go back yet': [image({ ...back, moved: [] }), what],
+        'a machine is down': [image({ ...back, under: [{ node: agent, attempt: 1 }] }), what],
+        'there is no datastore': [
+          { ...image(back), datastore: datastore({ clusterId: null, members: [] }).datastore },
+          what,
+        ],
+        'it serves no more': [
+          image({ ...back, moved: [agent], restore: { ...restore, node: agent } }),
+          { kind: 'restore', node: agent },
+        ],
+      },
+    ]
+  },
+  join: ({ datastore, leader, server, other: node, agent }) => {
+    const two = datastore({ members: [leader, server] })
+    return [
+      [two, { kind: 'join', node }],
+      {
+        'an agent': [two, { kind: 'join', node: agent }],
+        'a member': [two, { kind: 'join', node: server }],
+      },
+    ]
+  },
+  abort: ({ plan, server: node, other }) => {
+    const held = holding(plan, { kind: 'join', node, attempt: 5 })
+    return [
+      [held, { kind: 'abort', node, attempt: 5 }],
+      {
+        'another’s act': [held, { kind: 'abort', node: other, attempt: 5 }],
+        'an earlier act': [held, { kind: 'abort', node, attempt: 4 }],
+        'no join': [holding(plan, { kind: 'reboot', node, attempt: 5 }), { kind: 'abort', node, attempt: 5 }],
+      },
+    ]
+  },
+  upgrade: ({ settings, datastore, leader, server: node, agent }) => [
+    [settings({}), { kind: 'upgrade', node }],
+    {
+      'an agent': [settings({}), { kind: 'upgrade', node: agent }],
+      'the leader before the others': [settings({}), { kind: 'upgrade', node: leader }],
+      'it has them': [settings({ moved: [node] }), { kind: 'upgrade', node }],
+      'a person paused it': [settings({ state: 'paused' }), { kind: 'upgrade', node }],
+      'nobody accepted the downtime': [
+        {
+          ...settings({ acceptDowntime: false }),
+          datastore: datastore({ members: [leader, node] }).datastore,
+        },
+        { kind: 'upgrade', node },
+      ],
+    },
+  ],
+  turn: ({ settings, plan: { voters }, agent: node, spare }) => {
+    const moved = [...voters]
+    return [
+      [settings({ moved }), { kind: 'turn', node }],
+      {
+        'a server lacks them': [settings({ moved: moved.slice(1) }), { kind: 'turn', node }],
+        'it has them': [settings({ moved: [...moved, node] }), { kind: 'turn', node }],
+        'it has its turn': [settings({ moved, under: [node], maxUnavailable: 2 }), { kind: 'turn', node }],
+        'too many have theirs': [settings({ moved, under: [spare] }), { kind: 'turn', node }],
+        'a person paused it': [settings({ moved, state: 'paused' }), { kind: 'turn', node }],
+      },
+    ]
+  },
+  turned: ({ settings, agent: node, spare }) => {
+    const plan = settings({ under: [node] })
+    return [
+      [plan, { kind: 'turned', node, number: 3 }],
+      {
+        'an earlier rollout': [plan, { kind: 'turned', node, number: 2 }],
+        'it had no turn': [plan, { kind: 'turned', node: spare, number: 3 }],
+      },
+    ]
+  },
+  halt: ({ settings, agent: node }) => {
+    const reason = 'it fails'
+    return [
+      [settings({}), { kind: 'halt', node, number: 3, reason }],
+      {
+        'an earlier rollout': [settings({}), { kind: 'halt', node, number: 2, reason }],
+        'a person paused it': [settings({ state: 'paused' }), { kind: 'halt', node, number: 3, reason }],
+      },
+    ]
+  },
+  rolled: ({ settings, plan: { members }, server: node }) => {
+    const moved = members.map(({ id }) => id)
+    const done = settings({ moved })
+    return [
+      [done, { kind: 'rolled', number: 3 }],
+      {
+        'an earlier rollout': [done, { kind: 'rolled', number: 2 }],
+        'a server lacks them': [
+          settings({ moved: moved.filter((id) => id !== node) }),
+          { kind: 'rolled', number: 3 },
+        ],
+        'a server has its turn': [
+          holding(done, { kind: 'upgrade', node, attempt: 5 }),
+          { kind: 'rolled', number: 3 },
+        ],
+      },
+    ]
+  },
+  reboot: ({ image, settings, leader, server: node, agent }) => [
+    [image({}), { kind: 'reboot', node }],
+    {
+      'an agent': [image({}), { kind: 'reboot', node: agent }],
+      'the leader': [image({}), { kind: 'reboot', node: leader }],
+      'it boots the image': [image({ moved: [node] }), { kind: 'reboot', node }],
+      'a person paused it': [image({ state: 'paused' }), { kind: 'reboot', node }],
+      'nobody accepted the downtime': [
+        { ...image({}), voters: [leader, node] },
+        { kind: 'reboot', node },
+      ],
+      'new settings go round': [
+        { ...image({}), rollout: settings({}).rollout },
+        { kind: 'reboot', node },
+      ],
+    },
+  ],
+  'os-turn': ({ image, settings, server, agent: node, spare }) => {
+    const other = { node: spare, attempt: 1 }
+    return [
+      [image({}), { kind: 'os-turn', node }],
+      {
+        'a server': [image({}), { kind: 'os-turn', node: server }],
+        'it boots the image': [image({ moved: [node] }), { kind: 'os-turn', node }],
+        'it has its turn': [
+          image({ under: [{ node, attempt: 1 }], policy: { ...DEFAULT_POLICY, maxUnavailable: 2 } }),
+          { kind: 'os-turn', node },
+        ],
+        'too many have theirs': [image({ under: [other] }), { kind: 'os-turn', node }],
+        'new settings go round': [
+          { ...image({}), rollout: settings({}).rollout },
+          { kind: 'os-turn', node },
+        ],
+        'another canary has its turn': [
+          image({
+            under: [other],
+            isCanaryPassed: false,
+            policy: { ...DEFAULT_POLICY, canary: 2, maxUnavailable: 2 },
+          }),
+          { kind: 'os-turn', node },
+        ],
+      },
+    ]
+  },
+  'os-moved': ({ image, agent: node }) => [
+    [image({}), { kind: 'os-moved', node, number: 4 }],
+    {
+      'an earlier rollout': [image({}), { kind: 'os-moved', node, number: 3 }],
+      'it is known': [image({ moved: [node] }), { kind: 'os-moved', node, number: 4 }],
+      'no member': [image({}), { kind: 'os-moved', node: 'gone' as NodeId, number: 4 }],
+    },
+  ],
+  'os-failed': ({ image, agent: node, spare }) => {
+    const plan = image({ under: [{ node, attempt: 7 }] })
+    const reason = 'it fell back'
+    return [
+      [plan, { kind: 'os-failed', node, attempt: 7, reason }],
+      {
+        'an earlier turn': [plan, { kind: 'os-failed', node, attempt: 6, reason }],
+        'another’s turn': [plan, { kind: 'os-failed', node: spare, attempt: 7, reason }],
+      },
+    ]
+  },
+  'os-halt': ({ image, agent: node }) => {
+    const reason = 'it fails'
+    return [
+      [image({}), { kind: 'os-halt', node, number: 4, reason }],
+      {
+        'an earlier rollout': [image({}), { kind: 'os-halt', node, number: 3, reason }],
+        'a person paused it': [image({ state: 'paused' }), { kind: 'os-halt', node, number: 4, reason }],
+      },
+    ]
+  },
+  remove: ({ plan, server: node, agent }) => [
+    [plan, { kind: 'remove', node, why: 'dead' }],
+    {
+      'nobody revoked it': [plan, { kind: 'remove', node, why: 'revoked' }],
+      'an agent': [plan, { kind: 'remove', node: agent, why: 'dead' }],
+      'the only server': [
+        { ...plan, voters: [node] },
+        { kind: 'remove', node, why: 'dead' },
+      ],
+    },
+  ],
+  'datastore-left': ({ plan, datastore, leader, server, other: node }) => {
+    const act = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
+    return [
+      [holding(plan, act), { kind: 'datastore-left', node, attempt: 5 }],
+      {
+        'an earlier removal': [holding(plan, act), { kind: 'datastore-left', node, attempt: 4 }],
+        'no member': [
+          holding(datastore({ members: [leader, server] }), act),
+          { kind: 'datastore-left', node, attempt: 5 },
+        ],
+      },
+    ]
+  },
+  left: ({ plan, datastore, leader, server, other: node }) => {
+    const act = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
+    const out = holding(datastore({ members: [leader, server] }), act)
+    return [
+      [out, { kind: 'left', node, attempt: 5 }],
+      {
+        'an earlier removal': [out, { kind: 'left', node, attempt: 4 }],
+        'the datastore has it': [holding(plan, act), { kind: 'left', node, attempt: 5 }],
+        'another’s removal': [out, { kind: 'left', node: server, attempt: 5 }],
+        'the last voter': [
+          { ...out, voters: [node] },
+          { kind: 'left', node, attempt: 5 },
+        ],
+      },
+    ]
+  },
+  promote: ({ plan, server, other, agent: node }) => {
+    const bytes = new Uint8Array(4)
+    const what = { kind: 'promote', sealed: { node, sealed: bytes } } as const
+    const members = plan.members.map((member) =>
+      member.id === node ? { ...member, mayServe: false } : member,
+    )
+    const many = Array.from({ length: SERVERS_MAX }, (_, i) => `voter ${i}` as NodeId)
+    return [
+      [plan, what],
+      {
+        'a server': [plan, { kind: 'promote', sealed: { node: server, sealed: bytes } }],
+        'nobody lets it serve': [{ ...plan, members }, what],
+        'there are enough': [{ ...plan, voters: many }, what],
+        'another act is held': [holding(plan, { kind: 'join', node: other, attempt: 5 }), what],
+      },
+    ]
+  },
+  rename: ({ plan, server, agent: node }) => {
+    const after = (changes: Partial<DepartedMember>, of: Partial<Plan> = {}): Plan => ({
+      ...plan,
+      ...of,
+      departed: [gone({ successor: node, ...changes })],
+    })
+    const what = { kind: 'rename', node } as const
+    const [{ name } = { name: '' }] = plan.members
+    return [
+      [after({}), what],
+      {
+        'it replaces nobody': [after({ successor: null }), what],
+        'a server': [after({ successor: server }), { kind: 'rename', node: server }],
+        'the other still votes': [after({}, { voters: [...plan.voters, 'gone' as NodeId] }), what],
+        'somebody has the name': [after({ name }), what],
+      },
+    ]
+  },
+  unguarded: ({ plan, server: node, other, agent }) => {
+    const line = { index: 80, term: 1, cause: 'unguarded', node, at: 0, by: null }
+    const told: Plan = { ...plan, history: [line] }
+    return [
+      [told, { kind: 'unguarded', node: other, since: 70 }],
+      {
+        'it is told': [told, { kind: 'unguarded', node, since: 70 }],
+        'an agent': [told, { kind: 'unguarded', node: agent, since: 70 }],
+      },
+    ]
+  },
+}
+
+describe('every voter', () => {
+  let here: PlanScene
+  beforeAll(async () => {
+    here = await scene()
+  })
+
+  test.each(Object.entries(CASES))('checks `%s`', (_kind, caseOf) => {
+    const [lawful, others] = caseOf(here)
+    expect(here.apply(lawful)).not.toBeNull()
+    for (const [why, given] of Object.entries(others)) expect(here.apply(given), why).toBeNull()
+  })
+})

@@ -1,0 +1,299 @@
+/** What every voter checks in a person's command before it signs the change (rule 9). */
+import { beforeAll, describe, expect, test } from 'vitest'
+import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
+import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import type { CommandCause } from '../../../src/core/plan/causes.ts'
+import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
+import { isRefusal } from '../../../src/core/plan/changes/refusal.ts'
+import { change } from '../../../src/core/plan/changes.ts'
+import { COMMAND_WINDOW, type Command, commandStatement } from '../../../src/core/plan/commands.ts'
+import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
+import { COMMANDS_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
+import { target } from '../os-harness.ts'
+import { holding, type PlanScene, scene } from './full-plan.ts'
+
+const NUMBER = digest('a'.repeat(64))
+const OTHER = digest('b'.repeat(64))
+/** Index of the proposal. */
+const AT = 90
+
+let here: PlanScene
+beforeAll(async () => {
+  here = await scene()
+})
+
+/** Given on the leader's own socket, unless the test says otherwise. */
+function asked(
+  command: Command,
+  targets: readonly NodeId[] = [],
+  more: Partial<Omit<CommandCause, 'ordered'>> & { readonly ordered?: Partial<CommandCause['ordered']> } = {},
+): CommandCause {
+  const ordered = {
+    id: NUMBER,
+    command,
+    origin: here.leader,
+    index: AT,
+    who: 'ann',
+    why: null,
+    operator: null,
+  }
+  return {
+    kind: 'command',
+    targets: [...targets],
+    records: [],
+    sealed: null,
+    before: null,
+    rotated: [],
+    ...more,
+    ordered: { ...ordered, ...more.ordered },
+  } as CommandCause
+}
+
+function obey(plan: Plan, what: CommandCause): Plan | string {
+  const done = change(here.keys.crypto, plan, { what, by: here.leader, term: 1, index: AT, at: 3 })
+  if (done === null) throw new Error('it was not even refused')
+  return isRefusal(done) ? done.refused : done
+}
+const obeyed = (plan: Plan, what: CommandCause): Plan => {
+  const done = obey(plan, what)
+  if (typeof done === 'string') throw new Error(done)
+  return done
+}
+
+const CLOSE: Command = { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false }
+const left = (id: NodeId, why: DepartedMember['why']): DepartedMember => ({
+  id,
+  name: 'host-9',
+  address: '10.86.0.9',
+  why,
+  server: false,
+  generation: 0,
+  successor: null,
+  freed: null,
+})
+const outOf = (plan: Plan, id: NodeId): Plan => ({
+  ...plan,
+  members: plan.members.filter((member) => member.id !== id),
+})
+
+describe('a command', () => {
+  test('is a server’s, or signed by an operator for this very command, number and moment', () => {
+    const { plan: bare, agent: origin, keys, other } = here
+    const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
+    expect(obey(plan, asked(CLOSE, [], { ordered: { origin } }))).toBe(
+      'the command is unsigned, and was not run on a server',
+    )
+    const said = commandStatement(plan.era, CLOSE, AT)
+    const operator = { operator: keys.id, index: AT, signature: keys.crypto.sign(said) }
+    const ordered = { id: keys.crypto.hash(said), origin, operator }
+    const of = (changes: object, command = CLOSE) =>
+      obey(plan, asked(command, [], { ordered: { ...ordered, ...changes } }))
+    expect(typeof of({})).toBe('object')
+    const open: Command = { ...CLOSE, settings: { admission: 'open' } }
+    const wrong = [
+      of({ id: NUMBER }),
+      of({ index: AT - 1 }),
+      of({ operator: { ...operator, operator: other } }),
+      of({ id: keys.crypto.hash(commandStatement(plan.era, open, AT)) }, open),
+      obey(bare, asked(CLOSE, [], { ordered })),
+    ]
+    expect(new Set(wrong)).toEqual(new Set(['no operator of this cluster signed the command']))
+  })
+
+  test('is carried out once, while it is fresh, and not beside too many others', () => {
+    const { plan } = here
+    const beside = (commands: Plan['commands']): Plan | string => obey({ ...plan, commands }, asked(CLOSE))
+    expect(beside([{ id: NUMBER, index: AT - 1 }])).toBe('this command was already carried out')
+    for (const index of [AT + 1, AT - COMMAND_WINDOW - 1])
+      expect(obey(plan, asked(CLOSE, [], { ordered: { index } }))).toContain(`issued for revision ${index}`)
+    const others = (index: number) => Array.from({ length: COMMANDS_MAX }, () => ({ id: OTHER, index }))
+    expect(beside(others(AT))).toMatch(/^too many commands: the cluster accepts at most \d+/)
+    expect(beside(others(AT - COMMAND_WINDOW - 1))).toMatchObject({ commands: [{ id: NUMBER, index: AT }] })
+  })
+
+  test('names the node that is meant, among all that come with it', () => {
+    const { plan, agent, spare, recordOf } = here
+    const records = [recordOf(spare), recordOf(agent)]
+    const approve: Command = { verb: 'approve', node: agent, as: 'agent' }
+    const without = outOf(outOf(plan, agent), spare)
+    const { members } = obeyed(without, asked(approve, [agent], { records }))
+    expect(members.map(({ id }) => id)).toEqual([...without.members.map(({ id }) => id), agent].sort())
+    expect(obey(without, asked(approve, [agent]))).toBe(`no node is called ${agent}`)
+    expect(obey(without, asked(approve, [spare], { records }))).toBe(`no node is called ${agent}`)
+  })
+})
+
+describe('who is in', () => {
+  test('is revoked once, whoever it is, and no more than what a machine says of itself', () => {
+    const { plan, agent: node, server, other, recordOf } = here
+    const revoke = asked({ verb: 'revoke', node }, [node])
+    const stranger = outOf(plan, node)
+    expect(obey(stranger, revoke)).toBe(`no node is called ${node}`)
+    const own = recordOf(node)
+    const known = { ...revoke, records: [own] }
+    expect(obeyed(stranger, known).departed.map(({ id }) => id)).toEqual([node])
+    const forged = { ...own, record: { ...own.record, seq: own.record.seq + 1 } }
+    expect(obey(stranger, { ...revoke, records: [forged] })).toBe(`no node is called ${node}`)
+    expect(obey({ ...stranger, departed: [left(node, 'revoked')] }, revoke)).toContain('is already revoked')
+    expect(obeyed({ ...stranger, departed: [left(node, 'dead')] }, revoke).departed).toMatchObject([
+      { id: node, why: 'revoked' },
+    ])
+    // A server that is being taken out goes on leaving.
+    const act = { kind: 'remove', node: server, attempt: 5, why: 'demoted', successor: null } as const
+    const leaving = holding(plan, act)
+    expect(obeyed(leaving, asked({ verb: 'revoke', node: server }, [server])).act).toEqual({
+      ...act,
+      why: 'revoked',
+    })
+    expect(obey(leaving, asked({ verb: 'revoke', node: other }, [other]))).toContain('lock 5 is held')
+  })
+
+  test('goes, and serves no more, where it did', () => {
+    const { plan, agent, server } = here
+    const busy = holding(plan, { kind: 'join', node: server, attempt: 5 })
+    const demote = (on: Plan, node: NodeId) => obey(on, asked({ verb: 'demote', node }, [node]))
+    expect(demote(plan, agent)).toBe('the node is not a server')
+    expect(demote(busy, server)).toContain('lock 5 is held')
+    expect(demote(plan, server)).toMatchObject({ act: { kind: 'remove', node: server, why: 'demoted' } })
+    // An agent does not take another machine's act along.
+    expect(
+      obeyed(
+        holding(plan, { kind: 'run', node: server, attempt: 5, acceptDowntime: false }),
+        asked({ verb: 'remove', node: agent }, [agent]),
+      ).act,
+    ).toMatchObject({ attempt: 5 })
+  })
+
+  test('takes another’s place with the right to serve that the other had', () => {
+    const { plan, agent, spare, server } = here
+    const serving = (mayServe: boolean): Plan => ({
+      ...plan,
+      members: plan.members.map((member) => ({ ...member, mayServe: member.id === spare && mayServe })),
+    })
+    const replace = asked({ verb: 'replace', old: spare, new: agent }, [spare, agent])
+    for (const mayServe of [true, false])
+      expect(obeyed(serving(mayServe), replace).members.find(({ id }) => id === agent)).toMatchObject({
+        mayServe,
+      })
+    const busy = holding(plan, { kind: 'join', node: spare, attempt: 5 })
+    expect(obey(busy, asked({ verb: 'replace', old: server, new: agent }, [server, agent]))).toContain(
+      'lock 5',
+    )
+  })
+
+  test('becomes a server with a secret of its own, while there is room', () => {
+    const { plan, agent: node, spare, server } = here
+    const promote = (on: Plan, id = node, sealedTo = id): Plan | string =>
+      obey(
+        on,
+        asked({ verb: 'promote', node: id }, [id], { sealed: { node: sealedTo, sealed: new Uint8Array(4) } }),
+      )
+    expect(promote(plan)).toMatchObject({ voters: expect.arrayContaining([node]) })
+    expect(promote(plan, node, spare)).toBe(`no node is called ${node}`)
+    expect(promote(plan, server)).toBe('the node is already a server')
+    const many = Array.from({ length: SERVERS_MAX }, (_, i) => nodeId(`voter ${i}`))
+    expect(promote({ ...plan, voters: many })).toBe('the cluster already has the maximum of 7 servers')
+  })
+})
+
+describe('an act that a person ends', () => {
+  const ended = (plan: Plan, attempt = 5) => obey(plan, asked({ verb: 'act-break', attempt }))
+
+  test('is that of this number, and leaves what it was about as it should be', () => {
+    const { plan, datastore, settings, server: node, other } = here
+    expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toBe(
+      'lock 4 is not held by any machine, so there is nothing to release',
+    )
+    expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({
+      datastore: { aborted: [node] },
+    })
+    expect(ended(holding(plan, { kind: 'run', node, attempt: 5, acceptDowntime: false }))).toMatchObject({
+      datastore: { aborted: [] },
+    })
+    expect(ended(holding(settings({}), { kind: 'upgrade', node, attempt: 5 }))).toMatchObject({
+      rollout: { state: 'halted' },
+    })
+    expect(ended(holding(settings({}), { kind: 'join', node, attempt: 5 }))).toMatchObject({
+      rollout: { state: 'running' },
+    })
+    const from = (...nodes: NodeId[]) =>
+      holding(datastore({ clusterId: null, members: [], remains: { clusterId: 'ds-1', nodes } }), {
+        kind: 'reset',
+        node,
+        attempt: 5,
+      })
+    expect(ended(from(node, other))).toMatchObject({ datastore: { remains: { nodes: [other] } } })
+    expect(ended(from(node))).toMatchObject({ datastore: { remains: { nodes: [node] } } })
+  })
+
+  test('gives up a backup, unless nobody could go on without it', () => {
+    const { datastore, server: node, other } = here
+    const remains = { clusterId: 'ds-1', nodes: [node, other] }
+    const plan = holding(datastore({ clusterId: null, members: [], remains, backup: OTHER as Digest }), {
+      kind: 'reset',
+      node,
+      attempt: 5,
+    })
+    const backupOf = (on: Plan) => {
+      const { datastore: after } = obeyed(on, asked({ verb: 'act-break', attempt: 5 }))
+      return [after.backup, after.remains?.nodes]
+    }
+    expect(backupOf(plan)).toEqual([undefined, [other]])
+    expect(backupOf({ ...plan, settings: { ...plan.settings, distribution: 'k0s' } })).toEqual([
+      OTHER,
+      [node, other],
+    ])
+  })
+})
+
+describe('what a person sets', () => {
+  const configured = (plan: Plan, settings: Partial<Plan['settings']>) =>
+    obey(plan, asked({ verb: 'config', settings, acceptDowntime: false }))
+
+  test('fits the cluster that there is', () => {
+    const { plan } = here
+    const { vpnCidr } = plan.settings
+    expect(typeof configured(plan, { vpnCidr, servers: 5 })).toBe('object')
+    expect(configured(plan, { k3s: null })).toContain('a k3s or k0s cluster must have Kubernetes settings')
+    expect(configured(plan, { maxNodes: 4 })).toBe('max_nodes is too low: the cluster already has 5 nodes')
+    expect(configured({ ...plan, act: null }, { k3s: plainKubernetes() })).toMatchObject({
+      rollout: plan.rollout,
+    })
+  })
+
+  test('steers the rollout that is under way', () => {
+    const { plan, settings } = here
+    const steered = (on: Plan, to: 'pause' | 'resume' | 'rollback' | 'limit', limits = {}) =>
+      obey(on, asked({ verb: 'rollout', to, limits }))
+    expect(steered(settings({}), 'pause')).toMatchObject({ rollout: { state: 'paused' } })
+    expect(steered(settings({}), 'resume')).toBe('the rollout is already running')
+    expect(steered(settings({}), 'rollback')).toContain('does not support `rollback`')
+    expect(steered(settings({}), 'limit', { acceptDowntime: true, canary: 1 })).toContain(
+      'does not support `limit`',
+    )
+    expect(steered(settings({ state: 'done', before: null }), 'pause')).toBe('no rollout is under way')
+    expect(steered(plan, 'pause')).toBe('no rollout is under way')
+  })
+
+  test('waits for what changes the machines already', () => {
+    const { plan, settings, image, agent, server: node } = here
+    const upgrade = asked({ verb: 'upgrade', target: target('good-2'), policy: DEFAULT_POLICY })
+    expect(obey(settings({}), upgrade)).toBe('a rollout of Kubernetes settings is under way')
+    const rotated = plan.members.flatMap(({ id, role }) =>
+      role === 'server' ? [{ node: id, sealed: new Uint8Array(4) }] : [],
+    )
+    const rotate = asked({ verb: 'rotate', acceptDowntime: false }, [], { rotated })
+    expect(obey(plan, rotate)).toMatchObject({ agentGeneration: 1 })
+    expect(obey(plan, { ...rotate, rotated: rotated.slice(1) })).toBe(
+      'servers were added or removed after the token rotation was requested',
+    )
+    expect(obey(image({ under: [{ node: agent, attempt: 1 }] }), rotate)).toBe(
+      'cannot rotate the tokens while a rollout is under way',
+    )
+    const restore = asked({ verb: 'restore', node, backup: OTHER }, [node])
+    expect(obey(holding(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('lock 5 is held')
+    expect(obey(holding(plan, { kind: 'join', node, attempt: 5 }), restore)).toMatchObject({
+      act: { kind: 'reset' },
+    })
+  })
+})

@@ -1,0 +1,145 @@
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { useDaemon } from '../cli/daemon.ts'
+import { type ServedDashboard, serveDashboard } from '../cli/dashboard-client.ts'
+import { NOW } from '../cli/run.ts'
+import { eventually } from '../eventually.ts'
+import { type Browser, startBrowser } from '../features/dashboard/browser.ts'
+import { busyStatus, longHistory, MARKUP } from '../features/dashboard/busy.ts'
+import { shopHealth, shopStatus, shopVolumes } from '../features/dashboard/shop.ts'
+import { historyOfThree, node, readyStatus } from '../host/api/fixtures.ts'
+
+const lab = useDaemon()
+let page: ServedDashboard
+let browser: Browser
+beforeEach(async () => {
+  lab().daemon.current = { ...busyStatus(), nodes: [node(0), node(1, { name: MARKUP })] }
+  lab().daemon.history = longHistory
+  await lab().start()
+  page = await serveDashboard(['--socket', lab().socket])
+  browser = await startBrowser()
+})
+afterEach(async () => {
+  await browser.close()
+  await page.stop()
+})
+
+const focused = () => browser.ask<string>('document.activeElement?.textContent ?? ""')
+/** By the keyboard alone. */
+const reach = async (name: string, times = 1) => {
+  for (let found = 0; found < times; ) {
+    await browser.press('Tab')
+    if ((await focused()) === name) found += 1
+  }
+}
+
+/** Checks that the page fits a desktop and a phone. If SCREENSHOTS names a directory, saves an image of each. */
+async function expectToFit(name: string): Promise<void> {
+  for (const [width, scheme] of [
+    [1100, 'light'],
+    [360, 'dark'],
+  ] as const) {
+    await browser.resize(width, scheme)
+    await eventually(async () =>
+      expect(await browser.ask('document.documentElement.scrollWidth')).toBeLessThanOrEqual(width),
+    )
+    const directory = process.env.SCREENSHOTS
+    if (directory) writeFileSync(`${directory}/${name}-${width}.png`, await browser.screenshot())
+  }
+}
+
+describe('muster dashboard in a browser', () => {
+  it('shows app links and off-site copies, and submits a ticked checkbox', async () => {
+    const { daemon } = lab()
+    daemon.current = shopStatus()
+    daemon.history = historyOfThree
+    daemon.healthNow = shopHealth(NOW)
+    daemon.localVolumes = () => ({ ok: true, ...shopVolumes(NOW) })
+    await browser.open(page.address())
+    await browser.see('s3://shop-backups/muster')
+    expect(await browser.ask('[...document.querySelectorAll("#apps a")].map((a) => a.href)')).toContain(
+      'https://stock.shop.example/',
+    )
+    await expectToFit('dashboard')
+    await browser.click('remove', '#machines')
+    await browser.see('allow-unchecked')
+    await browser.ask('document.querySelector("[name=allow-unchecked]").click()')
+    await expectToFit('node-remove')
+    await browser.click('Continue')
+    await browser.see(/^done$/m)
+    expect(daemon.orders).toMatchObject([{ command: { verb: 'remove' }, by: { allowUnchecked: true } }])
+  })
+
+  it('gives an order by keyboard, without a script, and leaves people’s text a text', async () => {
+    await browser.withoutScripts()
+    await browser.open(page.address())
+    await browser.see('Machines')
+    expect(await browser.ask('document.images.length')).toBe(0)
+    await reach('actions', 2)
+    await browser.press('Enter')
+    await reach('revoke')
+    await browser.press('Enter')
+    await browser.see(`${MARKUP} is banned permanently, and from now on`)
+    await reach('')
+    await browser.type(`he wrote ${MARKUP}`)
+    await browser.press('Enter')
+    await browser.see(/^done$/m)
+    expect(lab().daemon.orders).toMatchObject([
+      { command: { verb: 'revoke', node: MARKUP }, by: { why: `he wrote ${MARKUP}` } },
+    ])
+  })
+
+  it('follows the cluster, and the keyboard stays where it was', async () => {
+    await browser.open(page.address())
+    await browser.see('Machines')
+    await reach('actions')
+    await browser.press('Enter')
+    await reach('remove')
+    lab().daemon.current = { ...readyStatus(), nodes: [node(0, { stage: 'leaving' }), node(1)] }
+    await browser.see('leaving')
+    expect(await focused()).toBe('remove')
+  })
+
+  it.each([['light'], ['dark']] as const)('fits a phone, in %s', async (scheme) => {
+    await browser.resize(360, scheme)
+    await browser.open(page.address())
+    await browser.see('Machines')
+    await eventually(async () =>
+      expect(await browser.ask('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360),
+    )
+    const [red = 0] = await browser.ask<number[]>(
+      'getComputedStyle(document.body).backgroundColor.match(/\\d+/g).map(Number)',
+    )
+    expect(red > 128).toBe(scheme === 'light')
+  })
+
+  it('does nothing for another site, on this machine or not, that knows even its token', async () => {
+    await browser.open(page.address())
+    await browser.see('Machines')
+    await browser.click('remove', '#machines')
+    await browser.see('leaves the cluster permanently')
+    const form = await browser.ask<string>('document.querySelector("form").outerHTML')
+    const home = new URL(page.address())
+    const other = createServer((_, answer) => {
+      const aimed = form.replace('action="', `action="${home.origin}`)
+      answer.setHeader('content-type', 'text/html').end(`another site ${aimed}`)
+    }).listen(0, '127.0.0.1')
+    await once(other, 'listening')
+    try {
+      for (const host of ['127.0.0.1', 'localhost']) {
+        await browser.open(`http://${host}:${(other.address() as AddressInfo).port}/`)
+        await browser.see('another site')
+        await browser.click('Continue')
+        await eventually(async () => expect(await browser.ask('location.origin')).toBe(home.origin))
+        await browser.see(/Not signed in|Forbidden/)
+      }
+    } finally {
+      other.close()
+      other.closeAllConnections()
+    }
+    expect(lab().daemon.orders).toEqual([])
+  })
+})

@@ -1,0 +1,115 @@
+/** Without root. CI plays the demo on machines by itself. */
+import { spawn } from 'node:child_process'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { describe, expect, it } from 'vitest'
+import * as z from 'zod'
+import { parseOptions } from '../../lab/demo/options.ts'
+import { until } from '../../lab/machines/until.ts'
+import { UsageError } from '../../sim/campaign/flags.ts'
+import { directoryOf, start } from './demo.ts'
+
+const Report = z.strictObject({
+  nodes: z.number(),
+  status: z.looseObject({ apiVersion: z.literal('muster/v1'), nodes: z.array(z.unknown()) }),
+  timings: z.strictObject({
+    firstContactMs: z.number(),
+    foundedMs: z.number(),
+    /** Loopback addresses have no mesh. */
+    meshMs: z.null(),
+    distributionMs: z.number(),
+  }),
+  checks: z.array(z.strictObject({ name: z.string(), ok: z.boolean(), seen: z.string().optional() })),
+  notChecked: z.array(z.string()),
+})
+
+function processesWith(...words: string[]): string[] {
+  return readdirSync('/proc').filter((entry) => {
+    if (!/^\d+$/.test(entry)) return false
+    try {
+      const line = readFileSync(`/proc/${entry}/cmdline`, 'utf8')
+      return words.every((word) => line.includes(word))
+    } catch {
+      return false
+    }
+  })
+}
+
+describe('the demo on loopback addresses', () => {
+  it('forms a cluster, prints one document about it, and leaves nothing', async () => {
+    const demo = start('--loopback', '--json')
+    const directory = await until('its lab', () => directoryOf(demo.process.pid))
+    const code = await demo.ended
+    expect(code, demo.said()).toBe(0)
+    const report = Report.parse(JSON.parse(await demo.stdout))
+    expect(report.nodes).toBe(3)
+    expect(report.status.nodes.length).toBe(3)
+    expect(report.checks.filter((check) => !check.ok)).toEqual([])
+    expect(report.checks.map((check) => check.name)).toContain('a key written on one node is read on another')
+    expect(report.notChecked.join()).toContain('WireGuard')
+    expect(existsSync(directory)).toBe(false)
+    expect(processesWith(directory)).toEqual([])
+  }, 600_000)
+
+  it('takes everything away when it is interrupted', async () => {
+    const demo = start('--loopback', '--json')
+    const directory = await until('its lab', () => directoryOf(demo.process.pid))
+    await until('a datastore', () => processesWith(directory, '--data-dir=').length > 0)
+    // Like a command that a daemon runs: it names the lab's directory, but no host's.
+    spawn('tail', ['-f', `${directory}/muster.yaml`], { stdio: 'ignore' })
+    demo.process.kill('SIGINT')
+    expect(await demo.ended, demo.said()).toBe(130)
+    expect(await demo.stdout).toBe('')
+    expect(existsSync(directory)).toBe(false)
+    expect(processesWith(directory)).toEqual([])
+  })
+})
+
+describe('the command line of the demo', () => {
+  it.each([
+    ['--nodes', '0'],
+    ['--nodes', '31'],
+    ['--nodes', 'three'],
+    ['--nodes'],
+    ['--colour'],
+    ['5'],
+    ['--chaos', '--nodes', '2'],
+    ['--distribution', 'k0s'],
+    ['--k3s-bin', process.execPath],
+    ['--distribution', 'k3s', '--k3s-bin', '/nowhere/k3s'],
+    ['--distribution', 'k3s', '--loopback'],
+  ])('refuses %s %s', (...args) => {
+    expect(() => parseOptions(args.filter((word) => word !== undefined))).toThrow(UsageError)
+  })
+
+  it.each([
+    [['--rollout', '--nodes', '2']],
+    [['--rollout', '--rollout-bad']],
+    [['--rollout-bad', '--loopback']],
+    [['--rollout', '--distribution', 'k3s']],
+  ])('refuses a rollout that cannot be: %j', (args) => {
+    expect(() => parseOptions(args)).toThrow(UsageError)
+  })
+
+  it('takes a rollout that ends well, or one that halts', () => {
+    expect(parseOptions([]).rollout).toBeNull()
+    expect(parseOptions(['--rollout']).rollout).toBe('good')
+    expect(parseOptions(['--rollout-bad', '--nodes', '5']).rollout).toBe('bad')
+  })
+
+  it('takes etcd, the fake k3s, or a k3s that is there', () => {
+    expect(parseOptions([]).k3s).toBeNull()
+    expect(parseOptions(['--distribution', 'k3s']).k3s).toEqual({ binary: null, hasKubelets: false })
+    const binary = process.execPath
+    expect(parseOptions(['--distribution', 'k3s', '--k3s-bin', binary]).k3s).toEqual({
+      binary,
+      hasKubelets: false,
+    })
+  })
+
+  it('is explained where it is wrong, with exit code 2', async () => {
+    const demo = start('--nodes', '0', '--json')
+    expect(await demo.ended).toBe(2)
+    expect(await demo.stdout).toBe('')
+    expect(demo.said()).toContain('usage: npm run demo')
+  })
+})

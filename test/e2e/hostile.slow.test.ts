@@ -1,0 +1,165 @@
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { newToken } from '../../lab/machines/configuration.ts'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { until } from '../../lab/machines/until.ts'
+import { commonLeader } from '../../lab/machines/view.ts'
+import {
+  type Cluster,
+  counted,
+  createCluster,
+  genesisOf,
+  historyOf,
+  logged,
+  PATIENCE_MS,
+  startAll,
+  statusOf,
+  theProgram,
+  untilReady,
+  untilSeen,
+  untilView,
+} from './cluster.ts'
+
+const LIAR = join(import.meta.dirname, '../../lab/hostile/byzantine-daemon.ts')
+
+/** Refused parts of messages, by the log's names. Each must have happened. */
+const BEFORE_GENESIS = ['promise', 'propose', 'genesis']
+const REFUSED = [...BEFORE_GENESIS, 'frame', 'record', 'poll', 'lead', 'plan', 'join']
+/** Refused by the network itself. */
+const BROKEN = [
+  'network.frame.oversized',
+  'network.frame.malformed',
+  'network.message.flood',
+  'network.dht.refused',
+]
+
+const wasRefused = (host: LabHost, what: string): boolean =>
+  logged(host, 'message.refused').some((line) => line.what === what)
+
+describe('beside a liar with the token and a stranger with another', () => {
+  let cluster: Cluster
+  let founders: readonly LabHost[]
+  let liar: LabHost
+  let stranger: LabHost
+
+  beforeAll(async () => {
+    cluster = await createCluster({ name: 'hostile', hosts: 5, expect: 3 })
+    const [first, second, third, fourth, fifth] = cluster.lab.hosts
+    if (first === undefined || second === undefined || third === undefined) throw new Error('too few hosts')
+    if (fourth === undefined || fifth === undefined) throw new Error('too few hosts')
+    founders = [first, second, third]
+    liar = fourth
+    stranger = fifth
+    const peers = founders.map((host) => host.address)
+    cluster.lab.share('token', cluster.token)
+    const command = [
+      `exec ${process.execPath} ${LIAR} --token ${SHARED_PATH}/token --directory ${DISK_PATH}/liar`,
+      `--peers ${peers.join()} > ${DISK_PATH}/liar.log 2>&1`,
+    ]
+    liar.spawn(['sh', '-c', command.join(' ')])
+    await until('the liar is there', async () => (await liarsWords()).includes('lying as'), {
+      describe: liarsWords,
+    })
+    const upArguments = cluster.upWith('stranger', {
+      token: await newToken(await theProgram(), 3),
+      discovery: { peers },
+    })
+    await stranger.startDaemon({ upArguments })
+    const two = [first, second]
+    // The liar counts as a founder, so two of three are enough to ask it for its promise.
+    await startAll(two)
+    for (const what of BEFORE_GENESIS) {
+      await untilSeen(two, `${what} is refused`, () => two.some((host) => wasRefused(host, what)))
+    }
+    expect((await statusOf(first)).cluster.id).toBeNull()
+    await third.startDaemon()
+  }, 2 * PATIENCE_MS)
+  afterAll(() => cluster.lab.destroy())
+
+  const liarsWords = async (): Promise<string> => (await liar.exec(['cat', `${DISK_PATH}/liar.log`])).stdout
+
+  it('three machines found, once, and the liar is no server', { timeout: 2 * PATIENCE_MS }, async () => {
+    const view = await untilView(
+      founders,
+      'three of three ready',
+      (seen) =>
+        seen.size === 3 &&
+        [...seen.values()].every(({ self }) => self.stage === 'ready') &&
+        commonLeader(seen) !== null,
+    )
+    genesisOf(view)
+    const ids = [...view.values()].map(({ self }) => self.id)
+    for (const { nodes } of view.values()) {
+      const servers = nodes.filter((node) => node.role === 'server').map((node) => node.id)
+      expect(servers.toSorted()).toEqual(ids.toSorted())
+    }
+  })
+
+  it('every lie is refused with a counter and a line in the log', { timeout: 2 * PATIENCE_MS }, async () => {
+    for (const what of REFUSED) {
+      await untilSeen(founders, `${what} is refused`, () => founders.some((host) => wasRefused(host, what)))
+    }
+    for (const host of founders) {
+      expect(await counted(host, 'message.refused')).toBeGreaterThan(0)
+      const word = { from: expect.any(String), what: expect.any(String), why: expect.any(String) }
+      for (const line of logged(host, 'message.refused')) expect(line).toMatchObject(word)
+    }
+  })
+
+  it('so are frames that are too large, none, or too many, and a forged leader record', {
+    timeout: 2 * PATIENCE_MS,
+  }, async () => {
+    for (const host of founders) {
+      for (const event of BROKEN) {
+        await untilSeen(founders, `${event} on ${host.name}`, async () => (await counted(host, event)) > 0)
+        expect(logged(host, event).length, event).toBeGreaterThan(0)
+      }
+    }
+  })
+
+  it('the stranger sees nobody, and who it knocks at counts and names it', {
+    timeout: 2 * PATIENCE_MS,
+  }, async () => {
+    const status = await stranger.untilStatus(
+      'it is told that those are no peers of its own',
+      ({ problems }) => problems.some((problem) => problem.code === 'network.peer-refused'),
+      PATIENCE_MS,
+    )
+    expect(status.nodes.map((node) => node.id)).toEqual([status.self.id])
+    expect(status.cluster).toMatchObject({ id: null, state: 'discovering' })
+    for (const host of founders) {
+      await untilSeen(founders, 'it is counted', async () => (await counted(host, 'network.stranger')) > 0)
+      expect(logged(host, 'network.stranger').map((line) => line.ip)).toContain(stranger.address)
+      const nodes = (await statusOf(host)).nodes.map((node) => node.id)
+      expect(nodes).not.toContain(status.self.id)
+    }
+  })
+
+  it('the cluster works: a late machine is admitted, nobody died, and nothing was founded again', {
+    timeout: 2 * PATIENCE_MS,
+  }, async () => {
+    const late = await cluster.lab.addHost()
+    await late.startDaemon()
+    const honest = [...founders, late]
+    const view = await untilReady(honest)
+    expect(view.get(late.index)?.self.role).toBe('agent')
+    genesisOf(view)
+    for (const host of honest) {
+      expect(host.running).toBe(true)
+      expect(logged(host, 'node.started')).toHaveLength(1)
+      expect(logged(host, 'daemon.rejection')).toEqual([])
+      const history = await historyOf(host)
+      // A founder that was late was admitted before.
+      const admitted = history.filter(({ cause }) => cause === 'admitted').map(({ node }) => node)
+      expect(admitted.at(-1)).toBe(view.get(late.index)?.self.id)
+      const ids = honest.map(({ index }) => view.get(index)?.self.id)
+      expect(ids).toEqual(expect.arrayContaining(admitted))
+      expect(new Set(admitted).size).toBe(admitted.length)
+    }
+    for (const host of honest) {
+      const before = await counted(host, 'message.refused')
+      await untilSeen(honest, 'more lies', async () => (await counted(host, 'message.refused')) > before)
+    }
+  })
+})

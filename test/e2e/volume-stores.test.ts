@@ -1,0 +1,77 @@
+/** Tests how a backup server creates repositories, with the real restic. */
+import { hash } from 'node:crypto'
+import { execa } from 'execa'
+import { expect, it } from 'vitest'
+import { S3_REGION } from '../../lab/s3/bucket.ts'
+import { PACE } from '../../lab/volumes/rig.ts'
+import { randomFrom } from '../../sim/engine/random.ts'
+import { SimulatedServer } from '../../sim/volumes/server.ts'
+import { Host, World } from '../../sim/volumes/world.ts'
+import { ownRepository } from '../../src/features/volumes/backup-server/repositories.ts'
+import { readTemplate } from '../../src/features/volumes/backup-server/repository-template.ts'
+import { bucketStore, directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
+import { recordSchema } from '../../src/features/volumes/core/record.ts'
+import { copySnapshots, listSnapshots, saveDirectory } from '../../src/features/volumes/restic.ts'
+import { sizeOf } from '../../src/features/volumes/tools.ts'
+import { temporary } from '../features/backups/fixtures.ts'
+import { bucketAt } from '../features/backups/served-bucket.ts'
+
+it.each(['folder', 'record'])(
+  'a second backup server that can read only the %s does not upload the volume again',
+  async (source) => {
+    const [volume, usb] = [temporary(), temporary()]
+    await execa('sh', ['-c', 'head -c 12000000 /dev/urandom > photos'], { cwd: volume })
+    const folder = directoryStore('folder', usb, () => 'usb')
+    const { server } = new SimulatedServer(new World(randomFrom(1, '')), new Host('a', true), new Map())
+    const tags = {
+      kind: 'live',
+      bytes: 12e6,
+      baseline: 0,
+      machine: 'd',
+      volume: 'pvc-1',
+      cluster: 'ours',
+    } as const
+    const claim = 'shop/till'
+    const record = recordSchema.parse({ volume: 'pvc-1', claim, cluster: 'ours', since: 0 })
+    for (const serial of [1_000, 2_000]) {
+      const own = directoryStore('server', temporary(), () => 'server')
+      const from = await ownRepository(
+        { ...server, own, external: source === 'folder' ? [folder] : [] },
+        { claim, record },
+        {
+          ...PACE,
+          report: () => undefined,
+        },
+      )
+      record.template = source === 'record' ? await readTemplate(from) : { config: '', key: '' }
+      await saveDirectory(from, volume, { ...tags, at: serial, serial }, { ...PACE, distrustsTimes: false })
+      await copySnapshots(from, await folder.findOrCreate('key', 'shop/till', PACE, from), [], PACE)
+    }
+    expect(await listSnapshots(await folder.findOrCreate('key', 'shop/till', PACE), PACE)).toMatchObject([
+      { ...tags, serial: 1_000 },
+      { serial: 2_000 },
+    ])
+    expect(await sizeOf(usb, 'apparent', PACE)).toBeLessThan(14e6)
+  },
+)
+
+it('the key of an interrupted `restic init` is deleted from the bucket, but not that of a repository with data', async () => {
+  const { bucket, keys, port } = await bucketAt()
+  const address = `http://127.0.0.1:${port}/backups`
+  const store = bucketStore({
+    address,
+    region: S3_REGION,
+    credentialsFile: keys,
+    origin: { caFile: null, env: {} },
+    ...PACE,
+  })
+  const prefix = `volumes/${hash('sha256', 'key').slice(0, 8)}/shop`
+  const kept = [`${prefix}/used/keys/1`, `${prefix}/used/index/1`]
+  for (const key of [`${prefix}/new/keys/1`, ...kept])
+    bucket.objects.set(key, { bytes: Buffer.alloc(1), at: new Date() })
+  // restic cannot use the fake bucket, so the signal keeps `restic init` from starting.
+  const pace = { ...PACE, signal: AbortSignal.abort(new Error('init')) }
+  for (const claim of ['shop/new', 'shop/used'])
+    await expect(store.findOrCreate('key', claim, pace)).rejects.toThrow('init')
+  expect([...bucket.objects.keys()]).toEqual(kept)
+})

@@ -1,0 +1,357 @@
+import { createHash } from 'node:crypto'
+import { copyFileSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { CLUSTER } from '../../../sim/engine/defaults.ts'
+import { digest, nodeId } from '../../../src/core/base/ids.ts'
+import { type Manifest, plainKubernetes, withManifests } from '../../../src/core/kubernetes/settings.ts'
+import { backupProblems } from '../../../src/features/backups/backup-problems.ts'
+import { type BackupSettings, type Backups, startBackups } from '../../../src/features/backups/backups.ts'
+import { prepareRestore } from '../../../src/features/backups/node-backups.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import { eventually } from '../../eventually.ts'
+import { GENESIS, SECRETS, snapshotIn, temporary, token } from './fixtures.ts'
+
+const SELF = { id: nodeId('12D3KooWAlpha'), name: 'rack-1', alive: true }
+
+interface Ground {
+  readonly directory: string
+  readonly backups: Backups
+  /** Opened backups, which the distribution checks. */
+  readonly checked: string[]
+  /** Texts that went into the store of files. */
+  readonly adopted: string[]
+}
+
+const sumOf = (text: string): string => createHash('sha256').update(text).digest('hex')
+const shopOf = (text: string): Manifest[] => [{ name: 'shop', url: null, sha256: sumOf(text) }]
+
+/** The only server of a cluster. Snapshots are always the same. */
+function ground(
+  changes: Partial<BackupSettings> = {},
+  kind: 'etcd' | 'k3s' = 'k3s',
+  directory = temporary(),
+  { isNew = false, isOwnDatastore = true, shop = 'the shop', id = GENESIS, images = [] as string[] } = {},
+): Ground {
+  const snapshot = snapshotIn(directory)
+  const checked: string[] = []
+  const adopted: string[] = []
+  const withheld = new Set<string>()
+  writeFileSync(join(directory, 'shop.yaml'), shop)
+  const settings = {
+    ...CLUSTER,
+    distribution: kind,
+    k3s: kind === 'etcd' ? null : withManifests(plainKubernetes(), shopOf(shop)),
+  }
+  const backups = startBackups({
+    directory: join(directory, 'backups'),
+    settings: {
+      schedule: null,
+      usesDefault: false,
+      isDrill: false,
+      keep: 2,
+      folder: null,
+      s3: null,
+      ...changes,
+    },
+    origin: { caFile: null, env: {} },
+    distribution: {
+      save: async (into) => {
+        copyFileSync(snapshot, join(into, 'taken'))
+        return { path: join(into, 'taken'), secrets: SECRETS, version: null, status: null }
+      },
+      checkBackup: async ({ path }) => void checked.push(path),
+    },
+    content: {
+      find: async (sha256) => (sha256 === sumOf(shop) ? join(directory, 'shop.yaml') : null),
+      ensure: async ({ sha256 }) => {
+        writeFileSync(join(directory, sha256), images.find((text) => sumOf(text) === sha256) ?? '')
+        return join(directory, sha256)
+      },
+      withhold: (sha256) => void withheld.add(sha256),
+      adoptLocal: async (path) => {
+        const text = readFileSync(path, 'utf8')
+        if (!text.startsWith('image:')) expect(withheld, 'agents must never get it').toContain(sumOf(text))
+        adopted.push(text)
+        return { sha256: sumOf(text), size: text.length, url: null, name: 'shop' }
+      },
+    },
+    bytesPerSecond: null,
+    clock: SYSTEM_CLOCK,
+    isNew,
+    cluster: () => ({
+      id,
+      network: 'shop-12',
+      kind,
+      self: SELF,
+      setup: {
+        settings,
+        configured: settings,
+        archives: images.map((text) => ({
+          app: 'shop',
+          sha256: sumOf(text),
+          size: 1,
+          images: [text],
+          architectures: ['amd64'],
+        })),
+      },
+      lastRestore: null,
+      isReady: true,
+      isRestoring: false,
+      isOwnDatastore,
+      isFounder: true,
+      servers: [SELF],
+    }),
+    tokens: () => [token()],
+    log: () => undefined,
+    count: () => undefined,
+  })
+  onTestFinished(() => backups.stop())
+  return { directory, backups, checked, adopted }
+}
+
+const namesOf = async (backups: Backups): Promise<string[]> =>
+  (await backups.list()).backups.map(({ about }) => about.name)
+
+describe('the backups of a server', () => {
+  it('keep the newest, and open one of them for the datastore to begin from', async () => {
+    const { backups, checked } = ground()
+    for (const name of ['a', 'b', 'c']) await backups.save(name)
+    expect(await namesOf(backups)).toEqual(['c', 'b'])
+    const opened = await backups.open('b', null)
+    expect(opened.about.name).toBe('b')
+    expect(checked).toHaveLength(1)
+    expect(existsSync(checked[0] ?? '')).toBe(true)
+    await expect(backups.open('a', null)).rejects.toThrow(/no backup is called a/)
+    await expect(backups.open('/nowhere/a.backup', null)).rejects.toThrow(/there is no file/)
+    await expect(backups.open('s3://backups/a', null)).rejects.toThrow(/no S3 URL/)
+  })
+
+  it('refuse names that are no names of files, and those that are taken', async () => {
+    const { backups } = ground()
+    await backups.save('first')
+    await expect(backups.save('first')).rejects.toThrow(/already a backup called first/)
+    for (const name of ['../first', 'First', '.first', 'a b', ''])
+      await expect(backups.save(name)).rejects.toThrow(/not a valid name/)
+    await expect(backups.save('a'.repeat(200))).rejects.toThrow(/up to 96 characters, but this one has 200/)
+  })
+
+  it('of another distribution open nothing here', async () => {
+    const { backups, directory } = ground()
+    await backups.save('first')
+    const other = ground({}, 'etcd')
+    const path = join(directory, 'backups/first.backup')
+    await expect(other.backups.open(path, null)).rejects.toThrow(
+      /is a backup of k3s, but this cluster runs etcd/,
+    )
+  })
+
+  it('are taken from another place where the copy here is spoilt', async () => {
+    const folder = temporary()
+    const { backups, directory, checked } = ground({ folder })
+    await backups.save('first')
+    const path = join(directory, 'backups/first.backup')
+    const bytes = readFileSync(path)
+    bytes.writeUInt8(bytes.readUInt8(5_000) ^ 1, 5_000)
+    writeFileSync(path, bytes)
+    await backups.open('first', null)
+    expect(checked).toHaveLength(1)
+  })
+
+  it('get to a folder that was away, also after the daemon has started again', async () => {
+    const folder = join(temporary(), 'usb')
+    const first = ground({ folder })
+    const { places, missing } = await first.backups.save('first')
+    expect(places).toMatchObject([{ name: 'rack-1' }])
+    expect(missing).toMatchObject([{ name: folder, why: expect.stringContaining('cannot be read') }])
+    await first.backups.stop()
+    const again = ground({ folder }, 'k3s', first.directory)
+    await eventually(() => expect(again.backups.problems()).toMatchObject([{ severity: 'warning' }]))
+    await again.backups.stop()
+    mkdirSync(folder)
+    ground({ folder }, 'k3s', first.directory)
+    await eventually(() => expect(existsSync(join(folder, 'first.backup.verified'))).toBe(true))
+  })
+
+  it('are refused to the datastore once nothing is open here any more', async () => {
+    const { backups, directory } = ground()
+    await backups.save('first')
+    const { id } = await backups.open('first', null)
+    const command = { verb: 'restore', node: SELF.id, backup: id } as const
+    const here = { self: SELF, manifests: shopOf('the shop'), isSigned: false }
+    expect(await prepareRestore(command, here, backups)).toEqual(command)
+    expect(await prepareRestore({ ...command, node: 'another' }, here, backups)).toMatchObject({ ok: false })
+    rmSync(join(directory, 'backups/open'), { recursive: true })
+    expect(await prepareRestore(command, here, backups)).toMatchObject({ ok: false })
+  })
+
+  it('bring their manifests to another cluster, also if the command does not mention them', async () => {
+    const old = ground({}, 'k3s', temporary(), { shop: 'version two' })
+    await old.backups.save('last')
+    const { backups, adopted } = ground({}, 'k3s', temporary(), { shop: 'version one' })
+    const { id, takeover } = await backups.open(join(old.directory, 'backups/last.backup'), null)
+    const [one, two] = [shopOf('version one'), shopOf('version two')]
+    expect(takeover).toEqual({ manifests: two, present: one, isKnown: true, remarks: [] })
+    const command = { verb: 'restore', node: SELF.id, backup: id } as const
+    const here = { self: SELF, manifests: one, isSigned: false }
+    expect(await prepareRestore(command, here, backups)).toEqual({ ...command, manifests: two })
+    expect(adopted).toEqual(['version two'])
+    // A signed command cannot be completed.
+    expect(await prepareRestore(command, { ...here, isSigned: true }, backups)).toMatchObject({ ok: false })
+    // Whoever keeps the present ones gives a command that older releases read.
+    expect(await prepareRestore({ ...command, manifests: one }, here, backups)).toEqual(command)
+  })
+
+  it('of a release that kept no manifests leave the cluster without any', async () => {
+    const { backups } = ground()
+    const { id } = await backups.open(
+      join(import.meta.dirname, '../../fixtures/backups/3613af61.backup'),
+      null,
+    )
+    const command = { verb: 'restore', node: SELF.id, backup: id } as const
+    const here = { self: SELF, manifests: shopOf('the shop'), isSigned: false }
+    expect(await prepareRestore(command, here, backups)).toEqual({ ...command, manifests: [] })
+  })
+
+  it('get one more before a rollout, however often that asks', async () => {
+    const { backups } = ground()
+    await backups.beforeChange('muster-1-abc')
+    await backups.beforeChange('muster-1-abc')
+    const names = await namesOf(backups)
+    expect(names).toEqual([expect.stringMatching(/^before-change-\d{8}-\d{6}$/)])
+    expect((await backups.open(names[0] ?? '', null)).takeover?.isKnown).toBe(true)
+  })
+
+  it('are made by the schedule, also where the clock was ahead at first, and go to the folder once that is there', async () => {
+    const folder = join(temporary(), 'usb')
+    vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 86_400_000 })
+    const { backups } = ground({ schedule: { everyMs: 60_000, atMs: 0 }, folder })
+    vi.useRealTimers()
+    const problem = { code: `backup.not-copied.${folder}`, severity: 'warning' }
+    await eventually(() => expect(backups.problems()).toMatchObject([problem]))
+    const [made] = (await backups.list()).backups
+    expect(made?.about).toMatchObject({
+      name: expect.stringMatching(/^shop-12-\d{8}-\d{6}$/),
+      isScheduled: true,
+    })
+    expect((await backups.list()).silent).toMatchObject([{ name: folder }])
+    mkdirSync(folder)
+    const saved = await backups.save('by-hand')
+    expect(saved.places.map(({ name }) => name)).toEqual(['rack-1', folder])
+    await eventually(() => expect(backups.problems()).toEqual([]))
+    rmSync(folder, { recursive: true })
+  })
+})
+
+it('a cluster that was founded with this release is backed up unasked, and an older one hears how that is done', async () => {
+  const unsaid = { usesDefault: true }
+  const founded = ground(unsaid, 'k3s', temporary(), { isNew: true }).backups
+  const older = ground(unsaid).backups
+  const others = [
+    // The datastore is external, or the configuration says `every: 0s`.
+    ground(unsaid, 'k3s', temporary(), { isNew: true, isOwnDatastore: false }).backups,
+    ground({}, 'k3s', temporary(), { isNew: true }).backups,
+  ]
+  await eventually(async () => expect((await founded.list()).backups).toHaveLength(1))
+  expect((await founded.list()).backups[0]?.about.isScheduled).toBe(true)
+  await eventually(() =>
+    expect(older.problems()).toMatchObject([{ code: 'backup.unscheduled', severity: 'info' }]),
+  )
+  for (const backups of others) {
+    await eventually(() => expect(backups.newest()).toEqual({ at: null }))
+    expect(backups.problems()).toEqual([])
+  }
+  for (const backups of [older, ...others]) expect((await backups.list()).backups).toEqual([])
+  expect(founded.problems()).toEqual([])
+})
+
+describe('a person', () => {
+  it('hears that no backup was made in time, and why', () => {
+    expect(backupProblems(null, 'the disk is full', new Map())).toEqual([])
+    const [late] = backupProblems(26 * 3_600_000, 'the disk is full', new Map())
+    expect(late).toMatchObject({ code: 'backup.too-old', message: expect.stringContaining('26 h old') })
+    expect(late?.message).toContain('the disk is full')
+    const [none] = backupProblems(Number.POSITIVE_INFINITY, null, new Map())
+    expect(none?.message).toContain('there is no backup of the datastore')
+  })
+})
+
+describe('uploaded images', () => {
+  const OTHER = digest('cd'.repeat(32))
+  const storedIn = (folder: string) =>
+    globSync(`${folder}/images/*/*.backup`)
+      .sort()
+      .map((path) => readFileSync(path, 'latin1'))
+
+  async function savedWithImage() {
+    const [folder, images] = [temporary(), ['image:1']]
+    const { backups } = ground({ folder }, 'k3s', temporary(), { images })
+    expect((await backups.save('a')).missing).toEqual([])
+    return { folder, images, backups }
+  }
+
+  it('are stored once, for as long as a backup needs them', async () => {
+    const { folder, images, backups } = await savedWithImage()
+    const stored = storedIn(folder)
+    await backups.save('b')
+    expect(storedIn(folder)).toEqual([stored[0]])
+    images[0] = 'image:2'
+    await backups.save('c')
+    expect(storedIn(folder)).toHaveLength(2)
+    await backups.save('d')
+    expect(storedIn(folder)).toHaveLength(1)
+    expect(storedIn(folder)).not.toEqual(stored)
+  })
+
+  it('must be in the folder before its copy of the backup counts as complete', async () => {
+    const folder = temporary()
+    const { backups } = ground({ folder }, 'k3s', temporary(), { images: ['image:1'] })
+    writeFileSync(join(folder, 'images'), 'a file in place of the directory')
+    const { id, places } = await backups.save('a')
+    expect(places.map(({ name }) => name)).toContain(folder)
+    expect(await backups.completeCopies(id)).toEqual([SELF.name])
+    rmSync(join(folder, 'images'))
+    expect(await backups.completeCopies((await backups.save('b')).id)).toEqual([SELF.name, folder])
+  })
+
+  it('come back on request in another cluster, whose retention spares them and their backup', async () => {
+    const { folder } = await savedWithImage()
+    const { backups, adopted } = ground({ folder }, 'k3s', temporary(), { id: OTHER })
+    for (const name of ['x', 'y', 'z']) await backups.save(name)
+    expect((await backups.open('a', null)).takeover?.remarks).toEqual([
+      expect.stringContaining('images of shop'),
+    ])
+    expect(adopted).toEqual([])
+    expect((await backups.openWithImages('a', null)).lostImages).toEqual([])
+    expect(adopted).toEqual(['image:1'])
+  })
+
+  it('are found beside a backup file, and are reported if they are damaged', async () => {
+    const { folder } = await savedWithImage()
+    const open = () => ground().backups.openWithImages(join(folder, 'a.backup'), null)
+    expect((await open()).lostImages).toEqual([])
+    for (const path of globSync(`${folder}/images/*/*.backup`)) writeFileSync(path, 'x', { flag: 'a' })
+    expect((await open()).lostImages).toMatchObject([
+      { name: 'image:1', why: expect.stringContaining('damaged') },
+    ])
+  })
+
+  it('are read in a drill, which writes nothing to the folder', async () => {
+    const { folder, images } = await savedWithImage()
+    const before = globSync(`${folder}/**`)
+    const { backups, adopted } = ground({ folder, isDrill: true }, 'k3s', temporary(), { id: OTHER, images })
+    await backups.openWithImages('a', null)
+    await backups.save('trial')
+    expect([adopted, globSync(`${folder}/**`)]).toEqual([images, before])
+  })
+})
+
+it.each(['3613af61', 'with-settings', 'level-16'])(
+  'the older backup %s opens for a recovery',
+  async (name) => {
+    const { backups, checked } = ground()
+    const path = join(import.meta.dirname, `../../fixtures/backups/${name}.backup`)
+    expect(await backups.openWithImages(path, null)).toMatchObject({ setup: null, lostImages: [] })
+    expect(checked).toHaveLength(1)
+  },
+)

@@ -1,0 +1,293 @@
+import { once } from 'node:events'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { request } from 'node:http'
+import { afterEach, describe, expect, it } from 'vitest'
+import { showsClusterList } from '../../../src/features/dashboard/cli/first-page.ts'
+import { connectTo } from '../../../src/host/api/client.ts'
+import type { ImageAnswer } from '../../../src/host/api/view.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import {
+  type ServedDashboard,
+  serveDashboard,
+  type Visitor,
+  visit,
+  wordsOf,
+} from '../../cli/dashboard-client.ts'
+import { laptop, startMember } from '../../cli/remote-member.ts'
+import { run } from '../../cli/run.ts'
+import { node, readyStatus } from '../../host/api/fixtures.ts'
+import { busyStatus } from './busy.ts'
+
+const lab = useDaemon()
+const served: ServedDashboard[] = []
+afterEach(async () => {
+  for (const page of served.splice(0)) expect(await page.stop()).toMatchObject({ code: 0 })
+})
+const open = async (...argv: string[]): Promise<Visitor> => {
+  await lab().start()
+  const page = await serveDashboard(['--socket', lab().socket, ...argv])
+  served.push(page)
+  return visit(page.address())
+}
+
+describe('muster dashboard', () => {
+  it('offers for each machine what can be done with it', async () => {
+    const { read, home } = await open()
+    lab().daemon.current = {
+      ...readyStatus(),
+      nodes: [node(0), node(3, { role: 'agent' }), node(4, { role: 'pending' })],
+    }
+    const text = await read(home)
+    expect(text).toMatch(/rack-1 server actions demote replace remove revoke ready/)
+    expect(text).toMatch(/rack-4 agent actions promote replace remove revoke/)
+    expect(text).toMatch(/rack-5 pending actions approve/)
+  })
+
+  it.each([
+    ['demote', 'rack-1 leaves the datastore and becomes an agent.'],
+    ['remove', 'rack-1 leaves the cluster permanently.'],
+    ['revoke', 'rack-1 is banned permanently, and from now on new machines need `muster node approve`.'],
+  ])(
+    'asks before %s what the command asks, and changes nothing before the answer',
+    async (verb, question) => {
+      const { home, read, send } = await open()
+      const path = `${home}do/node-${verb}?node=rack-1`
+      expect(await read(path)).toContain(question)
+      const asked = await run(['node', verb, 'rack-1', '--socket', lab().socket], {
+        isInteractive: true,
+        stdin: 'n\n',
+      })
+      expect(asked.stderr).toContain(question)
+      expect(lab().daemon.orders).toEqual([])
+      expect(wordsOf(await (await send(path, { why: 'it is <b>old</b>' })).text())).toContain('done')
+      expect(lab().daemon.orders).toEqual([
+        {
+          command: { verb, node: 'rack-1' },
+          by: { who: expect.stringContaining('@'), why: 'it is <b>old</b>', operator: null },
+        },
+      ])
+    },
+  )
+
+  it('asks for what an order lacks, and says a refusal as the command does', async () => {
+    const { home, read, send } = await open()
+    expect(await read(`${home}do/node-replace?old=rack-1`)).toMatch(/new the new node.* Next/)
+    lab().daemon.answer = {
+      ok: false,
+      message: 'rack-9 is <i>not</i> known',
+      hint: 'see the list',
+      later: false,
+    }
+    const answer = await (await send(`${home}do/node-replace?old=rack-1&new=rack-9`)).text()
+    expect(answer).toContain('rack-9 is &lt;i&gt;not&lt;/i&gt; known')
+    expect(wordsOf(answer)).toContain('see the list')
+  })
+
+  it('steers rollouts, ends acts, and saves backups', async () => {
+    const { home, read, send } = await open()
+    lab().daemon.current = busyStatus()
+    expect(await read(home)).toMatch(/break the lock Rollout 3 .* resume abort roll back/)
+    await send(`${home}do/rollout-rollback?os=on`, { os: 'on', 'accept-downtime': 'on' })
+    await send(`${home}do/lock-break?number=1`)
+    expect(lab().daemon.orders.map(({ command }) => command)).toEqual([
+      { verb: 'rollout', to: 'rollback', kind: 'os', limits: { acceptDowntime: true } },
+      { verb: 'act-break', attempt: 1 },
+    ])
+    expect(wordsOf(await (await send(`${home}do/snapshot-save`)).text())).toContain(
+      'there is no datastore here',
+    )
+  })
+
+  it('shows the order of an upgrade and what is in its way, before it begins', async () => {
+    const { home, read, send } = await open()
+    const image = `https://files.example/os.img@sha256:${'ab'.repeat(32)}`
+    const path = `${home}do/upgrade?${new URLSearchParams({ image, named: 'v2', canary: '1' })}`
+    expect(await read(path)).toMatch(
+      /v2 goes to every machine .* rack-4 \(agent\): unknown → v2 then the rollout waits/,
+    )
+    expect(lab().daemon.orders.map(({ command }) => command)).toMatchObject([
+      { verb: 'upgrade', dryRun: true },
+    ])
+    await send(path, { why: 'a new kernel' })
+    const { command, by } = lab().daemon.orders.at(-1) ?? {}
+    expect(command).toMatchObject({ verb: 'upgrade', target: { version: 'v2' }, policy: { canary: 1 } })
+    expect([command && 'dryRun' in command, by?.why]).toEqual([false, 'a new kernel'])
+    expect(await read(`${home}do/upgrade?image=nonsense`)).toContain('is not an image')
+  })
+
+  it('sends allow-unchecked to the daemon only if its checkbox is ticked', async () => {
+    const { home, get, send } = await open()
+    const path = `${home}do/node-remove?node=rack-4`
+    expect(await (await get(path)).text()).toContain('name="allow-unchecked" value="on">')
+    await send(path)
+    await send(path, { 'allow-unchecked': 'on' })
+    const [unticked, ticked] = lab().daemon.orders
+    expect(unticked?.by).not.toHaveProperty('allowUnchecked')
+    expect(ticked?.by).toHaveProperty('allowUnchecked', true)
+  })
+
+  it('gives one order for a double click', async () => {
+    const { home, fill } = await open()
+    const press = await fill(`${home}do/node-remove?node=rack-4`)
+    const answers = await Promise.all([press(), press()])
+    expect(new Set(answers.map(({ url }) => url)).size).toBe(1)
+    expect(wordsOf(await (await press()).text())).toContain('done')
+    expect(lab().daemon.orders).toHaveLength(1)
+  })
+
+  it('gives a backup the name that the person wrote', async () => {
+    const { home, get, send } = await open()
+    expect(await (await get(`${home}do/snapshot-save`)).text()).toContain('<input name="name"')
+    await send(`${home}do/snapshot-save`, { name: 'before-the-move' })
+    await send(`${home}do/snapshot-save`, { name: '' })
+    expect(lab().daemon.backupsAsked).toEqual(['before-the-move', null])
+  })
+
+  it('ends with Ctrl-C also an upgrade whose image is still being made', async () => {
+    const { home, send } = await open()
+    const asked = Promise.withResolvers<void>()
+    const givenUp = Promise.withResolvers<void>()
+    const image = async (_: unknown, signal: AbortSignal): Promise<ImageAnswer> => {
+      asked.resolve()
+      await once(signal, 'abort')
+      givenUp.resolve()
+      return lab().daemon.imageAnswer
+    }
+    Object.assign(lab().daemon, { image })
+    const sent = send(`${home}do/upgrade?image=docker://registry.example/os:v2`).catch(() => null)
+    await asked.promise
+    expect(await served[0]?.stop()).toMatchObject({ code: 0 })
+    await givenUp.promise
+    await sent
+    expect(lab().daemon.orders.map(({ command }) => command)).toMatchObject([
+      { verb: 'upgrade', dryRun: true },
+      { verb: 'upgrade', dryRun: true },
+    ])
+  })
+
+  it('makes buttons of the commands that a hint names, where they are orders', async () => {
+    const { home, read, get } = await open()
+    const hint = 'see `muster status`; `muster node approve rack-9 --server` or `muster rollout resume --os`'
+    const problem = {
+      code: 'x',
+      severity: 'info',
+      since: '2026-01-02T03:00:00Z',
+      message: 'm',
+      hint,
+    } as const
+    lab().daemon.current = { ...readyStatus(), problems: [problem] }
+    expect(await read(home)).toMatch(/--os node approve rollout resume /)
+    const page = await (await get(home)).text()
+    expect(page).toContain('do/node-approve?node=rack-9&amp;server=on"')
+    expect(page).toContain('do/rollout-resume?os=on"')
+  })
+
+  it('says so where the daemon does not answer any more, and shows the cluster once it does', async () => {
+    const { home, read } = await open()
+    await lab().stop()
+    expect(await read(home)).toMatch(/^This page cannot be shown no daemon answers at/)
+    await lab().start()
+    expect(await read(home)).toContain('4 of 4 machines alive')
+  })
+
+  it('lists several clusters with their health, and leads to each', async () => {
+    const here = laptop(lab().directory)
+    const key = await here.newKey('me.pem')
+    const members = [await startMember(), await startMember()]
+    for (const [at, { id, address, lets }] of members.entries()) {
+      lets({ operators: [key.id] })
+      const words = ['context', 'add', `shop-${at}`, address, '--key', key.file, '--member', id]
+      expect(await here.type(words)).toMatchObject({ code: 0 })
+    }
+    // Otherwise this machine's daemon is asked first.
+    expect(await here.type(['context', 'use', 'shop-0'])).toMatchObject({ code: 0 })
+    const page = await serveDashboard([], here.type)
+    served.push(page)
+    const { home, read, send } = await visit(page.address())
+    expect(await read(home)).toMatch(/shop-0 formed 1 of 1 shop-1 formed 1 of 1/)
+    await send(`${home}in/shop-1/do/node-remove?node=rack-4`)
+    expect(members.map(({ daemon }) => daemon.orders.length)).toEqual([0, 1])
+    expect(members[1]?.daemon.orders[0]?.by.operator?.operator).toBe(key.id)
+
+    const text = readFileSync(here.contexts, 'utf8')
+    writeFileSync(here.contexts, 'contexts: [')
+    expect(await read(home)).toMatch(
+      /^This page cannot be shown .*contexts.yaml: line 1: this is not valid YAML/,
+    )
+    expect(await read(`${home}in/shop-1/`)).toMatch(/^This page cannot be shown .*contexts.yaml/)
+    const [first, second] = members.map(({ address }) => address)
+    writeFileSync(here.contexts, text.replaceAll(second ?? '', first ?? ''))
+    expect(await read(`${home}in/shop-1/`)).toMatch(
+      /^This page cannot be shown the request was not sent to shop-1/,
+    )
+    writeFileSync(here.contexts, text)
+    expect(await read(`${home}in/shop-1/`)).toContain('1 of 1 machines alive')
+    expect(await read(`${home}in/shop-2/`)).toMatch(/^There is no such page/)
+  })
+
+  it('begins with the cluster of this machine where it has one and no other is chosen', async () => {
+    const here = () => connectTo(lab().socket)
+    expect(await showsClusterList(1, null, here)).toBe(true)
+    await lab().start()
+    expect(await showsClusterList(1, null, here)).toBe(false)
+    expect(await showsClusterList(2, null, here)).toBe(false)
+    expect(await showsClusterList(2, 'shop-0', here)).toBe(true)
+    expect(await showsClusterList(1, 'shop-0', here)).toBe(false)
+  })
+})
+
+describe('the page of muster dashboard is closed to', () => {
+  it('whoever has no cookie, and to a second use of the address', async () => {
+    await lab().start()
+    const page = await serveDashboard(['--socket', lab().socket])
+    served.push(page)
+    const first = page.address()
+    const { home } = await visit(first)
+    const { origin } = new URL(first)
+    for (const path of ['/', home, `${home}do/node-remove?node=rack-1`, '/open/guess']) {
+      expect((await fetch(new URL(path, origin))).status).toBe(403)
+    }
+    expect((await fetch(first)).status).toBe(403)
+    expect(page.address()).not.toBe(first)
+    expect((await (await visit(page.address())).get(home)).status).toBe(200)
+  })
+
+  it('whoever calls it by another name, even with the cookie', async () => {
+    const { home, cookie } = await open()
+    const { port } = new URL(served[0]?.address() ?? '')
+    const statusAs = async (host: string): Promise<number | undefined> => {
+      const asked = request({ host: '127.0.0.1', port, path: home, headers: { host, cookie } }).end()
+      const [answer] = await once(asked, 'response')
+      answer.resume()
+      return answer.statusCode
+    }
+    expect(await statusAs(`shop.example:${port}`)).toBe(421)
+    expect(await statusAs(`127.0.0.1.shop.example:${port}`)).toBe(421)
+    expect(await statusAs(`localhost:${port}`)).toBe(200)
+  })
+
+  it('forms of other pages, even with the cookie and the token', async () => {
+    const { home, cookie, get } = await open()
+    const address = new URL(`${home}do/node-remove?node=rack-1`, served[0]?.address())
+    const token =
+      /name="token" value="([^"]*)"/.exec(await (await get(address.pathname + address.search)).text())?.[1] ??
+      ''
+    const post = (origin: string, words: Readonly<Record<string, string>>) =>
+      fetch(address, {
+        method: 'POST',
+        headers: { cookie, origin },
+        body: new URLSearchParams({ node: 'rack-1', ...words }),
+      })
+    expect((await post('http://127.0.0.1:1', { token })).status).toBe(403)
+    expect((await post('https://shop.example', { token })).status).toBe(403)
+    expect((await post(address.origin, {})).status).toBe(403)
+    expect((await post(address.origin, { token: 'guess' })).status).toBe(403)
+    expect(lab().daemon.orders).toEqual([])
+    expect((await post(address.origin, { token })).status).toBe(200)
+    expect(lab().daemon.orders).toHaveLength(1)
+  })
+})
+
+it('muster dashboard says that no daemon answers before anybody opens a browser', async () => {
+  expect(await run(['page', '--socket', lab().socket])).toMatchObject({ code: 3, stdout: '' })
+})

@@ -1,0 +1,421 @@
+/** The real CLI, relay and remote API on loopback. test/e2e/remote-site.slow.test.ts adds real daemons and NAT. */
+
+import { generateKeyPairSync, randomBytes, randomUUID } from 'node:crypto'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { connect as connectTcp } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { connect as connectTls, createServer } from 'node:tls'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { freePort } from '../../../lab/machines/free-port.ts'
+import { accessOf, FirstContext, saveRelayedContext } from '../../../src/cli/image/first-context.ts'
+import { readOperatorKey } from '../../../src/cli/operator/operator-key.ts'
+import { changeContexts, readContexts } from '../../../src/cli/sites/contexts-file.ts'
+import { parseMemberAddress } from '../../../src/cli/sites/member-address.ts'
+import { readDiskConfig } from '../../../src/config/image/disk-config.ts'
+import { digest, type NodeId } from '../../../src/core/base/ids.ts'
+import { Secret } from '../../../src/core/base/secret.ts'
+import { deriveKeys, encodeToken, makeToken } from '../../../src/core/base/token.ts'
+import { Registration } from '../../../src/features/remote-relay/registration.ts'
+import { clientOver } from '../../../src/host/api/client.ts'
+import { credentialsOf } from '../../../src/host/api/remote/certificate.ts'
+import { overHttps } from '../../../src/host/api/remote/https-client.ts'
+import { connectRelayed } from '../../../src/host/api/remote/relay-client.ts'
+import {
+  answerSchema,
+  dialRendezvous,
+  type RelayRequest,
+  readMessage,
+  sendMessage,
+} from '../../../src/host/api/remote/relay-protocol.ts'
+import { siteIdOf, siteProofOf } from '../../../src/host/api/remote/site-key.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import { TokenHistory } from '../../../src/host/net/p2p/admission/token-history.ts'
+import { peerIdOf } from '../../../src/host/state/identity/peer-id.ts'
+import { DEFAULT_LIMITS, type Limits, refusalsOf } from '../../../src/tools/rendezvous-server/limits.ts'
+import { RelayQuotas } from '../../../src/tools/rendezvous-server/quotas.ts'
+import { serveRemoteRelay } from '../../../src/tools/rendezvous-server/remote-listener.ts'
+import { laptop, startMember } from '../../cli/remote-member.ts'
+import { eventually } from '../../eventually.ts'
+
+const NEVER = new AbortController().signal
+const TOKEN = makeToken(randomBytes(32), 3, 'shop', null)
+const PSK = deriveKeys(TOKEN).psk.reveal()
+
+async function newIdentity() {
+  const { privateKey } = generateKeyPairSync('ed25519')
+  return { id: peerIdOf(privateKey) as NodeId, credentials: await credentialsOf(privateKey) }
+}
+
+/** Starts a rendezvous, and gives the office the context that `muster image build` saves. */
+async function setUp(limits: Partial<Limits> = {}) {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-relay-'))
+  onTestFinished(() => rmSync(directory, { recursive: true, maxRetries: 3 }))
+  const at = { host: '127.0.0.1', port: await freePort() }
+  const address = `${at.host}:${at.port}`
+  const warnings: string[] = []
+  const operators: NodeId[] = []
+  const startRendezvous = async (changed: Partial<Limits> = {}) => {
+    const all = { ...DEFAULT_LIMITS, ...changed }
+    const refuse = refusalsOf(all, (text) => warnings.push(text))
+    const stop = await serveRemoteRelay([at.host], at.port, {
+      limits: all,
+      quotas: new RelayQuotas(all),
+      refuse,
+      operators,
+    })
+    onTestFinished(stop)
+    return stop
+  }
+  const { contexts, type, newKey } = laptop(directory)
+  const me = await newKey('me.pem')
+  const file = join(directory, 'shop.yaml')
+  const muster = { token: encodeToken(TOKEN), operators: [me.id], remote: { rendezvous: [address] } }
+  writeFileSync(file, `#cloud-config\nmuster: ${JSON.stringify(muster)}\n`, { mode: 0o600 })
+  const [person, access] = [{ behindSudo: null, contexts }, accessOf(readDiskConfig(file, false, {}).config)]
+  await saveRelayedContext(person, access)
+  const token = new TokenHistory(TOKEN, deriveKeys(TOKEN).networkId, directory)
+  const credentials = await readOperatorKey(me.file).credentials()
+  return {
+    ...{ at, address, warnings, type, me, token, contexts, startRendezvous, operators, person, access },
+    /** Registers a stranger's server, which claims to accept the office's key. */
+    async registerFrom(localAddress: string) {
+      const { credentials } = await newIdentity()
+      const socket = connectTls({
+        ...credentials,
+        socket: connectTcp({ ...at, localAddress }),
+        rejectUnauthorized: false,
+      })
+      await once(
+        socket.on('error', () => undefined),
+        'secureConnect',
+      )
+      sendMessage(socket, { kind: 'register', announcement: { keys: [me.id], sites: [] } })
+      return await readMessage(socket, answerSchema, 60_000)
+    },
+    stopRendezvous: await startRendezvous(limits),
+    context: () => readContexts(contexts).all.get('shop'),
+    status: () => type(['--cluster', 'shop', 'status']),
+    connect: (server: NodeId) => connectRelayed(at, credentials, server, NEVER),
+    async startServer(readers: NodeId[] = []) {
+      const member = await startMember()
+      member.lets({ operators: [me.id], readers })
+      const logged = Promise.withResolvers<void>()
+      const registration = new Registration(at, member.credentials, {
+        self: member.id,
+        view: member.daemon,
+        token,
+        members: () => [],
+        // This clock runs 1,000 times faster, which shortens the backoff and the grace period.
+        clock: {
+          now: Date.now,
+          monotonic: () => performance.now() * 1_000,
+          sleep: (ms, signal) => SYSTEM_CLOCK.sleep(ms / 1_000, signal),
+        },
+        log: () => logged.resolve(),
+      })
+      onTestFinished(() => registration.stop())
+      await logged.promise
+      return { ...member, registration }
+    },
+  }
+}
+
+const failure = (code: number, text: RegExp) => ({ code, stderr: expect.stringMatching(text) })
+const SUCCESS = { code: 0, stderr: '' }
+
+it('the context of an image reaches its site after a token rotation, and then trusts only the members', async () => {
+  const { startServer, status, context, token } = await setUp()
+  expect(await status()).toMatchObject(failure(3, /shop is offline: it is not connected/))
+  token.rotate({ generation: 1, genesis: digest('0'.repeat(64)), secret: new Secret(randomBytes(32)) })
+  const server = await startServer()
+  expect(await status()).toMatchObject(SUCCESS)
+  expect(Object.keys(context()?.members ?? {})).toEqual([server.id])
+  await server.registration.stop()
+  // This machine has the token, but the cluster has not admitted it.
+  await startServer()
+  expect(await status()).toMatchObject(failure(3, /shop is offline: last seen .+ ago by the rendezvous/))
+})
+
+it('a context survives the loss of a server and a restart of the rendezvous', async () => {
+  const { startServer, status, stopRendezvous, startRendezvous } = await setUp()
+  const servers = [await startServer(), await startServer()] as const
+  const nodes = servers.flatMap(({ daemon }, i) =>
+    daemon.current.nodes.map((node) => ({ ...node, name: `rack-${i}` })),
+  )
+  for (const { daemon } of servers) daemon.current = { ...daemon.current, nodes }
+  expect(await status()).toMatchObject(SUCCESS)
+  await servers[0].registration.stop()
+  expect(await status()).toMatchObject(SUCCESS)
+  stopRendezvous()
+  expect(await status()).toMatchObject(failure(3, /the rendezvous is unavailable.*refuses connections/))
+  await startRendezvous()
+  await eventually(async () => expect(await status()).toMatchObject(SUCCESS))
+})
+
+it('a context prefers the direct path, falls back, and returns to the direct path', async () => {
+  const { startServer, status, type, address, me, context } = await setUp()
+  const server = await startServer()
+  await type(['context', 'add', 'shop', server.address, '--rendezvous', address, '--key', me.file, '--yes'])
+  expect(context()?.reached).toBe(server.address)
+  await server.stop()
+  expect(await status()).toMatchObject(SUCCESS)
+  expect(context()?.reached).toContain(` via ${address}`)
+  await server.listenAgain()
+  await status()
+  expect(context()?.reached).toBe(server.address)
+})
+
+it('`context add` needs only a rendezvous and the ID of a server', async () => {
+  const { startServer, type, address, me } = await setUp()
+  const { id } = await startServer()
+  const add = (...more: string[]) => type(['context', 'add', 'other', '--key', me.file, ...more])
+  expect(await add()).toMatchObject(failure(2, /address of a cluster member to connect to is missing/))
+  expect(await add('--rendezvous', address)).toMatchObject(failure(2, /needs the complete ID/))
+  expect(await add('--rendezvous', '/ip4/127.0.0.1/tcp/4001')).toMatchObject(failure(2, /HOST:PORT/))
+  expect(await add('--rendezvous', address, '--member', id)).toMatchObject(SUCCESS)
+  expect(await type(['--cluster', 'other', 'history'])).toMatchObject(SUCCESS)
+})
+
+it('errors distinguish a removed key from a cluster that has not formed', async () => {
+  const { startServer, status } = await setUp()
+  const server = await startServer()
+  server.lets({})
+  expect(await status()).toMatchObject(failure(1, /this key is not authorized/))
+  await eventually(async () =>
+    expect(await status()).toMatchObject(failure(1, /shop is online, but this key/)),
+  )
+  server.daemon.planSettings = null
+  await eventually(async () => expect(await status()).toMatchObject(failure(3, /have not formed a cluster/)))
+})
+
+it('a stranger cannot register for a site, accept a connection, or use up the connections of a site', async () => {
+  const { startServer, status, at } = await setUp({ maxConnectionsPerSite: 4 })
+  const server = await startServer()
+  const { credentials } = await newIdentity()
+  const ask = async (request: RelayRequest) =>
+    readMessage(await dialRendezvous(at, credentials, request, NEVER), answerSchema, 60_000)
+  const copied = { site: siteIdOf(PSK), proof: siteProofOf(PSK, server.id) }
+  await expect(ask({ kind: 'register', announcement: { keys: [], sites: [copied] } })).rejects.toThrow(
+    'ended',
+  )
+  await expect(ask({ kind: 'accept', ticket: randomUUID() })).rejects.toThrow('ended')
+  await expect(ask({ kind: 'accept', ticket: 'x'.repeat(10_000) })).rejects.toThrow('ended')
+  for (let i = 0; i < 8; i++)
+    expect(await ask({ kind: 'connect', server: server.id })).toEqual({ kind: 'unknown-key' })
+  expect(await status()).toMatchObject(SUCCESS)
+})
+
+it('a rendezvous cannot pass off its own machine as a server of the site', async () => {
+  const { startServer, status, at, stopRendezvous, startRendezvous } = await setUp()
+  const { id, credentials } = await newIdentity()
+  const startImpostor = async (isLookup: boolean) => {
+    const inner = createServer(credentials, (socket) => socket.on('error', () => undefined).resume())
+    const outer = createServer(credentials, (socket) =>
+      socket
+        .on('error', () => undefined)
+        .once('data', () => {
+          if (isLookup)
+            sendMessage(socket, {
+              kind: 'servers',
+              servers: [{ id, proof: siteProofOf(randomBytes(32), id) }],
+            })
+          else socket.write('{"kind":"ok"}\n', () => inner.emit('connection', socket))
+        }),
+    ).listen(at)
+    onTestFinished(() => void outer.close())
+    await once(outer, 'listening')
+    return outer
+  }
+  stopRendezvous()
+  const impostor = await startImpostor(true)
+  expect(await status()).toMatchObject(failure(3, /does not have the token of this site/))
+  impostor.close()
+  const stop = await startRendezvous()
+  const server = await startServer()
+  expect(await status()).toMatchObject(SUCCESS)
+  await server.registration.stop()
+  stop()
+  await startImpostor(false)
+  expect(await status()).toMatchObject(failure(1, /the request was not sent.*not a known member/))
+})
+
+it('a server that registers under a second address of the rendezvous keeps its first registration', async () => {
+  const { at } = await setUp()
+  const { credentials } = await newIdentity()
+  const register = async () => {
+    const socket = await dialRendezvous(
+      at,
+      credentials,
+      { kind: 'register', announcement: { keys: [], sites: [] } },
+      NEVER,
+    )
+    await readMessage(socket, answerSchema, 60_000)
+    return socket
+  }
+  const first = await register()
+  await register()
+  sendMessage(first, {})
+  expect(await readMessage(first, answerSchema, 60_000)).toEqual({ kind: 'ok' })
+})
+
+it('a site can register although another network has filled the rendezvous', async () => {
+  const { startServer, status, registerFrom } = await setUp({ maxMachines: 8 })
+  const register = () => registerFrom('127.0.0.2')
+  for (let i = 0; i < 8; i++) expect(await register()).toEqual({ kind: 'ok' })
+  await startServer()
+  expect(await register()).toEqual({ kind: 'limit', limit: '--max-machines 8' })
+  expect(await status()).toMatchObject(SUCCESS)
+})
+
+it('a read moves on to the next server if the first is not ready', async () => {
+  const { at, me, stopRendezvous } = await setUp()
+  stopRendezvous()
+  const ready = await startMember()
+  ready.lets({ operators: [me.id] })
+  const starting = createServer((await newIdentity()).credentials, (socket) =>
+    socket
+      .on('error', () => undefined)
+      .once('data', () => socket.end('HTTP/1.1 503 Service Unavailable\r\n\r\n')),
+  ).listen(at)
+  onTestFinished(() => void starting.close())
+  await once(starting, 'listening')
+  const transport = overHttps({
+    name: 'shop',
+    addresses: () => [at, parseMemberAddress(ready.address)],
+    credentials: readOperatorKey(me.file).credentials(),
+    isMember: () => true,
+    isServer: () => true,
+    reached: () => undefined,
+  })
+  expect((await clientOver(transport).status()).self.id).toBe(ready.id)
+})
+
+it('any command refreshes an old member list', async () => {
+  const { startServer, status, type, context, contexts } = await setUp()
+  const { daemon } = await startServer()
+  await status()
+  const { id } = await newIdentity()
+  daemon.current = {
+    ...daemon.current,
+    nodes: daemon.current.nodes.flatMap((node) => [node, { ...node, id, name: 'new' }]),
+  }
+  await changeContexts(contexts, () => ({ sites: new Map([['shop', { seen: '2020-01-01T00:00:00Z' }]]) }))
+  expect(await type(['--cluster', 'shop', 'history'])).toMatchObject(SUCCESS)
+  expect(context()?.members).toHaveProperty(id)
+})
+
+it('a refusal names the limit, and one key does not lock out another', async () => {
+  const { startServer, status, connect, at, warnings } = await setUp({ maxConnectionsPerKey: 4 })
+  const reader = await newIdentity()
+  const { id } = await startServer([reader.id])
+  const held = await Promise.all([id, id, id, id].map(connect))
+  expect(await status()).toMatchObject(failure(3, /has reached its limit \(--max-connections-per-key 4\)/))
+  expect(warnings).toEqual(['refused a client because of the limit --max-connections-per-key 4'])
+  await connectRelayed(at, reader.credentials, id, NEVER)
+  for (const socket of held) socket.destroy()
+  await eventually(async () => expect(await status()).toMatchObject(SUCCESS))
+})
+
+it('a site stays reachable while another site uses all connections of the rendezvous', async () => {
+  const { startServer, connect } = await setUp({ maxConnections: 5 })
+  const [greedy, modest] = [await startServer(), await startServer()]
+  for (let i = 0; i < 5; i++) await connect(greedy.id)
+  await expect(connect(greedy.id)).rejects.toMatchObject({ answer: { limit: '--max-connections 5' } })
+  expect((await connect(modest.id)).readyState).toBe('open')
+})
+
+it('a server reports the limit that keeps it out, until the limit is raised', async () => {
+  const { startServer, stopRendezvous, startRendezvous, connect } = await setUp({ maxMachinesPerAddress: 1 })
+  await startServer()
+  const { registration, id } = await startServer()
+  await expect(connect(id)).rejects.toMatchObject({ answer: { limit: '--max-machines-per-address 1' } })
+  const problem = {
+    code: 'remote.rendezvous',
+    message: expect.stringContaining('--max-machines-per-address 1'),
+  }
+  await eventually(() => expect(registration.problems()).toMatchObject([problem]))
+  stopRendezvous()
+  await startRendezvous()
+  await eventually(() => expect(registration.problems()).toEqual([]))
+})
+
+it('--operator admits a site although strangers from many networks have filled the rendezvous', async () => {
+  const { startServer, status, registerFrom, operators, me } = await setUp({ maxMachines: 3 })
+  for (const host of [1, 2, 3]) expect(await registerFrom(`127.0.0.${host}`)).toEqual({ kind: 'ok' })
+  const server = await startServer()
+  expect(await status()).toMatchObject(failure(3, /--max-machines 3/))
+  operators.push(me.id)
+  await eventually(async () => expect(await status()).toMatchObject(SUCCESS))
+  // The token alone gives no access to the reserved capacity.
+  const { registration } = await startServer()
+  await eventually(() => expect(registration.problems()).toHaveLength(1))
+  await Promise.all([registration.stop(), server.registration.stop()])
+  await eventually(async () => expect(await status()).toMatchObject(failure(3, /last seen/)))
+  for (let i = 0; i < 3; i++)
+    expect(await registerFrom('127.0.0.4')).toEqual({ kind: 'limit', limit: '--max-machines 3' })
+  expect(await status()).toMatchObject(failure(3, /last seen/))
+})
+
+it('--operator gives a site its own connections, even if a stranger shares its address', async () => {
+  const { startServer, connect, at, operators, me } = await setUp({ maxConnections: 5 })
+  operators.push(me.id)
+  const stranger = await newIdentity()
+  const [theirs, ours] = [await startServer([stranger.id]), await startServer()]
+  for (let i = 0; i < 5; i++) await connectRelayed(at, stranger.credentials, theirs.id, NEVER)
+  for (let i = 0; i < 5; i++) await connect(ours.id)
+  await expect(connect(ours.id)).rejects.toMatchObject({ answer: { limit: '--max-connections 5' } })
+})
+
+it('a network that exceeds the connection rate is told the limit, and other networks still connect', async () => {
+  const { startServer, status, registerFrom } = await setUp({ maxConnectionRate: 1 })
+  const stopped = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+  onTestFinished(() => stopped.mockRestore())
+  for (let i = 0; i < 13; i++) await registerFrom('127.0.0.1')
+  expect(await status()).toMatchObject(failure(3, /has reached its limit \(--max-connection-rate\)/))
+  expect(await registerFrom('127.0.0.2')).toEqual({ kind: 'ok' })
+  const { registration } = await startServer()
+  stopped.mockReturnValue(performance.now() + 100)
+  expect(registration.problems()).toMatchObject([
+    { message: expect.stringContaining('--max-connection-rate') },
+  ])
+})
+
+it('a server that exceeds the rate of signature checks is told the limit', async () => {
+  const { at } = await setUp({ maxConnectionRate: 1 })
+  const stopped = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+  onTestFinished(() => stopped.mockRestore())
+  const { id, credentials } = await newIdentity()
+  const sites = Array.from({ length: 10 }, () => ({ site: siteIdOf(PSK), proof: siteProofOf(PSK, id) }))
+  for (const answer of [{ kind: 'ok' }, { kind: 'limit', limit: '--max-connection-rate 1' }]) {
+    const socket = await dialRendezvous(
+      at,
+      credentials,
+      { kind: 'register', announcement: { keys: [], sites } },
+      NEVER,
+    )
+    expect(await readMessage(socket, answerSchema, 60_000)).toEqual(answer)
+  }
+})
+
+it.each([
+  [0, 'trusts', SUCCESS],
+  [1, 'warns and trusts', { code: 0, stderr: expect.stringContaining('now trusts these machines') }],
+  [2, 'does not trust', failure(3, /shop is offline/)],
+])(
+  'after `image serve` saw %i servers, its context %s another server with the token',
+  async (count, _, result) => {
+    const { startServer, status, type, person, access } = await setUp()
+    await type(['context', 'remove', 'shop'])
+    const serving = new FirstContext(person, { ...access, port: 0 })
+    expect(await serving.start()).toContain('muster --cluster shop status')
+    for (let i = 0; i < count; i++) {
+      const { id } = await newIdentity()
+      serving.hear({ id, name: `rack-${i}`, role: 'server', address: '', ip: '', isInstalledHere: true })
+    }
+    await serving.advice()
+    await startServer()
+    expect(await status()).toMatchObject(result)
+  },
+)

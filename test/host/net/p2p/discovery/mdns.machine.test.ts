@@ -1,0 +1,71 @@
+/** Between hosts on one switch: loopback has no multicast. */
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { type AgentHost, makeAgents } from '../agents.ts'
+
+const agents = makeAgents()
+/** Says nothing about speed. */
+const SOON = { timeout: 120_000, interval: 50 }
+
+let ours: AgentHost[] = []
+let foreign: AgentHost | undefined
+
+beforeAll(async () => {
+  ours = [await agents.host(), await agents.host(), await agents.host()]
+  foreign = await agents.host({ token: 8 })
+  await Promise.all([...ours, foreign].map(({ agent }) => agent.start()))
+}, 180_000)
+afterAll(() => agents.end())
+
+const others = (host: AgentHost) =>
+  ours
+    .filter((other) => other !== host)
+    .map(({ agent }) => agent.id())
+    .sort()
+
+describe('mDNS', { timeout: 300_000 }, () => {
+  it('three hosts that start together find each other', async () => {
+    for (const host of ours) {
+      await vi.waitFor(() => expect(host.agent.connected()).toEqual(others(host)), SOON)
+    }
+  })
+
+  it('each pair keeps one connection', async () => {
+    for (const host of ours) {
+      const sockets = (): number =>
+        host.exec(`ss -Htn state established '( sport = :7946 or dport = :7946 )'`).trim().split('\n').length
+      await vi.waitFor(() => expect(sockets()).toBe(2), SOON)
+    }
+    expect(ours.flatMap(({ agent }) => agent.history.filter(({ kind }) => kind === 'disconnected'))).toEqual(
+      [],
+    )
+  })
+
+  it('a host with another token neither sees nor is seen', () => {
+    expect(foreign?.agent.connected()).toEqual([])
+    expect(ours.map(({ agent }) => agent.counts('network.stranger'))).toEqual([0, 0, 0])
+  })
+
+  it('a machine that answers with broken packets disturbs nobody', async () => {
+    const parrot = await agents.host({ token: 10 })
+    const script = `${import.meta.dirname}/mdns-fuzzer.ts`
+    const heard = parrot.exec(`${process.execPath} ${script} _lab7._udp.local ${parrot.ip} 3000`)
+    expect(Number(heard)).toBe(3)
+    for (const host of ours) {
+      // A dead process would not answer.
+      expect(await host.agent.problems()).toEqual([])
+      expect(host.agent.connected()).toEqual(others(host))
+    }
+  })
+
+  it('a newcomer is found though everybody queries rarely by now', async () => {
+    const late = await agents.host()
+    await late.agent.start()
+    const all = ours.map(({ agent }) => agent.id()).sort()
+    await vi.waitFor(() => expect(late.agent.connected()).toEqual(all), SOON)
+  })
+
+  it('a host that stops ends, with nothing left to keep it alive', async () => {
+    const [host] = ours
+    await host?.agent.stop()
+  })
+})

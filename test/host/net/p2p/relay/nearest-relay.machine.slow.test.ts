@@ -1,0 +1,46 @@
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import { longLine } from '../../../../slow-link.ts'
+import { makePeers, type TestPeer } from '../peers.ts'
+
+const peers = makePeers()
+afterEach(() => peers.end())
+
+const SOON = { timeout: 120_000, interval: 20 }
+const behind = (relay: TestPeer, options: Parameters<typeof peers.start>[0] = {}): Promise<TestPeer> =>
+  peers.start({ listen: [], peers: [relay.address], ...options })
+
+describe('two peers that nobody can dial', () => {
+  it('talk through the nearest of several', async ({ onTestFinished }) => {
+    const [near, ...far] = [await peers.start(), await peers.start(), await peers.start()]
+    const lines = await Promise.all(far.map(({ address }) => longLine(Number(address.split(':')[1]), 50)))
+    onTestFinished(() => {
+      for (const line of lines) line.close()
+    })
+    const all = [near, ...far].map(({ address }) => address)
+    const a = await behind(near, { peers: [near.address, ...lines.map(({ port }) => `127.0.0.1:${port}`)] })
+    const others = [1, 2, 3].map(() => behind(near, { peers: all }))
+    const ids = (await Promise.all(others)).map(({ id }) => id)
+    await vi.waitFor(() => {
+      for (const each of [near, ...far]) expect(each.network.connected()).toHaveLength(4)
+      for (const { id } of [near, ...far]) expect(a.network.routeTo(id)?.rttMs).toEqual(expect.any(Number))
+    }, SOON)
+    for (const id of ids) a.network.dial(id, [])
+    await vi.waitFor(
+      () => expect(ids.map((id) => a.network.routeTo(id)?.via)).toEqual(ids.map(() => near.id)),
+      SOON,
+    )
+  })
+
+  it('switch to a nearer relay that came later', { timeout: 360_000 }, async ({ onTestFinished }) => {
+    const [far, near] = [await peers.start(), await peers.start()]
+    const line = await longLine(Number(far.address.split(':')[1]), 100)
+    onTestFinished(() => line.close())
+    const behindFar = { peers: [`127.0.0.1:${line.port}`] }
+    const [a, b] = [await behind(far, behindFar), await behind(far, behindFar)]
+    const ways = (): unknown[] => [a.network.routeTo(b.id)?.via, b.network.routeTo(a.id)?.via]
+    a.network.dial(b.id, [])
+    await vi.waitFor(() => expect(ways()).toEqual([far.id, far.id]), SOON)
+    for (const { network } of [a, b]) network.dial(near.id, near.network.addresses().map(String))
+    await vi.waitFor(() => expect(ways()).toEqual([near.id, near.id]), { ...SOON, timeout: 300_000 })
+  })
+})

@@ -1,0 +1,210 @@
+/** The tests wait in parallel. */
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import type { NodeId } from '../../../../src/core/base/ids.ts'
+import { MESSAGE_BYTES_MAX } from '../../../../src/core/protocol.ts'
+import { IDLE_DEAD_MS } from '../../../../src/host/net/p2p/connections/liveness.ts'
+import { slowLine } from '../../../slow-link.ts'
+import { makeAgents } from './agents.ts'
+import { bytes, freePort, makePeers, newKey } from './peers.ts'
+
+/** Says nothing about speed. */
+const SOON = { timeout: 120_000, interval: 20 }
+
+describe.concurrent('with patience', { timeout: 120_000 }, () => {
+  it('a message to nobody is bounded, forgotten, and never an error', async ({ onTestFinished }) => {
+    const peers = makePeers()
+    onTestFinished(() => peers.end())
+    const a = await peers.start()
+    const nobody = (await peers.start()).id
+    for (let i = 0; i < 1_000; i++) a.network.send(nobody, new Uint8Array(1_000).fill(1))
+    expect(a.count('network.queue.dropped')).toBe(744)
+    a.network.send(nobody, new Uint8Array(MESSAGE_BYTES_MAX + 1))
+    a.network.send('no id at all' as NodeId, bytes('x'))
+    a.network.dial('no id at all' as NodeId, ['/ip4/127.0.0.1/tcp/1', 'no address', ''])
+    expect(a.count('network.message.unsendable')).toBe(1)
+    await vi.waitFor(() => expect(a.count('network.queue.expired')).toBe(257), SOON)
+  })
+
+  it('a peer that takes nothing costs a bounded queue, and its connection is replaced', async ({
+    onTestFinished,
+  }) => {
+    const peers = makePeers()
+    onTestFinished(() => peers.end())
+    const a = await peers.start()
+    const deaf = await peers.stranger({ onStream: (stream) => stream.pause() })
+    await deaf.connect(a)
+    const id = deaf.node.peerId.toString() as NodeId
+    await vi.waitFor(() => expect(a.network.connected()).toEqual([id]), SOON)
+    for (let i = 0; i < 100; i++) a.network.send(id, new Uint8Array(100_000).fill(1))
+    expect(a.count('network.queue.dropped')).toBeGreaterThan(50)
+    await vi.waitFor(() => expect(a.network.connected()).toEqual([]), SOON)
+  })
+
+  it('a revoked peer is disconnected and cannot come back, whoever dials, until it is off the list', async ({
+    onTestFinished,
+  }) => {
+    const peers = makePeers()
+    onTestFinished(() => peers.end())
+    let opened = 0
+    const a = await peers.start()
+    const b = await peers.start({ peers: [a.address], onConnected: () => opened++ })
+    const c = await peers.start({ peers: [a.address] })
+    await vi.waitFor(() => expect(a.network.connected()).toHaveLength(2), SOON)
+    a.network.setRevoked([b.id])
+    await vi.waitFor(() => expect(a.network.connected()).toEqual([c.id]), SOON)
+    // It dials again and again.
+    a.network.dial(b.id, [`/ip4/127.0.0.1/tcp/${b.address.split(':')[1]}`])
+    // To it, a rejection is a failed dial, or a connection that ends at once.
+    await vi.waitFor(() => {
+      expect(opened + b.count('network.dial.failed')).toBeGreaterThan(3)
+    }, SOON)
+    expect(a.network.connected()).toEqual([c.id])
+    a.network.setRevoked([])
+    await vi.waitFor(() => expect(a.network.connected()).toHaveLength(2), SOON)
+  })
+
+  it('a revoked peer at a configured address is rejected in the handshake', async ({ onTestFinished }) => {
+    const peers = makePeers()
+    onTestFinished(() => peers.end())
+    const opened: string[] = []
+    const privateKey = await newKey()
+    const listen = [`127.0.0.1:${await freePort()}`]
+    const b = await peers.start({ privateKey, listen })
+    await b.network.stop()
+    const a = await peers.start({ peers: listen, onConnected: (peer) => opened.push(peer) })
+    a.network.setRevoked([b.id])
+    const again = await peers.start({ privateKey, listen })
+    const failed = a.count('network.dial.failed')
+    await vi.waitFor(() => expect(a.count('network.dial.failed')).toBeGreaterThan(failed + 2), SOON)
+    expect([opened, again.network.connected()]).toEqual([[], []])
+    a.network.setRevoked([])
+    await vi.waitFor(() => expect(opened).toEqual([b.id]), SOON)
+  })
+
+  it('an unreachable configured address is reported with the reason', async ({ onTestFinished }) => {
+    const peers = makePeers()
+    onTestFinished(() => peers.end())
+    const port = await freePort()
+    const a = await peers.start({ peers: [`127.0.0.1:${port}`] })
+    expect(a.network.problems()).toEqual([])
+    await vi.waitFor(() => expect(a.network.problems()).toHaveLength(1), SOON)
+    const [problem] = a.network.problems()
+    expect(problem?.code).toBe('network.peer-unreachable')
+    expect(problem?.message).toMatch(`127.0.0.1:${port} (connection refused, since 20`)
+  })
+
+  it('a peer that is killed and comes back is connected again', async ({ onTestFinished }) => {
+    const agents = makeAgents()
+    onTestFinished(() => agents.end())
+    const peers = makePeers()
+    onTestFinished(() => peers.end())
+    const a = await peers.start()
+    const b = await agents.agent({ listen: [`127.0.0.1:${await freePort()}`], peers: [a.address] })
+    await b.start()
+    await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id()]), SOON)
+    await b.signal('SIGKILL')
+    await vi.waitFor(() => expect(a.network.connected()).toEqual([]), SOON)
+    await b.start()
+    await vi.waitFor(() => expect(b.connected()).toEqual([a.id]), SOON)
+  })
+
+  it('a peer that vanished silently is dialled again when it is back', async ({ onTestFinished }) => {
+    const agents = makeAgents()
+    onTestFinished(() => agents.end())
+    const peers = makePeers()
+    onTestFinished(() => peers.end())
+    const port = await freePort()
+    // Only this side can dial.
+    const a = await peers.start({ peers: [`127.0.0.1:${port}`] })
+    const b = await agents.agent({ listen: [`127.0.0.1:${port}`] })
+    await b.start()
+    await vi.waitFor(() => expect(b.connected()).toEqual([a.id]), SOON)
+  })
+
+  it('a peer is connected although its handshake takes seconds', async ({ onTestFinished }) => {
+    const peers = makePeers()
+    onTestFinished(() => peers.end())
+    const b = await peers.start()
+    const line = await slowLine(Number(b.address.split(':')[1]), 6_000)
+    onTestFinished(line.close)
+    const a = await peers.start({ peers: [`127.0.0.1:${line.port}`] })
+    await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id]), SOON)
+  })
+
+  it.each(['in the middle of a talk', 'before a word was said'])(
+    'a connection that dies in silence (%s) is replaced',
+    async (when) => {
+      const agents = makeAgents()
+      onTestFinished(() => agents.end())
+      const peers = makePeers()
+      onTestFinished(() => peers.end())
+      const a = await peers.start()
+      const b = await agents.agent({ listen: [`127.0.0.1:${await freePort()}`], peers: [a.address] })
+      await b.start()
+      await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id()]), SOON)
+      if (when.includes('middle')) {
+        a.network.send(b.id(), bytes('hello'))
+        await vi.waitFor(() => expect(b.messages()).toEqual(['hello']), SOON)
+      }
+      // The kernel still takes the bytes.
+      await b.signal('SIGSTOP')
+      a.network.send(b.id(), bytes('anybody there?'))
+      await vi.waitFor(() => expect(a.count('network.connection.silent')).toBe(1), SOON)
+      expect(a.network.connected()).toEqual([])
+      await b.signal('SIGCONT')
+      await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id()]), SOON)
+      // A closing connection loses what is in flight.
+      await vi.waitFor(
+        () => {
+          a.network.send(b.id(), bytes('again'))
+          expect(b.messages()).toContain('again')
+        },
+        { ...SOON, interval: 200 },
+      )
+    },
+  )
+
+  it('connections that die together are found dead together, though most are idle', {
+    timeout: 300_000,
+  }, async ({ onTestFinished }) => {
+    const agents = makeAgents()
+    onTestFinished(() => agents.end())
+    const peers = makePeers()
+    onTestFinished(() => peers.end())
+    const a = await peers.start()
+    const alive = await peers.start({ peers: [a.address] })
+    const dying = await Promise.all([1, 2].map(() => agents.agent({ listen: [], peers: [a.address] })))
+    for (const agent of dying) await agent.start()
+    await vi.waitFor(() => expect(a.network.connected()).toHaveLength(3), SOON)
+    const ids = dying.map((agent) => agent.id())
+    for (const id of ids) a.network.send(id, bytes('hello'))
+    await vi.waitFor(
+      () => expect(dying.map((agent) => agent.messages())).toEqual([['hello'], ['hello']]),
+      SOON,
+    )
+    for (const agent of dying) agent.send(a.id, 'you too')
+    await vi.waitFor(() => expect(a.received).toHaveLength(2), SOON)
+    for (const agent of dying) await agent.signal('SIGSTOP')
+    a.network.send(ids[0] as NodeId, bytes('anybody there?'))
+    // Otherwise each idle one would stay for IDLE_DEAD_MS.
+    const sooner = { ...SOON, timeout: IDLE_DEAD_MS - 10_000 }
+    await vi.waitFor(() => expect(a.network.connected()).toEqual([alive.id]), sooner)
+    expect(a.count('network.connection.silent')).toBe(2)
+  })
+
+  it('a peer that only receives is not taken for dead', async ({ onTestFinished }) => {
+    const peers = makePeers()
+    onTestFinished(() => peers.end())
+    const a = await peers.start()
+    const b = await peers.start({ peers: [a.address] })
+    await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id]), SOON)
+    for (let i = 0; i < 8; i++) {
+      a.network.send(b.id, bytes(`${i}`))
+      await new Promise((resolve) => setTimeout(resolve, 1_000))
+    }
+    expect(b.received).toHaveLength(8)
+    expect(a.received).toHaveLength(0)
+    expect(a.network.connected()).toEqual([b.id])
+    expect(a.count('network.connection.silent')).toBe(0)
+  })
+})

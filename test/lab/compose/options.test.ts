@@ -1,0 +1,34 @@
+import { describe, expect, it } from 'vitest'
+import { parseOptions } from '../../../lab/compose/options.ts'
+import { UsageError } from '../../../sim/campaign/flags.ts'
+
+describe('the command line of the test of compose.yaml', () => {
+  it('plays the page, unless a distribution is named', () => {
+    expect(parseOptions([])).toEqual({ kind: 'page', isShort: false, isOfficial: false })
+    expect(parseOptions(['--short', '--official'])).toEqual({ kind: 'page', isShort: true, isOfficial: true })
+  })
+
+  it('takes etcd, the fake k3s, or a k3s that is there', () => {
+    expect(parseOptions(['--distribution', 'etcd'])).toEqual({ kind: 'lab', k3s: null })
+    expect(parseOptions(['--distribution', 'k3s'])).toEqual({
+      kind: 'lab',
+      k3s: { binary: null, hasKubelets: false },
+    })
+    const binary = process.execPath
+    expect(parseOptions(['--distribution', 'k3s', '--k3s-bin', binary])).toEqual({
+      kind: 'lab',
+      k3s: { binary, hasKubelets: false },
+    })
+  })
+
+  it.for([
+    ['--distribution', 'k0s'],
+    ['--k3s-bin', process.execPath],
+    ['--distribution', 'k3s', '--k3s-bin', '/nowhere/k3s'],
+    ['--distribution', 'etcd', '--short'],
+    ['--colour'],
+    ['three'],
+  ])('refuses %s %s', (args) => {
+    expect(() => parseOptions(args)).toThrow(UsageError)
+  })
+})

@@ -1,0 +1,54 @@
+/** What the random operator draws. test/e2e/random-operator.slow.test.ts types it at real daemons. */
+import { describe, expect, it } from 'vitest'
+import { allSubcommands, NOT_DRAWN } from '../../../lab/operator/commands.ts'
+import { clusterKeys, NOT_IN_FILES, rightValue } from '../../../lab/operator/keys.ts'
+import { drawSteps, type Step, stepText } from '../../../lab/operator/steps.ts'
+import { randomFrom } from '../../../sim/engine/random.ts'
+import { musterKeys } from '../../../src/config/merging/schema.ts'
+
+const linesOf = (steps: readonly Step[]): string[] =>
+  steps.flatMap((step) =>
+    step.kind === 'type' ? [`${step.words.join(' ').replace(/^--cluster \w+ /, '')} `] : [],
+  )
+
+describe('the random operator', () => {
+  it('has a valid value for every key', () => {
+    const random = randomFrom(1, 'values')
+    // Several, because a value of a list or a section has only some of its fields.
+    for (const key of [...musterKeys(), ...clusterKeys()])
+      for (let i = 0; i < 20; i++) expect(rightValue(key, random), key).toBeDefined()
+  })
+
+  it('types every verb in one round, except those that are listed with their reason', async () => {
+    const lines = linesOf(await drawSteps(1, 1))
+    const names = (await allSubcommands()).map(({ name }) => name)
+    const missing = names.filter((name) => !lines.some((line) => line.startsWith(`${name} `)))
+    expect(missing.toSorted()).toEqual(Object.keys(NOT_DRAWN).toSorted())
+  })
+
+  it('sets every key of the cluster in one round, and writes every key into a file unless it is listed', async () => {
+    const steps = await drawSteps(1, 1)
+    const sets = linesOf(steps).filter((line) => line.startsWith('config set '))
+    expect(clusterKeys().filter((key) => !sets.some((line) => line.includes(` ${key} `)))).toEqual([])
+    const written = steps.flatMap((step) => (step.kind === 'restart' ? Object.keys(step.edits) : []))
+    const missing = musterKeys().filter((key) => !written.includes(key))
+    expect(missing.toSorted()).toEqual(Object.keys(NOT_IN_FILES).toSorted())
+  })
+
+  it('draws the same steps from the same seed, and others from another', async () => {
+    expect(await drawSteps(7, 1)).toEqual(await drawSteps(7, 1))
+    expect(await drawSteps(7, 1)).not.toEqual(await drawSteps(8, 1))
+  })
+
+  it('names no host and no path outside of the lab', async () => {
+    const text = (await drawSteps(1, 20)).map(stepText).join('\n')
+    const found = (pattern: RegExp): string[] => [...new Set([...text.matchAll(pattern)].map(([all]) => all))]
+    const hosts = found(/(?<=:\/\/(\w+:\w+@)?)[\w.-]+(?=[:/]\d|\/)|\b\d+(\.\d+){3}\b(?!\/16)/g)
+    expect(hosts).toContain('10.77.0.5')
+    expect(hosts.filter((host) => !/^(10\.77\.0\.\d+|127\.0\.0\.1|0\.0\.0\.0)$/.test(host))).toEqual([])
+    const paths = found(/(?<=[\s="'])\/[\w./-]*/g)
+    expect(paths).toContain('/etc/muster/muster.yaml')
+    // The last two begin a multiaddr and the name of a protocol.
+    expect(paths.filter((path) => !/^\/(run|etc\/muster|ip4|drawn)\//.test(path))).toEqual([])
+  })
+})

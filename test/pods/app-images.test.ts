@@ -1,0 +1,119 @@
+/** `muster app apply --image` from a laptop, with the real containerd and no registry. Each test builds on the last. */
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { supplyAddOns } from '../../lab/k3s/with-add-ons.ts'
+import { writeImages } from '../../lab/kubernetes/images.ts'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { CONFIG_PATH } from '../../lab/machines/lab.ts'
+import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { type Cluster, logged, startAll, statusOf } from '../e2e/cluster.ts'
+import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
+import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
+import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
+import { SOON, succeeds } from '../k3s/volume-checks.ts'
+
+const shopWith = (tag: string): string => `apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: shop, namespace: default}
+spec:
+  selector: {matchLabels: {app: shop}}
+  template:
+    metadata: {labels: {app: shop}}
+    spec: {terminationGracePeriodSeconds: 1, containers: [{name: shop, image: "shop:${tag}", imagePullPolicy: Never}]}
+`
+
+describeNeeds(['containerd', 'images'], 'an image from a file', () => {
+  let cluster: Cluster
+  let server: LabHost
+  let later: LabHost
+
+  const env = { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }
+  const type = (line: string) => cluster.host(3).muster(line.split(' '), { env, timeoutMs: PATIENCE_MS })
+  const archive = () => join(cluster.lab.directory, 'shared/shop.tar')
+  const save = (tag: string) =>
+    writeImages(archive(), [
+      { names: [`shop:${tag}`], files: ['/usr/bin/busybox'], command: ['busybox', 'sleep', `${tag}d`] },
+    ])
+  const apply = (tag: string, timeout = '5m') =>
+    type(
+      `--cluster shop app apply ${cluster.lab.share('shop.yaml', shopWith(tag))} --image ${SHARED_PATH}/shop.tar --timeout ${timeout}`,
+    )
+  const running = async (): Promise<string[]> => {
+    const { text } = await callApi(
+      server,
+      'GET',
+      '/api/v1/namespaces/default/pods?fieldSelector=status.phase%3DRunning',
+    )
+    return text.match(/(?<="image":")shop:\d/g) ?? []
+  }
+  async function imagesOn(host: LabHost): Promise<{ repoTags: string[]; pinned: boolean }[]> {
+    const { images } = JSON.parse(
+      await succeeds(host.exec([testedK3s.binary ?? '', 'crictl', 'images', '-o', 'json'])),
+    )
+    // One that has only lost its name counts, too.
+    return images.filter((image: object) => !/busybox|rancher/.test(JSON.stringify(image)))
+  }
+
+  beforeAll(async () => {
+    cluster = await createK3sCluster({
+      name: 'k3s-images',
+      hosts: 3,
+      expect: 1,
+      more: { remote: {} },
+    })
+    ;[server, later] = [cluster.host(1), cluster.host(2)]
+    await supplyAddOns(cluster.lab, testedK3s.images ?? '')
+    await startAll([server])
+    await serversOf(cluster, [server])
+    const key = await succeeds(type(`operator new ${DISK_PATH}/key.pem`))
+    await succeeds(server.muster(['operator', 'add', key, '--yes']))
+    await succeeds(type(`context add shop ${server.address} --key ${DISK_PATH}/key.pem --yes`))
+  })
+  afterAll(() => cluster?.lab.destroy())
+
+  it('runs, also on a machine that joins later, and after that one’s power cut', async () => {
+    await save('1')
+    await succeeds(apply('1'))
+    // Pin the token. With `expect: 1`, a machine that is slow to find the server would otherwise form its own cluster.
+    const token = await succeeds(server.muster(['token', 'pin', '--config', CONFIG_PATH]))
+    const upArguments = cluster.upWith('pinned', { token: token.trim() })
+    await later.startDaemon({ upArguments })
+    await expect.poll(() => logged(later, 'app.images-imported'), { ...SOON, interval: 200 }).toHaveLength(1)
+    await cluster.lab.powerOff(later)
+    await cluster.lab.powerOn(later)
+    await later.startDaemon({ upArguments })
+    await expect.poll(running, SOON).toEqual(['shop:1', 'shop:1'])
+  })
+
+  it('that containerd refuses is a problem, and the former version runs on', async () => {
+    await save('2')
+    await execa('tar', ['--delete', '--file', archive(), 'layer-0.tar'])
+    expect((await apply('2', '10s')).stderr).toContain('the manifest was not applied')
+    await expect
+      .poll(async () => (await statusOf(server)).problems, SOON)
+      .toContainEqual(
+        expect.objectContaining({ code: 'app.no-image.shop', message: expect.stringContaining('layer-0') }),
+      )
+    expect(await running()).toEqual(['shop:1', 'shop:1'])
+  })
+
+  it('is replaced by the next version, and k3s does not restart', async () => {
+    await save('2')
+    await succeeds(apply('2'))
+    await expect.poll(running, SOON).toEqual(['shop:2', 'shop:2'])
+    for (const host of [server, later]) {
+      await expect
+        .poll(() => imagesOn(host), SOON)
+        .toMatchObject([{ repoTags: ['docker.io/library/shop:2'], pinned: true }])
+      expect(JSON.stringify((await statusOf(host)).problems)).not.toContain('app.no-image')
+      expect(logged(host, 'datastore.ending')).toEqual([])
+    }
+  })
+
+  it('goes with its app', async () => {
+    await succeeds(type('--cluster shop app remove shop --yes'))
+    for (const host of [server, later]) await expect.poll(() => imagesOn(host), SOON).toEqual([])
+    expect(logged(later, 'content.removed')).toHaveLength(3)
+  })
+})

@@ -1,0 +1,55 @@
+/** Defective changes on three real k3s servers, as a client at the shared address sees them. */
+import { expect, it } from 'vitest'
+import { applyDefect } from '../../lab/slots/defects.ts'
+import { LASTING_MS, longestGapMs, NO_CONTAINERS, site, useSite } from '../k3s/serving-site.ts'
+import { describeNeeds } from '../k3s/tested-program.ts'
+
+describeNeeds(['containerd', 'images'], 'three servers', () => {
+  useSite(3, 0)
+
+  it.each([
+    ['forward-drop', /the (service|cross-node) check fails/],
+    ['no-vxlan', /the cross-node check fails/],
+    ['no-lan-forwarding', /the lan check fails/],
+    ['no-driver', /the workloads check fails: default\/driver/],
+    ['no-containers', NO_CONTAINERS],
+  ])('fall back from %s at the first machine', async (version, failure) => {
+    await site.upgrade(version)
+    await site.expectFallback(version, failure, LASTING_MS)
+    expect(longestGapMs()).toBeLessThan(15_000)
+  })
+
+  it('fall back from an image that does not boot', async () => {
+    await site.upgrade('no-boot')
+    expect(await site.outcome('no-boot')).toMatchObject({ state: 'halted' })
+    expect(site.rebooted.size).toBe(1)
+    expect(longestGapMs()).toBeLessThan(15_000)
+  })
+
+  it('move the shared address away from a server that stops forwarding, and report it until it is fixed', async () => {
+    const name = await site.until('a server has the address', ({ cluster }) => cluster.address?.holder)
+    const holder = site.hosts.find((host) => host.name === name) ?? expect.unreachable()
+    await applyDefect(holder, 'forward-drop')
+    await site.until('the address moves', ({ cluster }) => (cluster.address?.holder ?? name) !== name)
+    expect((await holder.muster(['doctor', '--json'], { timeoutMs: 120_000 })).stdout).toContain(
+      'ingress.unreachable',
+    )
+    await applyDefect(holder, 'none')
+    await site.until(
+      'the problem is gone',
+      ({ nodes }) => !nodes.some(({ serving }) => serving?.isEntryPointDown),
+    )
+  })
+
+  it('halt a command that drops forwarded packets at the first machine, and run the command that repairs it', async () => {
+    const run = (change: string, timeout: string) =>
+      site.muster('run', '--all', '--timeout', timeout, '--', 'nft', `add table inet defect; ${change}`)
+    await run('add chain inet defect c { type filter hook forward priority 0; policy drop; }', '1m')
+    const { reason, nodes } = await site.outcome('policy drop')
+    expect(reason).toMatch(/the (service|cross-node) check fails/)
+    expect(nodes.map(({ state }) => state).sort()).toEqual(['failed', 'waiting', 'waiting'])
+    await site.muster('rollout', 'abort')
+    await run('delete table inet defect', '10m')
+    expect(await site.outcome('delete table')).toMatchObject({ state: 'done' })
+  })
+})

@@ -1,0 +1,156 @@
+import { describe, expect, test } from 'vitest'
+import { machines, type Scenario } from '../../sim/engine/scenario.ts'
+import type { Fault } from '../../sim/faults/list.ts'
+import type { Machine } from '../../sim/machine/machine.ts'
+import { crash, ends, planOf, play, problemsOf, stageOf } from './run-scenario.ts'
+
+const dies = (at: number, machine: number): Fault => ({ at, machine, kind: 'dies' })
+const recover = (at: number, machine: number, signed = false): Fault => ({
+  at,
+  machine,
+  kind: 'recover',
+  signed,
+})
+const cut = (at: number, machine: number, others: readonly number[], ms: number): Fault => ({
+  at,
+  machine,
+  kind: 'cut',
+  with: others,
+  oneWay: false,
+  ms,
+})
+
+const three: Scenario = { expect: 3, machines: machines(3), membership: { replaceAfterMs: 0 } }
+const signed: Scenario = { ...three, operator: true }
+
+const generationOf = (machine: Machine): string => planOf(machine).era
+const generationsOf = ({ disk }: Machine): number => disk.durable?.eras.length ?? 0
+
+describe('two of three servers that are lost for good', () => {
+  const lost = [dies(60_000, 0), dies(60_000, 1)]
+
+  test('are recovered from by a person on the third: it is ready again, with its datastore', async () => {
+    const played = await play({ ...three, faults: [...lost, recover(70_000, 2)], calmAt: 71_000 })
+    ends(played)
+    const left = played.machine(2)
+    expect(generationsOf(left)).toBe(1)
+    expect(planOf(left).voters).toEqual([left.keys.id])
+    expect(planOf(left).departed.map(({ why }) => why)).toEqual(['dead', 'dead'])
+    expect(planOf(left).datastore).toMatchObject({
+      members: [left.keys.id],
+      epoch: 2,
+      made: 1,
+      remains: null,
+    })
+    expect(played.count('datastores reset')).toBe(1)
+    expect(played.count('datastores made')).toBe(2)
+    expect(stageOf(left)).toBe('ready')
+  })
+
+  test('are nothing that it recovers from by itself', async () => {
+    const played = await play({ ...three, faults: lost, calmAt: 61_000, endAt: 200_000 })
+    expect(generationsOf(played.machine(2))).toBe(0)
+    expect(problemsOf(played.machine(2))).toContain('leader.none')
+    expect(problemsOf(played.machine(2))).toContain('datastore-lost')
+  })
+
+  test('take its agents along when an operator signs, and newcomers come in again', async () => {
+    const scenario: Scenario = {
+      ...signed,
+      expect: 4,
+      machines: [...machines(4), { startAt: 90_000 }],
+      servers: 3,
+    }
+    const formed = await play({ ...scenario, machines: machines(4), calmAt: 60_000 })
+    const servers = [0, 1, 2, 3].filter((i) =>
+      planOf(formed.machine(0)).voters.includes(formed.machine(i).keys.id),
+    )
+    const [one, two, third] = servers
+    if (one === undefined || two === undefined || third === undefined) throw new Error('no three servers')
+    const faults = [dies(60_000, one), dies(60_000, two), recover(70_000, third, true)]
+    const played = await play({ ...scenario, faults, calmAt: 91_000 })
+    ends(played)
+    const plan = planOf(played.machine(third))
+    expect(plan.members).toHaveLength(3)
+    expect(
+      new Set(
+        [0, 1, 2, 3, 4].filter((i) => i !== one && i !== two).map((i) => generationOf(played.machine(i))),
+      ).size,
+    ).toBe(1)
+    const newcomer = plan.members.find(({ id }) => id === played.machine(4).keys.id)
+    expect(newcomer?.address).toBe('10.86.0.69')
+  })
+
+  test('that come back are out, and say so', async () => {
+    const off = [crash(60_000, 0, 60_000), crash(60_000, 1, 60_000)]
+    const played = await play({ ...signed, faults: [...off, recover(70_000, 2, true)], calmAt: 125_000 })
+    ends(played)
+    for (const i of [0, 1]) {
+      expect(generationOf(played.machine(i))).toBe(generationOf(played.machine(2)))
+      expect(problemsOf(played.machine(i))).toContain('node.removed')
+    }
+  })
+})
+
+describe('servers that are lost, and more than one left', () => {
+  const five: Scenario = { expect: 5, machines: machines(5), servers: 5, membership: { replaceAfterMs: 0 } }
+  const lost = [dies(80_000, 0), dies(80_000, 1), dies(80_000, 2)]
+
+  test('are recovered from by a word on each of them', async () => {
+    const played = await play({ ...five, faults: [...lost, recover(90_000, 3)], calmAt: 110_000 })
+    ends(played)
+    const [a, b] = [played.machine(3), played.machine(4)]
+    expect(generationOf(a)).toBe(generationOf(b))
+    expect(planOf(a).voters).toHaveLength(2)
+    expect(planOf(a).datastore.members).toHaveLength(2)
+    expect(played.count('datastore data moved aside')).toBe(1)
+    expect(played.count('recoveries: confirm')).toBe(1)
+  })
+})
+
+describe('a person who recovers', () => {
+  test('where a majority is there is told that nothing is lost', async () => {
+    const played = await play({
+      ...three,
+      faults: [dies(60_000, 0), recover(70_000, 2)],
+      calmAt: 71_000,
+      endAt: 100_000,
+    })
+    expect(played.count('recoveries refused')).toBe(1)
+    expect(generationsOf(played.machine(2))).toBe(0)
+  })
+
+  test('on both sides of a cut makes two eras, which say so when they meet, and lose nothing', async () => {
+    const four: Scenario = {
+      ...three,
+      expect: 5,
+      machines: machines(5),
+      servers: 5,
+      membership: { replaceAfterMs: 0 },
+    }
+    const faults = [dies(80_000, 0), cut(80_000, 1, [2], 120_000), recover(100_000, 1), recover(100_000, 3)]
+    const played = await play({ ...four, faults, calmAt: 205_000, endAt: 300_000 })
+    const eras = new Set([1, 2, 3, 4].map((i) => generationOf(played.machine(i))))
+    expect(eras.size).toBe(2)
+    expect(generationOf(played.machine(1))).toBe(generationOf(played.machine(2)))
+    expect(generationOf(played.machine(3))).toBe(generationOf(played.machine(4)))
+    for (const i of [1, 2, 3, 4]) {
+      expect(problemsOf(played.machine(i))).toContain('era.conflict')
+      expect(planOf(played.machine(i)).datastore.clusterId).not.toBeNull()
+      expect(played.machine(i).datastore.serves(planOf(played.machine(i)).datastore.clusterId)).toBe(true)
+    }
+    expect(played.count('datastores reset')).toBe(2)
+  })
+
+  test('a minority while the majority lives makes an era that the others do not follow', async () => {
+    const faults = [cut(60_000, 0, [], 60_000), recover(90_000, 0, true)]
+    const played = await play({ ...signed, faults, calmAt: 125_000, endAt: 200_000 })
+    expect(generationsOf(played.machine(0))).toBe(1)
+    for (const i of [1, 2]) {
+      expect(generationsOf(played.machine(i))).toBe(0)
+      expect(stageOf(played.machine(i))).toBe('ready')
+      expect(problemsOf(played.machine(i))).toContain('era.conflict')
+    }
+    expect(problemsOf(played.machine(0))).toContain('era.conflict')
+  })
+})

@@ -1,0 +1,106 @@
+import { describe, expect, test } from 'vitest'
+import { machines, type Scenario } from '../../sim/engine/scenario.ts'
+import { ends, planOf, play, problemsOf, stageOf } from './run-scenario.ts'
+
+describe('disks', () => {
+  test('17: a copied disk in another machine is blocked, and equal names become unique', async () => {
+    const played = await play({
+      expect: 3,
+      machines: [{ hostName: 'node' }, { hostName: 'node' }, { hostName: 'node' }, { startAt: 100 }],
+      faults: [{ at: 40_000, machine: 3, kind: 'clone', of: 1, fingerprint: true, offMs: 1_000 }],
+      calmAt: 42_000,
+    })
+    expect(problemsOf(played.machine(3))).toContain('state.other-machine')
+    expect(stageOf(played.machine(3))).toBe('blocked')
+    const names = planOf(played.machine(0)).members.map(({ name }) => name)
+    expect(new Set(names).size).toBe(names.length)
+  })
+
+  test('17: where nothing tells the copy from the original, both stop and say so', async () => {
+    const played = await play({
+      expect: 4,
+      machines: machines(5),
+      distribution: 'none',
+      faults: [{ at: 30_000, machine: 4, kind: 'clone', of: 0, fingerprint: false, offMs: 1_000 }],
+      calmAt: 32_000,
+      endAt: 120_000,
+    })
+    expect(played.count('cloned disks found')).toBeGreaterThan(0)
+    const blocked = [played.machine(0), played.machine(4)].filter((machine) => stageOf(machine) === 'blocked')
+    expect(blocked.length).toBeGreaterThan(0)
+    for (const machine of blocked) expect(problemsOf(machine)).toContain('node.cloned')
+    for (const index of [1, 2, 3]) expect(stageOf(played.machine(index))).toBe('ready')
+  })
+
+  test('17: two machines with one key are found within a minute, whenever the second starts', async () => {
+    for (const at of [30_000, 30_700, 31_500, 33_000, 37_700]) {
+      const played = await play({
+        expect: 4,
+        machines: machines(5),
+        distribution: 'none',
+        faults: [{ at, machine: 4, kind: 'clone', of: 0, fingerprint: false, offMs: 1_000 }],
+        calmAt: at + 2_000,
+        endAt: at + 61_000,
+      })
+      expect(played.count('cloned disks found'), `at ${at}`).toBeGreaterThan(0)
+    }
+  })
+
+  test('22: a server with its disk of earlier is found before it says a word, and stops', async () => {
+    for (const copyAt of [2_000, 5_000, 9_000]) {
+      const played = await play({
+        expect: 3,
+        machines: machines(3),
+        faults: [{ at: 60_000, machine: 1, kind: 'old-copy', copyAt, offMs: 2_000 }],
+        calmAt: 63_000,
+      })
+      expect(played.count('copied disks that gave their word in ignorance')).toBe(0)
+      expect(problemsOf(played.machine(1))).toContain('state.restored')
+      expect(played.machine(1).datastore.serves(planOf(played.machine(0)).datastore.clusterId)).toBe(false)
+      for (const index of [0, 2]) expect(stageOf(played.machine(index))).toBe('ready')
+    }
+  })
+
+  test('24, of muster’s own state: power is cut in every write of a formation', async () => {
+    for (const point of ['before-write', 'in-write', 'after-write'] as const) {
+      for (let skip = 0; skip < 12; skip++) {
+        const played = await play({
+          expect: 3,
+          machines: machines(3),
+          faults: [{ at: 0, machine: skip % 3, kind: 'crash', point, skip, power: true, offMs: 5_000 }],
+          calmAt: 26_000,
+        })
+        ends(played)
+      }
+    }
+  })
+
+  test('25: a full disk holds a server up, and nothing is said that is not on it', async () => {
+    const played = await play({
+      expect: 3,
+      machines: [...machines(3), { startAt: 30_000 }],
+      faults: [0, 1, 2].map((machine) => ({ at: 25_000, machine, kind: 'disk-full', ms: 30_000 }) as const),
+      calmAt: 56_000,
+    })
+    ends(played)
+    expect(played.count('failed writes')).toBeGreaterThan(0)
+  })
+
+  test('power is cut everywhere, and the site comes back, also without one of its servers', async () => {
+    const scenario: Scenario = { expect: 3, machines: machines(3) }
+    const all = await play({
+      ...scenario,
+      faults: [{ at: 60_000, machine: 0, kind: 'power-cut', offMs: [1_000, 9_000, 30_000] }],
+      calmAt: 91_000,
+    })
+    ends(all)
+    const two = await play({
+      ...scenario,
+      faults: [{ at: 60_000, machine: 0, kind: 'power-cut', offMs: [1_000, 2_000, 600_000] }],
+      calmAt: 700_000,
+      endAt: 90_000,
+    })
+    const { clusterId } = planOf(two.machine(0)).datastore
+    for (const index of [0, 1]) expect(two.machine(index).datastore.serves(clusterId)).toBe(true)
+  })
+})

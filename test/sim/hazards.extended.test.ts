@@ -1,0 +1,453 @@
+/** Each scenario also undergoes all checks of any seed. Hazards in unbuilt parts of the core have none. */
+import { describe, expect, test } from 'vitest'
+import { machines, type Scenario, scheduleOf } from '../../sim/engine/scenario.ts'
+import { type FinalWorld, runSchedule } from '../../sim/engine/world.ts'
+import type { Fault } from '../../sim/faults/list.ts'
+import type { Machine } from '../../sim/machine/machine.ts'
+import { statusOf } from '../../src/core/status/report.ts'
+import {
+  crash,
+  ends,
+  genesisOf,
+  initialiserOf,
+  planOf,
+  play,
+  problemsOf,
+  type ScenarioResult,
+  stageOf,
+} from './run-scenario.ts'
+
+describe('founding', () => {
+  test('1: all boot in the same second, and there is one genesis and one datastore', async () => {
+    for (const seed of [1, 2, 3]) {
+      const played = await play({
+        seed,
+        expect: 5,
+        machines: machines(5),
+        network: { delaysMs: [1, 20, 200] },
+      })
+      ends(played)
+      expect(new Set(played.machines.map(genesisOf)).size).toBe(1)
+      expect(played.count('datastores made')).toBe(1)
+    }
+  })
+
+  test('2: too few never found, however long, and say what is missing', async () => {
+    const played = await play({ expect: 5, machines: machines(3), endAt: 3_600_000 })
+    expect(played.machines.map(genesisOf)).toEqual([null, null, null])
+    for (const machine of played.machines) {
+      expect(statusOf(machine.state ?? unreachable(), machine.clock()).waitingFor.join()).toContain('3 of 5')
+    }
+  })
+
+  test.each(['before-write', 'in-write', 'after-write', 'between-effects'] as const)(
+    '3: the candidate dies %s, at every write of its candidacy; another goes on',
+    async (point) => {
+      for (let skip = 0; skip < 4; skip++) {
+        for (let machine = 0; machine < 4; machine++) {
+          const played = await play({
+            seed: 77,
+            expect: 4,
+            machines: machines(4),
+            distribution: 'none',
+            faults: [{ at: 50, machine, kind: 'crash', point, skip, power: false, offMs: 20_000 }],
+            calmAt: 30_000,
+          })
+          ends(played)
+          expect(new Set(played.machines.map(genesisOf)).size).toBe(1)
+        }
+      }
+    },
+  )
+
+  test('4: two geneses meet: both run on, a newcomer waits, nobody’s data is touched', async () => {
+    const apart: Fault = { at: 0, machine: 0, kind: 'cut', with: [1], oneWay: false, ms: 60_000 }
+    const scenario: Scenario = {
+      expect: 2,
+      machines: [{ startAt: 0 }, { startAt: 0 }, { startAt: 0 }, { startAt: 0 }, { startAt: 70_000 }],
+      faults: [apart],
+      calmAt: 60_000,
+      endAt: 200_000,
+    }
+    let ending: FinalWorld | null = null
+    const { violation, excuse } = await runSchedule(scheduleOf(scenario), null, (end) => {
+      ending = end
+    })
+    expect(violation).toBeNull()
+    // Two surplus machines promise, beyond what rule 1 covers.
+    expect(excuse).toContain('more machines promised')
+    if (ending === null) throw new Error('it did not end')
+    const all: readonly Machine[] = (ending as FinalWorld).machines
+    const [a, b, c, d, newcomer] = all
+    if (!a || !b || !c || !d || !newcomer) throw new Error('machines are missing')
+    expect(genesisOf(a)).toBe(genesisOf(b))
+    expect(genesisOf(c)).toBe(genesisOf(d))
+    expect(genesisOf(a)).not.toBe(genesisOf(c))
+    expect(genesisOf(newcomer)).toBeNull()
+    for (const machine of all) expect(problemsOf(machine)).toContain('genesis.conflict')
+    const servers = [a, b, c, d].filter((machine) => planOf(machine).voters.includes(machine.keys.id))
+    expect(servers).toHaveLength(2)
+    for (const machine of servers) {
+      expect(machine.datastore.serves(planOf(machine).datastore.clusterId)).toBe(true)
+    }
+  })
+
+  test('30: who merely holds the token holds nobody up by showing a cluster that is not there', async () => {
+    const liar = { everyMs: 2_000, startAt: 0, founds: false, replays: false, floods: false, boasts: true }
+    const played = await play({
+      expect: 3,
+      machines: [{ startAt: 5_000 }, { startAt: 5_000 }, { startAt: 5_000 }, { startAt: 90_000 }],
+      liar,
+      calmAt: 91_000,
+    })
+    ends(played)
+    expect(played.count('clusters invented')).toBeGreaterThan(0)
+    expect(planOf(played.machine(3)).members.length).toBeGreaterThanOrEqual(4)
+    for (const machine of played.machines) expect(problemsOf(machine)).not.toContain('genesis.conflict')
+  })
+
+  test('30: nor by standing as candidate again and again, and refusing all others', async () => {
+    const liar = { everyMs: 2_000, startAt: 0, founds: false, replays: false, floods: false, stalls: true }
+    for (const seed of [1, 2, 3]) {
+      const network = { delaysMs: [100] }
+      const scenario = { seed, expect: 3, machines: machines(3), liar, network, calmAt: 1_000 }
+      const played = await play(scenario)
+      ends(played)
+      expect(played.count('foundings stalled')).toBeGreaterThan(0)
+      expect(played.readyAt).toBeLessThan(60_000)
+    }
+  })
+
+  test('29: a machine that missed the founding joins beside one of day two, and founds nothing', async () => {
+    const played = await play({
+      expect: 4,
+      machines: [{}, {}, {}, { startAt: 90_000 }, { startAt: 90_000 }],
+      calmAt: 91_000,
+    })
+    ends(played)
+    expect(new Set(played.machines.map(genesisOf)).size).toBe(1)
+    expect(played.count('foundings')).toBe(1)
+    expect(planOf(played.machine(3)).members).toHaveLength(5)
+  })
+})
+
+const unreachable = (): never => {
+  throw new Error('it is off')
+}
+
+describe.each(['etcd', 'k3s'] as const)('the datastore of %s', (distribution) => {
+  const three: Scenario = { expect: 3, machines: machines(3), distribution }
+
+  test.each([0, 500, 1_000, 1_500, 2_000, 3_000, 9_000, 16_000])(
+    '5: the initialiser dies %i ms after the founding, for long: another does its work, once',
+    async (afterMs) => {
+      const machine = await initialiserOf(three)
+      const played = await play({
+        ...three,
+        faults: [crash(900 + afterMs, machine, 300_000)],
+        calmAt: 400_000,
+      })
+      ends(played)
+      const { clusterId } = planOf(played.machine(machine)).datastore
+      for (const each of played.machines) expect(each.datastore.serves(clusterId)).toBe(true)
+    },
+  )
+
+  test('6: a wiped initialiser comes back as a new node, which initialises nothing', async () => {
+    const machine = await initialiserOf(three)
+    const played = await play({
+      ...three,
+      faults: [{ at: 60_000, machine, kind: 'wipe', offMs: 5_000 }],
+      calmAt: 66_000,
+    })
+    expect(played.count('datastores made')).toBe(1)
+    const wiped = played.machine(machine)
+    expect(planOf(wiped).members.find(({ id }) => id === wiped.keys.id)?.role).toBe('agent')
+    expect(stageOf(wiped)).toBe('ready')
+  })
+
+  test('7: all state of muster is lost, the datastore is not: nobody founds or initialises, and status says why', async () => {
+    const played = await play({
+      ...three,
+      faults: [0, 1, 2].map((machine) => ({ at: 60_000, machine, kind: 'forget', offMs: 5_000 }) as const),
+      calmAt: 66_000,
+      endAt: 600_000,
+    })
+    expect(played.count('foundings')).toBe(1)
+    expect(played.count('datastores made')).toBe(1)
+    expect(played.machines.map(genesisOf)).toEqual([null, null, null])
+    for (const machine of played.machines) {
+      expect(problemsOf(machine)).toContain('datastore.orphan')
+      expect(machine.datastore.data).not.toBeNull()
+    }
+  })
+})
+
+describe('the datastore', () => {
+  const three: Scenario = { expect: 3, machines: machines(3) }
+
+  test('5: the initialiser comes back alone with its old order, and initialises nothing', async () => {
+    const machine = await initialiserOf(three)
+    const played = await play({
+      ...three,
+      faults: [
+        crash(1_100, machine, 20_000),
+        { at: 1_200, machine, kind: 'cut', with: [], oneWay: false, ms: 300_000 },
+      ],
+      calmAt: 301_300,
+    })
+    ends(played)
+    const done = planOf(played.machine(machine)).datastore.clusterId
+    expect(played.machine(machine).datastore.serves(done)).toBe(true)
+  })
+
+  test('whose data is lost on one server is served by the others, and that one says so', async () => {
+    const played = await play({
+      ...three,
+      faults: [{ at: 60_000, machine: 1, kind: 'datastore-loss', offMs: 2_000 }],
+      calmAt: 63_000,
+    })
+    expect(played.count('datastores made')).toBe(1)
+    expect(problemsOf(played.machine(1))).toContain('datastore.no-data')
+    const { clusterId } = planOf(played.machine(0)).datastore
+    expect([0, 1, 2].map((index) => played.machine(index).datastore.serves(clusterId))).toEqual([
+      true,
+      false,
+      true,
+    ])
+  })
+
+  test('11: of five joiners one joins at a time', async () => {
+    const played = await play({ expect: 6, machines: machines(6), servers: 5 })
+    ends(played)
+    expect(played.count('datastore joins')).toBe(4)
+    expect(played.count('too many learners')).toBe(0)
+  })
+
+  test.each([0, 300, 800, 1_500, 5_000, 6_500])(
+    '12: a joiner that dies %i ms after it was told goes on when it is back',
+    async (afterMs) => {
+      const [first] = [await initialiserOf(three)]
+      const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(2_500 + afterMs, i, 3_000))
+      const played = await play({ ...three, faults, calmAt: 20_000 })
+      ends(played)
+      expect(played.count('datastores made')).toBe(1)
+    },
+  )
+
+  test('13: the join target dies: the joiner is told another one', async () => {
+    const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
+    const machine = await initialiserOf(scenario)
+    const played = await play({ ...scenario, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
+    ends(played)
+    for (const each of played.machines) {
+      expect(each.datastore.serves(planOf(each).datastore.clusterId)).toBe(true)
+    }
+  })
+
+  test('14: two of three servers are gone: the last one runs on, begins nothing, and says so', async () => {
+    const played = await play({
+      ...three,
+      faults: [crash(60_000, 1, 900_000), crash(60_000, 2, 900_000)],
+      calmAt: 961_000,
+      endAt: 400_000,
+    })
+    const last = played.machine(0)
+    expect(planOf(last).act).toBeNull()
+    expect(problemsOf(last)).toContain('leader.none')
+    expect(last.datastore.data).not.toBeNull()
+  })
+})
+
+describe('a host whose commands', () => {
+  const meshFault = (
+    kind: 'mesh-hangs' | 'mesh-fails' | 'mesh-mute',
+    machine: number,
+    ms: number,
+  ): Fault => ({
+    at: 0,
+    machine,
+    kind,
+    ms,
+  })
+
+  test.each(['mesh-hangs', 'mesh-fails', 'mesh-mute'] as const)(
+    '18: of the mesh come late (%s) is in the plan meanwhile, serves nobody, and is ready when they do',
+    async (kind) => {
+      const scenario: Scenario = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
+      const meanwhile = await play({ ...scenario, calmAt: 90_000, endAt: 80_000 })
+      const late = meanwhile.machine(1)
+      expect(planOf(late).members).toHaveLength(3)
+      expect(stageOf(late)).toBe('meshing')
+      expect(late.datastore.data).toBeNull()
+      expect(problemsOf(late).includes('mesh.failed')).toBe(kind === 'mesh-fails')
+      const played = await play({ ...scenario, calmAt: 90_000 })
+      ends(played)
+      expect(played.count('datastores made')).toBe(1)
+    },
+  )
+
+  test('of the mesh hang keeps its peers, and learns of a newcomer when they go on', async () => {
+    const faults = [{ ...meshFault('mesh-hangs', 1, 60_000), at: 40_000 }]
+    const scenario: Scenario = {
+      expect: 3,
+      machines: [...machines(3), { startAt: 50_000 }],
+      faults,
+      calmAt: 100_000,
+    }
+    const meanwhile = await play({ ...scenario, endAt: 90_000 })
+    const knows = (of: ScenarioResult, other: number): boolean => of.machine(1).mesh.knows(other) !== 0
+    expect([knows(meanwhile, 0), knows(meanwhile, 3)]).toEqual([true, false])
+    expect(stageOf(meanwhile.machine(1))).toBe('ready')
+    const played = await play(scenario)
+    ends(played)
+    expect(knows(played, 3)).toBe(true)
+  })
+
+  test.each(['etcd', 'k3s'] as const)(
+    'of %s fail on the initialiser gives its turn up, and joins what another made',
+    async (distribution) => {
+      const scenario: Scenario = { expect: 3, machines: machines(3), distribution }
+      const machine = await initialiserOf(scenario)
+      const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 300_000 }]
+      const meanwhile = await play({ ...scenario, faults, calmAt: 300_000, endAt: 290_000 })
+      expect(problemsOf(meanwhile.machine(machine))).toContain('datastore.keeps-failing')
+      expect(
+        meanwhile.machine(machine).datastore.serves(planOf(meanwhile.machine(machine)).datastore.clusterId),
+      ).toBe(false)
+      const played = await play({ ...scenario, faults, calmAt: 300_000 })
+      ends(played)
+      expect(played.count('datastores made')).toBe(1)
+      expect(planOf(played.machine(0)).datastore.initialiser).not.toBe(played.machine(machine).keys.id)
+    },
+  )
+
+  test('of etcd fail on a joiner lets the others join before it', async () => {
+    const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
+    const machine = ((await initialiserOf(scenario)) + 1) % 5
+    const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 1_500_000 }]
+    const meanwhile = await play({ ...scenario, faults, calmAt: 1_500_000, endAt: 1_490_000 })
+    expect(planOf(meanwhile.machine(machine)).datastore.members).toHaveLength(4)
+    const played = await play({ ...scenario, faults, calmAt: 1_500_000 })
+    ends(played)
+    expect(planOf(played.machine(machine)).datastore.members).toHaveLength(5)
+  })
+})
+
+describe('strangers with the token', () => {
+  const crowd = Array.from({ length: 8 }, (_, i) => ({ startAt: 20_000 + i, memoryMiB: 1_048_576 }))
+  const scenario: Scenario = {
+    expect: 1,
+    machines: [{}, ...crowd.map((machine) => ({ ...machine, preference: 'prefer' as const }))],
+    servers: 5,
+    membership: { promote: 'founders', maxNodes: 6 },
+    calmAt: 60_000,
+  }
+
+  test('28: join a cluster of one as agents, as many as it has place for, and outvote nobody', async () => {
+    const played = await play({ ...scenario, endAt: 400_000 })
+    const plan = planOf(played.machine(0))
+    expect(plan.voters).toEqual([played.machine(0).keys.id])
+    expect(plan.members).toHaveLength(6)
+    expect(plan.members.filter(({ role }) => role === 'server')).toHaveLength(1)
+    expect(plan.secrets.map(({ node }) => node)).toEqual(plan.voters)
+    expect(played.count('foundings')).toBe(1)
+    expect(stageOf(played.machine(0))).toBe('ready')
+  })
+
+  test('28: lie besides, and the only server is believed, not they', async () => {
+    const liar = { everyMs: 20, startAt: 0, founds: false, replays: true, floods: true }
+    const played = await play({ ...scenario, liar, endAt: 400_000 })
+    expect(planOf(played.machine(0)).voters).toEqual([played.machine(0).keys.id])
+    expect(played.count('lies')).toBeGreaterThan(1_000)
+    expect(stageOf(played.machine(0))).toBe('ready')
+  })
+})
+
+describe('network and clocks', () => {
+  test('8: loss, duplication and reordering delay, and do no more', async () => {
+    const played = await play({
+      expect: 5,
+      machines: machines(6),
+      network: { ordered: false, lossPerMille: 200, duplicatePerMille: 200, delaysMs: [1, 50, 400] },
+    })
+    ends(played)
+    for (const word of ['lost', 'duplicated', 'reordered']) expect(played.count(word)).toBeGreaterThan(0)
+  })
+
+  test.each([false, true])(
+    '9 and 30: lies and replays are not believed (with a flood: %s)',
+    async (floods) => {
+      const played = await play({
+        expect: 3,
+        machines: machines(4),
+        liar: { everyMs: 20, startAt: 0, founds: false, replays: true, floods },
+        calmAt: 60_000,
+      })
+      ends(played)
+      expect(played.count('lies')).toBeGreaterThan(1_000)
+      expect(played.count('replays')).toBeGreaterThan(500)
+      expect(played.count('refusals')).toBeGreaterThan(100)
+    },
+  )
+
+  test('10: clocks that are an hour apart and jump by a day change nothing', async () => {
+    const jump = (at: number, machine: number, byMs: number): Fault => ({
+      at,
+      machine,
+      kind: 'clock-jump',
+      byMs,
+    })
+    const scenario: Scenario = {
+      expect: 3,
+      machines: [{ wallOffsetMs: 3_600_000 }, { wallOffsetMs: -3_600_000 }, { driftPpm: 500 }],
+      calmAt: 40_000,
+    }
+    const quiet = await play({ ...scenario, faults: [crash(20_000, 1, 1_000)] })
+    const wild = await play({
+      ...scenario,
+      faults: [jump(100, 0, 86_400_000), jump(10_000, 1, -86_400_000), crash(20_000, 1, 1_000)],
+    })
+    ends(quiet)
+    ends(wild)
+    expect(wild.readyAt).toBe(quiet.readyAt)
+  })
+
+  test('21: a leader that is cut off one way loses its lead, and follows when it is back', async () => {
+    for (const machine of [0, 1, 2]) {
+      const played = await play({
+        expect: 3,
+        machines: machines(3),
+        faults: [{ at: 40_000, machine, kind: 'cut', with: [], oneWay: true, ms: 60_000 }],
+        calmAt: 100_001,
+      })
+      ends(played)
+    }
+  })
+
+  test('26: leaders that die in turn while they issue lose nothing that was certified', async () => {
+    for (const seed of [1, 2, 3, 4]) {
+      const played = await play({
+        seed,
+        expect: 5,
+        machines: [...machines(5), { startAt: 20_000 }, { startAt: 30_000 }],
+        servers: 5,
+        faults: [
+          {
+            at: 5_000,
+            machine: 0,
+            kind: 'hunt',
+            ms: 60_000,
+            everyMs: 1_500,
+            how: 'crash',
+            offMs: 4_500,
+            perMille: 500,
+          },
+        ],
+        calmAt: 66_000,
+      })
+      ends(played)
+      expect(played.count('leaders')).toBeGreaterThan(1)
+    }
+  })
+})

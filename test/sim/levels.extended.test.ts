@@ -1,0 +1,53 @@
+import { describe, expect, test } from 'vitest'
+import type { Scenario } from '../../sim/engine/scenario.ts'
+import { runSchedule } from '../../sim/engine/world.ts'
+import type { Fault } from '../../sim/faults/list.ts'
+import { drawMixed } from '../../sim/seeds/mixed-releases.ts'
+import { FIRST_LEVEL, LEVEL, levelOf } from '../../src/core/base/levels.ts'
+import { ends, planOf, play } from './run-scenario.ts'
+
+const ALL = [0, 1, 2]
+const founded: Scenario = {
+  expect: 3,
+  machines: ALL.map(() => ({ release: 'oldest' })),
+  membership: { replaceAfterMs: 0 },
+}
+
+const install = (at: number, machine: number, release: 'present' | 'oldest'): Fault => ({
+  kind: 'install',
+  at,
+  machine,
+  release,
+})
+const raise = (at: number): Fault => ({ kind: 'raise', at, machine: 2 })
+const updated = ALL.map((machine) => install(40_000 + 10_000 * machine, machine, 'present'))
+const recovered: Fault[] = [
+  { kind: 'dies', at: 100_000, machine: 0 },
+  { kind: 'dies', at: 100_000, machine: 1 },
+  { kind: 'recover', at: 125_000, machine: 2, signed: false },
+]
+
+describe('a cluster of 0.2.0 that is updated, loses two of three servers, and is recovered', () => {
+  test.each([
+    ['keeps the level that a person raised', [raise(80_000)], LEVEL],
+    [
+      'keeps it although the last server fell back in between',
+      [raise(80_000), install(101_000, 2, 'oldest'), install(106_000, 2, 'present')],
+      LEVEL,
+    ],
+    ['can be raised afterwards', [raise(160_000)], LEVEL],
+    ['can still go back if nobody raised it', [install(160_000, 2, 'oldest')], FIRST_LEVEL],
+  ])('%s', async (_, faults, level) => {
+    const played = await play({ ...founded, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
+    ends(played)
+    const left = played.machine(2)
+    expect(planOf(left).voters).toEqual([left.keys.id])
+    expect(levelOf(planOf(left))).toBe(level)
+    expect(played.count('datastores reset')).toBe(1)
+  })
+})
+
+// In seed 3, an earlier core saves the downtime of a member. Seeds 27 and 35 enable failover.
+test.each([3, 27, 35])('the cores of earlier releases break no rule in mixed seed %i', async (seed) => {
+  expect((await runSchedule(drawMixed(seed), null)).violation).toBeNull()
+})

@@ -1,0 +1,118 @@
+/** A stage for tests of oracles: cores that did nothing wrong, and planted faults. */
+import { expect } from 'vitest'
+import { createCounters } from '../../sim/engine/counters.ts'
+import type { World } from '../../sim/engine/world.ts'
+import type { Machine } from '../../sim/machine/machine.ts'
+import { createOracles, type Oracles } from '../../sim/oracles/all.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
+import type { Message } from '../../src/core/protocol.ts'
+import type { Durable } from '../../src/core/state.ts'
+import { type Actor, type Cast, formed, planIn } from '../core/harness.ts'
+
+export let found: { readonly rule: number; readonly message: string }[] = []
+export let oracles: Oracles
+let now = 0
+/** What the oracles saw each machine write last. */
+let disks = new Map<NodeId, Durable>()
+
+/** Call it before each test. */
+export function begin(): void {
+  disks = new Map()
+  found = []
+  now = 0
+  oracles = fresh()
+}
+
+/** What was found so far is as it should be. */
+export const forget = (): void => {
+  found = []
+}
+
+export const setTime = (at: number): void => {
+  now = at
+}
+
+/** Nobody lies, three machines are expected, and they have no network. */
+function fresh(liars: ReadonlySet<NodeId> = new Set()): Oracles {
+  const world = {
+    get now() {
+      return now
+    },
+    machines: [],
+    machineOf: () => undefined,
+    network: { peersOf: () => [] },
+    counters: createCounters(),
+  } as unknown as World
+  return createOracles(
+    (rule, message) => found.push({ rule, message }),
+    liars,
+    3,
+    () => world,
+  )
+}
+
+/** As far as an oracle looks at one. */
+export const machineOf = (actor: Actor, durable: Durable | null = actor.disk): Machine =>
+  ({
+    keys: actor.keys,
+    name: actor.name,
+    index: 0,
+    paused: false,
+    awakeSince: 0,
+    disk: { durable },
+    state: actor.state,
+    core: actor.core,
+    clock: () => now,
+    mesh: { muted: () => true, toldProblems: [] },
+    datastore: { data: null, toldProblems: [] },
+  }) as unknown as Machine
+
+export const diskOf = (actor: Actor): Durable => {
+  if (actor.disk === null) throw new Error(`${actor.name} has written nothing`)
+  return actor.disk
+}
+export const written = (actor: Actor, changes: Partial<Durable>): void => {
+  const durable = { ...(disks.get(actor.id) ?? diskOf(actor)), ...changes }
+  disks.set(actor.id, durable)
+  oracles.persisted(actor.id, durable)
+}
+export const say = (actor: Actor, to: Actor, message: Message, durable = diskOf(actor)): void =>
+  oracles.sent(machineOf(actor, durable), to.id, message)
+export const broken = (rule: number, words: string): void => {
+  expect(found.map((each) => each.rule)).toContain(rule)
+  expect(found.map((each) => each.message).join('\n')).toContain(words)
+}
+
+/** Tells the oracle of a whole formation. */
+export async function history(count = 3): Promise<Cast> {
+  const stage = await formed({ count, cluster: { distribution: 'etcd' } })
+  for (const actor of stage.actors) written(actor, { genesis: null, certified: null })
+  return stage
+}
+
+/** A certified plan, signed on its voters' disks. */
+export function certify(
+  stage: Cast,
+  changes: Partial<CertifiedPlan> & { readonly plan: Plan },
+): CertifiedPlan {
+  const base = planIn(stage.actor(0))
+  const certified: CertifiedPlan = { ...base, ...changes }
+  for (const actor of stage.actors) {
+    const { index, base: hash, plan } = certified
+    written(actor, {
+      genesis: diskOf(actor).genesis,
+      voting: {
+        ...diskOf(actor).voting,
+        term: certified.term,
+        vote: null,
+        accepted: { term: certified.term, index, base: hash, plan, causes: [] },
+      },
+    })
+  }
+  found = []
+  return {
+    ...certified,
+    signatures: stage.actors.map(({ id }) => ({ node: id, signature: new Uint8Array(16) })),
+  }
+}

@@ -1,0 +1,48 @@
+import { describe, expect, test } from 'vitest'
+import { machines, type Scenario } from '../../sim/engine/scenario.ts'
+import { heartbeatIn } from '../../src/core/kubernetes/etcd-heartbeat.ts'
+import { crash, ends, planOf, play } from './run-scenario.ts'
+
+const sites = (of: readonly number[], apartMs: number): Pick<Scenario, 'network'> => ({
+  network: { delaysMs: [1, 2, 5], sites: { of, apartMs } },
+})
+
+describe('a founding at several sites', () => {
+  test.each([
+    ['one machine is far', [0, 0, 0, 1]],
+    ['the first site has too few machines', [1, 0, 0, 0, 1]],
+    ['both sites have machines enough', [0, 1, 0, 1, 0, 1]],
+  ] as const)('has its servers at one of them where %s', async (_, of) => {
+    for (const seed of [1, 2, 3, 4, 5]) {
+      const played = await play({
+        seed,
+        expect: of.length,
+        machines: machines(of.length),
+        servers: 3,
+        distribution: 'none',
+        ...sites(of, 75),
+      })
+      ends(played)
+      const { voters } = planOf(played.machine(0))
+      const at = played.machines.filter(({ keys }) => voters.includes(keys.id)).map(({ index }) => of[index])
+      expect(new Set(at).size, `seed ${seed}: servers at ${at.join()}`).toBe(1)
+    }
+  })
+})
+
+describe('servers on three continents', () => {
+  test('form, give etcd the pace that they need, and lose a leader without breaking a rule', async () => {
+    for (const seed of [1, 2, 3]) {
+      const played = await play({
+        seed,
+        expect: 3,
+        machines: machines(3),
+        ...sites([0, 1, 2], 150),
+        faults: [crash(60_000, seed % 3, 20_000)],
+        calmAt: 90_000,
+      })
+      ends(played)
+      expect(heartbeatIn(planOf(played.machine(0)).settings)).toBe(500)
+    }
+  })
+})
