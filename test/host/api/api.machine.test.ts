@@ -62,8 +62,8 @@ function send(
   })
 }
 
-describe('the API', () => {
-  it('ends an answer of any length when the client leaves', async () => {
+describe('the local API', () => {
+  it('stops an endless response when the client disconnects', async () => {
     await start()
     let ended = false
     daemon.answers.set('rack-1', async function* () {
@@ -81,7 +81,7 @@ describe('the API', () => {
     await eventually(() => expect(ended).toBe(true))
   })
 
-  it('gives status, history, traffic and metrics', async () => {
+  it('serves status, history, traffic and metrics', async () => {
     await start()
     daemon.peers = [{ id: nodeId('12D3KooWBravo'), handshakeS: null, receivedBytes: 2 ** 40, sentBytes: 7 }]
     const client = connectTo(socketPath)
@@ -95,7 +95,7 @@ describe('the API', () => {
     })
   })
 
-  it('passes on what a command under an act asks and says, and refuses what names no process', async () => {
+  it('forwards guarded-command requests to the daemon, and rejects invalid ones with 400', async () => {
     await start()
     const client = connectTo(socketPath)
     const process = '77 12345'
@@ -121,7 +121,7 @@ describe('the API', () => {
     expect(daemon.errands).toHaveLength(3)
   })
 
-  it('refuses a backup that is not named, or whose token is none, and says why', async () => {
+  it('rejects a backup request with a missing name or an invalid token, and gives the reason', async () => {
     await start()
     expect(await send('POST', '/v1/backups/open', '{}')).toMatchObject({ status: 400 })
     expect(await send('POST', '/v1/backups', '{"name": 7}')).toMatchObject({ status: 400 })
@@ -133,7 +133,7 @@ describe('the API', () => {
     ])
   })
 
-  it('passes commands on and says how they ended', async () => {
+  it('forwards commands to the daemon and returns their results', async () => {
     await start()
     const client = connectTo(socketPath)
     expect(await client.adopt()).toEqual({ ok: true, message: 'done', hint: null, later: false })
@@ -150,7 +150,7 @@ describe('the API', () => {
     expect(daemon.orders).toEqual([{ command: { verb: 'rollout', to: 'pause' }, by }])
   })
 
-  it('takes a command whose body comes in pieces, and one without a body, as `curl -X POST` sends it', async () => {
+  it('accepts a command with a chunked body, or with no body as `curl -X POST` sends it', async () => {
     await start()
     const head = 'POST /v1/commands/adopt HTTP/1.1\r\nHost: muster\r\nConnection: close\r\n'
     for (const rest of ['\r\n', 'Transfer-Encoding: chunked\r\n\r\n1\r\n{\r\n1\r\n}\r\n0\r\n\r\n']) {
@@ -161,13 +161,13 @@ describe('the API', () => {
     expect(daemon.commands).toEqual(['adopt', 'adopt'])
   })
 
-  it('keeps no stream for who asks for the head alone', async () => {
+  it('opens no event stream for a HEAD request', async () => {
     await start()
     expect(await send('HEAD', '/v1/events')).toMatchObject({ status: 200, text: '' })
     expect(daemon.listeners).toBe(0)
   })
 
-  it('streams events to every client that listens, and forgets those that leave', async () => {
+  it('streams events to every client, and unsubscribes clients that disconnect', async () => {
     await start()
     const ends = [new AbortController(), new AbortController()]
     const streams = ends.map(({ signal }) => connectTo(socketPath).events(signal))
@@ -183,7 +183,7 @@ describe('the API', () => {
     await eventually(() => expect(daemon.listeners).toBe(0))
   })
 
-  it('tells a client that reads too slowly how much it missed, and keeps nothing for it without bound', async () => {
+  it('tells a slow client how many events it missed, and bounds its buffer', async () => {
     await start()
     const slow = connect(socketPath)
     await once(slow, 'connect')
@@ -210,8 +210,8 @@ describe('the API', () => {
   })
 })
 
-describe('what the API refuses', () => {
-  it('is a path or a method that it does not have', async () => {
+describe('on errors, the local API', () => {
+  it('returns 404 for an unknown path or method', async () => {
     await start()
     for (const [method, path] of [
       ['GET', '/'],
@@ -226,7 +226,7 @@ describe('what the API refuses', () => {
     }
   })
 
-  it('is a body that is no JSON, has unknown fields, or is too large', async () => {
+  it('rejects a body that is not JSON, has unknown fields or is too large', async () => {
     await start()
     for (const body of ['{', '[]', 'null', '"adopt"', '{"force":true}', '\xff']) {
       const { status, text } = await send('POST', '/v1/commands/reset', body)
@@ -239,7 +239,7 @@ describe('what the API refuses', () => {
     expect(daemon.commands).toEqual([])
   })
 
-  it('leaves the daemon answering, whatever bytes arrive', async () => {
+  it('keeps serving after it receives random bytes', async () => {
     await start()
     await fc.assert(
       fc.asyncProperty(fc.uint8Array({ maxLength: 400 }), async (junk) => {
@@ -256,7 +256,7 @@ describe('what the API refuses', () => {
     expect(daemon.commands).toEqual([])
   })
 
-  it('is an internal failure, of which the client learns only that it happened', async () => {
+  it('returns 500 for an internal error without revealing details', async () => {
     await start()
     daemon.status = () => {
       throw new Error('detail that stays here')
@@ -269,13 +269,13 @@ describe('what the API refuses', () => {
   })
 })
 
-describe('the socket', () => {
-  it('is for its owner only', async () => {
+describe('the API socket', () => {
+  it('is accessible only to its owner', async () => {
     await start()
     expect(statSync(socketPath).mode & 0o777).toBe(0o600)
   })
 
-  it('is for the group muster too, where the machine has one', async () => {
+  it('is also accessible to the group muster, if that group exists', async () => {
     const groupFile = join(directory, 'group')
     writeFileSync(groupFile, 'root:x:0:\nmusterers:x:7:\nmuster:x:4242:alice,bob\n')
     await start({ groupFile })
@@ -283,7 +283,7 @@ describe('the socket', () => {
     expect(statSync(socketPath).mode & 0o777).toBe(0o660)
   })
 
-  it('of a daemon that was killed is replaced', async () => {
+  it('is replaced if a killed daemon left it behind', async () => {
     const script = `
       import { startLocalApi } from '${join(process.cwd(), 'src/host/api/server.ts')}'
       await startLocalApi({ socketPath: '${socketPath}', view: { featureRoutes: () => [] } })
@@ -301,7 +301,7 @@ describe('the socket', () => {
     expect((await connectTo(socketPath).status()).self.name).toBe('rack-1')
   })
 
-  it('of a daemon that lives is refused, and the daemon goes on', async () => {
+  it('cannot be taken over while its daemon is running', async () => {
     await start()
     await expect(start()).rejects.toMatchObject({
       code: 'MUSTER_E_SOCKET_IN_USE',
@@ -310,13 +310,13 @@ describe('the socket', () => {
     expect((await connectTo(socketPath).status()).self.name).toBe('rack-1')
   })
 
-  it('never replaces a file of another kind', async () => {
+  it('never replaces a file that is not a socket', async () => {
     writeFileSync(socketPath, 'precious')
     await expect(start()).rejects.toMatchObject({ code: 'MUSTER_E_SOCKET' })
     expect(statSync(socketPath).size).toBe(8)
   })
 
-  it('is gone after the daemon ended, and connections with it', async () => {
+  it('is removed, and its connections closed, when the daemon stops', async () => {
     const server = await start()
     const stream = connectTo(socketPath).events(new AbortController().signal)
     await stream.next()
@@ -327,7 +327,7 @@ describe('the socket', () => {
     await eventually(() => expect(daemon.listeners).toBe(0))
   })
 
-  it('that cannot be made is explained', async () => {
+  it('fails with a hint about --socket if it cannot be created', async () => {
     socketPath = '/proc/muster.sock'
     await expect(start()).rejects.toMatchObject({
       code: 'MUSTER_E_SOCKET',
@@ -336,8 +336,8 @@ describe('the socket', () => {
   })
 })
 
-describe('the client', () => {
-  it('says that there is no daemon, with what to do', async () => {
+describe('the API client', () => {
+  it('reports that no daemon is running, and suggests `muster up`', async () => {
     const error = await connectTo(socketPath)
       .status()
       .catch((reason: unknown) => reason)
@@ -348,7 +348,7 @@ describe('the client', () => {
     })
   })
 
-  it('says that permission is missing', async () => {
+  it('reports missing permission on the socket', async () => {
     await start()
     chmodSync(directory, 0o755)
     const script = `
@@ -363,7 +363,7 @@ describe('the client', () => {
     expect(String(said).trim()).toBe('MUSTER_E_API_DENIED')
   })
 
-  it('believes no answer that is not the documented one', async () => {
+  it('rejects a response that does not match the schema', async () => {
     let answer = ''
     const server = createServer((_, response) => response.end(answer)).listen(socketPath)
     await once(server, 'listening')

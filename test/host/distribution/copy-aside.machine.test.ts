@@ -4,7 +4,7 @@ import { execa } from 'execa'
 import { expect, it } from 'vitest'
 import { temporary } from '../../features/backups/fixtures.ts'
 
-it('takes no room from a disk that has too little for it, and says what is needed', async () => {
+it('a safety copy of the datastore fails without using space if the disk is too full, and reports the space needed', async () => {
   const directory = temporary()
   const module = join(import.meta.dirname, '../../../src/host/distribution/data-directory.ts')
   const work = `

@@ -23,8 +23,8 @@ async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
   return lacking.length
 }
 
-describe('a piece of an image', () => {
-  it('costs only the blocks that are in no slot, in whatever order they lie there', async () => {
+describe('a delta transfer of an image chunk', () => {
+  it('sends only blocks that no slot contains, regardless of their order', async () => {
     const nodes = scene()
     const old = Array.from({ length: 6 }, () => noise(BLOCK_BYTES))
     const slots = [old.slice(0, 4), old.slice(3)].map((blocks) => nodes.file(Buffer.concat(blocks)))
@@ -42,7 +42,7 @@ describe('a piece of an image', () => {
     )
   })
 
-  it('arrives right although the slot was damaged, cut short or deleted after it was read', async () => {
+  it('is correct even if the slot was corrupted, truncated or deleted after indexing', async () => {
     const bytes = noise(4 * BLOCK_BYTES)
     const slot = await scene().file(bytes)
     const index = await BlockIndex.of([join(slot, 'missing'), slot])
@@ -54,7 +54,7 @@ describe('a piece of an image', () => {
     expect(await exchange(index, bytes)).toBe(bytes.length)
   })
 
-  it('takes neither IDs nor blocks that do not fit it', async () => {
+  it('rejects block IDs and data of the wrong length', async () => {
     const index = await BlockIndex.of([])
     const ids = await idsOf(noise(BLOCK_BYTES))
     expect(await index.pieceOf(ids, BLOCK_BYTES + 1)).toBeNull()
@@ -63,7 +63,7 @@ describe('a piece of an image', () => {
   })
 })
 
-describe('an image from another member', () => {
+describe('downloading an image from a peer', () => {
   const old = noise(9 * MEBIBYTE)
   const image = Buffer.concat([
     old.subarray(MEBIBYTE),
@@ -73,7 +73,7 @@ describe('an image from another member', () => {
   ])
 
   it.each([0, 10_001])(
-    'costs little more than what changed, with %d bytes from before a cut',
+    'transfers little more than the changed blocks when resuming at byte %d',
     async (had) => {
       const nodes = scene()
       const artefact = await (await nodes.start()).content.adoptLocal(await nodes.file(image))

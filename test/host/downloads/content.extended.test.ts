@@ -6,7 +6,7 @@ import * as timing from '../../../src/core/base/timing.ts'
 import { PartialFile } from '../../../src/host/downloads/partial-file.ts'
 import { artefactOf, type ContentNode, MEBIBYTE, makeNodes, type Nodes, noise, sha256 } from './nodes.ts'
 
-/** Says nothing about speed. */
+/** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 20 }
 
 const scene = (): Nodes => {
@@ -52,7 +52,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
     expect(fetched(all).map(({ fromPeers }) => fromPeers === 0)).toContain(false)
   })
 
-  it('that is a manifest goes to a server, while an agent has to ask the origin', async () => {
+  it('that is a manifest is shared with servers, while an agent must download it from the origin', async () => {
     const nodes = scene()
     const text = 'kind: Secret'
     const origin = await nodes.origin(Buffer.from(text))
@@ -85,7 +85,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
     expect(fetched([second])[0]?.fromOrigin).toBeLessThan(bytes.length)
   })
 
-  it('is resumed at the same byte where its origin broke off', async () => {
+  it('is resumed at the byte where the origin’s connection broke', async () => {
     const nodes = scene()
     const bytes = noise(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
@@ -102,7 +102,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
     expect(origin.requests[1]?.range).toMatch(/^bytes=[1-9]\d*-$/)
   })
 
-  it('is right although a peer sends something else', async () => {
+  it('is downloaded correctly even if a peer sends wrong data', async () => {
     const nodes = scene()
     const bytes = noise(6 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
@@ -149,7 +149,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
     expect(fetched([member, outsider]).map(({ fromPeers }) => fromPeers)).toEqual([bytes.length, 0])
   })
 
-  it('gets its name only with the right checksum, and reports an origin that has another one', async () => {
+  it('is stored only if its checksum matches, and a mismatch at the origin is reported', async () => {
     const nodes = scene()
     const origin = await nodes.origin(noise(MEBIBYTE))
     const { content, directory } = await nodes.start()
@@ -189,7 +189,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
     await vi.waitFor(() => expect(all.every(saidSo)).toBe(true), SOON)
     for (const { content } of all) expect(content.problems()[0]?.message).toContain(sha256(wrong))
     for (const node of all) expect(node.count('content.liar')).toBe(0)
-    // A latecomer hears it, too.
+    // A node that starts later learns of the mismatch too.
     const late = await nodes.start()
     await allConnected([...all, late])
     given.push(ensure(late))

@@ -24,7 +24,7 @@ afterEach(() => rm(root, { recursive: true, force: true }))
 const BYTES = noise(20 * MEBIBYTE)
 const SUM = sha256(BYTES)
 
-/** All that is missing, up to this byte. */
+/** Appends the missing bytes up to `end`. */
 async function fill(store: ContentStore, end = BYTES.length): Promise<number> {
   const part = await store.partial(SUM)
   const begun = part.bytes
@@ -38,7 +38,7 @@ async function fill(store: ContentStore, end = BYTES.length): Promise<number> {
   return begun
 }
 
-describe('a partial file', () => {
+describe('a partial download', () => {
   it('is resumed at its last byte after a restart of the daemon', async () => {
     await fill(await ContentStore.open(root), 13 * MEBIBYTE + 5)
     const store = await ContentStore.open(root)
@@ -47,9 +47,9 @@ describe('a partial file', () => {
     expect((await stat(store.path(SUM))).mode & 0o777).toBe(0o755)
   })
 
-  it('is resumed where it was surely synced after a power cut', async () => {
+  it('is resumed at the last synced offset after a power cut', async () => {
     await fill(await ContentStore.open(root), 13 * MEBIBYTE + 5)
-    // What was not on the disk yet is zeros.
+    // Unsynced data reads as zeros.
     const part = join(root, `${SUM}.part`)
     await truncate(part, 8 * MEBIBYTE + 1)
     await truncate(part, 13 * MEBIBYTE + 5)
@@ -59,7 +59,7 @@ describe('a partial file', () => {
     expect(sha256(await readFile(store.path(SUM)))).toBe(SUM)
   })
 
-  it('with a wrong checksum gets no name', async () => {
+  it('is discarded if its checksum is wrong', async () => {
     const store = await ContentStore.open(root)
     const part = await store.partial(SUM)
     await part.append(noise(100))
@@ -69,8 +69,8 @@ describe('a partial file', () => {
   })
 })
 
-describe('the store', () => {
-  it('uses whole files that b34da5e0 stored, and restarts its partial ones', async () => {
+describe('the content store', () => {
+  it('reuses complete files from release b34da5e0, and discards its partial files', async () => {
     const other = sha256(noise(1))
     await writeFile(join(root, SUM), BYTES)
     await writeFile(join(root, `${SUM}.list`), 'its chunks')
@@ -81,14 +81,14 @@ describe('the store', () => {
     expect(await store.whole(SUM)).toMatchObject({ bytes: BYTES.length, isWhole: true })
   })
 
-  it('removes what the disk corrupted', async () => {
+  it('removes corrupt files', async () => {
     await writeFile(join(root, SUM), BYTES.subarray(1))
     const store = await ContentStore.open(root)
     expect(await store.whole(SUM)).toBeNull()
     expect(await store.names()).toEqual({ whole: [], partial: [] })
   })
 
-  it('copies a file in once, and none with another checksum', async () => {
+  it('imports a local file once, and only if its checksum matches', async () => {
     const source = join(root, 'source')
     const directory = join(root, 'store')
     await writeFile(source, BYTES)
@@ -102,7 +102,7 @@ describe('the store', () => {
     expect(await store.collect(new Set())).toEqual([SUM])
   })
 
-  it('refuses what would use up the reserve', async () => {
+  it('rejects a file that would use the reserved disk space', async () => {
     const store = await ContentStore.open(root)
     await expect(store.needSpace(2 ** 50, 'an image')).rejects.toMatchObject({
       code: 'MUSTER_E_CONTENT_SPACE',

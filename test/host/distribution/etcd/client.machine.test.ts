@@ -38,7 +38,7 @@ afterAll(() => {
   rmSync(directory, { recursive: true })
 })
 
-/** @returns the URL */
+/** Starts listening and returns the server's URL. */
 async function listening(made: Server): Promise<string> {
   const sockets = new Set<Socket>()
   made.on('connection', (socket: Socket) => sockets.add(socket.on('error', () => undefined)))
@@ -88,7 +88,7 @@ const listOf = (peerURL: string): Uint8Array =>
     }),
   )
 
-it('numbers of 64 bits come through whole', async () => {
+it('the etcd client preserves 64-bit IDs', async () => {
   const list = await asking(
     etcd(() => listOf('https://10.86.0.1:2380')),
     (client, url) => client.members(url),
@@ -101,7 +101,7 @@ it('numbers of 64 bits come through whole', async () => {
   })
 })
 
-describe.concurrent('no answer, and no harm, comes from', () => {
+describe.concurrent('the etcd client reports an unreachable member for', () => {
   const hello = Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0])
   it.each<[string, () => Server, string]>([
     ['a process that stands still', () => createServer(() => undefined), 'no answer in time'],
@@ -130,7 +130,7 @@ describe.concurrent('no answer, and no harm, comes from', () => {
     })
   })
 
-  it('a port where nobody listens', async () => {
+  it('a closed port', async () => {
     const client = connectEtcd(keys)
     await expect(client.status('https://127.0.0.1:1')).rejects.toMatchObject({
       code: 'MUSTER_E_ETCD_UNREACHABLE',
@@ -140,7 +140,7 @@ describe.concurrent('no answer, and no harm, comes from', () => {
   })
 })
 
-it('a member that stood still is asked over a new connection', async () => {
+it('the etcd client reconnects after a request times out', async () => {
   const answer = toBinary(
     StatusResponseSchema,
     create(StatusResponseSchema, { version: '3.4.23', leader: 7n }),
@@ -156,14 +156,14 @@ it('a member that stood still is asked over a new connection', async () => {
   })
 })
 
-it('an address that would add to the arguments of an etcd is none', async () => {
+it('the etcd client rejects a peer URL that would inject members into etcd’s arguments', async () => {
   await asking(
     etcd(() => listOf('https://10.86.0.1:2380,evil=https://10.86.0.9:2380')),
     (client, url) => expect(client.members(url)).rejects.toMatchObject({ code: 'MUSTER_E_ETCD_MALFORMED' }),
   )
 })
 
-describe('the real etcd', () => {
+describe('the etcd client, against a real etcd,', () => {
   const lab = new EtcdLab()
   const node = lab.member(1)
   beforeAll(async () => {
@@ -172,7 +172,7 @@ describe('the real etcd', () => {
   }, 60_000)
   afterAll(() => lab.close())
 
-  it('tells how it is, and reads', async () => {
+  it('gets the status and makes a linearizable read', async () => {
     const api = await lab.api()
     const { version, ...status } = await api.status(node.clientUrl)
     expect(version).toMatch(/^3\.\d+\.\d+/)
@@ -180,7 +180,7 @@ describe('the real etcd', () => {
     await api.linearizableRead(node.clientUrl)
   })
 
-  it('takes a learner in, gives it no vote before it has caught up, and removes it', async () => {
+  it('adds a learner, cannot promote it before it has caught up, and removes it', async () => {
     const api = await lab.api()
     const learners = async (): Promise<readonly string[]> =>
       (await api.members(node.clientUrl)).members.flatMap((one) => (one.isLearner ? one.peerUrls : []))
@@ -197,7 +197,7 @@ describe('the real etcd', () => {
     expect(await learners()).toEqual([])
   })
 
-  it('lets a member move', async () => {
+  it('updates the peer URL of a member', async () => {
     const api = await lab.api()
     const { memberId } = await api.status(node.clientUrl)
     for (const url of ['https://127.0.0.1:2', node.peerUrl]) {
@@ -206,14 +206,14 @@ describe('the real etcd', () => {
     }
   })
 
-  it('gives a snapshot that its own tools read', async () => {
+  it('saves a snapshot that etcdctl can read', async () => {
     await node.etcdctl('put', 'motto', 'one token')
     const path = join(directory, 'snapshot')
     await saveSnapshot(node.clientUrl, await lab.keys(), path)
     expect(await node.etcdctl('snapshot', 'status', path)).toMatch(/^[0-9a-f]+, \d+, \d+/)
   })
 
-  it('is believed by the name in its certificate, where it has no address in it', async () => {
+  it('can verify the server certificate by name instead of by address', async () => {
     const named = connectEtcd(await lab.keys(), node.self.name)
     const other = connectEtcd(await lab.keys(), 'elsewhere')
     await named.linearizableRead(node.clientUrl)
@@ -224,14 +224,14 @@ describe('the real etcd', () => {
   })
 })
 
-describe('what etcd refuses', () => {
+describe('an error response from etcd', () => {
   const refusing = <T>(words: string, ask: (client: EtcdClient, url: string) => Promise<T>): Promise<T> =>
     asking(
       etcd(() => `etcdserver: ${words}`),
       ask,
     )
 
-  it('is told in its words', async () => {
+  it('is reported with etcd’s message', async () => {
     const ask = refusing('too many learner members in cluster', (client, url) =>
       client.addLearner(url, 'https://b:1'),
     )
@@ -241,7 +241,7 @@ describe('what etcd refuses', () => {
     })
   })
 
-  it('is no error for a learner that lags behind, nor for a member that is gone already', async () => {
+  it('is tolerated when promoting a lagging learner or removing an already removed member', async () => {
     const lags = 'can only promote a learner member which is in sync with leader'
     expect(await refusing(lags, (client, url) => client.promote(url, '7'))).toBe(false)
     await refusing('member not found', (client, url) => client.remove(url, '7'))

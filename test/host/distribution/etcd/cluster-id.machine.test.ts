@@ -1,4 +1,4 @@
-/** With the real etcd, restored as k3s and k0s restore it: without a token of the cluster. */
+/** Restores a real etcd in the way that k3s and k0s do: without an initial cluster token. */
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -53,8 +53,8 @@ async function member(name: string) {
   return self
 }
 
-describe('a second restore at one address, while the former members still run', () => {
-  it('is overwritten by them, unless it has a cluster ID of its own', async () => {
+describe('an etcd restored twice at one address, while the former members still run,', () => {
+  it('is overwritten by those members unless it gets a new cluster ID', async () => {
     const [a, b, c] = [await member('a'), await member('b'), await member('c')]
     await a.start(`--initial-cluster=${a.entry}`)
     await a.ctl('put', 'version', 'backup')
@@ -86,11 +86,11 @@ describe('a second restore at one address, while the former members still run', 
     await a.restore()
     a.said = ''
     void a.start().catch(() => undefined)
-    // It follows them, or crashes because its log is not what their leader remembers.
+    // The member follows the former members, or crashes because its log differs from what their leader expects.
     await eventually(() => expect(a.said).toMatch(/became follower at term ([3-9]|\d\d)|out of range/))
   })
 
-  it('leaves a log alone that it does not understand, and says why', async () => {
+  it('keeps its WAL unchanged, with an explanation, if muster cannot parse the WAL', async () => {
     const d = await member('d')
     await d.restore()
     const wal = join(d.data, 'member/wal')

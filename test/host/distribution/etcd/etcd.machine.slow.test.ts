@@ -2,7 +2,7 @@ import { afterAll, describe, vi } from 'vitest'
 import { formationContract, machineContract } from './contract.ts'
 import { EtcdLab, type EtcdLabMember } from './etcd-lab.ts'
 
-/** In the same order. Otherwise some tests would take most of a minute. */
+/** Shorten the timeouts but keep their relative order. Otherwise some tests would take almost a minute. */
 vi.mock('../../../../src/host/distribution/timing.ts', async (original) => ({
   ...(await original<object>()),
   PATIENCE_MS: 500,
@@ -13,9 +13,9 @@ vi.mock('../../../../src/host/distribution/timing.ts', async (original) => ({
   POLL_BLOCKED_MS: 500,
 }))
 
-describe('members of one datastore', { timeout: 120_000 }, formationContract)
+describe('etcd members', { timeout: 120_000 }, formationContract)
 
-describe.concurrent('one machine:', { timeout: 120_000 }, () => {
+describe.concurrent('on a single etcd machine,', { timeout: 120_000 }, () => {
   const lab = new EtcdLab()
   let machines = 0
   afterAll(() => lab.close())

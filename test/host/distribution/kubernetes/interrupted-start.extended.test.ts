@@ -1,4 +1,4 @@
-/** A script plays k3s. */
+/** A shell script acts as a fake k3s. */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -35,7 +35,7 @@ beforeAll(async () => {
 })
 afterAll(() => rm(root, { recursive: true, force: true }))
 
-/** The first start was cut off just after etcd began. */
+/** Sets up a machine whose first k3s start was interrupted just after etcd started. */
 function cutOff(
   name: string,
   isStandIn = false,
@@ -71,7 +71,7 @@ function cutOff(
     count: () => undefined,
   }
   const nothing = async (): Promise<void> => undefined
-  // Without port checks: this machine may run other programs.
+  // Skip the port checks, because other programs may be running on the test host.
   const silent = {
     ...distro,
     check: nothing,
@@ -94,7 +94,7 @@ const order = (more: Partial<KubernetesOrder<'k3s'>>): KubernetesOrder<'k3s'> =>
   return k3sOrder({ self, servers: [self], ...more })
 }
 
-it('a founding that was cut off begins anew, and what there was of it is kept', async () => {
+it('an interrupted k3s bootstrap starts over, and its partial data is moved aside', async () => {
   const { distribution, starts, data } = cutOff('founding')
   distribution.apply(order({ action: 'initialise' }))
   await until('it makes the datastore anew', () => starts().at(-1)?.includes('--cluster-init'))
@@ -103,7 +103,7 @@ it('a founding that was cut off begins anew, and what there was of it is kept', 
   await distribution.stop()
 })
 
-it('a founding that never became healthy begins anew after a boot, whatever k3s would say of it', async () => {
+it('a k3s bootstrap that never became healthy starts over after a reboot, even if k3s logs no error', async () => {
   const first = cutOff('unfinished')
   rmSync(first.data, { recursive: true })
   first.distribution.apply(order({ action: 'initialise' }))
@@ -117,7 +117,7 @@ it('a founding that never became healthy begins anew after a boot, whatever k3s 
   expect(existsSync(join(data, 'server.aside-1-1/db/etcd/member/wal'))).toBe(true)
 })
 
-it('a founder that was healthy once goes on with its data: the others may have recorded that', async () => {
+it('a first server that was healthy once keeps its data instead of bootstrapping again', async () => {
   const seen = { memberState: 'voter', hasQuorum: true, apiReady: true, clusterId: 'c4' } as const
   const first = cutOff('finished', false, {
     observe: async () => ({ ...NOTHING_OBSERVED, ...seen }),
@@ -137,7 +137,7 @@ it('a founder that was healthy once goes on with its data: the others may have r
   expect(starts()[1]).not.toContain('--cluster-init')
 })
 
-it('a k3s that always ends just after etcd began is explained by its first reason, and fills no disk', async () => {
+it('a k3s that keeps crashing during bootstrap reports its first error, and does not fill the disk with copies', async () => {
   const { distribution, data } = cutOff('always')
   rmSync(data, { recursive: true })
   const binary = join(root, 'always/k3s')
@@ -146,7 +146,7 @@ it('a k3s that always ends just after etcd began is explained by its first reaso
     readFileSync(binary, 'utf8').replace('exec sleep 1000', 'echo Error: no containerd; exit 1'),
   )
   distribution.apply(order({ action: 'initialise' }))
-  // This is shown only in a pause: otherwise muster begins anew at once.
+  // The problem is visible only during the back-off. Otherwise muster starts over immediately.
   const { message, hint } = await until('it says why', () =>
     distribution.facts().problems.find(({ code }) => code === 'k3s.never-began'),
   )
@@ -156,7 +156,7 @@ it('a k3s that always ends just after etcd began is explained by its first reaso
   expect(existsSync(join(data, 'server.aside-1-1'))).toBe(true)
 })
 
-it('waits for the time where the clock is in 2000: its authorities would be over once it is set', async () => {
+it('k3s is not started while the clock is in the year 2000, because its CAs would expire once the clock is set', async () => {
   vi.useFakeTimers({ toFake: ['Date'], now: Date.UTC(2000, 0, 1) })
   onTestFinished(() => void vi.useRealTimers())
   const { distribution, starts, data } = cutOff('clock')
@@ -171,7 +171,7 @@ it('waits for the time where the clock is in 2000: its authorities would be over
   await distribution.stop()
 })
 
-it('data of a cluster that is made stays where it is, whatever k3s says of it', async () => {
+it('the data of an established cluster is never moved aside because of a k3s error', async () => {
   const { distribution, starts, data } = cutOff('later')
   distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32) }))
   await until('it says why', () =>
@@ -183,7 +183,7 @@ it('data of a cluster that is made stays where it is, whatever k3s says of it', 
   await distribution.stop()
 })
 
-it('does not go back to the older minor version that the machine came with, when settings stop naming one', async () => {
+it('unpinning the k3s version does not downgrade to an older preinstalled minor version', async () => {
   const { distribution, starts } = cutOff('older')
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(root, 'older/state'), { recursive: true })
@@ -195,13 +195,13 @@ it('does not go back to the older minor version that the machine came with, when
     distribution.facts().problems.some(({ message }) => message.includes('older minor version than v1.36.4')),
   )
   expect([starts(), distribution.facts().prepared]).toEqual([[], null])
-  // With the settings of the last start, the binary is one that a rollback of the operating system brought.
+  // The settings equal those of the last start, so the older binary must have come from an OS rollback.
   distribution.apply(order({ ...unnamed, revision: 1, prepare: { revision: 1, settings } }))
   await until('it is started', () => starts().length > 0)
   await distribution.stop()
 })
 
-it('a system that stands in does not start its older minor version, but the one that ran, once it has that', async () => {
+it('a fallback OS with an older k3s minor version waits for the k3s version that ran before', async () => {
   const state = join(root, 'stand-in/state')
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(state, 'bin'), { recursive: true })
@@ -221,7 +221,7 @@ it('a system that stands in does not start its older minor version, but the one 
   const first = await refusing(true)
   await until('it has noted that', () => existsSync(join(state, 'refused-v1.35.1+k3s1')))
   await first.distribution.stop()
-  // An upgrade has failed, and gone back to the same system.
+  // An upgrade has failed and rolled back to the same system.
   const { distribution, starts } = await refusing(false)
   const ran = join(root, 'stand-in/newer-starts')
   const newer = K3S(join(root, 'stand-in/log'), ran).replaceAll('v1.35.1', 'v1.36.4')

@@ -24,7 +24,7 @@ function disk(kind: KubernetesKind) {
     mkdirSync(dirname(manifestPath(directory, name)), { recursive: true })
     writeFileSync(manifestPath(directory, name), text)
   }
-  /** What the program makes of it: applies the text, leaves the objects alone, or, for k0s, deletes them. */
+  /** Returns what Kubernetes would do with the file: apply it, leave the objects alone or, for k0s, delete them. */
   const seen = (name: string): string => {
     const path = manifestPath(directory, name)
     try {
@@ -78,7 +78,7 @@ async function server(
 
 const [ONE, TWO] = ['kind: One', 'kind: Two']
 
-describe('a keeper that finds its app on the disk, and no other text in the store', () => {
+describe('the manifest reconciler, with one app on disk and no other manifest in the store,', () => {
   const [shop, bar, till] = [named('shop', ONE), named('bar', TWO), named('till', '')]
 
   function named(name: string, text: string) {
@@ -102,13 +102,13 @@ describe('a keeper that finds its app on the disk, and no other text in the stor
     onTestFinished(() => keeper.stop())
     const order = (planned: ManifestsOrder['planned'], due = planned.map(({ name }) => name)): void =>
       keeper.apply({ kind: 'k0s', planned, isWanted: true, due, until: millis(performance.now() + 600_000) })
-    /** Whether each download was called off. */
+    /** Lists each download and whether it was cancelled. */
     const downloads = () =>
       content.ensure.mock.calls.map(([{ name }, options]) => [name, options?.signal?.aborted])
     return { content, order, seen, downloads }
   }
 
-  test('downloads each text once, for as long as the plan has it', async () => {
+  test('downloads each manifest once, and cancels the download when the plan drops it', async () => {
     const { content, order, downloads } = started()
     content.find.mockResolvedValueOnce('in the store')
     order([shop, bar, till], ['bar', 'till'])
@@ -124,7 +124,7 @@ describe('a keeper that finds its app on the disk, and no other text in the stor
     ])
   })
 
-  test('removes nothing by an order that another has overtaken', async () => {
+  test('removes nothing based on a superseded desired state', async () => {
     const { order, seen, downloads } = started()
     order([])
     // The first pass begins here, and reads the directory.
@@ -134,14 +134,14 @@ describe('a keeper that finds its app on the disk, and no other text in the stor
     expect(seen('shop')).toBe('left alone')
   })
 
-  test('tries a failed download again without another order', async () => {
+  test('retries a failed download by itself', async () => {
     const { content, order, downloads } = started()
     content.ensure.mockRejectedValueOnce(new Error('no route'))
     order([bar])
     await expect.poll(downloads).toHaveLength(2)
   })
 
-  test('has its guard withdraw what is no longer due, while a pass hangs', async () => {
+  test('lets the guard process withdraw outdated manifests while a pass hangs', async () => {
     const { content, order, seen } = started()
     const stalled = Promise.withResolvers<null>()
     onTestFinished(() => stalled.resolve(null))
@@ -156,8 +156,8 @@ describe('a keeper that finds its app on the disk, and no other text in the stor
   })
 })
 
-describe.each(['k3s', 'k0s'] as const)('%s', (kind) => {
-  test('gets what is due, follows a change, and keeps files that are not muster’s', async () => {
+describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) => {
+  test('writes and updates the planned manifests, and keeps files that are not muster’s', async () => {
     const { directory, order, seen } = await server(kind)
     await order({ shop: ONE, bar: ONE })
     await expect.poll(() => [seen('shop'), seen('bar')]).toEqual([ONE, ONE])
@@ -168,7 +168,7 @@ describe.each(['k3s', 'k0s'] as const)('%s', (kind) => {
     await expect.poll(() => readdirSync(directory.path)).toEqual(['traefik.yaml'])
   })
 
-  test('loses the former version at once, even if the new one is not due, or is nowhere', async () => {
+  test('withdraws an old version immediately, even if the new one is not yet due or available', async () => {
     const { order, seen } = await server(kind)
     for (const more of [{ due: [] }, { planned: [{ name: 'shop', url: null, sha256: 'a'.repeat(64) }] }]) {
       await order({ shop: ONE })
@@ -178,7 +178,7 @@ describe.each(['k3s', 'k0s'] as const)('%s', (kind) => {
     }
   })
 
-  test('deletes nothing by a plan that may be old', async () => {
+  test('deletes no objects based on a plan that may be stale', async () => {
     const { order, seen } = await server(kind)
     await order({ shop: ONE })
     await expect.poll(() => seen('shop')).toBe(ONE)
@@ -186,7 +186,7 @@ describe.each(['k3s', 'k0s'] as const)('%s', (kind) => {
     await expect.poll(() => seen('shop')).toBe('left alone')
   })
 
-  test('has none from an earlier daemon, and none once this one has stopped', async () => {
+  test('withdraws manifests that an earlier daemon left, and its own when it stops', async () => {
     const { keeper, order, seen } = await server(kind, ({ write }) => write('shop', ONE))
     await expect.poll(() => seen('shop')).toBe('left alone')
     await order({ shop: TWO })
@@ -195,14 +195,14 @@ describe.each(['k3s', 'k0s'] as const)('%s', (kind) => {
     expect(seen('shop')).toBe('left alone')
   })
 
-  test('has none once the daemon’s end of the guard closes', async () => {
+  test('withdraws all manifests when the daemon’s pipe to the guard process closes', async () => {
     const { directory, write, seen } = disk(kind)
     for (const name of ['shop', 'bar']) write(name, ONE)
     startManifestGuard(directory).release()
     await expect.poll(() => [seen('shop'), seen('bar')]).toEqual(['left alone', 'left alone'])
   })
 
-  test('starts with an empty directory', async () => {
+  test('can clear the manifest directory before a start', async () => {
     const { directory, write } = disk(kind)
     write('shop', ONE)
     await clearManifests(directory)
@@ -210,7 +210,7 @@ describe.each(['k3s', 'k0s'] as const)('%s', (kind) => {
   })
 })
 
-test('the guard withdraws the manifests of a daemon that renews nothing', async () => {
+test('the guard process withdraws the manifests if the daemon does not renew its lease', async () => {
   const { directory, write, seen } = disk('k3s')
   write('shop', ONE)
   const guard = startManifestGuard(directory)
@@ -234,14 +234,14 @@ test('a manifest is written once, however long its lease is renewed', async () =
   const { order, seen, logged } = await server('k3s')
   await order({ shop: ONE, bar: TWO })
   await expect.poll(() => [seen('shop'), seen('bar')]).toEqual([ONE, TWO])
-  // A guard that is begun later, and never renewed, outlasts the first lease.
+  // Use a second guard as a clock: it starts later and is never renewed, so it expires after the first lease.
   const clock = startManifestGuard(disk('k3s').directory)
   await expect.poll(() => clock.isRunning).toBe(false)
   await order({ shop: ONE, bar: TWO, till: ONE })
   await expect.poll(() => [seen('till'), logged.length]).toEqual([ONE, 3])
 })
 
-test('an order that is over, or has been overtaken, places nothing', async () => {
+test('an expired or superseded desired state writes no manifest', async () => {
   const { keeper, content, order, seen, logged } = await server('k3s')
   const [one, two, bar] = [
     await content.adoptText('shop', ONE),
@@ -266,7 +266,7 @@ test('an order that is over, or has been overtaken, places nothing', async () =>
   expect(logged).toHaveLength(1)
 })
 
-test('an order that comes while the daemon stops places nothing', async () => {
+test('a desired state that arrives during daemon shutdown writes no manifest', async () => {
   const { keeper, content, logged } = await server('k3s')
   const planned = [await content.adoptText('shop', ONE)]
   const stopped = keeper.stop()
@@ -281,7 +281,7 @@ test('an order that comes while the daemon stops places nothing', async () => {
   expect(logged).toEqual([])
 })
 
-test('a directory that refuses is a problem, and is tried again without another order', async () => {
+test('an unwritable manifest directory is reported and retried', async () => {
   const { keeper, content, directory, logged } = await server('k3s')
   mkdirSync(dirname(directory.path), { recursive: true })
   writeFileSync(directory.path, '')
@@ -298,7 +298,7 @@ test('a directory that refuses is a problem, and is tried again without another 
   await expect.poll(() => [keeper.problems(), logged]).toEqual([[], ['manifest.placed']])
 })
 
-test('a machine without Kubernetes touches no file', async () => {
+test('the manifest reconciler changes no file on a machine without Kubernetes', async () => {
   const { content } = await server('k3s')
   const { root, write, seen } = disk('k0s')
   write('shop', ONE)
@@ -312,7 +312,7 @@ test('a machine without Kubernetes touches no file', async () => {
   expect([seen('shop'), keeper.problems()]).toEqual([ONE, []])
 })
 
-test('a machine without Kubernetes stops although its kind has no directory for manifests', async () => {
+test('the manifest reconciler stops cleanly if the distribution has no manifest directory', async () => {
   const { content } = await server('k3s')
   const keeper = new ManifestReconciler({
     log: () => undefined,

@@ -1,11 +1,11 @@
-/** On a machine without any network, with the real WireGuard. */
+/** Runs real WireGuard in an empty network namespace. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
 
 const run = promisify(execFile)
 
-it('a mesh begins handshakes with a beacon from its own port, keeps its routes beside a VPN, and takes another name', async () => {
+it('the mesh sends handshakes to a beacon from its own port, keeps its routes next to another VPN, and can be renamed', async () => {
   const name = `mb${process.pid.toString(36)}`
   const program = [process.execPath, `${import.meta.dirname}/lone-mesh.ts`, name]
   const { stdout } = await run('unshare', ['--net', ...program])

@@ -9,7 +9,7 @@ import {
 
 const random = fc.uint8Array({ minLength: 32, maxLength: 32 })
 
-it('a private key is clamped as RFC 7748 §5 says, and its random bytes are left alone', () => {
+it('a WireGuard private key is clamped per RFC 7748 §5, without modifying the input', () => {
   fc.assert(
     fc.property(random, (bytes) => {
       const before = Uint8Array.from(bytes)
@@ -22,7 +22,7 @@ it('a private key is clamped as RFC 7748 §5 says, and its random bytes are left
   )
 })
 
-it('wg derives the same public key', () => {
+it('the derived WireGuard public key matches `wg pubkey`', () => {
   fc.assert(
     fc.property(random, (bytes) => {
       const { privateKey, publicKey } = wireguardKeys(bytes)
@@ -33,7 +33,7 @@ it('wg derives the same public key', () => {
   )
 })
 
-it('fewer random bytes are refused', () => {
+it('WireGuard key generation rejects fewer than 32 random bytes', () => {
   expect(() => wireguardKeys(new Uint8Array(16))).toThrow(RangeError)
   expect(wireguardPublicKey(wireguardKeys(new Uint8Array(32)).privateKey)).toHaveLength(32)
 })

@@ -20,16 +20,14 @@ import {
   WITHOUT_TUN,
 } from './meshes.ts'
 
-describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
+describe.concurrent('in the WireGuard mesh,', { timeout: 400_000 }, () => {
   describe('peers', () => {
-    it('of three hosts each reach both others', async ({ lab }) => {
+    it('on three hosts all reach each other', async ({ lab }) => {
       const hosts = await meshOf(lab, 3)
       for (const from of hosts) for (const to of hosts) await reaches(from, to.mesh)
     })
 
-    it('reach what is behind each other where routes lead there, as to pods of flannel with host-gw', async ({
-      lab,
-    }) => {
+    it('reach routed networks behind each other, such as flannel host-gw pod CIDRs', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       const pods = { of: '10.42.1.0/24', one: '10.42.1.7' }
       const own = '10.42.0.7'
@@ -48,7 +46,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       )
     })
 
-    it('do not reach a peer that is off', async ({ lab }) => {
+    it('report no path to a peer that is powered off', async ({ lab }) => {
       const a = lab.host(1)
       start(a, [lab.host(2).peer()])
       await vi.waitFor(() => expect(a.facts().up).toBe(true), WAIT)
@@ -63,7 +61,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       await reaches(a, b.mesh)
     })
 
-    it('send smaller packets where a line drops full ones', async ({ lab }) => {
+    it('lower the MTU on a link that drops full-size packets', async ({ lab }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       await b.exec(`nft 'add table inet line; add chain inet line in { type filter hook input priority 0; }'
         nft add rule inet line in iifname eth0 meta l4proto udp meta length gt 1400 drop`)
@@ -73,7 +71,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       const full = (to = b.mesh) => a.exec(`ping -c 1 -W 1 -s 1392 ${to}`).then(Boolean, () => false)
       await vi.waitFor(async () => expect(await full()).toBe(true), WAIT)
       expect(await b.exec(`ip route get ${a.mesh}`)).not.toContain('mtu')
-      // Pods there, as flannel with host-gw routes them.
+      // Add a pod address and route it as flannel's host-gw backend does.
       await b.exec('ip address add 10.42.1.7/24 dev lo')
       await a.exec(`ip route add 10.42.1.0/24 via ${b.mesh} dev ${a.interfaceName}`)
       await vi.waitFor(async () => expect(await full('10.42.1.7')).toBe(true), WAIT)
@@ -83,9 +81,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       await vi.waitFor(async () => expect(await full()).toBe(true), WAIT)
     })
 
-    it('are not tried at this machine’s own address, which may be theirs in another network', async ({
-      lab,
-    }) => {
+    it('are never contacted at an endpoint that is also a local address', async ({ lab }) => {
       const [a, b, c] = [lab.host(1), lab.host(2), lab.host(3)]
       start(a, [b.peer([`${a.lan}:51871`]), c.peer()])
       start(c, [a.peer()])
@@ -95,15 +91,13 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
     })
   })
 
-  describe('a machine that loses its power', () => {
-    it('is soon back though its clock is behind what it was, and nobody has anything to say to it', async ({
-      lab,
-    }) => {
+  describe('a machine that loses power', () => {
+    it('reconnects quickly even if its clock went backwards and the mesh is idle', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await reaches(b, a.mesh)
       await a.kill()
       endUserspace(a, 'SIGKILL')
-      // b last heard a with tomorrow's clock.
+      // The last handshake that b received from a has tomorrow's timestamp.
       const keys = wireguardKeys(Buffer.from(a.privateKeyText, 'base64'))
       const initiation = initiationAt(Date.now() + 86_400_000, keys, b.peer().wireguardKey)
       expect(await answerTo(initiation, a, b)).toBe(RESPONSE)
@@ -116,7 +110,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
   })
 
   describe('a daemon that is killed', () => {
-    it('together with its wireguard-go makes the same mesh again', async ({ lab }) => {
+    it('together with wireguard-go recreates the mesh on restart', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.kill()
       endUserspace(a, 'SIGKILL')
@@ -126,7 +120,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       await reaches(b, a.mesh)
     })
 
-    it('replaces a wireguard-go that hangs', async ({ lab }) => {
+    it('replaces a hung wireguard-go on restart', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       const process = a.userspace()
       await a.kill()
@@ -136,7 +130,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       expect(a.userspace()).not.toBe(process)
     })
 
-    it('recovers from another key and address', async ({ lab }) => {
+    it('corrects a wrong key and address on restart', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.exec(`wg genkey >/tmp/${a.namespace}; wg set ${a.interfaceName} private-key /tmp/${a.namespace}
         rm /tmp/${a.namespace}; ip address flush dev ${a.interfaceName}
@@ -149,14 +143,14 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
   })
 
   describe('an interface', () => {
-    it('whose wireguard-go dies is made again', async ({ lab }) => {
+    it('is recreated if its wireguard-go dies', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       endUserspace(a, 'SIGKILL')
       await vi.waitFor(() => expect(a.events()).toContain('mesh.interface.lost'), WAIT)
       await reaches(a, b.mesh)
     })
 
-    it('gets back a peer that somebody removed with wg', async ({ lab }) => {
+    it('gets back a peer that was removed with wg', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       const key = Buffer.from(b.peer().wireguardKey).toString('base64')
       await a.exec(`wg set ${a.interfaceName} peer ${key} remove`)
@@ -164,7 +158,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       await reaches(a, b.mesh)
     })
 
-    it('has an MTU that leaves room for WireGuard in the LAN’s', async ({ lab }) => {
+    it('has the LAN’s MTU minus the WireGuard overhead', async ({ lab }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       await a.exec('ip link set eth0 mtu 1400')
       start(a, [b.peer()])
@@ -173,8 +167,8 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
     })
   })
 
-  describe('a problem is reported, and the mesh comes up once it is gone:', () => {
-    it('a local route in the mesh’s range', async ({ lab }) => {
+  describe('a problem is reported for', () => {
+    it('a local route that overlaps the mesh CIDR', async ({ lab }) => {
       const a = lab.host(1)
       await a.exec('ip route add 10.86.3.0/24 dev eth0')
       start(a, [])
@@ -190,7 +184,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       ['mesh.no-wg', ['ip', 'wireguard-go']],
       ['mesh.no-ip', ['wg', 'wireguard-go']],
       ['mesh.no-wireguard', ['ip', 'wg']],
-    ])('%s', async ([code, present], { lab, toolsOf }) => {
+    ])('a missing tool, with the code %s', async ([code, present], { lab, toolsOf }) => {
       const a = lab.host(1)
       const tools = toolsOf(present)
       start(a, [], { path: tools.path })
@@ -201,20 +195,20 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       await vi.waitFor(() => expect(a.facts().up).toBe(true), WAIT)
     })
 
-    it('no right to make interfaces', async ({ lab }) => {
+    it('a missing CAP_NET_ADMIN', async ({ lab }) => {
       const a = lab.host(1)
       start(a, [], { wrap: WITHOUT_NET_ADMIN })
       await problem(a, 'mesh.not-permitted')
     })
 
-    it('no TUN', async ({ lab }) => {
+    it('a missing TUN device', async ({ lab }) => {
       const a = lab.host(1)
       start(a, [], { wrap: WITHOUT_TUN })
       await problem(a, 'mesh.no-tun')
     })
   })
 
-  describe('the tools', () => {
+  describe('the network tools', () => {
     it('are run once for ten peers, not once for each', async ({ lab, toolsOf }) => {
       const a = lab.host(1)
       const tools = toolsOf(['ip', 'wg', 'wireguard-go'])

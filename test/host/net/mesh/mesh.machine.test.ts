@@ -17,7 +17,7 @@ import {
   WAIT,
 } from './meshes.ts'
 
-describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
+describe.concurrent('in the WireGuard mesh,', { timeout: 400_000 }, () => {
   describe('peers', () => {
     it('reach each other, with nothing but encrypted packets on the wire', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
@@ -29,7 +29,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       expect(await a.exec('ip route')).toContain(`10.86.0.0/16 dev ${a.interfaceName} `)
     })
 
-    it('that are removed reach nobody any more', async ({ lab }) => {
+    it('lose connectivity when they are removed', async ({ lab }) => {
       const [a, b, c] = await meshOf(lab, 3)
       a.apply([b.peer()])
       await vi.waitFor(() => expect(a.facts().peers.map(({ id }) => id)).toEqual(['node-2']), WAIT)
@@ -37,7 +37,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       await reaches(b, a.mesh)
     })
 
-    it('that move to another address are followed there', async ({ lab }) => {
+    it('stay reachable after an address change', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await b.exec('ip address delete 192.168.77.2/24 dev eth0; ip address add 192.168.77.9/24 dev eth0')
       expect(await a.pings(b.mesh)).toBe(false)
@@ -45,7 +45,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       await reaches(a, b.mesh)
     })
 
-    it('are found at their second endpoint when nobody is at the first', async ({ lab }) => {
+    it('are reached at their second endpoint if the first does not respond', async ({ lab }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       start(a, [b.peer([NOBODY, `${b.lan}:51871`])])
       // b knows no endpoint of a, and waits to be found.
@@ -54,7 +54,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       await reaches(a, b.mesh)
     })
 
-    it('that cannot be in this mesh are left out and the others work', async ({ lab }) => {
+    it('with invalid settings are skipped without affecting the others', async ({ lab }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       const bad = { ...b.peer(), id: nodeId('bad'), wireguardKey: new Uint8Array(31) }
       const strange = {
@@ -73,7 +73,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
   })
 
   describe('a daemon that is killed', () => {
-    it('leaves a mesh that goes on working, and takes it over again', async ({ lab }) => {
+    it('leaves the mesh working, and adopts it on restart', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       const process = a.userspace()
       await a.kill()
@@ -87,14 +87,14 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
   })
 
   describe('an interface', () => {
-    it('that is deleted behind our back is made again', async ({ lab }) => {
+    it('is recreated if another program deletes it', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.exec(`ip link delete ${a.interfaceName}`)
       await vi.waitFor(() => expect(a.events()).toContain('mesh.interface.lost'), WAIT)
       await reaches(a, b.mesh)
     })
 
-    it('is gone after a stop, or kept for the next run', async ({ lab }) => {
+    it('is removed on stop, unless it is kept for the next daemon', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.stop(true)
       await reaches(b, a.mesh)
@@ -103,7 +103,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       expect(b.userspace()).toBeNull()
     })
 
-    it('does not exist in mode none, and everyone has a path', async ({ lab }) => {
+    it('is not created in mode none, where all peers count as reachable', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       a.apply([b.peer()], { mode: 'none', address: a.lan })
       await vi.waitFor(
@@ -115,7 +115,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       await vi.waitFor(() => expect(a.userspace()).toBeNull(), WAIT)
     })
 
-    it('that is something else is a problem and stays', async ({ lab }) => {
+    it('of another type with the same name is reported and not deleted', async ({ lab }) => {
       const a = lab.host(1)
       await a.exec(`ip link add ${a.interfaceName} type bridge`)
       start(a, [])
@@ -125,8 +125,8 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
     })
   })
 
-  describe('a problem is reported, and the mesh comes up once it is gone:', () => {
-    it('another program on the port', async ({ lab }) => {
+  describe('a problem is reported for', () => {
+    it('a port conflict, and the mesh starts once the port is free', async ({ lab }) => {
       const a = lab.host(1)
       const release = await takePort(a)
       start(a, [])
@@ -137,8 +137,8 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
     })
   })
 
-  describe('the tools', () => {
-    it('change nothing for an unchanged order', async ({ lab, toolsOf }) => {
+  describe('the network tools', () => {
+    it('make no changes if the desired state is unchanged', async ({ lab, toolsOf }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
       const tools = toolsOf(['ip', 'wg', 'wireguard-go'])
       start(a, [b.peer()], { path: tools.path })
@@ -151,7 +151,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
       expect(setsOf(tools)).toBe(before)
     })
 
-    it('never get the private key in arguments or environment, and nobody logs it', async ({
+    it('never get the private key in arguments or environment, and the key is never logged', async ({
       lab,
       toolsOf,
     }) => {

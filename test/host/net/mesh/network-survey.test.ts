@@ -21,9 +21,9 @@ const link = (ifname: string, mtu: number, ...addresses: [string, number][]): Ip
   addr_info: addresses.map(([local, prefixlen]) => ({ family: 'inet', local, prefixlen })),
 })
 
-describe('a route overlaps the range', () => {
+describe('the check for routes that overlap the mesh CIDR', () => {
   it.each([['10.86.0.0/16'], ['10.86.3.0/24'], ['10.86.3.4'], ['10.0.0.0/8'], ['10.86.0.0/15']])(
-    '%s',
+    'finds %s',
     (dst) => {
       expect(overlappingRoute(CIDR, [route('default'), route(dst)], 'muster0')).toEqual(route(dst))
     },
@@ -36,26 +36,26 @@ describe('a route overlaps the range', () => {
     ['10.85.255.0/24'],
     ['192.168.0.0/16'],
     ['10.87.0.0'],
-  ])('but not %s', (dst) => {
+  ])('ignores %s', (dst) => {
     expect(overlappingRoute(CIDR, [route(dst)], 'muster0')).toBeNull()
   })
 
-  it('but not one through the mesh itself', () => {
+  it('ignores a route through the mesh interface', () => {
     expect(overlappingRoute(CIDR, [route('10.86.0.0/16', 'muster0')], 'muster0')).toBeNull()
   })
 
-  it('through several next hops too', () => {
+  it('finds a multipath route', () => {
     const several = { dst: '10.86.1.0/24', nexthops: [{ dev: 'eth0' }, { dev: 'eth1' }] }
     expect(overlappingRoute(CIDR, [several], 'muster0')).toEqual(several)
   })
 
-  it('but not one for all private addresses that leads to a router', () => {
+  it('ignores a 10.0.0.0/8 route through a gateway', () => {
     const by = (dst: string) => ({ ...route(dst), gateway: '192.168.1.1' })
     expect(overlappingRoute(CIDR, [by('10.0.0.0/8')], 'muster0')).toBeNull()
     expect(overlappingRoute(CIDR, [by('10.86.0.0/16')], 'muster0')).toEqual(by('10.86.0.0/16'))
   })
 
-  it('exactly where some address is in both', () => {
+  it('finds a route exactly when it shares an address with the CIDR', () => {
     const prefix = fc.tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 9, max: 24 }))
     const bits = (second: number, length: number) =>
       [10, second, 0, 0]
@@ -72,45 +72,45 @@ describe('a route overlaps the range', () => {
   })
 })
 
-describe('a member comes back into the mesh', () => {
+describe('an existing member', () => {
   const lan = (address: string) => ({
     links: [link('eth0', 1_500, [address, 8])],
     routes: [route('10.0.0.0/8')],
   })
 
-  it('though it has got a network since that is wider than the range', () => {
+  it('rejoins the mesh even if its new LAN is wider than the mesh CIDR', () => {
     expect(conflictingRoute(CIDR, lan('10.3.4.5'), 'muster0')).toBeNull()
   })
 
-  it('though kube-proxy keeps the addresses of members on an interface of its own', () => {
+  it('rejoins the mesh even if kube-ipvs0 holds mesh addresses', () => {
     const links = [link('kube-ipvs0', 1_500, ['10.86.0.2', 32])]
     expect(conflictingRoute(CIDR, { links, routes: [] }, 'muster0')).toBeNull()
   })
 
-  it('but not with an address in the range, or a route that takes part of it elsewhere', () => {
+  it('reports a conflict for a local address or a narrower route inside the mesh CIDR', () => {
     expect(conflictingRoute(CIDR, lan('10.86.4.5'), 'muster0')).toEqual(route('10.86.4.5'))
     const taken = { links: [], routes: [route('10.86.3.0/24')] }
     expect(conflictingRoute(CIDR, taken, 'muster0')).toEqual(route('10.86.3.0/24'))
   })
 })
 
-describe('the MTU', () => {
+describe('the mesh MTU', () => {
   const links = [link('eth0', 1_500), link('ppp0', 1_400), link('jumbo', 9_000), link('muster0', 1_420)]
   const routes = [route('default', 'ppp0'), route('192.168.0.0/16', 'eth0'), route('10.9.0.0/16', 'jumbo')]
   const mtu = (...endpoints: string[]) => meshMtu(endpoints, { links, routes }, 'muster0')
 
-  it('is the default where nothing is known, and on Ethernet, and never more', () => {
+  it('is 1420 by default and on Ethernet, and never higher', () => {
     expect(mtu()).toBe(1_420)
     expect(mtu('192.168.1.1:51871')).toBe(1_420)
     expect(mtu('10.9.1.1:51871')).toBe(1_420)
   })
 
-  it('is the smallest link’s less 60 for IPv4 and 80 for IPv6', () => {
+  it('is the smallest link MTU minus 60 for IPv4 or 80 for IPv6', () => {
     expect(mtu('192.168.1.1:51871', '198.51.100.1:51871')).toBe(1_340)
     expect(mtu('[2001:db8::1]:51871')).toBe(1_320)
   })
 
-  it('is not that of the pods’ own network, which runs through the mesh', () => {
+  it('ignores the pod network, which runs over the mesh', () => {
     const pods = {
       links: [...links, link('flannel.1', 1_370)],
       routes: [...routes, route('10.42.0.0/16', 'flannel.1')],
@@ -118,27 +118,27 @@ describe('the MTU', () => {
     expect(meshMtu(['192.168.1.1:51871', '10.42.2.0:51871'], pods, 'muster0')).toBe(1_340)
   })
 
-  it('never falls below what IPv6 needs', () => {
+  it('is never below the IPv6 minimum of 1280', () => {
     const tiny = { links: [link('eth0', 600)], routes: [route('default')] }
     expect(meshMtu(['198.51.100.1:51871'], tiny, 'muster0')).toBe(1_280)
   })
 })
 
-describe('the link', () => {
-  it('gets address, MTU and up when it is new', () => {
+describe('the mesh interface', () => {
+  it('is brought up with its address and MTU when it is new', () => {
     expect(linkChange('muster0', null, '10.86.0.1', CIDR, 1_420)).toEqual([
       'link set dev muster0 mtu 1420 up',
       'address add 10.86.0.1/16 dev muster0',
     ])
   })
 
-  it('is left alone when it is right', () => {
+  it('is not changed if it is already correct', () => {
     const right = link('muster0', 1_420, ['10.86.0.1', 16])
     expect(hasAddress(right, '10.86.0.1', CIDR)).toBe(true)
     expect(linkChange('muster0', right, '10.86.0.1', CIDR, 1_420)).toEqual([])
   })
 
-  it('loses every other address', () => {
+  it('has all other addresses removed', () => {
     const wrong = link('muster0', 1_420, ['10.86.0.1', 32], ['10.86.0.9', 16])
     expect(linkChange('muster0', wrong, '10.86.0.1', CIDR, 1_420)).toEqual([
       'address delete 10.86.0.1/32 dev muster0',
@@ -148,15 +148,15 @@ describe('the link', () => {
   })
 })
 
-it('Kubernetes Services get a route into the mesh, which the kernel reads last', () => {
+it('the Service CIDR gets a lowest-priority route through the mesh interface', () => {
   const line = 'route replace 10.43.0.0/16 dev muster0 table 253 protocol kernel\n'
   expect(serviceRoutes('muster0', ['10.43.0.0/16', 'fd00:43::/112'])).toBe(line)
   expect(serviceRoutes('muster0', ['10.43.0.1/16'])).toBe(line)
   expect(serviceRoutes('muster0', [])).toBe('')
 })
 
-describe('a survey', () => {
-  it('reads what ip prints, and skips entries without content', () => {
+describe('parseSurvey', () => {
+  it('parses the JSON output of ip, and skips empty entries', () => {
     const links = '[{"ifname":"lo","mtu":65536,"flags":["UP"],"addr_info":[]},{}]'
     const routes = '[{"type":"unicast","dst":"default","gateway":"192.0.2.1","dev":"eth0"}]'
     expect(parseSurvey(`${links}\n${routes}\n`)).toEqual({
@@ -166,7 +166,7 @@ describe('a survey', () => {
     expect(parseSurvey(links)?.routes).toEqual([])
   })
 
-  it('of anything else is null, never a throw', () => {
+  it('returns null for invalid input and never throws', () => {
     fc.assert(fc.property(fc.oneof(fc.string(), fc.json()), (text) => void parseSurvey(text)))
     expect(parseSurvey('')).toBeNull()
     expect(parseSurvey('{"not":"a list"}')).toBeNull()

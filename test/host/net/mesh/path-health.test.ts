@@ -10,7 +10,7 @@ import {
   type PathHealth,
 } from '../../../../src/host/net/mesh/path-health.ts'
 
-/** By default a look every two seconds. `sent` and `received` are the counters' growth. */
+/** Polls a path, by default every two seconds. `sent` and `received` are the increases of the byte counters. */
 function watch(path: PathKind) {
   let outlook: PathHealth | null = null
   let [now, sentBytes, receivedBytes] = [0, 0, 0]
@@ -23,7 +23,7 @@ function watch(path: PathKind) {
       outlook = nextPathHealth(outlook, path, seen, hasMoved, now)
       return outlook
     },
-    /** An attempt that changes nothing. */
+    /** Simulates a hole-punching attempt that changes nothing. */
     searched(): void {
       if (outlook !== null) outlook = afterPunching(outlook, now)
     },
@@ -32,28 +32,28 @@ function watch(path: PathKind) {
   }
 }
 
-describe('a direct path', () => {
-  it('is suspect at the second look with data sent and nothing received', () => {
+describe('a direct mesh path', () => {
+  it('counts as unresponsive after two polls with data sent and none received', () => {
     const peer = watch('direct')
     peer.look(1_000, 1_000)
     expect(isUnresponsive(peer.look(1_000, 0))).toBe(false)
     expect(isUnresponsive(peer.look(1_000, 0))).toBe(true)
   })
 
-  it('is not suspect for looks within one round trip', () => {
+  it('does not count as unresponsive if the polls are within one round trip', () => {
     const peer = watch('direct')
     peer.look(1_000, 1_000)
     expect(isUnresponsive(peer.look(1_000, 0, false, 30_000))).toBe(false)
     for (let i = 0; i < 10; i++) expect(isUnresponsive(peer.look(1_000, 0, false, 20))).toBe(false)
   })
 
-  it('is trusted while nothing but keepalives are sent, or the peer answers', () => {
+  it('stays healthy while only keepalives are sent, or while the peer responds', () => {
     const peer = watch('direct')
     for (let i = 0; i < 50; i++) expect(isUnresponsive(peer.look(32, 0))).toBe(false)
     for (let i = 0; i < 50; i++) expect(isUnresponsive(peer.look(1_000, i % 2 === 0 ? 0 : 32))).toBe(false)
   })
 
-  it('is soon trusted with a peer that only listens, whose WireGuard answers every ten seconds', () => {
+  it('soon stops triggering hole punching if the peer only receives and sends keepalives', () => {
     const peer = watch('direct')
     let searches = 0
     for (let i = 1; i <= 500; i++) {
@@ -66,8 +66,8 @@ describe('a direct path', () => {
   })
 })
 
-describe('a relayed path', () => {
-  it('makes its connection suspect once for each silence', () => {
+describe('a relayed mesh path', () => {
+  it('flags its connection once per period without responses', () => {
     const peer = watch('relayed')
     const doubted = [1, 0, 0, 0, 0, 1, 1, 0, 0, 0].map((received, i, all) => {
       const before = i === 0 ? null : peer.last()
@@ -76,7 +76,7 @@ describe('a relayed path', () => {
     expect(doubted.filter((at) => at > 0)).toEqual([8, 2])
   })
 
-  it('is tried with growing pauses, and at once when the peer has moved', () => {
+  it('retries hole punching with back-off, and immediately when the peer’s address changes', () => {
     const peer = watch('relayed')
     const pauses: number[] = []
     for (let i = 0, last = 0; i < 1_500; i++) {

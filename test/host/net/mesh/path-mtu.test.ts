@@ -8,7 +8,7 @@ const LAN = line('eth0', '0001A8C0', '00000000')
 const [CABLE, MOBILE] = [line('eth0', '00000000', '0101A8C0'), line('wwan0', '00000000', '0100000A')]
 const table = (...lines: readonly string[]): string => [HEAD, ...lines, ''].join('\n')
 
-it('the path MTU is probed again if the peer has moved, or this machine has another uplink', () => {
+it('uplink detection for path MTU probing notices a new default route, and ignores pod routes', () => {
   const uplinks = uplinksIn(table(CABLE, LAN))
   expect(uplinksIn(table(MOBILE, LAN))).not.toBe(uplinks)
   expect(uplinksIn(table(CABLE, LAN, line('cni0', '00002A0A', '00000000')))).toBe(uplinks)

@@ -42,7 +42,7 @@ const make = (): PeerPath =>
     },
   )
 
-/** What WireGuard shows. @returns what it is told */
+/** Passes WireGuard's state to the path, and returns the endpoint that the path wants to set. */
 function look(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, own: readonly string[] = []) {
   const none = { allowedIps: [], keepaliveS: 25, receivedBytes: 0, sentBytes: 0 }
   const shown = seen && { endpoint: null, handshakeS: null, ...none, ...seen }
@@ -51,7 +51,7 @@ function look(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, 
   return step.endpoint
 }
 
-it('says where to send now, and why', () => {
+it('PeerPath selects the endpoint, and records the reason for each change', () => {
   const path = make()
   expect(path.facts).toMatchObject({ path: 'none' })
   expect(look(path, 0, null)).toBe(A)
@@ -60,7 +60,7 @@ it('says where to send now, and why', () => {
   // The path works, so WireGuard keeps its endpoint.
   expect(look(path, 2_000, { endpoint: B, handshakeS: WALL_S + 1 })).toBe(null)
   expect(path.facts).toMatchObject({ path: 'direct' })
-  // An earlier run's tunnel leads nowhere.
+  // The tunnel of an earlier daemon no longer exists.
   expect(look(path, 3_000, { endpoint: TUNNEL, handshakeS: WALL_S + 2 })).toBe(A)
   expect(path.changes.map(({ by, why }) => [by, why])).toEqual([
     ['none', 'no handshake yet'],
@@ -69,11 +69,11 @@ it('says where to send now, and why', () => {
   ])
 })
 
-it('tries no endpoint that is this machine’s own', () => {
+it('PeerPath skips an endpoint that belongs to the local machine', () => {
   expect(look(make(), 0, null, [A])).toBe(B)
 })
 
-it('starts over once the interface was lost', () => {
+it('PeerPath starts over after the interface is lost', () => {
   const path = make()
   look(path, 0, { endpoint: A, handshakeS: WALL_S })
   expect(path.kind).toBe('direct')
@@ -82,7 +82,7 @@ it('starts over once the interface was lost', () => {
   expect(look(path, 1_000, null)).toBe(A)
 })
 
-it('records each change of where datagrams go once', () => {
+it('PeerPath records each route change only once', () => {
   const path = make()
   for (const route of [DIRECT, DIRECT, RELAYED, { ...RELAYED, obstacle: 'symmetric-nat' } as const])
     path.recordRoute(route)
@@ -93,7 +93,7 @@ it('records each change of where datagrams go once', () => {
   ])
 })
 
-it('forgets the oldest changes of a path that comes and goes, and none for a peer that is off', () => {
+it('PeerPath bounds the history of a flapping path, and does not grow it for an offline peer', () => {
   const path = make()
   path.recordRoute(DIRECT)
   for (let i = 0; i < 500; i++)

@@ -13,14 +13,14 @@ const behind = (table: string) => Object.fromEntries(podRoutesIn(table, 'muster0
 const route = (destination: string, gateway: string, mask: string): string =>
   `muster0\t${destination}\t${gateway}\t0003\t0\t0\t0\t${mask}\t0\t0\t0\n`
 
-it('pods and networks are behind the peers through which routes lead', () => {
+it('routed pod CIDRs and networks are assigned to the peer that is their gateway', () => {
   expect(behind(TABLE)).toEqual({
     '10.86.0.2': ['10.42.1.0/24', '192.168.7.0/24'],
     '10.86.0.3': ['10.42.3.0/24'],
   })
 })
 
-it('a range with several routes is behind the first', () => {
+it('a CIDR with several routes is assigned to the first gateway', () => {
   const ways = ['0300560A', '0200560A'].map((gateway) => route('00012A0A', gateway, '00FFFFFF'))
   expect(behind(ways.join(''))).toEqual({ '10.86.0.3': ['10.42.1.0/24'] })
 })
@@ -31,6 +31,6 @@ it.each([
   ['everything', route('00000000', '0200560A', '00000000')],
   ['what goes by an address outside of the mesh', route('00012A0A', '010200C0', '00FFFFFF')],
   ['a line that is no route', 'muster0\tx\ty\n'],
-])('%s is behind nobody', (_, line) => {
+])('a route to %s is assigned to no peer', (_, line) => {
   expect(behind(line)).toEqual({})
 })

@@ -7,7 +7,7 @@ import { describe, expect, test, vi } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import { type MeshHost, type MeshIdentity, type MeshLab, makeMeshLab } from './lab.ts'
 
-/** Says nothing about speed. */
+/** A generous timeout. It is not a performance requirement. */
 const WAIT = { timeout: 120_000, interval: 50 }
 
 const it = test.extend<{ lab: MeshLab }>({
@@ -22,8 +22,8 @@ const it = test.extend<{ lab: MeshLab }>({
   },
 })
 
-describe('two machines between which UDP does not pass', { timeout: 300_000 }, () => {
-  it('are relayed, and direct once UDP passes', async ({ lab }) => {
+describe('two machines with UDP blocked between them', { timeout: 300_000 }, () => {
+  it('use a relayed path, and switch to a direct path once UDP is allowed', async ({ lab }) => {
     const [a, b] = await pair(lab)
     await blockUdp(a)
     start(a, b)
@@ -61,7 +61,7 @@ describe('two machines between which UDP does not pass', { timeout: 300_000 }, (
     }
   })
 
-  it('find back to each other after a daemon was killed', async ({ lab }) => {
+  it('reconnect after one daemon is killed and restarted', async ({ lab }) => {
     const [a, b] = await pair(lab)
     await blockUdp(a)
     start(a, b)
@@ -84,7 +84,7 @@ describe('two machines between which UDP does not pass', { timeout: 300_000 }, (
 })
 
 describe.for(['lan', 'lan6'] as const)(
-  'two machines with a third between them, by %s',
+  'two machines relayed by a third over %s',
   { timeout: 300_000 },
   (by) => {
     /** @param prepare changes the first host before its daemon starts */
@@ -120,17 +120,17 @@ describe.for(['lan', 'lan6'] as const)(
         () => false,
       )
 
-    it('get full packets over an MTU of 1400, and smaller ones where fragments are dropped', async ({
+    it('exchange full-size packets over an MTU of 1400, and lower the MTU if fragments are dropped', async ({
       lab,
     }) => {
       const [a, b, relay] = await meet(lab, async (host) => {
         await host.exec(`nft 'add table inet line; add chain inet line in { type filter hook input priority 0; }'
           nft add rule inet line in iifname eth0 meta l4proto udp meta length gt 1400 drop`)
       })
-      // As a router on the way would tell it.
+      // Set the path MTU, as an ICMP message from a router would.
       await relay.exec(`ip route replace ${b[by]} dev eth0 mtu 1400`)
       await b.exec('ip link set eth0 mtu 1400')
-      // Until then everything goes over TCP, where packets may have any size.
+      // Until UDP relaying starts, traffic uses TCP, which carries packets of any size.
       await vi.waitFor(() => {
         expect([a, b].map((host) => host.facts().peers[0]?.relay?.udp)).toEqual([true, true])
       }, WAIT)
@@ -143,13 +143,13 @@ describe.for(['lan', 'lan6'] as const)(
   },
 )
 
-it('a direct path in use gets smaller packets when its line begins to lose long ones', async ({ lab }) => {
+it('an active direct path lowers its MTU when the link starts to drop large packets', async ({ lab }) => {
   const [a, b] = await pair(lab)
   start(a, b)
   await path(a, b, 'direct')
   const sendFull = (): Promise<string> => a.exec(`ping -c 1 -W 1 -s 1392 ${b.mesh}`)
   await vi.waitFor(sendFull, WAIT)
-  // muster's own probe goes to this port, and comes back refused.
+  // muster's MTU probe goes to a closed port, which increments this counter.
   await vi.waitFor(
     async () => expect(await b.exec('nstat -az UdpNoPorts')).toMatch(/Ports +([2-9]|\d\d)/),
     WAIT,
@@ -162,8 +162,8 @@ it('a direct path in use gets smaller packets when its line begins to lose long 
 }, 300_000)
 
 /**
- * Ten numbers a second through the mesh, over one TCP connection; `to` sends each back. Counts those that
- * came back in order.
+ * Sends ten numbers per second over one TCP connection through the mesh. `to` echoes them, and the result counts
+ * those that return in order.
  */
 async function conversation(from: MeshHost, to: MeshHost): Promise<{ count(): number; end(): void }> {
   const server = `require('net').createServer((s) => s.pipe(s)).listen(9, '${to.mesh}', () => console.log('on'))`

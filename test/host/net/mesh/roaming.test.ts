@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { Roaming } from '../../../../src/host/net/mesh/roaming.ts'
 
-it('peers get a packet when this machine’s address changes or a connection breaks, not all the time', () => {
+it('peers get a roaming packet only when the local address changes or a connection breaks', () => {
   let address = '192.168.1.10'
   let connected = ['a', 'b']
   let moves = 0
@@ -11,7 +11,7 @@ it('peers get a packet when this machine’s address changes or a connection bre
     now += 1_000
     return whereabouts.isDue(address, connected, now)
   }
-  /** The next seconds, of twenty, in which peers get a packet. */
+  /** Returns the seconds, out of the next twenty, in which peers get a packet. */
   const told = (): number[] => Array.from({ length: 20 }, (_, i) => i + 1).filter(isDue)
   expect(told()).toEqual([])
   address = '192.168.7.10'

@@ -25,8 +25,8 @@ const order = (...peers: MeshPeer[]): MeshOrder => ({
 const usable = (...peers: MeshPeer[]) =>
   usablePeers(order(...peers), keyText(keyOf(1)), (ip) => ip === '10.42.3.0')
 
-describe('a peer', () => {
-  it('is taken with its usable endpoints, each once, in their order', () => {
+describe('a mesh peer', () => {
+  it('keeps only its usable endpoints, deduplicated and in order', () => {
     const endpoints = ['192.0.2.9:1', 'localhost:1', '10.42.3.0:1', '192.0.2.8:1', '[::ffff:192.0.2.9]:1']
     expect(usable(peer(2, { endpoints }))).toEqual({
       peers: [
@@ -49,7 +49,7 @@ describe('a peer', () => {
     ['another’s address', { address: '10.86.0.2' }],
     ['an address outside the range', { address: '10.87.0.3' }],
     ['an address that is none', { address: '10.86.0.3/8' }],
-  ])('with %s is refused, and the others stay', (_, changes) => {
+  ])('with %s is rejected without affecting other peers', (_, changes) => {
     const { peers, refused } = usable(peer(2), peer(3, changes), peer(4))
     expect(peers.map(({ id }) => id)).toEqual(['n2', 'n4'])
     expect(refused.map(({ id }) => id)).toEqual(['n3'])

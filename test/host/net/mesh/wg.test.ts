@@ -13,7 +13,7 @@ const CIDR = '10.86.0.0/16'
 const key = fc
   .uint8Array({ minLength: 32, maxLength: 32 })
   .map((bytes) => Buffer.from(bytes).toString('base64'))
-/** Few, so that actual and wanted peers overlap. */
+/** Use few keys, so that the actual and desired peers overlap. */
 const someKey = fc.constantFrom('A', 'B', 'C', 'D', 'E', 'F').map((letter) => `${letter.repeat(43)}=`)
 const meshAddress = fc.integer({ min: 1, max: 6 }).map((number) => `10.86.0.${number}`)
 const endpoint = fc.constantFrom('192.0.2.1:51871', '192.0.2.2:51871', '[2001:db8::1]:51871')
@@ -53,8 +53,8 @@ const wanted = fc.record({
   ),
 })
 
-describe('a dump', () => {
-  it('is read as wg writes it', () => {
+describe('parsing `wg show dump`', () => {
+  it('returns the state that wg printed', () => {
     fc.assert(
       fc.property(dump, key, (expected, secret) => {
         expect(parseDump(printDump(expected, secret))).toEqual(expected)
@@ -62,7 +62,7 @@ describe('a dump', () => {
     )
   })
 
-  it('gives neither private nor preshared keys away', () => {
+  it('omits private and preshared keys', () => {
     fc.assert(
       fc.property(dump, key, (state, secret) => {
         const parsed = parseDump(printDump(state, secret))
@@ -71,15 +71,15 @@ describe('a dump', () => {
     )
   })
 
-  it('that is something else is null, never a throw', () => {
+  it('returns null for invalid input and never throws', () => {
     fc.assert(fc.property(fc.string(), (text) => void parseDump(text)))
     expect(parseDump('')).toBeNull()
     expect(parseDump('a\tb\tc\td\ne\tf')).toBeNull()
   })
 })
 
-describe('the change', () => {
-  it('makes of any state the wanted one, and nothing is left to change', () => {
+describe('the generated `wg set` command', () => {
+  it('converges any state to the desired state in one step', () => {
     fc.assert(
       fc.property(wanted, dump, (want, before) => {
         const after = applyArguments(before, wgSetArguments(want, before).args, want.publicKey)
@@ -97,7 +97,7 @@ describe('the change', () => {
     )
   })
 
-  it('makes WireGuard forget a peer that is to be tried elsewhere', () => {
+  it('removes and re-adds a peer to restart its handshake at a new endpoint', () => {
     const endpoint = '192.0.2.2:51871'
     const want = { publicKey: 'A', address: '10.86.0.2', behind: [], endpoint, isAnew: true }
     const is = {
@@ -113,7 +113,7 @@ describe('the change', () => {
     )
   })
 
-  it('leaves a beacon alone, and removes one that an earlier run left', () => {
+  it('keeps an active beacon peer, and removes one that an earlier daemon left', () => {
     const beacon = { ...UNKNOWN, endpoint: '192.0.2.7:4001', keepaliveS: KEEPALIVE_S }
     const peers = new Map([
       ['B', beacon],
@@ -127,7 +127,7 @@ describe('the change', () => {
     ])
   })
 
-  it('leaves out correct peers, and the port, whose setting reopens sockets', () => {
+  it('omits unchanged peers and the unchanged port, because setting the port reopens sockets', () => {
     fc.assert(
       fc.property(wanted, dump, someKey, (want, before, other) => {
         const right = applyArguments(before, wgSetArguments(want, before).args, want.publicKey)
@@ -139,12 +139,12 @@ describe('the change', () => {
   })
 })
 
-describe('an endpoint', () => {
+describe('parseEndpoint', () => {
   it.each([
     ['192.0.2.1:51871', '192.0.2.1:51871'],
     ['[2001:DB8:0::1]:51871', '[2001:db8::1]:51871'],
     ['[::ffff:192.0.2.1]:7', '192.0.2.1:7'],
-  ])('%s is written as wg prints it', (text, printed) => {
+  ])('normalises %s to the form that wg prints', (text, printed) => {
     expect(parseEndpoint(text, CIDR)).toBe(printed)
   })
 
@@ -165,11 +165,11 @@ describe('an endpoint', () => {
     ['an octal form', '0300.0.2.1:51871'],
     ['a second line', '192.0.2.1:51871\n'],
     ['an option', '--help:1'],
-  ])('that is %s is none', (_, text) => {
+  ])('rejects %s', (_, text) => {
     expect(parseEndpoint(text, CIDR)).toBeNull()
   })
 
-  it('is one word of a few characters, or none, whatever comes', () => {
+  it('returns a normalised IP:port or null for any input', () => {
     fc.assert(
       fc.property(
         fc.oneof(
@@ -188,7 +188,7 @@ describe('an endpoint', () => {
   })
 })
 
-/** Like WireGuard, the first one keeps a shared address. */
+/** If peers share an address, only the first peer keeps it. */
 function withoutShared(peers: Map<string, WireguardPeer>): Map<string, WireguardPeer> {
   const taken = new Set<string>()
   for (const [publicKey, is] of peers) {

@@ -1,10 +1,10 @@
-/** A network in a process of its own, for a host of the lab. Commands are JSON lines, and so are events. */
+/** Runs the p2p network in a separate process on a lab host. Commands and events are JSON lines. */
 import { createInterface } from 'node:readline'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
 import { type Network, startNetwork } from '../../../../src/host/net/p2p/network.ts'
 
 export interface AgentStart {
-  /** libp2p's protobuf form, base64. */
+  /** In libp2p's protobuf encoding, as base64. */
   readonly privateKey: string
   /** This byte, repeated, is the token. */
   readonly token: number
@@ -59,7 +59,7 @@ if (process.argv[1] === import.meta.filename) {
     } else {
       await network?.stop()
       say({ stopped: true })
-      // Nothing of the network may keep the process alive.
+      // The network must leave no handle that keeps the process alive.
       process.stdin.destroy()
       break
     }

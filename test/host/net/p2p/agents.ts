@@ -1,4 +1,4 @@
-/** Networks in processes of their own, on loopback or on hosts of a switch. */
+/** Runs p2p networks in separate processes, on loopback or on hosts behind a virtual switch. */
 import { execFileSync, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
@@ -10,12 +10,12 @@ const AGENT = `${import.meta.dirname}/agent.ts`
 const sh = (command: string): string => execFileSync('sh', ['-ec', command], { encoding: 'utf8' })
 
 export interface Agent {
-  /** Resolves when the network listens. @returns that time */
+  /** Resolves with the time at which the network started listening. */
   start(): Promise<number>
   id(): NodeId
   send(to: NodeId, text: string): void
   connected(): NodeId[]
-  /** `at` is the wall clock's. */
+  /** `at` is a wall-clock time. */
   readonly history: { readonly kind: 'connected' | 'disconnected'; readonly at: number }[]
   messages(): string[]
   counts(name: string): number
@@ -34,8 +34,8 @@ export interface Agents {
   /** An agent in this namespace. */
   agent(options: Partial<AgentStart>): Promise<Agent>
   /**
-   * A machine of its own on the switch, by default with a route for multicast.
-   * @param options `network` has the first three numbers of its address
+   * Creates a host on the switch, by default with a multicast route. `options.network` holds the first three octets
+   * of its address.
    */
   host(
     options?: Partial<AgentStart> & { readonly hasRoute?: boolean; readonly network?: string },

@@ -2,8 +2,8 @@ import { expect, vi } from 'vitest'
 import { bytes, type TestPeer, text } from './peers.ts'
 
 /**
- * Sends a message, and waits until it is heard. A message waits only five seconds for its connection, which
- * may take longer on a busy machine. So it is sent again whenever the sender has given one up, as the core would.
+ * Sends a message and waits until it is received. A message waits only five seconds for a connection, which can take
+ * longer on a busy machine. Like the core, this function resends dropped messages.
  */
 export async function deliver(from: TestPeer, to: TestPeer, words: string): Promise<void> {
   const lost = (): number => from.count('network.queue.expired') + from.count('network.send.failed')

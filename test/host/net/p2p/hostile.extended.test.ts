@@ -4,7 +4,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { MESSAGE_PROTOCOL } from '../../../../src/host/net/p2p/streams/messages.ts'
 import { bytes, makePeers, type TestPeer, type TestPeers, text } from './peers.ts'
 
-/** Says nothing about speed. */
+/** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 20 }
 const MEBIBYTE = 1024 * 1024
 
@@ -29,7 +29,7 @@ const scene = it.extend<{ scene: Scene }>({
   },
 })
 
-/** A friend's message still arrives over the same connection. */
+/** Checks that a well-behaved peer's message still arrives over the same connection. */
 async function isUnharmed({ victim, friend }: Scene): Promise<void> {
   const word = `word ${victim.received.length}`
   friend.network.send(victim.id, bytes(word))
@@ -56,7 +56,7 @@ const closing = (socket: Socket): Promise<void> =>
 const told = (peer: TestPeer, event: string): number =>
   peer.log.filter((entry) => entry.event === event).length
 
-describe.concurrent('a stranger without the token', { timeout: 120_000 }, () => {
+describe.concurrent('a client without the network token', { timeout: 120_000 }, () => {
   scene.for<[string, Uint8Array]>([
     ['says nothing at all', new Uint8Array(0)],
     ['speaks HTTP', bytes('GET / HTTP/1.1\r\nHost: x\r\n\r\n')],
@@ -90,7 +90,7 @@ describe.concurrent('a stranger without the token', { timeout: 120_000 }, () => 
   })
 })
 
-describe.concurrent('a holder of the token', { timeout: 120_000 }, () => {
+describe.concurrent('a peer with the network token', { timeout: 120_000 }, () => {
   scene('that opens streams without end gets a few', async ({ scene }) => {
     const { peers, victim } = scene
     const foe = await peers.stranger()

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { watchNetworkProblems } from '../../../../src/host/net/p2p/network-problems.ts'
 import { eventually } from '../../../eventually.ts'
 
-it('others are told when the machine has another name, or its address another interface', async () => {
+it('addresses are announced again when the host name or the interface changes', async () => {
   let labels = ['localhost', 'eth0']
   let [told, renewed] = [0, 0]
   const problems = watchNetworkProblems({

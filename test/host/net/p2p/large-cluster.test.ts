@@ -5,7 +5,7 @@ import { nextPauseMs, shouldAnswer } from '../../../../src/host/net/p2p/discover
 import { pauseMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
 
 describe('in a large cluster', () => {
-  it('a relayed peer is dialled although there are connections enough, and after those that are away', () => {
+  it('a relayed peer is dialled directly even at the connection target, but after disconnected peers', () => {
     const absent = Array.from({ length: 5 }, (_, id) => ({
       id,
       written: null,
@@ -23,7 +23,7 @@ describe('in a large cluster', () => {
     expect(chosen(0, -1)).toEqual([4])
   })
 
-  it('a wanted peer that was never tried comes before those that do not answer', () => {
+  it('an untried peer is dialled before unresponsive peers', () => {
     const failure = { kind: 'unreachable', text: 'no answer' } as const
     const wanted = [failure, failure, null].map((each, id) => ({
       id,
@@ -35,7 +35,7 @@ describe('in a large cluster', () => {
     expect(chosen.map(({ id }) => id)).toEqual([2, 0, 1])
   })
 
-  it('about six answer a newcomer by mDNS, and a node with sixteen peers queries rarely', () => {
+  it('about six nodes answer an mDNS query, and a node with sixteen peers queries rarely', () => {
     const dice = Array.from({ length: 1_000 }, (_, i) => i / 1_000)
     const answering = (on: number, members = on): number => {
       const peers = Math.min(on, CONNECTIONS_KEPT)
@@ -46,7 +46,7 @@ describe('in a large cluster', () => {
     expect([0, 1, 15, 16].map((peers) => nextPauseMs(4_000, peers))).toEqual([5_000, 8_000, 8_000, 300_000])
   })
 
-  it('the more machines are off, the longer each waits for a relay, and never for more than five minutes', () => {
+  it('the relay retry interval grows with the number of offline machines, up to five minutes', () => {
     const HOUR_MS = 3_600_000
     expect([3, 50, 250].map((absent) => pauseMs(HOUR_MS, absent))).toEqual([30_000, 250_000, 300_000])
     expect(pauseMs(0, 250)).toBe(1_000)

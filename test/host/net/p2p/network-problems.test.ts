@@ -16,27 +16,27 @@ const told = (
     NOW,
   )
 
-it('an address at which nobody answers for a while is a warning while machines are missing', () => {
+it('an unreachable peer address causes a warning after 30 s while machines are missing', () => {
   expect(told({}, { forMs: 29_000 })).toEqual([])
   expect(told()).toMatchObject([{ code: 'network.peer-unreachable', severity: 'warning' }])
 })
 
-it('it is only an info if no machine is missing', () => {
+it('an unreachable peer address is only informational if all machines are connected', () => {
   expect(told({ isWhole: () => true })).toMatchObject([
     { severity: 'info', message: expect.stringContaining('all machines of the cluster are connected') },
   ])
 })
 
-it('the address of this site’s own router says nothing: many routers let nobody from inside reach it', () => {
+it('the site’s own public address is not reported as unreachable, because many routers lack hairpin NAT', () => {
   expect(told({ isOutside: (ip) => ip === '192.0.2.1' })).toEqual([])
 })
 
-it('a member that was reached there and is silent is told of as a machine, not as an address', () => {
+it('the address of an unreachable member is not reported as a separate problem', () => {
   expect(told({ isMember: (peer) => peer === 'b' }, { peer: 'b' })).toEqual([])
   expect(told({}, { peer: 'b' })).toHaveLength(1)
 })
 
-it('another token is reported once it cannot be a restart during the handshake', () => {
+it('a token mismatch is reported only after it has lasted longer than a restart', () => {
   const failure = { kind: 'refused', text: 'it does not know this network’s token' } as const
   expect(told({}, { failure, forMs: 9_000 })).toEqual([])
   expect(told({ isWhole: () => true }, { failure })).toMatchObject([

@@ -9,15 +9,15 @@ import { bytes, freePort, makePeers, newKey, pskOf, type TestPeer, text } from '
 const peers = makePeers()
 afterEach(() => peers.end())
 
-/** Says nothing about speed. */
+/** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 20 }
 
 const connectedTo = (peer: TestPeer): NodeId[] => [...peer.network.connected()].sort()
 const ids = (...all: TestPeer[]): NodeId[] => all.map((peer) => peer.id).sort()
 const heard = (peer: TestPeer): string[] => peer.received.map((message) => text(message.bytes))
 
-describe('the network', { timeout: 300_000 }, () => {
-  it('two nodes with the same token connect and talk, each message in its order', async () => {
+describe('in the p2p network,', { timeout: 300_000 }, () => {
+  it('two nodes with the same token connect and exchange messages in order', async () => {
     const seen: string[] = []
     const a = await peers.start({
       onConnected: (peer, addresses) => seen.push(`${peer} ${addresses.length}`),
@@ -36,7 +36,7 @@ describe('the network', { timeout: 300_000 }, () => {
     expect(a.received[0]?.from).toBe(b.id)
   })
 
-  it('a node with another token sees nothing, and both sides can tell why', async () => {
+  it('a node with a different token cannot connect, and both sides report it', async () => {
     const a = await peers.start()
     const other = await peers.start({ token: 8, peers: [a.address] })
     await vi.waitFor(() => expect(a.count('network.stranger')).toBeGreaterThan(0), SOON)
@@ -71,7 +71,7 @@ describe('the network', { timeout: 300_000 }, () => {
     expect([a.network.problems(), b.network.problems()]).toEqual([[], []])
   })
 
-  it('a configured address of this machine itself is no problem, and is not dialled again and again', async () => {
+  it('a node’s own address in its peer list causes neither a problem nor repeated dials', async () => {
     const [port, closed] = [await freePort(), await freePort()]
     const failures: unknown[] = []
     const a = await peers.start({
@@ -105,7 +105,7 @@ describe('the network', { timeout: 300_000 }, () => {
     await vi.waitFor(() => expect(heard(b)).toEqual(['first', 'second']), SOON)
   })
 
-  it('a frame beyond the limit ends the connection for a while, nothing else', async () => {
+  it('an oversized frame temporarily blocks only its sender', async () => {
     const a = await peers.start()
     const friend = await peers.start({ peers: [a.address] })
     const foe = await peers.stranger()
@@ -125,7 +125,7 @@ describe('the network', { timeout: 300_000 }, () => {
     ['a length that never ends', new Uint8Array(32).fill(0xff)],
     ['text', bytes('GET / HTTP/1.1\r\n\r\n')],
     ['half a frame', new Uint8Array([100, 1, 2, 3])],
-  ])('garbage for frames (%s) is counted, told, and harms nobody', async (_what, garbage) => {
+  ])('a malformed frame (%s) is counted and logged as a warning', async (_what, garbage) => {
     const a = await peers.start()
     const foe = await peers.stranger()
     const stream = await foe.stream(a)
@@ -138,7 +138,7 @@ describe('the network', { timeout: 300_000 }, () => {
     expect(a.log.filter(({ level }) => level === 'error')).toEqual([])
   })
 
-  it('a handler that fails is told, and the network goes on', async () => {
+  it('an exception in a message handler is logged, and the connection stays open', async () => {
     const a = await peers.start({
       onMessage: () => {
         throw new Error('a bug')
@@ -154,7 +154,7 @@ describe('the network', { timeout: 300_000 }, () => {
     expect(connectedTo(a)).toEqual(ids(b))
   })
 
-  it('a flood of messages is cut short and counted', async () => {
+  it('a message flood is rate limited and counted', async () => {
     const a = await peers.start()
     const foe = await peers.stranger()
     const stream = await foe.stream(a)
@@ -169,7 +169,7 @@ describe('the network', { timeout: 300_000 }, () => {
     expect(a.log.filter(({ event }) => event === 'network.message.flood')).toHaveLength(1)
   })
 
-  it('a flood of bytes has to wait', async () => {
+  it('a flood of bytes is throttled', async () => {
     const a = await peers.start()
     const foe = await peers.stranger()
     const stream = await foe.stream(a)
@@ -180,7 +180,7 @@ describe('the network', { timeout: 300_000 }, () => {
     expect(performance.now() - startedAt).toBeGreaterThan(900)
   })
 
-  it('a port that is taken is named, and so is an address of another machine', async () => {
+  it('a port conflict, a non-local listen address and an invalid peer address each give an error', async () => {
     const a = await peers.start()
     const port = a.address.split(':')[1]
     const taken = await peers.start({ listen: [a.address] }).catch((error: unknown) => error)
@@ -217,7 +217,7 @@ describe('the network', { timeout: 300_000 }, () => {
     await vi.waitFor(() => expect(a.network.known()[0]?.addresses).toContain(reached), SOON)
   })
 
-  it('addresses of the mesh are neither told nor dialled', async () => {
+  it('mesh addresses are neither announced nor dialled', async () => {
     const told: string[][] = []
     const a = await peers.start({
       isInside: (ip) => ip === '127.0.0.2',
@@ -237,7 +237,7 @@ describe('the network', { timeout: 300_000 }, () => {
     expect(connectedTo(a)).toEqual(ids(...others))
   })
 
-  it('stopping ends everything, in the middle of things too', async () => {
+  it('stopping cancels operations in progress', async () => {
     const a = await peers.start({ dht: true })
     const b = await peers.start({ dht: true, peers: [a.address, '127.0.0.1:9'] })
     await vi.waitFor(() => expect(connectedTo(a)).toEqual(ids(b)), SOON)
@@ -252,7 +252,7 @@ describe('the network', { timeout: 300_000 }, () => {
     await b.network.stop()
   })
 
-  it('secrets are in no log, count or problem', async () => {
+  it('no log, metric or problem contains a secret', async () => {
     const said: unknown[] = []
     const a = await peers.start({
       token: 171,

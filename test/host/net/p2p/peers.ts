@@ -26,20 +26,20 @@ export const pskOf = (token: number): Uint8Array => new Uint8Array(32).fill(toke
 export interface TestPeer {
   readonly network: Network
   readonly id: NodeId
-  /** As people write it. */
+  /** The address in `host:port` form. */
   readonly address: string
   readonly received: { readonly from: NodeId; readonly bytes: Uint8Array }[]
   readonly log: { readonly level: string; readonly event: string }[]
-  /** Over all labels. */
+  /** Returns the counter's sum over all labels. */
   count(name: string): number
 }
 
 export interface TestPeers {
   start(options?: Partial<NetworkOptions> & { readonly token?: number }): Promise<TestPeer>
-  /** Original libp2p parts, which speak muster's protocol as badly as the test wants. */
+  /** Starts a plain libp2p node, with which a test can violate muster's protocol. */
   stranger(options?: {
     readonly token?: number
-    /** With @libp2p/pnet, which takes a few small frames only. */
+    /** Whether to use @libp2p/pnet, which handles only a few small frames. */
     readonly original?: boolean
     readonly onStream?: (stream: Stream) => void
   }): Promise<Stranger>
@@ -120,7 +120,7 @@ export function makePeers(): TestPeers {
   }
 }
 
-/** It was free a moment ago. */
+/** Returns a port that was free a moment ago. */
 export function freePort(): Promise<number> {
   return new Promise((resolve) => {
     const server = createServer().listen(0, '127.0.0.1', () => {

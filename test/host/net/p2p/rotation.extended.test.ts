@@ -7,8 +7,8 @@ afterEach(() => peers.end())
 const [OLD, NEW] = [1, 2]
 const SOON = { timeout: 120_000, interval: 20 }
 
-describe('a network whose token was rotated', () => {
-  it('admits peers with the new one, and no stranger with the old one', async () => {
+describe('after a token rotation, the network', () => {
+  it('admits peers with the new token, and rejects non-members with the old token', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isMember: (peer) => known.has(peer) })
     await a.network.renew(pskOf(NEW), '_renewed._udp.local')
@@ -17,7 +17,7 @@ describe('a network whose token was rotated', () => {
     const newcomer = await peers.start({ token: NEW, peers: [a.address] })
     await vi.waitFor(() => expect(a.network.connected()).toEqual([newcomer.id]), SOON)
     const stranger = await peers.stranger({ token: OLD })
-    // It learns only afterwards that it was rejected.
+    // The rejection can arrive after the connection has opened.
     const refused = await stranger.connect(a).catch(() => null)
     await vi.waitFor(() => expect(refused?.status).not.toBe('open'), SOON)
     expect(a.network.connected()).toEqual([newcomer.id])
@@ -27,7 +27,7 @@ describe('a network whose token was rotated', () => {
     await vi.waitFor(() => expect(a.received.map((each) => text(each.bytes))).toEqual(['I slept']), SOON)
   })
 
-  it('dials a member that has only the old one with that one', async () => {
+  it('uses the old token to dial a member that lacks the new token', async () => {
     const sleeper = await peers.start({ token: OLD })
     const a = await peers.start({ token: OLD })
     await a.network.renew(pskOf(NEW), '_renewed._udp.local')
@@ -37,7 +37,7 @@ describe('a network whose token was rotated', () => {
     await vi.waitFor(() => expect(a.received.map((each) => text(each.bytes))).toEqual(['here']), SOON)
   })
 
-  it('keeps the connections that members have, and no other', async () => {
+  it('keeps connections to members and closes all others', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isMember: (peer) => known.has(peer) })
     const member = await peers.start({ token: OLD, peers: [a.address] })
@@ -50,7 +50,7 @@ describe('a network whose token was rotated', () => {
     await vi.waitFor(() => expect(a.received).toHaveLength(1), SOON)
   })
 
-  it('admits only members while a machine does not know the new one', async () => {
+  it('admits only members on a machine that lacks the new token', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isOutdated: true, isMember: (peer) => known.has(peer) })
     const stranger = await peers.stranger({ token: OLD })
@@ -65,7 +65,7 @@ describe('a network whose token was rotated', () => {
     await vi.waitFor(() => expect(a.network.connected()).toEqual([]), SOON)
   })
 
-  it('knows from its start which tokens were rotated out', async () => {
+  it('still rejects non-members with the old token after a restart', async () => {
     const a = await peers.start({
       token: NEW,
       former: [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }],

@@ -7,11 +7,13 @@ import { slowLine } from '../../../slow-link.ts'
 import { makeAgents } from './agents.ts'
 import { bytes, freePort, makePeers, newKey } from './peers.ts'
 
-/** Says nothing about speed. */
+/** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 20 }
 
-describe.concurrent('with patience', { timeout: 120_000 }, () => {
-  it('a message to nobody is bounded, forgotten, and never an error', async ({ onTestFinished }) => {
+describe.concurrent('in the p2p network,', { timeout: 120_000 }, () => {
+  it('messages to an unknown peer are queued up to a limit, then expire without an error', async ({
+    onTestFinished,
+  }) => {
     const peers = makePeers()
     onTestFinished(() => peers.end())
     const a = await peers.start()
@@ -25,7 +27,7 @@ describe.concurrent('with patience', { timeout: 120_000 }, () => {
     await vi.waitFor(() => expect(a.count('network.queue.expired')).toBe(257), SOON)
   })
 
-  it('a peer that takes nothing costs a bounded queue, and its connection is replaced', async ({
+  it('a peer that stops reading gets a bounded queue, and its connection is replaced', async ({
     onTestFinished,
   }) => {
     const peers = makePeers()
@@ -40,7 +42,7 @@ describe.concurrent('with patience', { timeout: 120_000 }, () => {
     await vi.waitFor(() => expect(a.network.connected()).toEqual([]), SOON)
   })
 
-  it('a revoked peer is disconnected and cannot come back, whoever dials, until it is off the list', async ({
+  it('a revoked peer is disconnected and blocked in both directions until the revocation is lifted', async ({
     onTestFinished,
   }) => {
     const peers = makePeers()
@@ -52,9 +54,9 @@ describe.concurrent('with patience', { timeout: 120_000 }, () => {
     await vi.waitFor(() => expect(a.network.connected()).toHaveLength(2), SOON)
     a.network.setRevoked([b.id])
     await vi.waitFor(() => expect(a.network.connected()).toEqual([c.id]), SOON)
-    // It dials again and again.
+    // The revoked peer keeps dialling.
     a.network.dial(b.id, [`/ip4/127.0.0.1/tcp/${b.address.split(':')[1]}`])
-    // To it, a rejection is a failed dial, or a connection that ends at once.
+    // The revoked peer sees a rejection as a failed dial, or as a connection that closes immediately.
     await vi.waitFor(() => {
       expect(opened + b.count('network.dial.failed')).toBeGreaterThan(3)
     }, SOON)
@@ -132,7 +134,7 @@ describe.concurrent('with patience', { timeout: 120_000 }, () => {
   })
 
   it.each(['in the middle of a talk', 'before a word was said'])(
-    'a connection that dies in silence (%s) is replaced',
+    'a connection that hangs (%s) is replaced',
     async (when) => {
       const agents = makeAgents()
       onTestFinished(() => agents.end())
@@ -146,7 +148,7 @@ describe.concurrent('with patience', { timeout: 120_000 }, () => {
         a.network.send(b.id(), bytes('hello'))
         await vi.waitFor(() => expect(b.messages()).toEqual(['hello']), SOON)
       }
-      // The kernel still takes the bytes.
+      // The kernel still accepts the bytes.
       await b.signal('SIGSTOP')
       a.network.send(b.id(), bytes('anybody there?'))
       await vi.waitFor(() => expect(a.count('network.connection.silent')).toBe(1), SOON)
@@ -164,7 +166,7 @@ describe.concurrent('with patience', { timeout: 120_000 }, () => {
     },
   )
 
-  it('connections that die together are found dead together, though most are idle', {
+  it('one dead connection triggers the prompt detection of other dead, idle connections', {
     timeout: 300_000,
   }, async ({ onTestFinished }) => {
     const agents = makeAgents()
@@ -192,7 +194,7 @@ describe.concurrent('with patience', { timeout: 120_000 }, () => {
     expect(a.count('network.connection.silent')).toBe(2)
   })
 
-  it('a peer that only receives is not taken for dead', async ({ onTestFinished }) => {
+  it('a peer that only receives is not declared dead', async ({ onTestFinished }) => {
     const peers = makePeers()
     onTestFinished(() => peers.end())
     const a = await peers.start()

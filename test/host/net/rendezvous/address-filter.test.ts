@@ -19,31 +19,31 @@ const useful = (seen: string | null): string[] =>
 
 describe('a machine behind a router', () => {
   it('publishes its router’s address with its own port, and nothing of its LAN, in the public DHT', () => {
-    // Public addresses, because no router of the internet has a documentation address.
+    // Documentation addresses count as private, so the test needs public ones.
     expect(told('8.8.4.4')).toEqual(['/ip4/8.8.4.4/tcp/7946'])
     expect(
       usefulAddresses([multiaddr(LAN), multiaddr('/ip4/8.8.8.8/tcp/1')], '8.8.4.4', () => false),
     ).toEqual(['/ip4/8.8.8.8/tcp/1'])
   })
 
-  it('publishes it also beside the many IPv6 addresses that some systems have', () => {
+  it('publishes its public IPv4 address even if it has many IPv6 addresses', () => {
     const own = Array.from({ length: 12 }, (_, day) => `/ip6/2600:1::${day + 1}/tcp/7946`)
     const all = advertisedAddresses([LAN, ...own].map(multiaddr), observedIps(['8.8.4.4'])).map(String)
     expect(all).toEqual([...own.slice(0, 7), '/ip4/8.8.4.4/tcp/7946'])
   })
 
-  it('publishes it also if most of the DHT was reached by IPv6, by which the router may let nobody in', () => {
+  it('publishes its public IPv4 address even if it reached most DHT nodes over IPv6', () => {
     const own = [LAN, '/ip6/2600:1::5/tcp/7946'].map(multiaddr)
     const all = advertisedAddresses(own, observedIps(['2600:1::5', '8.8.4.4', '2600:1::5'])).map(String)
     expect(all).toEqual(['/ip4/8.8.4.4/tcp/7946', '/ip6/2600:1::5/tcp/7946'])
   })
 
-  it('publishes nothing of its LAN if a rendezvous on the LAN stands beside the public DHT', () => {
+  it('publishes no LAN address if it uses both a LAN rendezvous and the public DHT', () => {
     const outside = observedIps(['192.168.1.5', '192.168.1.5', '8.8.4.4'])
     expect(advertisedAddresses([multiaddr(LAN)], outside).map(String)).toEqual(['/ip4/8.8.4.4/tcp/7946'])
   })
 
-  it('publishes both in a company’s DHT, and dials what it finds there', () => {
+  it('publishes and dials LAN addresses in a private DHT', () => {
     expect(told('10.0.0.1')).toEqual([LAN, '/ip4/10.0.0.1/tcp/7946'])
     expect(useful('10.0.0.1')).toEqual([LAN, FAR])
     expect(useful(ROUTER)).toEqual([LAN, FAR])
@@ -65,17 +65,17 @@ it('a published address is dialled only if it is an IP with a TCP port, outside 
   expect(usefulAddresses(many, '10.0.0.1', isInside)).toHaveLength(8)
 })
 
-it('a DHT that does not tell where it sees this machine learns nothing of its LAN', () => {
+it('no LAN address is published to a DHT that reports no observed address', () => {
   expect(told(null)).toEqual([])
   expect(useful(null)).toEqual([])
 })
 
-describe('a visit', () => {
+describe('the DHT client', () => {
   const newId = async () => peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
   const dials = (gate: DhtConnectionGater, address: string): boolean =>
     !gate.denyDialMultiaddr(multiaddr(address))
 
-  it('dials nobody whom strangers name before it knows whether the DHT is public', async () => {
+  it('dials only bootstrap nodes until it knows whether the DHT is public', async () => {
     const [door, stranger] = [await newId(), await newId()]
     const gate = new DhtConnectionGater([`/dns4/door.example/tcp/4001/p2p/${door}`], () => false)
     expect([door, stranger].map(gate.denyDialPeer)).toEqual([false, true])
@@ -84,7 +84,7 @@ describe('a visit', () => {
     expect(gate.denyDialPeer(stranger)).toBe(false)
   })
 
-  it('dials no private address in a public DHT, and in none a name or what is inside the cluster', () => {
+  it('dials no private addresses in a public DHT, and never DNS names or cluster-internal addresses', () => {
     const addresses = ['/ip4/8.8.8.8/tcp/1', LAN, '/dns4/router.lan/tcp/80', '/ip4/10.86.0.9/tcp/7946']
     const dialled = (seen: string): string[] => {
       const gate = new DhtConnectionGater([], (ip) => ip === '10.86.0.9')

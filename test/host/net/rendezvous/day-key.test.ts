@@ -3,7 +3,7 @@ import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { expect, it } from 'vitest'
 import { keyOfDay } from '../../../../src/host/net/rendezvous/rendezvous.ts'
 
-it('a machine has another ID in the DHT each day, and never its own', async () => {
+it('a machine uses a different DHT peer ID each day, and never its real ID', async () => {
   const key = await generateKeyPair('Ed25519')
   const idOf = async (day: number): Promise<string> =>
     peerIdFromPrivateKey(await keyOfDay(privateKeyToProtobuf(key), day)).toString()

@@ -46,7 +46,7 @@ async function wireguard(peers: readonly string[]) {
   return { mesh, beacons, heard, port: socket.address().port }
 }
 
-it('a machine learns its public port if a path leads through the rendezvous, and nothing of it stays', async () => {
+it('a machine relayed by a rendezvous learns its public UDP port, and removes the beacon afterwards', async () => {
   const point = await points.open()
   const rendezvous = [String(point.addresses()[0])]
   const token = makeToken(randomBytes(32), 3, 'shop-12', null)
@@ -66,7 +66,7 @@ it('a machine learns its public port if a path leads through the rendezvous, and
   expect(own.heard).toEqual([])
 })
 
-it('a machine asks while a path leads through a rendezvous, and at once when its connections are new', async () => {
+it('a machine asks for its public port only while a rendezvous relays for it, and immediately after reconnecting', async () => {
   const [other, ending] = [nodeId('other'), new AbortController()]
   const now = { path: 'direct' as PathKind, connections: ['first'], looks: 0 }
   const ports = vi.fn(async () => new Map([['a rendezvous', `${HOME}:40001`]]))
@@ -108,7 +108,7 @@ async function ask(witness: PortObserver, key: Uint8Array, source = HOME) {
   return { near: near as Stream, frames, served, word: await frames.receive(textSchema, signal) }
 }
 
-it('a real WireGuard initiation answers only the request with its key', async () => {
+it('the port observer matches a real WireGuard initiation only to the request with the same key', async () => {
   const witness = new PortObserver()
   const [one, other] = [await ask(witness, RECEIVER), await ask(witness, randomBytes(32))]
   expect([one.word, other.word]).toEqual(['yes', 'yes'])
@@ -120,14 +120,14 @@ it('a real WireGuard initiation answers only the request with its key', async ()
   await other.served
 })
 
-it('a provider may send UDP from another address than TCP', async () => {
+it('the port observer accepts UDP from a different address than the TCP connection', async () => {
   const witness = new PortObserver()
   const { frames } = await ask(witness, RECEIVER)
   witness.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
   expect(await frames.receive(textSchema, signal)).toBe('198.51.100.9:40001')
 })
 
-it('garbage gets no answer, and one home leaves room for others', async () => {
+it('the port observer rejects invalid requests, and limits each client address separately', async () => {
   const witness = new PortObserver()
   expect((await ask(witness, randomBytes(31))).word).toBe('no')
   const words: string[] = []
@@ -140,7 +140,7 @@ it('garbage gets no answer, and one home leaves room for others', async () => {
   expect(words.length).toBeGreaterThan(1)
   const { frames, word: said } = await ask(witness, RECEIVER, '198.51.100.9')
   expect(said).toBe('yes')
-  // One home's flood takes no time from another.
+  // A flood from one address must not use up the budget of another.
   for (let i = 0; i < 1_000; i++)
     witness.saw(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
   witness.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())

@@ -25,11 +25,11 @@ export interface RendezvousMachine extends TestPeer {
 }
 
 export interface RendezvousLab {
-  /** Deleted after the test. */
+  /** Creates a directory that is deleted after the test. */
   directory(): string
   /** @param listen `ip:port` */
   open(listen?: string, state?: string, limits?: Partial<Limits>): Promise<RendezvousServer>
-  /** @param tokens one, or a function for those known now, the newest first */
+  /** @param tokens a token, or a function that returns the currently known tokens, newest first */
   machine(
     tokens: Token | RendezvousOptions['tokens'],
     addresses: readonly string[],
@@ -88,7 +88,7 @@ export function makePoints(): RendezvousLab {
   }
 }
 
-/** It answers as the test wants. @returns its address */
+/** Starts a rendezvous with a custom stream handler, and returns its address. */
 export async function rendezvousWith(serve: (stream: Stream) => void): Promise<string> {
   const node = await startPublicNode({
     privateKey: await generateKeyPair('Ed25519'),

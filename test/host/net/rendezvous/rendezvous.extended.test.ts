@@ -22,7 +22,7 @@ const codesOf = ({ rendezvous }: { readonly rendezvous: Rendezvous }): string[] 
   rendezvous.problems().map(({ code }) => code)
 
 describe('machines with the same rendezvous', () => {
-  it('find each other by the token, also where a clock is wrong by a day', async () => {
+  it('find each other by token, even if one clock is off by a day', async () => {
     const rendezvous = [addressOf(await points.open())]
     const token = makeToken(randomBytes(32), 3, 'shop-12', null)
     const first = await machine(token, rendezvous)
@@ -33,7 +33,7 @@ describe('machines with the same rendezvous', () => {
     await eventually(() => expect(codesOf(second)).toEqual([]))
   })
 
-  it('with another token stay strangers', async () => {
+  it('do not connect if their tokens differ', async () => {
     const rendezvous = [addressOf(await points.open())]
     const one = await machine(makeToken(randomBytes(32), 3, 'shop-12', null), rendezvous)
     await eventually(() => expect(codesOf(one)).toEqual(['rendezvous.alone']))
@@ -42,7 +42,7 @@ describe('machines with the same rendezvous', () => {
     expect(other.network.connected()).toEqual([])
   })
 
-  it('say so where none of it answers, with the address and the reason', async () => {
+  it('report the address and the reason if the rendezvous is unreachable', async () => {
     const id = addressOf(await points.open())
       .split('/')
       .at(-1)
@@ -68,7 +68,7 @@ it('a rendezvous keeps its address over a restart', async () => {
   await expect(points.open(...place)).rejects.toMatchObject({ code: 'MUSTER_E_PORT_TAKEN' })
 })
 
-it('doctor’s look at each address tells a DHT from what speaks another protocol', async () => {
+it('the rendezvous check of `muster doctor` detects a server with a different DHT protocol', async () => {
   const point = addressOf(await points.open())
   expect(await testRendezvous([point], PROTOCOL)).toMatchObject([
     { address: point, failure: null, seen: '127.0.0.1', relays: true },
@@ -77,7 +77,7 @@ it('doctor’s look at each address tells a DHT from what speaks another protoco
   expect(door?.failure).toBe('it does not serve the DHT /other/kad/1.0.0')
 })
 
-it('a machine publishes its addresses in its record alone, because servers forget a visitor’s within minutes', async () => {
+it('a machine publishes its addresses only in its DHT record, because servers soon forget client addresses', async () => {
   const server = await startPublicNode({
     privateKey: await generateKeyPair('Ed25519'),
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },

@@ -9,7 +9,7 @@ import { makePoints, rendezvousWith } from './rendezvous-lab.ts'
 
 const token = makeToken(new Uint8Array(32).fill(1), 3, 'shop-12', null)
 
-it('a machine that looks for its cluster stops without the answer that it waits for', async () => {
+it('the rendezvous client stops without waiting for a pending response', async () => {
   const points = makePoints()
   onTestFinished(points.end)
   let asked = 0
@@ -25,7 +25,7 @@ it('a machine that looks for its cluster stops without the answer that it waits 
   expect(asked).toBe(1)
 })
 
-it('a machine keeps its session at a rendezvous that tells no port', async () => {
+it('a machine keeps its session with a rendezvous that does not report ports', async () => {
   const silent = await rendezvousWith(async (stream) => {
     const frames = new TypedStream(stream, RELAY_CODEC)
     const signal = AbortSignal.timeout(300_000)

@@ -9,8 +9,8 @@ import {
   VisitSchedule,
 } from '../../../../src/host/net/rendezvous/visit-schedule.ts'
 
-describe('the pause between two visits', () => {
-  it('grows after each failure, and is an hour with a cluster', () => {
+describe('the interval between rendezvous lookups', () => {
+  it('backs off after each failure, and is one hour once the cluster is found', () => {
     const patience = new VisitSchedule()
     const pauses = Array.from({ length: 12 }, () => {
       patience.visited(true, true, 0)
@@ -28,7 +28,7 @@ describe('the pause between two visits', () => {
     expect(patience.pauseMs(0)).toBe(UNREACHED_MAX_MS)
   })
 
-  it('ends soon after the cluster is lost, and not in an election', () => {
+  it('drops to the minimum when the cluster is lost, but not during a brief election', () => {
     const patience = new VisitSchedule()
     patience.sees(true, 0)
     patience.visited(true, true, 0)
@@ -37,7 +37,7 @@ describe('the pause between two visits', () => {
     expect(patience.pauseMs(LOST_MS)).toBe(PAUSE_MIN_MS)
   })
 
-  /** By a machine that has its cluster, and looks each minute. */
+  /** Returns the minutes at which a connected member, polling once a minute, contacts the rendezvous. */
   const visits = (hours: number, at: (minute: number) => Partial<Reachability>): number[] => {
     const patience = new VisitSchedule()
     const minutes: number[] = []
@@ -53,7 +53,7 @@ describe('the pause between two visits', () => {
     return minutes
   }
 
-  it('ends early once if inbound peers are silent, or this machine has other addresses', () => {
+  it('is cut short once if inbound peers become unreachable or the local addresses change', () => {
     expect(visits(3, () => ({}))).toEqual([0, 60, 120])
     const isGone = (minute: number): Partial<Reachability> => ({
       callers: minute < 10 ? ['a', 'b'] : ['b'],
@@ -63,14 +63,14 @@ describe('the pause between two visits', () => {
     expect(visits(2, (minute) => ({ hasMoved: minute === 20 }))).toEqual([0, 20, 80])
   })
 
-  it('ends at once for a machine that comes to another network after hours without one', () => {
+  it('drops to the minimum when a machine changes networks after a long back-off', () => {
     const patience = new VisitSchedule()
     for (let i = 0; i < 12; i++) patience.visited(false, true, 0)
     patience.stands({ hasMoved: true, callers: [], isUnreachable: () => false }, 0)
     expect(patience.pauseMs(0)).toBe(PAUSE_MIN_MS)
   })
 
-  it('ends seldom in a cluster where machines come and go all the time', () => {
+  it('stays long despite constant membership churn', () => {
     const isGoing = (minute: number): Partial<Reachability> => ({
       callers: [`${minute}`],
       isUnreachable: (member) => member !== `${minute}`,
@@ -78,7 +78,7 @@ describe('the pause between two visits', () => {
     expect(visits(10, isGoing).length).toBeLessThan(10 * 6 + 5)
   })
 
-  it('is short while nobody stores the address', () => {
+  it('stays short while no server has stored the record', () => {
     const patience = new VisitSchedule()
     patience.sees(true, 0)
     patience.visited(false, true, 0)

@@ -94,17 +94,17 @@ async function pair(hasProtocols = true) {
   return { server, agent, signal: ending.signal }
 }
 
-it('reaches a member whose logs are followed on all streams of the shared protocol', async () => {
+it('shutdown and reset RPCs succeed while log followers use all streams of the shared protocol', async () => {
   const { server, agent, signal } = await pair()
   const follow = () => server.ask(agent.id, LOGS, {}, signal)
   for (let i = 0; i < PEER_CALLS.streamsMax; i++) await follow()
   await expect(follow()).rejects.toThrow()
-  // More calls than it has streams itself: each is closed.
+  // Make more calls than the protocol has streams, to show that each stream is closed.
   for (let i = 0; i < 12; i++) expect(await server.shutdown(agent.id, ORDER, signal)).toEqual(REPORT)
   expect(await server.prepareReset(agent, MARK, signal)).toEqual({ ok: true, way: 'muster' })
 })
 
-it('answers no machine that the plan lacks, which is told what else works', async () => {
+it('shutdown and reset RPCs from a non-member get no answer, and the hint names an alternative', async () => {
   const { server, agent, signal } = await pair()
   members.shift()
   expect(await server.shutdown(agent.id, ORDER, signal)).toBeNull()
@@ -118,8 +118,8 @@ it('answers no machine that the plan lacks, which is told what else works', asyn
 describe.each([
   ['by their own protocols', true],
   ['on the shared protocol', false],
-])('requests %s', (_, hasProtocols) => {
-  it('arrive with their sender, and only a server prepares another machine’s reset', async () => {
+])('shutdown and reset RPCs %s', (_, hasProtocols) => {
+  it('identify their sender, and only a server may prepare another machine’s reset', async () => {
     const { server, agent, signal } = await pair(hasProtocols)
     expect(await server.shutdown(agent.id, ORDER, signal)).toEqual(REPORT)
     for (const each of [agent, server])
@@ -134,7 +134,7 @@ describe.each([
     ])
   })
 
-  it('bring back why a machine cannot be reset', async () => {
+  it('return the reason why a machine cannot be reset', async () => {
     const { server, agent, signal } = await pair(hasProtocols)
     fault = new NoResetError('it cannot', 'its own hint')
     expect(await server.prepareReset(agent, null, signal)).toEqual({
@@ -149,7 +149,7 @@ describe.each([
   })
 })
 
-it('sends keepalives during a long-running call, which only servers may make and the caller can cancel', async () => {
+it('a long-running RPC sends keepalives, is limited to servers, and can be cancelled', async () => {
   const { server, agent, signal } = await pair()
   const result = Promise.withResolvers<string>()
   work = () => result.promise

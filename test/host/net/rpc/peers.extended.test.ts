@@ -34,7 +34,7 @@ afterEach(async () => {
   logged.length = 0
 })
 
-/** rack-1, rack-2 … `answer` is about the machine itself. */
+/** Starts the next machine: rack-1, rack-2 and so on. `answer` handles its requests. */
 async function machine(answer: Answer, answerMs = 60_000): Promise<Machine> {
   const others = [...machines]
   const peer = await peers.start({ peers: machines.map((other) => other.peer.address) })
@@ -76,8 +76,8 @@ async function answered(from: Machine, to: string | null, asked = LOGS, follow =
   return items
 }
 
-describe('a peer call', () => {
-  it('is answered by that machine, by its name or ID, and by this one without any', async () => {
+describe('a peer RPC', () => {
+  it('is routed by machine name or ID, and to the local machine by default', async () => {
     const one = await machine(words('I am one'))
     const two = await machine(words('I', 'am', 'two'))
     expect(await answered(one, 'rack-2')).toEqual(['I', 'am', 'two'])
@@ -93,7 +93,7 @@ describe('a peer call', () => {
     expect(await answered(one, 'rack-2')).toEqual(long)
   })
 
-  it('names a machine that is silent', async () => {
+  it('to an unreachable machine fails with that machine’s name', async () => {
     const one = await machine(words())
     const two = await machine(words())
     await two.peer.network.stop()
@@ -101,7 +101,7 @@ describe('a peer call', () => {
     await expect(answered(one, 'rack-2')).rejects.toThrow('rack-2 does not answer')
   })
 
-  it('for servers only is refused to an agent, except on the agent itself', async () => {
+  it('that is limited to servers is denied to an agent, except locally', async () => {
     const [server, agent] = [await machine(words()), await machine(words())]
     const secret = call('secret')
     expect(await answered(server, 'rack-2', secret)).toEqual(['key'])
@@ -109,14 +109,14 @@ describe('a peer call', () => {
     await expect(answered(agent, 'rack-1', secret)).rejects.toMatchObject({ code: 'MUSTER_E_NOT_SERVER' })
   })
 
-  it('of a later release is named as such', async () => {
+  it('that the peer does not know fails with a note that the peer runs an older muster', async () => {
     const one = await machine(words())
     await machine(words('something'))
     const later = call('weather')
     await expect(answered(one, 'rack-2', later)).rejects.toThrow('rack-2 runs an older muster')
   })
 
-  it('from a machine that is no member has no answer, also where it was one a moment ago', async () => {
+  it('from a non-member gets no answer, and a running RPC ends when the caller is removed', async () => {
     const one = await machine(words())
     let isAsked = false
     await machine(async function* (_, signal) {
@@ -138,7 +138,7 @@ describe('a peer call', () => {
     expect(isAsked).toBe(false)
   })
 
-  it('ends on the other machine, too, when the person disconnects', async () => {
+  it('is cancelled on the remote machine when the client disconnects', async () => {
     const one = await machine(words())
     let ended = false
     await machine(async function* (_, signal) {
@@ -169,7 +169,7 @@ describe('a peer call', () => {
     expect(await answered(three, 'rack-2')).toEqual(['two'])
   })
 
-  it('that no person asked is not logged, unless it fails', async () => {
+  it('that no user initiated is logged only if it fails', async () => {
     const one = await machine(words())
     await machine(words())
     await answered(one, 'rack-2', call('told'))
@@ -197,7 +197,7 @@ describe('a peer call', () => {
     expect(await followed).toEqual(['first', 'last'])
   })
 
-  it('that is garbage ends its stream, and nothing else', async () => {
+  it('with a malformed request closes only its own stream', async () => {
     const one = await machine(words('one'))
     const two = await machine(words())
     for (const bytes of [Buffer.from([5, 1, 2, 3, 4, 5]), Buffer.alloc(100_000, 0xff), Buffer.from([0])]) {

@@ -1,4 +1,4 @@
-/** Holds a shared address in its network namespace, as the core orders it. Prints each change as a line of JSON. */
+/** Holds a shared address in its network namespace, as the core would request. Prints each change as a JSON line. */
 import { millis } from '../../../../src/core/base/ids.ts'
 import { startSharedAddress } from '../../../../src/host/net/shared-address/shared-address.ts'
 

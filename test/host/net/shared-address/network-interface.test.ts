@@ -7,6 +7,9 @@ test.each([
   ['at the end of a small network', '192.0.2.126', ['192.0.2.70/26'], '192.0.2.125', '192.0.2.124'],
   ['across 256 in a large network', '10.1.1.0', ['10.1.7.7/16'], '10.1.0.255', '10.1.1.1'],
   ['beside the address itself', '10.1.1.0', ['10.1.1.0/32', '10.1.7.7/16'], '10.1.0.255', '10.1.1.1'],
-])('announces the address to a machine of its network, %s', (_where, address, own, first, second) => {
-  expect(neighboursOf(address, own).slice(0, 2)).toEqual([first, second])
-})
+])(
+  'neighboursOf picks nearby hosts for announcing the shared address %s',
+  (_where, address, own, first, second) => {
+    expect(neighboursOf(address, own).slice(0, 2)).toEqual([first, second])
+  },
+)

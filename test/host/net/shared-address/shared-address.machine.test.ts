@@ -21,9 +21,9 @@ ip link set cable netns $!
 nsenter --target $! --net sh -c 'ip address add 2001:db8::9/64 dev cable nodad && ip link set cable up'`
 
 /**
- * A server that holds an address.
- * @param ip a script in place of ip(8), which is at `$IP`
- * @param since `moved`: another server held it until now
+ * Starts a server that holds a shared address.
+ * @param ip a script that replaces ip(8), which is available as `$IP`
+ * @param since `moved` if another server held the address until now
  */
 function startServer({
   ip = 'exec "$IP" "$@"',
@@ -57,7 +57,7 @@ function startServer({
     },
     run,
     ip: (...args: readonly string[]) => run('ip', ...args),
-    /** The next requests that name 192.0.2.9 as their sender. */
+    /** Captures the next ARP requests whose sender is 192.0.2.9. */
     announcements: async (count: number) => {
       const filter = 'arp[6:2] = 1 and arp[14:4] = 0xc0000209'
       const { stdout } = await run('timeout', '100', 'tcpdump', '-lnti', 'cable', '-c', `${count}`, filter)
@@ -66,26 +66,26 @@ function startServer({
   }
 }
 
-it('takes the shared address also where each call of ip(8) takes a third of a second', async () => {
+it('a server acquires the shared address even if each ip(8) call takes 0.3 s', async () => {
   const server = startServer({ ip: 'sleep 0.3\nexec "$IP" "$@"' })
   await expect(server.until(({ isSet }) => isSet)).resolves.toBe(true)
 }, 40_000)
 
-it('lets go of the shared address when its card loses its own one', async () => {
+it('a server releases the shared address when its interface loses its own address', async () => {
   const server = startServer()
   await server.until(({ isSet }) => isSet)
   await server.ip('address', 'delete', '192.0.2.1/24', 'dev', 'eth0')
   await expect(server.until(({ canHold }) => !canHold)).resolves.toBe(true)
 }, 40_000)
 
-it('says who has an IPv6 address that another machine took before it moved here', async () => {
+it('a server reports a conflict if another host already uses the IPv6 shared address', async () => {
   const server = startServer({ address: '2001:db8::9', since: 'moved', before: STRANGER })
   const isTaken = ({ isSet, canHold, problems }: AddressFacts): boolean =>
     !isSet && !canHold && problems.some(({ code }) => code === 'address.taken')
   await expect(server.until(isTaken)).resolves.toBe(true)
 }, 40_000)
 
-it('announces the address by gratuitous ARP', async () => {
+it('a server announces the shared address by gratuitous ARP', async () => {
   const server = startServer()
   await server.until(({ isSet }) => isSet)
   expect(await server.announcements(1)).toEqual([
@@ -93,7 +93,7 @@ it('announces the address by gratuitous ARP', async () => {
   ])
 })
 
-it('announces it without arping by asking in its name, and does not run out of neighbours to ask for', async () => {
+it('without arping, a server repeatedly announces the shared address by ARP requests for a neighbour', async () => {
   const server = startServer({ hasArping: false })
   await server.until(({ isSet }) => isSet)
   const asked = expect.stringMatching(/who-has 192\.0\.2\.8 tell 192\.0\.2\.9/)

@@ -45,8 +45,8 @@ const SHOP = {
   ingressclasses: [classOf('traefik', 'traefik.io/ingress-controller')],
 }
 
-describe('an app', () => {
-  it('has as many ready pods as there are, whatever its controller has counted', async () => {
+describe('the health of an app', () => {
+  it('counts ready pods directly instead of trusting the controller’s status', async () => {
     const apps = await appsOf({
       deployments: [workload('till', 2), workload('off', 0), workload('till-db')],
       statefulsets: [workload('db')],
@@ -68,7 +68,7 @@ describe('an app', () => {
     ])
   })
 
-  it('says why it is not up, as its pods tell', async () => {
+  it('derives the reason for unavailability from the pods', async () => {
     expect(await whyOf()).toBe('it has no pods yet')
     expect(await whyOf(on1(waiting('ContainerCreating')))).toBe('it is starting')
     expect(await whyOf(on1(waiting('ContainerCreating'), 5), on1(waiting('ImagePullBackOff')))).toBe(
@@ -82,7 +82,7 @@ describe('an app', () => {
     )
   })
 
-  it('counts as starting during an update and in its first minutes, but not when it fails later', async () => {
+  it('is "starting" during an update and in the first minutes, but not after a later failure', async () => {
     const isStarting = async (pods: object[], age = 3_600, ...silent: string[]) =>
       (await till({ deployments: [workload('till', 1, { age })], pods }, ...silent))?.isStarting
     expect(await isStarting([])).toBe(true)
@@ -95,23 +95,23 @@ describe('an app', () => {
   })
 })
 
-describe('a pod on a silent machine', () => {
+describe('a pod on an unreachable machine', () => {
   const pods = [pod('till', 'rack-1')]
   const tainted = [kubernetesNode('rack-1', 'Unknown', [{ ...UNREACHABLE, timeAdded: ago(70) }])]
   const lease = (age: number) => [{ metadata: { name: 'rack-1' }, spec: { renewTime: ago(age) } }]
 
-  it('is not up while Kubernetes still says so', async () => {
+  it('counts as down even while Kubernetes still reports it as ready', async () => {
     expect(await till({ pods, leases: lease(31) }, 'rack-1')).toMatchObject({
       ready: 0,
       why: 'on rack-1, which is unreachable',
     })
   })
 
-  it('is up if only muster is stopped there, and the kubelet goes on', async () => {
+  it('counts as up if only muster is stopped and the kubelet still renews its lease', async () => {
     expect(await till({ pods, leases: lease(8) }, 'rack-1')).toMatchObject({ ready: 1, why: null })
   })
 
-  it('is promised elsewhere only by the taint and its toleration', async () => {
+  it('gets a rescheduling estimate only if the taint and its toleration imply one', async () => {
     const why = async (options = {}) =>
       (await till({ nodes: tainted, pods: [pod('till', 'rack-1', options)] }, 'rack-1'))?.why
     expect(await why()).toBe('on rack-1, which is unreachable; Kubernetes starts it elsewhere in 4 min')
@@ -130,18 +130,18 @@ describe('a pod on a silent machine', () => {
     expect(db?.why).toContain('a StatefulSet waits until that machine is back')
   })
 
-  it('leaves the reason to the pod that takes its place', async () => {
+  it('is not given as the reason once a replacement pod exists', async () => {
     const old = pod('till', 'rack-1', { metadata: { deletionTimestamp: ago(5) } })
     const fresh = pod('till', 'rack-2', { status: waiting('ErrImagePull') })
     expect((await till({ pods: [old, fresh] }, 'rack-1'))?.why).toContain('cannot get its image')
   })
 })
 
-describe('an app with a local volume', () => {
+describe('the health of an app with a local volume', () => {
   const spec = claiming('data')
   const unplaced = { conditions: [{ type: 'PodScheduled', status: 'False', message: '0/3 nodes' }] }
 
-  it('says where that is, before and after its pod was evicted, and after the machine was removed', async () => {
+  it('names the volume’s machine before and after eviction, and after that machine is removed', async () => {
     const why = async (own: object, home: string) =>
       (await till({ pods: [own], persistentvolumes: [localVolume('data', home)] }, 'rack-2'))?.why
     const evicted = pod('till', null, { spec, status: unplaced })
@@ -156,7 +156,7 @@ describe('an app with a local volume', () => {
     )
   })
 
-  it('says that the directory is gone', async () => {
+  it('reports a missing volume directory', async () => {
     const failed = (message: string, age: number) => ({
       involvedObject: { uid: 'till-rack-1' },
       reason: 'FailedMount',
@@ -179,7 +179,7 @@ describe('an app with a local volume', () => {
     })
   })
 
-  it('is told from one whose volume several machines reach, or that no claim has', async () => {
+  it('distinguishes local volumes from shared and unclaimed volumes', async () => {
     const own = localVolume('data', 'rack-1')
     const shared = { ...own, spec: { claimRef: own.spec.claimRef, nfs: {} } }
     const volumes = await readVolumes(
@@ -197,7 +197,7 @@ describe('an app behind an Ingress', () => {
   const down = async (lists: Lists) =>
     (await appsOf(lists, 'rack-1')).filter((app) => !isUp(app)).map(({ name }) => name)
 
-  it('is down with the only controller', async () => {
+  it('counts as down when the only Ingress controller is down', async () => {
     expect(await down(SHOP)).toEqual(['traefik', 'till'])
     expect(await down({ ...SHOP, ingresses: [ingress('till')] })).toEqual(['traefik', 'till'])
     expect(await till(SHOP, 'rack-1')).toMatchObject({
@@ -213,8 +213,8 @@ describe('an app behind an Ingress', () => {
   })
 })
 
-describe('what one machine would take away', () => {
-  it('is named by machine, the Ingress first, and without apps that have replicas elsewhere', async () => {
+describe('single points of failure', () => {
+  it('are listed by machine, with the Ingress first and without apps that have replicas elsewhere', async () => {
     const index = await indexOf({
       ...SHOP,
       deployments: [
@@ -240,7 +240,7 @@ describe('what one machine would take away', () => {
     ])
   })
 
-  it('is not said while the only other machine is a witness', async () => {
+  it('are not listed if the only other machine is a witness', async () => {
     const nodes = [
       kubernetesNode('rack-2'),
       kubernetesNode('rack-3', 'True', [{ key: 'witness', effect: 'NoSchedule' }]),
@@ -249,12 +249,12 @@ describe('what one machine would take away', () => {
     expect(risksOf(await indexOf({ ...SHOP, nodes: [...nodes, kubernetesNode('rack-1')] }))).not.toEqual([])
   })
 
-  it('is not said in a cluster of one', async () => {
+  it('are not listed in a single-machine cluster', async () => {
     expect(risksOf(await indexOf({ ...SHOP, nodes: [kubernetesNode('rack-2')] }))).toEqual([])
   })
 })
 
-describe('what runs, but does not answer from outside', () => {
+describe('the check for apps that are unreachable from outside', () => {
   const said = async (lists: Lists, args: string[] = [], address = '192.0.2.10', holder = 'rack-1') => {
     const { cluster, ...status } = readyStatus()
     const server = { ...plainKubernetes().server, args }
@@ -264,15 +264,15 @@ describe('what runs, but does not answer from outside', () => {
   const PORT = { ...SHOP, services: [service('till', { type: 'NodePort' })] }
   const one = (words: string) => [expect.stringContaining(words)]
 
-  it('is nothing with the defaults of k3s', async () => {
+  it('reports nothing with the k3s defaults', async () => {
     expect(await said(PORT)).toEqual([])
   })
 
-  it('is every app at an IPv6 address', async () => {
+  it('reports that an IPv6 shared address serves only the Kubernetes API', async () => {
     expect(await said(SHOP, [], '2001:db8::10')).toEqual(one('an IPv6 address serves only Kubernetes’ API'))
   })
 
-  it('is a NodePort with kube-proxy in the mode nftables until the hint is followed, or without kube-proxy', async () => {
+  it('reports a NodePort if kube-proxy is disabled, or uses nftables without the suggested flag', async () => {
     const nftables = ['--kube-proxy-arg', 'proxy-mode=nftables']
     const [hint = ''] = await said(PORT, nftables)
     const [cure = ''] = /--kube-proxy-arg=[^`]+/.exec(hint) ?? []
@@ -282,7 +282,7 @@ describe('what runs, but does not answer from outside', () => {
     expect(await said(PORT, ['--disable-kube-proxy'])).toEqual(one('Cilium'))
   })
 
-  it('is a Service that keeps traffic on its machine, unless every server has one of its pods', async () => {
+  it('reports externalTrafficPolicy Local unless every server runs one of the pods', async () => {
     const local = {
       ...SHOP,
       services: [service('till', { type: 'NodePort', externalTrafficPolicy: 'Local' })],
@@ -292,7 +292,7 @@ describe('what runs, but does not answer from outside', () => {
     expect(await said({ ...local, pods: members().map(({ name }) => pod('till', name)) })).toEqual([])
   })
 
-  it('is an Ingress without a controller, except in its first minutes', async () => {
+  it('reports an Ingress without a controller, after a grace period', async () => {
     const bare = { ...SHOP, deployments: [workload('till')] }
     expect(await said(bare)).toEqual(one('shop/till: the cluster has no controller for the class traefik'))
     expect(await said({ ...SHOP, ingresses: [ingress('till', 'nginx')] })).toEqual(one('the class nginx'))
@@ -303,7 +303,7 @@ describe('what runs, but does not answer from outside', () => {
     ).toEqual([])
   })
 
-  it('is a LoadBalancer that got no address', async () => {
+  it('reports a LoadBalancer without an address', async () => {
     const type = { type: 'LoadBalancer' }
     const served = service('stock', type, { loadBalancer: { ingress: [{ ip: '192.0.2.11' }] } })
     expect(await said({ ...SHOP, services: [service('till', type), served] })).toEqual(
@@ -312,8 +312,8 @@ describe('what runs, but does not answer from outside', () => {
   })
 })
 
-describe('the cost', () => {
-  it('is a request for every 250 objects, also when thousands of apps are down, and the lines stay few', async () => {
+describe('the app health check', () => {
+  it('makes one request per 250 objects and keeps its report short, even with thousands of apps down', async () => {
     const names = Array.from({ length: 3_000 }, (_, n) => `app${n}`)
     const api = apiOf({
       ...SHOP,
@@ -328,7 +328,7 @@ describe('the cost', () => {
     expect(risksOf(index)).toHaveLength(4)
   })
 
-  it('includes no pods in a brief look, until an app has none that is ready', async () => {
+  it('lists no pods in a quick poll unless an app has no ready replica', async () => {
     const well = apiOf(SHOP)
     await readWorkloads(well, true)
     expect(well.asked).not.toContain('pods')

@@ -38,7 +38,7 @@ it.each([
   [SHARED, SHARED],
   [undefined, '192.0.2.11'],
   ['2001:db8::10', '192.0.2.11'],
-])('with k3s’ load balancer and the shared address %s, links to %s', async (shared, host) => {
+])('with ServiceLB and the shared address %s, app URLs use %s', async (shared, host) => {
   const labels = {
     'svccontroller.k3s.cattle.io/svcnamespace': 'shop',
     'svccontroller.k3s.cattle.io/svcname': 'till',
@@ -51,7 +51,7 @@ it.each([
   expect(await endpoints(lists, shared)).toEqual([`http://${host}/`, `http://${host}:8080/`])
 })
 
-it('keeps the address of another load balancer, and builds URLs only for HTTP ports', async () => {
+it('app endpoints use the address of a third-party load balancer, with URLs only for HTTP ports', async () => {
   const ports = [{ port: 443 }, { port: 8123, name: 'http' }, { port: 5432 }, { port: 443, protocol: 'UDP' }]
   expect(await endpoints({ services: [balancer('2001:db8::5', ...ports)] }, SHARED)).toEqual([
     'https://[2001:db8::5]/',

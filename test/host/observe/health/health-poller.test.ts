@@ -26,7 +26,7 @@ function cluster(answers: Readonly<Record<string, Partial<Record<PeerRequest['ab
   return { asked, health, status }
 }
 
-it('asks nobody before somebody looks, and then not at each look', async () => {
+it('the health poller queries machines only on demand, and caches the results', async () => {
   const { asked, health } = cluster({})
   expect(asked).toEqual([])
   await health.poll()
@@ -35,7 +35,7 @@ it('asks nobody before somebody looks, and then not at each look', async () => {
   expect(asked).toHaveLength(count)
 })
 
-it('shows what is known where machines of an older release cannot answer', async () => {
+it('the health poller returns partial results if machines with an older release cannot answer', async () => {
   const at = Date.parse('2026-01-02T00:04:05.678Z')
   const { health } = cluster({
     [node(2).id]: { health: [{ ...MACHINE, backup: { at } }], apps: [STOCK] },
@@ -53,7 +53,7 @@ it('shows what is known where machines of an older release cannot answer', async
   })
 })
 
-it('forgets what was said of the apps as soon as a machine falls silent', async () => {
+it('the health poller drops cached app health as soon as a machine becomes unreachable', async () => {
   const apps = [STOCK]
   const remarks = { unanswered: [], risks: ['rack-3 alone runs shop/stock'], volumes: 1 }
   const { health, status } = cluster({ [node(0).id]: { apps, 'app-remarks': [remarks] } })
@@ -63,7 +63,7 @@ it('forgets what was said of the apps as soon as a machine falls silent', async 
   expect((await health.poll()).apps).toEqual(apps)
 })
 
-it('takes no nonsense from a machine, and tells no backup from none', async () => {
+it('the health poller ignores malformed reports, and distinguishes "no backup yet" from "unknown"', async () => {
   const { health } = cluster({
     [node(0).id]: { health: [{ ...MACHINE, memory: 'much' }] },
     [node(1).id]: { health: [{ ...MACHINE, backup: { at: null } }] },

@@ -1,4 +1,4 @@
-/** Objects in the form in which k3s 1.36 gives them, and an API that lists them. */
+/** Kubernetes objects as k3s 1.36 returns them, and a fake API that lists them. */
 import { judgeApps } from '../../../../src/core/status/apps/judge.ts'
 import { WorkloadIndex } from '../../../../src/core/status/apps/workloads.ts'
 import type { StatusNode } from '../../../../src/core/status/status.ts'
@@ -98,7 +98,7 @@ export const kubernetesNode = (name: string, ready = 'True', taints: object[] = 
   status: { conditions: [{ type: 'Ready', status: ready }] },
 })
 
-/** By the plural of their kind. Unless they say otherwise, there are three ready Nodes. */
+/** Objects by plural resource name. The default is three ready Nodes. */
 export type Lists = Readonly<Record<string, readonly object[]>>
 
 export function apiOf(lists: Lists) {
@@ -119,7 +119,7 @@ export function apiOf(lists: Lists) {
   return { request, asked }
 }
 
-/** Three servers. Those with these names fell silent half a minute ago. */
+/** Builds three servers. The named servers became unreachable 30 seconds ago. */
 export const members = (...silent: string[]): StatusNode[] =>
   [0, 1, 2].map((n) =>
     silent.includes(node(n).name) ? node(n, { alive: false, lastSeenMs: 30_000 }) : node(n),

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { parseMountInfo } from '../../../../src/host/base/files/mounts.ts'
 import { disksOf, machineHealth } from '../../../../src/host/observe/health/machine.ts'
 
-it('looks at each disk once, and not at images, pods’ mounts or other machines’ file systems', () => {
+it('disk monitoring lists each disk once, and skips loop images, pod mounts and network file systems', () => {
   const mounts = parseMountInfo(`22 1 8:2 / / rw,relatime shared:1 - ext4 /dev/sda2 rw
 23 22 0:5 / /dev rw,nosuid - devtmpfs udev rw
 24 22 8:1 / /boot/efi rw - vfat /dev/sda1 rw
@@ -14,7 +14,7 @@ it('looks at each disk once, and not at images, pods’ mounts or other machines
   expect(disksOf(mounts, '/var/lib/muster')).toEqual(['/', '/boot/efi', '/mnt/with blank'])
 })
 
-it('looks at what is writable of an immutable system, and at the root of a container', () => {
+it('disk monitoring covers the writable partition of an immutable OS, and the root of a container', () => {
   const kairos = parseMountInfo(`22 1 7:0 / / ro,relatime - ext2 /dev/loop0 ro
 23 22 8:5 / /usr/local rw - ext4 /dev/sda5 rw
 24 22 8:5 /.state/var-lib.bind /var/lib rw - ext4 /dev/sda5 rw`)
@@ -24,7 +24,7 @@ it('looks at what is writable of an immutable system, and at the root of a conta
   expect(disksOf(container, '/var/lib/muster')).toEqual(['/'])
 })
 
-it('says how much of this machine is in use', async () => {
+it('machineHealth reports load, memory usage and disk usage', async () => {
   const { load, memory, disks } = await machineHealth('/')
   expect(load).toBeGreaterThanOrEqual(0)
   expect(memory).toBeGreaterThan(0)

@@ -7,7 +7,7 @@ import { encodingsOfText } from '../../../../src/host/observe/journal/known-secr
 const SECRET = 'correct-horse-battery'
 const said = new FactRedactor(encodingsOfText(SECRET))
 
-it('what a failing program says becomes a fact without its secrets', () => {
+it('secrets are redacted from program output in problem messages', () => {
   const problem: HostProblem = {
     code: 'k3s.hook-failed',
     severity: 'error',
@@ -26,7 +26,7 @@ it('what a failing program says becomes a fact without its secrets', () => {
   })
 })
 
-it('what a health check says is told without its secrets, as is why a machine fell back', () => {
+it('secrets are redacted from health check output and rollback reasons', () => {
   const facts: OsFacts = {
     engine: 'exec',
     booted: { slot: 'a', digest: null, version: '2.0' },
@@ -52,7 +52,7 @@ it('what a health check says is told without its secrets, as is why a machine fe
   })
 })
 
-it('a secret that was cut with the text is struck out, too', () => {
+it('a truncated secret is also redacted', () => {
   const cut = (message: string): string | undefined =>
     said.problems([{ code: 'k3s.hook-failed', severity: 'error', message, hint: '' }])[0]?.message
   expect(cut('failed: curl -u admin:correct-hor')).toMatch(/^failed: curl -u admin:\[secret\]/)
@@ -66,7 +66,7 @@ it.each([
   '`muster token pin` prints the current token: write it into the configuration',
   'once all servers have the new token: see `muster rollout status`',
   'make a new token: `muster token new`',
-])('a hint keeps its words, while a message, which may be a program’s, does not: %s', (text) => {
+])('ordinary words after "token:" are kept in a hint but redacted in a message: %s', (text) => {
   expect(shown(text)).toMatchObject({ hint: text, message: expect.stringContaining('token: [secret] ') })
 })
 
@@ -77,6 +77,6 @@ it.each([
   ['use the token: hunter', 'use the token: [secret]'],
   ['run it with --password=hunter again', 'run it with --password=[secret] again'],
   ['check https://me:hunter@example.org/k3s', 'check https://me:[secret]@example.org/k3s'],
-])('a hint loses what is a secret, or looks like one: %s', (text, hint) => {
+])('secrets and secret-like values are redacted from a hint: %s', (text, hint) => {
   expect(shown(text)?.hint).toBe(hint)
 })

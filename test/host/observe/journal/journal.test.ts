@@ -45,8 +45,8 @@ const texts = async (changes?: Partial<JournalQuery>): Promise<string[]> =>
   (await read(changes)).map(({ text }) => text)
 const k3s = (at: string, text: string): string => `time="${at}" level=info msg="${text}"\n`
 
-describe('a machine’s journal', () => {
-  it('has what muster logged, the last lines of it', async () => {
+describe('the log reader', () => {
+  it('returns the last lines that muster logged', async () => {
     for (let n = 1; n <= 5; n++) log.write('info', `event.${n}`, { n })
     expect(await texts({ of: 'muster', lines: 2 })).toEqual(['event.4', 'event.5'])
     expect((await read({ of: 'muster' }))[0]).toMatchObject({
@@ -56,13 +56,13 @@ describe('a machine’s journal', () => {
     })
   })
 
-  it('keeps a bounded number of them', async () => {
+  it('keeps at most 1,000 lines in memory', async () => {
     for (let n = 1; n <= 2_500; n++) log.write('info', `event.${n}`)
     const kept = await texts({ of: 'muster', lines: 10_000 })
     expect([kept.length, kept[0], kept.at(-1)]).toEqual([1_000, 'event.1501', 'event.2500'])
   })
 
-  it('has what earlier daemons wrote where more is asked for than is kept, however long this one runs', async () => {
+  it('adds lines from earlier daemons if more lines are requested than are buffered', async () => {
     const ring = startLogRingBuffer(log, 3)
     for (let n = 1; n <= 9; n++) log.write('info', `event.${n}`)
     const at = '2020-01-01T00:00:00.000Z'
@@ -75,19 +75,19 @@ describe('a machine’s journal', () => {
     ring.stop()
   })
 
-  it('has no lines where none are wanted', async () => {
+  it('returns nothing if zero lines are requested', async () => {
     writeFileSync(file, 'something\n')
     log.write('info', 'event.one')
     expect(await texts({ lines: 0 })).toEqual([])
   })
 
-  it('has no line that is too long, also where secrets were in it', async () => {
+  it('truncates long lines, even if redaction made them longer', async () => {
     writeFileSync(file, `${'password=a '.repeat(1_000)}\n`)
     const [line] = await read({ of: 'program' })
     expect(logLineSchema.parse(line).text).toMatch(/^(?:password=\[secret\] ){200}/)
   })
 
-  it('has both logs in the order of time, and a line without a time behind the one before it', async () => {
+  it('merges the muster and k3s logs by time, and keeps untimed lines after their predecessor', async () => {
     writeFileSync(
       file,
       `${k3s('2020-01-01T00:00:01Z', 'first')}a stack trace\n${k3s('2999-01-01T00:00:00Z', 'last')}`,
@@ -103,13 +103,13 @@ describe('a machine’s journal', () => {
     expect(await texts({ ageMs: 60_000 })).toHaveLength(2)
   })
 
-  it('goes back into the file before the one that is written now', async () => {
+  it('includes the rotated log file', async () => {
     writeFileSync(`${file}.1`, 'older\n')
     writeFileSync(file, 'newer\nhalf a li')
     expect(await texts({ of: 'program' })).toEqual(['older', 'newer'])
   })
 
-  it('has no secret, whoever wrote the line', async () => {
+  it('redacts secrets from both logs', async () => {
     writeFileSync(file, `password ${SECRET} refused\n`)
     log.write('info', 'program.said', { text: `it is ${SECRET}` })
     const shown = JSON.stringify(await read())
@@ -117,7 +117,7 @@ describe('a machine’s journal', () => {
     expect(shown.match(/\[secret\]/g)).toHaveLength(2)
   })
 
-  it('is followed line by line, also when the file is emptied, and misses none on the way', async () => {
+  it('follows the logs without losing lines, even if the file is truncated', async () => {
     writeFileSync(file, 'zero\n')
     log.write('info', 'event.zero')
     const leaving = new AbortController()

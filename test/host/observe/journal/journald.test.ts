@@ -35,7 +35,7 @@ afterEach(() => {
   rmSync(directory, { recursive: true })
 })
 
-it('reads muster’s events, what other programs wrote beside them, and goes on behind the last line', async () => {
+it('the journald reader parses muster events and plain lines, and follows from the last cursor', async () => {
   const event = { level: 'warn', at: '2026-01-02T03:04:05.000Z', event: 'store.failed', tries: 2 }
   const long = 'x'.repeat(5_000)
   const lines = [entry('c0', long), entry('c1', JSON.stringify(event)), entry('c2', [104, 105]), 'no JSON']
@@ -56,7 +56,7 @@ it('reads muster’s events, what other programs wrote beside them, and goes on 
   expect(later).toMatch(/--follow --after-cursor=c2$/)
 })
 
-it('is read by one after the other, however many ask', async () => {
+it('the journald reader serialises concurrent requests', async () => {
   const program = `#!/bin/sh\necho begin >>${directory}/asked; sleep 0.1; echo end >>${directory}/asked\n`
   writeFileSync(join(directory, 'journalctl'), program, { mode: 0o755 })
   const journal = startJournal({
@@ -71,7 +71,7 @@ it('is read by one after the other, however many ask', async () => {
   expect(readFileSync(join(directory, 'asked'), 'utf8')).toBe('begin\nend\n'.repeat(3))
 })
 
-it('has no lines where there is no journal', async () => {
+it('the journald reader returns no lines if journalctl is missing', async () => {
   rmSync(join(directory, 'journalctl'))
   process.env.PATH = directory
   expect(await journalReader('k3s', ['k3s.service']).recent({ since: null, lines: 7 })).toEqual([])

@@ -1,4 +1,4 @@
-/** Machines in this process, with real content stores that reach each other, and a mirror on loopback. */
+/** Runs in-process machines with real, connected content stores and a release mirror on loopback. */
 import { chmodSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
@@ -79,7 +79,7 @@ interface Traits {
   readonly isOffline?: boolean
   readonly own?: string
   readonly bin?: string
-  /** Of an earlier daemon on the same machine. */
+  /** The directory of an earlier daemon on the same machine. */
   readonly root?: string
 }
 
@@ -155,7 +155,7 @@ async function machine(name: string, traits: Traits = {}): Promise<Machine> {
   return made
 }
 
-/** One attempt. @returns the version that it found, or its problem */
+/** Tries once to get k3s. Returns the version that it found, or the problem. */
 async function attempt(one: Machine, version: string | null = null): Promise<string | HostProblem> {
   const how = { signal: new AbortController().signal, onProblem: () => undefined }
   try {
@@ -185,7 +185,7 @@ function name(version: string): void {
   }
 }
 
-/** It has started its k3s, and made the datastore. */
+/** Simulates that the machine has started k3s and created the datastore. */
 async function found(first: Machine): Promise<void> {
   const k3s = first.program?.version ?? ''
   mkdirSync(first.sources.paths.state, { recursive: true })
@@ -198,7 +198,7 @@ async function found(first: Machine): Promise<void> {
 const PROGRAM = `${TESTED}/${K3S_FILES[ARCH]}`
 
 describe('a new cluster', () => {
-  it('gets the tested release once, also if only an agent has internet', async () => {
+  it('downloads the default k3s release once, even if only an agent has internet access', async () => {
     await machine('a', { isOffline: true })
     await machine('b', { isOffline: true })
     await machine('c', { role: 'agent', tested: TESTED })
@@ -206,7 +206,7 @@ describe('a new cluster', () => {
     expect(served).toEqual([PROGRAM])
   })
 
-  it('gets the release that its settings name, by the checksum that the one server with internet has read', async () => {
+  it('downloads the configured k3s release and its checksum through the only server with internet access', async () => {
     await machine('a', { isOffline: true })
     await machine('b')
     await machine('c', { role: 'agent', isOffline: true })
@@ -223,7 +223,7 @@ describe('a new cluster', () => {
     expect(mirror.requests).toEqual([])
   })
 
-  it('waits for a silent server, but not for ever', async () => {
+  it('waits a limited time for an unreachable server before downloading k3s', async () => {
     const a = await machine('a')
     ;(await machine('b')).isSilent = true
     expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way' })
@@ -232,7 +232,7 @@ describe('a new cluster', () => {
     await gets(a, TESTED)
   })
 
-  it('stops if only an agent has k3s, until a person names its version', async () => {
+  it('waits for the user to set a version if only an agent has k3s installed', async () => {
     const a = await machine('a')
     await machine('b', { role: 'agent', own: OLDER })
     await reports(a, /agent b has v1\.35\.7/, /muster config set distribution\.version v1\.35\.7/)
@@ -241,7 +241,7 @@ describe('a new cluster', () => {
     await gets(a, OLDER, OLDER)
   })
 
-  it('runs one version, though its musters were tested with different ones', async () => {
+  it('agrees on one k3s version even if its muster versions have different defaults', async () => {
     const [a, b] = [await machine('a'), await machine('b', { tested: LATER })]
     await Promise.all([gets(a, TESTED), gets(b, LATER)])
     await found(a)
@@ -250,8 +250,8 @@ describe('a new cluster', () => {
   })
 })
 
-describe('a cluster that runs', () => {
-  it('gives a machine with a later muster its own version, and none while no server tells', async () => {
+describe('a running cluster', () => {
+  it('gives its k3s version to a machine with a newer muster, which waits while no server responds', async () => {
     const [a, b] = [await machine('a', { own: OLDER }), await machine('b', { role: 'agent', tested: LATER })]
     await gets(a, OLDER)
     await found(a)
@@ -264,7 +264,7 @@ describe('a cluster that runs', () => {
     expect(mirror.requests).toEqual([])
   })
 
-  it('stays with its version when muster is updated, and returns to it after an upgrade', async () => {
+  it('keeps its k3s version when muster is updated, and can return to that version after an upgrade', async () => {
     const a = await machine('a')
     await gets(a, TESTED)
     await found(a)
@@ -285,7 +285,7 @@ describe('a cluster that runs', () => {
     expect(await attempt(a)).toBe(OLDER)
   })
 
-  it('has a server download its release, and no other, for a machine of another architecture', async () => {
+  it('has a server download only the cluster’s k3s release for a machine of another architecture', async () => {
     const a = await machine('a', { own: OLDER })
     await gets(a, OLDER)
     await found(a)
@@ -302,10 +302,10 @@ describe('a cluster that runs', () => {
   })
 })
 
-describe('without internet', () => {
+describe('without internet access, a missing k3s', () => {
   const CURES = /access to the internet .* on one \w+ server as \/usr\/local\/bin\/k3s, or load a bundle/
 
-  it('the status says what to do, and a binary on one server ends that', async () => {
+  it('is reported with a hint, and resolved by a binary on one server', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
     await reports(a, /k3s is not installed .* cannot get k3s v1\.36\.3\+k3s1 from http/, CURES)
     put(b, binary(OLDER))
@@ -313,7 +313,7 @@ describe('without internet', () => {
     await gets(a, OLDER)
   })
 
-  it('a bundle on one server ends it, too, whichever release it has', async () => {
+  it('is resolved by a bundle of any release on one server', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
     await reports(a, /cannot get k3s/, CURES)
     await b.sources.store?.offer(sha256(binary(LATER)), await nodes.file(binary(LATER)))
@@ -322,8 +322,8 @@ describe('without internet', () => {
   })
 })
 
-describe('a download', () => {
-  it('of a version that does not exist says so, and goes on once it does', async () => {
+describe('a k3s download', () => {
+  it('reports a nonexistent version, and continues once it is published', async () => {
     const a = await machine('a', { own: OLDER })
     const list = `${LATER}/sha256sum-${ARCH}.txt`
     const kept = files.get(list) ?? PORTAL
@@ -339,7 +339,7 @@ describe('a download', () => {
     await gets(a, LATER, LATER)
   })
 
-  it('takes no login page for a list of checksums', async () => {
+  it('does not mistake a login page for the checksum list', async () => {
     files.set(`${LATER}/sha256sum-${ARCH}.txt`, PORTAL)
     await reports(await machine('a'), /sha256sum-\w+\.txt has no line for k3s/, /login page/, LATER)
   })
@@ -347,7 +347,7 @@ describe('a download', () => {
   it.each([
     ['a login page', PORTAL],
     ['half of the file', binary(TESTED).subarray(0, 50_000)],
-  ])('does not run %s, even if the list beside it agrees', async (_what, bytes) => {
+  ])('rejects %s, even if the mirror’s checksum list matches it', async (_what, bytes) => {
     files.set(PROGRAM, bytes)
     files.set(`${TESTED}/sha256sum-${ARCH}.txt`, Buffer.from(`${sha256(bytes)}  ${K3S_FILES[ARCH]}\n`))
     const a = await machine('a')
@@ -357,7 +357,7 @@ describe('a download', () => {
     await gets(a, TESTED)
   })
 
-  it('continues where its connection broke', async () => {
+  it('resumes after a broken connection', async () => {
     mirror.content = binary(TESTED)
     mirror.behaviour = (_request, response) => {
       mirror.behaviour = null
@@ -369,7 +369,7 @@ describe('a download', () => {
     expect(mirror.requests).toEqual([{ range: null }, { range: 'bytes=30000-' }])
   })
 
-  it('does not hide a broken binary, nor a missing one that the configuration names', async () => {
+  it('is not attempted if the local binary is broken or the configured binary is missing', async () => {
     const a = await machine('a')
     put(a, PORTAL)
     expect(await attempt(a)).toMatchObject({ code: 'k3s.no-program' })

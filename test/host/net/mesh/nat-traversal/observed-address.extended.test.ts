@@ -17,7 +17,7 @@ afterEach(async () => {
 
 const SOON = { timeout: 120_000, interval: 20 }
 
-/** @param sees where its WireGuard sees others */
+/** @param sees the endpoints at which this peer's WireGuard sees the other nodes */
 async function watch(peer: TestPeer, sees: ReadonlyMap<NodeId, string>) {
   const events: Event[] = []
   const facts = () => ({ up: true, peers: [], problems: [] })
@@ -64,7 +64,7 @@ it('a machine behind a router announces its public endpoint, and each learns the
   await vi.waitFor(() => expect(a.watched.natOf(home.id)).toBe('steady'), SOON)
 })
 
-it('an endpoint that leads nowhere is not announced, whoever reports it', async () => {
+it('an unusable endpoint is not announced, even if a peer reports it', async () => {
   const first = await peers.start()
   const home = await peers.start({ listen: [], peers: [first.address] })
   const sees = new Map([[home.id, '127.0.0.1:51871']])
@@ -75,7 +75,7 @@ it('an endpoint that leads nowhere is not announced, whoever reports it', async 
   expect(atHome.endpoints()).toEqual(['192.168.1.10:51871', '203.0.113.7:51871'])
 })
 
-it('a machine that no member sees announces what a rendezvous sees', async () => {
+it('a machine announces the endpoint that a rendezvous observes if no member observes one', async () => {
   const home = await peers.start({ listen: [] })
   const { watched, endpoints } = await watch(home, new Map())
   watched.seenAt('203.0.113.7')

@@ -10,7 +10,7 @@ afterEach(async () => {
   await peers.end()
 })
 
-/** As long as a full one. */
+/** Builds a datagram of the maximum size. */
 const datagram = (last: number): Uint8Array => new Uint8Array(1_452).fill(4).fill(last, -1)
 
 async function relayed(): Promise<[relay: TestPeer, a: TestPeer, b: TestPeer]> {
@@ -41,7 +41,9 @@ function clientOf(from: TestPeer, to: TestPeer): { client: UdpRelayClient; heard
   return { client, heard }
 }
 
-it('carry datagrams both ways while the relay is there', { timeout: 300_000 }, async () => {
+it('UDP relay clients exchange datagrams in both directions while the relay is running', {
+  timeout: 300_000,
+}, async () => {
   const [relay, a, b] = await relayed()
   const [atA, atB] = [clientOf(a, b), clientOf(b, a)]
   await vi.waitFor(() => expect([atA.client.isOpen, atB.client.isOpen]).toEqual([true, true]), SOON)
@@ -53,7 +55,7 @@ it('carry datagrams both ways while the relay is there', { timeout: 300_000 }, a
   await vi.waitFor(() => expect(atA.client.isOpen).toBe(false), SOON)
 })
 
-it('do not open while the other end has none, and open once it has', { timeout: 300_000 }, async () => {
+it('a UDP relay client opens only once the other side has a client too', { timeout: 300_000 }, async () => {
   const [, a, b] = await relayed()
   const early = clientOf(a, b)
   await expect(vi.waitFor(() => expect(early.client.isOpen).toBe(true), { timeout: 1_500 })).rejects.toThrow()
@@ -64,7 +66,7 @@ it('do not open while the other end has none, and open once it has', { timeout: 
   }, SOON)
 })
 
-it('are for relayed connections only', async () => {
+it('a direct connection gets no UDP relay ticket', async () => {
   const relay = await peers.start()
   const a = await peers.start({ listen: [], peers: [relay.address] })
   await vi.waitFor(() => expect(a.network.connected()).toHaveLength(1), SOON)

@@ -19,7 +19,7 @@ const BYTES = 1_452
 const make = (isBlocked: (peer: string) => boolean = () => false, perOwner = 64) =>
   new UdpRelay({ allowance: new RelayBudget(), perOwner, isBlocked, count: () => undefined })
 
-/** @returns a's ticket */
+/** Registers both clients, and returns the ticket of a. */
 function join(relay: UdpRelay, now = 0): string {
   const [ofA, ofB] = [relay.issue('a', 'b', now) ?? '', relay.issue('b', 'a', now) ?? '']
   relay.locate(ofA, A, now)
@@ -27,7 +27,7 @@ function join(relay: UdpRelay, now = 0): string {
   return ofA
 }
 
-it('relays between the two clients, and for nobody else', () => {
+it('the UDP relay forwards only between its two registered clients', () => {
   const relay = make()
   join(relay)
   expect(relay.onward(A, BYTES, 0)).toEqual(B)
@@ -35,7 +35,7 @@ it('relays between the two clients, and for nobody else', () => {
   expect(relay.onward({ ...A, port: 40_003 }, BYTES, 0)).toBeNull()
 })
 
-it('relays nothing before the other client has shown its ticket', () => {
+it('the UDP relay forwards nothing until both clients have presented their tickets', () => {
   const relay = make()
   relay.locate(relay.issue('a', 'b', 0) ?? '', A, 0)
   expect(relay.onward(A, BYTES, 0)).toBeNull()
@@ -43,7 +43,7 @@ it('relays nothing before the other client has shown its ticket', () => {
   expect(relay.onward(A, BYTES, 0)).toBeNull()
 })
 
-it('follows a client to another address by its ticket alone', () => {
+it('the UDP relay follows a client to a new address only if it presents its ticket', () => {
   const relay = make()
   const ticket = join(relay)
   const moved = { ...A, address: '203.0.113.9' }
@@ -54,13 +54,13 @@ it('follows a client to another address by its ticket alone', () => {
   expect(relay.onward(A, BYTES, 1)).toBeNull()
 })
 
-it('forgets a client that no longer shows its ticket', () => {
+it('the UDP relay forgets a client that has not presented its ticket for a minute', () => {
   const relay = make()
   join(relay)
   expect(relay.onward(A, BYTES, 61_000)).toBeNull()
 })
 
-it('gives blocked peers no ticket, and stops relaying for a peer that gets blocked', () => {
+it('the UDP relay issues no tickets to blocked peers, and stops forwarding once a peer is blocked', () => {
   const out = new Set(['c'])
   const relay = make((peer) => out.has(peer))
   expect([relay.issue('c', 'a', 0), relay.issue('a', 'c', 0)]).toEqual([null, null])
@@ -69,7 +69,7 @@ it('gives blocked peers no ticket, and stops relaying for a peer that gets block
   expect([relay.onward(A, BYTES, 0), relay.onward(B, BYTES, 0)]).toEqual([null, null])
 })
 
-it('limits the tickets for each member, and for all', () => {
+it('the UDP relay limits the number of tickets per member and in total', () => {
   const relay = make(() => false, 2)
   const tickets = ['b', 'c', 'd'].map((other) => relay.issue('a', other, 0))
   expect(tickets.map((ticket) => ticket !== null)).toEqual([true, true, false])
@@ -79,13 +79,13 @@ it('limits the tickets for each member, and for all', () => {
   expect(relay.issue('b', 'a', 61_000)).not.toBeNull()
 })
 
-it('drops and counts datagrams beyond the budget, but not the few of others', () => {
+it('the UDP relay drops and counts datagrams over its budget, but still forwards light traffic', () => {
   const allowance = new RelayBudget()
   const counted: string[] = []
   const count = (counter: string) => counted.push(counter)
   const relay = new UdpRelay({ allowance, perOwner: 64, isBlocked: () => false, count })
   join(relay)
-  // More than any pause of this test pays for.
+  // Spend more of the budget than can refill during the test.
   allowance.share('c,d').passed(1024 * 1024, 60_000)
   const passed = Array.from({ length: 1_000 }, () => relay.onward(A, BYTES, 0)).filter((to) => to !== null)
   expect(passed.length).toBeLessThan(200)
@@ -93,10 +93,10 @@ it('drops and counts datagrams beyond the budget, but not the few of others', ()
   expect(relay.onward(B, 148, 0)).toEqual(A)
 })
 
-describe('the CPU cost of a datagram', () => {
+describe('the estimated CPU cost of a relayed datagram', () => {
   /**
-   * Of so many datagrams a second, on a thread whose time the kernel updates every 4 ms. @returns each one's
-   * cost
+   * Returns the estimated cost of each datagram at this rate, on a thread whose CPU time the kernel updates every 4
+   * ms.
    */
   const pay = (perSecond: number, eachMs: number, otherMsPerSecond = 0): number[] => {
     let now = 0
@@ -111,7 +111,7 @@ describe('the CPU cost of a datagram', () => {
     })
   }
 
-  it('is right, though the kernel counts in steps', () => {
+  it('is accurate despite the coarse CPU accounting of the kernel', () => {
     const prices = pay(10_000, 0.03)
     expect(Math.max(...prices)).toBeLessThan(0.032)
     expect(prices.at(-1)).toBeCloseTo(0.03, 3)
@@ -123,9 +123,9 @@ describe('the CPU cost of a datagram', () => {
   })
 })
 
-it('is pinged with a ticket, and an answer is as long as what asked for it', () => {
+it('a relay ping carries the ticket, and the pong has the same length as the ping', () => {
   const ticket = new Uint8Array(16).fill(9)
-  // As long as a full datagram, like the previous release's first pings.
+  // Pad the ping to a full datagram, as the previous release does for its first pings.
   const ping = Buffer.concat([pingWith(ticket), Buffer.alloc(BYTES)])
   const pong = pongTo(ping)
   expect([pingKind(ping), pingKind(pong)]).toEqual(['ping', 'pong'])

@@ -25,8 +25,8 @@ const codeOf = (text: string): string => {
   }
 }
 
-describe('addresses', () => {
-  it('an address may be written in all the usual ways', () => {
+describe('peer addresses:', () => {
+  it('IP addresses, host names and multiaddrs are all accepted', () => {
     expect(codeOf('10.0.0.9')).toBe('/ip4/10.0.0.9/tcp/7946')
     expect(codeOf('10.0.0.9:80')).toBe('/ip4/10.0.0.9/tcp/80')
     expect(codeOf('fd00::9')).toBe('/ip6/fd00::9/tcp/7946')
@@ -53,11 +53,11 @@ describe('addresses', () => {
     ['/ip4/10.0.0.9/udp/80/quic-v1', 'a transport that muster does not speak'],
     ['/ip4/10.0.0.9/tcp/80/p2p/nobody', 'an ID that is none'],
     ['x'.repeat(300), 'a name too long'],
-  ])('%j is refused (%s)', (words) => {
+  ])('%j is rejected (%s)', (words) => {
     expect(codeOf(words)).toBe('MUSTER_E_ADDRESS')
   })
 
-  it('any IP and port reads back as it was formatted', () => {
+  it('any IP address and port round-trips through formatting and parsing', () => {
     const ip = fc.oneof(
       fc.ipV4(),
       fc.ipV6().filter((words) => !words.includes('.')),
@@ -72,7 +72,7 @@ describe('addresses', () => {
     )
   })
 
-  it('any text is an address or a NetworkError, never another failure', () => {
+  it('any text either parses or fails with MUSTER_E_ADDRESS', () => {
     const words = fc.oneof(
       fc.string({ maxLength: 80 }),
       fc.string({ maxLength: 80, unit: fc.constantFrom(...'0189.:[]/abz-_%ip4tcp6') }),
@@ -85,7 +85,7 @@ describe('addresses', () => {
     )
   })
 
-  it('the peer ID comes off and nothing else', () => {
+  it('withoutPeerId removes only the peer ID', () => {
     fc.assert(
       fc.property(fc.ipV4(), port, (ip, number) => {
         const plain = multiaddr(`/ip4/${ip}/tcp/${number}`)
@@ -97,7 +97,7 @@ describe('addresses', () => {
     )
   })
 
-  it('others are told no mesh address, self-given ones only for want of others, and loopback for want of these', () => {
+  it('mesh addresses are never announced, and link-local and loopback addresses only as fallbacks', () => {
     const addresses = ['127.0.0.1', '10.86.0.4', 'fe80::5', '169.254.3.3', '192.168.1.5'].map((ip) =>
       parseAddress(ip),
     )

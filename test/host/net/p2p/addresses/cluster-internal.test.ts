@@ -44,8 +44,8 @@ const LAN = { ...held('eth0', '192.168.1.5', 24), ...held('cni0', '10.42.1.1', 2
 const inside = (changes: Partial<ClusterSettings>, interfaces: Interfaces = LAN) =>
   clusterInternalBy({ ...CLUSTER, ...changes }, clusterCidrs, () => interfaces)
 
-describe('an address that exists only because the cluster does', () => {
-  it('is one as soon as the plan says so, without a new start of the daemon', () => {
+describe('cluster-internal addresses', () => {
+  it('follow plan changes without a daemon restart', () => {
     const kubevip = {
       eip: '192.168.1.99',
       interface: null,
@@ -67,18 +67,18 @@ describe('an address that exists only because the cluster does', () => {
     ['of a Service, without a mesh', '10.43.0.1', { vpnMode: 'none' }],
     ['of pods of k0s', '10.244.1.1', { distribution: 'k0s' }],
     ['of a Service of k0s', '10.111.0.1', { distribution: 'k0s' }],
-  ] as const)('is one %s: %s', (_what, ip, changes) => {
+  ] as const)('include an address %s: %s', (_what, ip, changes) => {
     expect(inside(changes)(ip)).toBe(true)
   })
 
-  it('is one of the ranges that people chose, also of IPv6, and then none of the usual ones', () => {
+  it('use custom IPv4 and IPv6 CIDRs instead of the defaults', () => {
     const args = ['--cluster-cidr=10.20.0.0/16,fd20::/56', '--service-cidr', '10.21.0.0/16']
     const chosen = inside({ k3s: { ...plainKubernetes(), server: { ...plainKubernetes().server, args } } })
     expect(['10.20.3.0', 'fd20::7', '10.21.0.1'].map(chosen)).toEqual([true, true, true])
     expect(chosen('10.42.2.0')).toBe(false)
   })
 
-  it('is the one that kube-vip moves from server to server', () => {
+  it('include the kube-vip address', () => {
     const kubevip = {
       eip: '192.168.1.99',
       interface: null,
@@ -90,17 +90,17 @@ describe('an address that exists only because the cluster does', () => {
     expect([moved('192.168.1.99'), moved('192.168.1.98')]).toEqual([true, false])
   })
 
-  it('is none where the local network has the range of pods: for people to be told, machines must find each other', () => {
+  it('exclude a LAN that overlaps the pod CIDR, so that machines still find each other', () => {
     const taken = inside({}, held('eth0', '10.42.0.7', 24))
     expect([taken('10.42.0.8'), taken('10.42.2.9'), taken('10.43.0.1')]).toEqual([false, false, true])
   })
 
-  it('is none where no Kubernetes is', () => {
+  it('exclude the pod CIDR in a cluster without Kubernetes', () => {
     for (const distribution of ['none', 'etcd'] as const)
       expect(inside({ distribution, k3s: null })('10.42.2.0')).toBe(false)
   })
 
-  it('is announced to nobody, and neither dialled nor remembered, whoever names it', () => {
+  it('are never announced, dialled or stored', () => {
     const own = ['/ip4/10.42.1.0/tcp/7946', '/ip4/192.0.2.5/tcp/7946'].map((text) => multiaddr(text))
     expect(announcedAddresses(own, inside({})).map(String)).toEqual(['/ip4/192.0.2.5/tcp/7946'])
     const moved = {
@@ -120,8 +120,8 @@ describe('an address that exists only because the cluster does', () => {
   })
 })
 
-describe('an interface', () => {
-  it('of a network of pods is known by its name, whatever its range is', () => {
+describe('interface classification', () => {
+  it('recognises CNI interfaces by name, regardless of their addresses', () => {
     const names = [
       'flannel.1',
       'cni0',
@@ -144,7 +144,7 @@ describe('an interface', () => {
     expect([...addressesOn(isPodInterface, LAN)]).toEqual(['10.42.1.1'])
   })
 
-  it('of a container engine leads to nobody; a bridge of a person’s own does', () => {
+  it('treats container and VM bridges as virtual, but not a user’s LAN bridge', () => {
     expect(['docker0', 'br-0123456789ab', 'virbr0', 'veth12'].filter(isVirtualInterface)).toHaveLength(4)
     expect(['br-lan', 'br0', 'bond0'].filter(isVirtualInterface)).toEqual([])
   })

@@ -8,7 +8,7 @@ import { node, readyStatus } from '../../../api/fixtures.ts'
 /** The connection to each server. */
 type Ways = readonly ({ readonly via: string } | { readonly dialledAt: string | null } | null)[]
 
-/** By the last of these looks, ten minutes apart. */
+/** Returns whether the servers count as remote after these polls, which are ten minutes apart. */
 function judged(...looks: readonly Ways[]): boolean {
   const elsewhere = new ServersElsewhere()
   const results = looks.map((ways, i) => {
@@ -48,11 +48,11 @@ it.each<[string, Ways, boolean]>([
   ['nobody knows where', [null, null], false],
   ['of which one is still off', [{ via: 'x' }, null], false],
   ['that are no others', [], false],
-])('servers %s', (_, ways, areElsewhere) => {
+])('remote-site detection classifies servers %s', (_, ways, areElsewhere) => {
   expect(judged(ways)).toBe(areElsewhere)
 })
 
-it('a server that reboots counts as where it was', () => {
+it('remote-site detection remembers the location of a rebooting server', () => {
   const far = { via: 'x' }
   expect(judged([far, far], [far, null])).toBe(true)
   expect(judged([far, { dialledAt: null }], [far, null])).toBe(false)

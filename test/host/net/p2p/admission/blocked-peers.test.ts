@@ -9,7 +9,7 @@ it('a blocked peer may connect again after ten seconds', () => {
   expect(shunned.has('b', 0)).toBe(false)
 })
 
-it('a revoked peer may not, until it is off the list', () => {
+it('a revoked peer stays blocked until it is removed from the revocation list', () => {
   const shunned = new BlockedPeers()
   shunned.setRevoked(['a', 'b'])
   shunned.setRevoked(['b'])

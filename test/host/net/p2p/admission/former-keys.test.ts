@@ -19,7 +19,7 @@ const key = (n: number): NetworkKey => ({
   mdnsTag: `_m${n.toString(16).padStart(12, '0')}._udp.local`,
 })
 
-it('the keys of former tokens are kept, each once, the newest eight, for root alone', async () => {
+it('the keys of the last eight former tokens are stored without duplicates, with mode 0600', async () => {
   expect(readFormerKeys(directory)).toEqual([])
   await saveFormerKeys(directory, [key(1), key(2), key(1)])
   expect(readFormerKeys(directory)).toEqual([key(1), key(2)])
@@ -31,7 +31,7 @@ it('the keys of former tokens are kept, each once, the newest eight, for root al
   expect(readFormerKeys(directory)).toEqual(Array.from({ length: 8 }, (_, n) => key(n + 2)))
 })
 
-it('a file that is not muster’s gives no key', () => {
+it('an invalid former-keys.json yields no keys', () => {
   writeFileSync(join(directory, 'former-keys.json'), '[{"psk":"short","mdnsTag":"x"}]')
   expect(readFormerKeys(directory)).toEqual([])
 })

@@ -7,8 +7,8 @@ afterEach(() => peers.end())
 const [OLD, NEW] = [1, 2]
 const SOON = { timeout: 120_000, interval: 50 }
 
-describe('a machine that has only a token that was rotated out', () => {
-  it.each(['dials', 'is dialled'])('is named by both sides where it %s', async (how) => {
+describe('a machine that has only a former network token', () => {
+  it.each(['dials', 'is dialled'])('is reported on both sides when it %s', async (how) => {
     const former = [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }]
     const member = await peers.start({ token: NEW, former, isMember: () => false })
     const late = await peers.start({ token: OLD, peers: how === 'dials' ? [member.address] : [] })

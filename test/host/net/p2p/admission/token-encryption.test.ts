@@ -9,8 +9,8 @@ import { bytes, makePeers, text } from '../peers.ts'
 const peers = makePeers()
 afterEach(() => peers.end())
 
-describe('the private network', () => {
-  it('a stream encrypts the same in whatever pieces it comes', () => {
+describe('libp2p private network encryption', () => {
+  it('gives the same ciphertext regardless of chunk boundaries', () => {
     const key = new Uint8Array(32).fill(3)
     const nonce = new Uint8Array(24).fill(5)
     fc.assert(
@@ -23,7 +23,7 @@ describe('the private network', () => {
     )
   })
 
-  it('it is the protocol that other libp2p nodes speak', async () => {
+  it('interoperates with @libp2p/pnet', async () => {
     const ours = await peers.start()
     const theirs = await peers.stranger({ original: true })
     const stream = await theirs.stream(ours)
@@ -32,7 +32,7 @@ describe('the private network', () => {
     expect(ours.count('network.stranger')).toBe(0)
   })
 
-  it('the largest messages among many small ones leave every connection alive', async () => {
+  it('keeps all connections alive under a mix of maximum-size and small messages', async () => {
     const a = await peers.start()
     const others = await Promise.all([1, 2, 3].map(() => peers.start({ peers: [a.address] })))
     await vi.waitFor(() => expect(a.network.connected()).toHaveLength(3), 120_000)

@@ -29,7 +29,7 @@ const joined = async () => {
   return { token, network }
 }
 
-it('that was never rotated is the configuration’s', async () => {
+it('the network token is the configured one until it is rotated', async () => {
   const { token, network } = await joined()
   expect(token.newest()).toBe(first)
   expect(token.shown()).toEqual({ generation: 0, token: null })
@@ -37,7 +37,7 @@ it('that was never rotated is the configuration’s', async () => {
   expect(network.renew).not.toHaveBeenCalled()
 })
 
-it('is the new one after a rotation, and the former key is kept for members that missed it', async () => {
+it('after a token rotation, the former key is kept for members that missed the rotation', async () => {
   const { token, network } = await joined()
   token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
   expect(token.newest()).toEqual(second)
@@ -49,7 +49,7 @@ it('is the new one after a rotation, and the former key is kept for members that
   await eventually(() => expect(readFormerKeys(directory).map((key) => key.mdnsTag)).toEqual(tags))
 })
 
-it('that was rotated out, with a new one that is not known here, admits only members', async () => {
+it('a machine that knows of a rotation but lacks the new token marks its token as outdated', async () => {
   const { token, network } = await joined()
   token.rotate({ generation: 1, genesis, secret: null })
   expect(token.newest()).toBeNull()
@@ -58,7 +58,7 @@ it('that was rotated out, with a new one that is not known here, admits only mem
   expect(network.markTokenOutdated).toHaveBeenCalledOnce()
 })
 
-it('of a rotation before the network was there is what the network begins with', () => {
+it('the network starts with the new token if the rotation came before its start', () => {
   const token = new TokenHistory(first, networkId, directory)
   token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
   expect(token.keys().mdnsTag).toBe(deriveKeys(second).mdnsTag)

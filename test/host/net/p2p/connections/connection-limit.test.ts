@@ -6,7 +6,7 @@ import {
 
 afterEach(() => vi.useRealTimers())
 
-it('a leader accepts a connection of every member, and of a limited number of others', () => {
+it('the connection limit allows every member plus a fixed number of non-members', () => {
   vi.useFakeTimers()
   let limit = NON_MEMBER_CONNECTIONS_MAX
   let members = 3

@@ -2,10 +2,10 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { preferredConnection } from '../../../../../src/host/net/p2p/connections/connections.ts'
 
-describe('of several connections between two peers', () => {
+describe('with duplicate connections between two peers,', () => {
   const connection = fc.record({ byA: fc.boolean(), at: fc.nat(2_000) })
 
-  it('both keep the same one when they dialled each other at the same moment', () => {
+  it('both keep the same connection after dialling simultaneously', () => {
     fc.assert(
       fc.property(fc.array(connection, { minLength: 1, maxLength: 2 }), fc.nat(200), (dials, skew) => {
         const [first, second] = dials
@@ -25,7 +25,7 @@ describe('of several connections between two peers', () => {
     )
   })
 
-  it('the newest counts if they were dialled apart, and a closed one never', () => {
+  it('the newest open connection is preferred', () => {
     const old = { direct: true, status: 'open', direction: 'outbound', timeline: { open: 0 } } as const
     const young = { direct: true, status: 'open', direction: 'inbound', timeline: { open: 60_000 } } as const
     expect(preferredConnection('a', 'b', [old, young])).toBe(young)
@@ -33,7 +33,7 @@ describe('of several connections between two peers', () => {
     expect(preferredConnection('a', 'b', [])).toBeNull()
   })
 
-  it('a relayed one counts only without a direct one', () => {
+  it('a direct connection is preferred to a relayed one', () => {
     const direct = { direct: true, status: 'open', direction: 'inbound', timeline: { open: 0 } } as const
     const relayed = { direct: false, status: 'open', direction: 'outbound', timeline: { open: 100 } } as const
     for (const [self, peer] of [

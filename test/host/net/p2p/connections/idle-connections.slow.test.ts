@@ -9,7 +9,7 @@ afterEach(async () => {
   await peers.end()
 })
 
-/** Twice what each machine makes unasked. */
+/** Twice the number of connections that each machine opens by default. */
 const STAY = 16
 
 it('idle relayed connections are closed, except the one with the leader', async () => {

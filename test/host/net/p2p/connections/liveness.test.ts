@@ -11,8 +11,8 @@ import {
   stallGraceMs,
 } from '../../../../../src/host/net/p2p/connections/liveness.ts'
 
-describe('liveness', () => {
-  it('never takes a living peer for dead, whoever sends and however often', () => {
+describe('the connection liveness check', () => {
+  it('never declares a live peer dead, for any traffic pattern', () => {
     const speech = fc.array(fc.record({ by: fc.constantFrom('a', 'b'), after: fc.nat(40_000) }), {
       maxLength: 30,
     })
@@ -45,7 +45,7 @@ describe('liveness', () => {
     )
   })
 
-  it('costs two idle peers one empty frame a minute each', () => {
+  it('sends one keepalive per minute on an idle connection', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
     let empty = 0
@@ -58,7 +58,7 @@ describe('liveness', () => {
     expect(empty).toBe(10)
   })
 
-  it('costs nothing for a message that is answered by another', () => {
+  it('sends no keepalives while messages get replies', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
     for (let now = 0; now < 20_000; now += 1_000) {
@@ -82,13 +82,13 @@ describe('liveness', () => {
     return { agent, leader }
   }
 
-  it('needs no answer to an answer before the next message', () => {
+  it('allows a longer delay for acknowledging a reply', () => {
     const { agent, leader } = beaten()
     expect([agent.owed(LATER_ANSWER_MS - 1), leader.dead(LATER_DEAD_MS - 1)]).toEqual([[], []])
     expect([agent.owed(LATER_ANSWER_MS), leader.dead(LATER_DEAD_MS)]).toEqual([['leader'], ['agent']])
   })
 
-  it('needs an answer to the next message, and soon', () => {
+  it('requires a prompt acknowledgement of the next request', () => {
     const { agent, leader } = beaten()
     agent.sent('leader', false, 4_000)
     leader.heard('agent', false, 4_000)
@@ -96,7 +96,7 @@ describe('liveness', () => {
     expect(agent.dead(4_000 + DEAD_MS)).toEqual(['leader'])
   })
 
-  it('takes a peer for dead after five seconds without an answer, or two and a half minutes without anything', () => {
+  it('declares a peer dead after 5 s without a reply, or 150 s without any traffic', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
     expect(liveness.dead(IDLE_DEAD_MS - 1)).toEqual([])
@@ -108,7 +108,7 @@ describe('liveness', () => {
     expect(liveness.dead(1_000 + DEAD_MS)).toEqual(['b'])
   })
 
-  it('blames no peer after this process was suspended', () => {
+  it('declares no peer dead because the local process was suspended', () => {
     const liveness = new Liveness()
     liveness.begin('b', 0)
     liveness.sent('b', false, 1_000)
@@ -118,7 +118,7 @@ describe('liveness', () => {
   })
 
   it('gives peers more time on a busy machine, and still notices a dead one', () => {
-    /** Looks until a silent peer is dead, if each comes so late. */
+    /** Counts the polls until an unresponsive peer is declared dead, if each poll is late by `lateMs`. */
     const looksUntilDead = (lateMs: number): number => {
       const liveness = new Liveness()
       liveness.begin('b', 0)

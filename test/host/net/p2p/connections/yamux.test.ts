@@ -6,11 +6,11 @@ import { createYamux, widenWindow } from '../../../../../src/host/net/p2p/connec
 
 interface Pair {
   readonly stream: Stream
-  /** By the other end. */
+  /** The number of bytes that the remote end has received. */
   received(): number
-  /** The other end, once it is there. */
+  /** The remote end of the stream, once it is open. */
   far(): Stream | null
-  /** Of any kind, from the other end. */
+  /** The number of frames of any type that the remote end has sent. */
   answers(): number
 }
 
@@ -33,14 +33,14 @@ async function connect(): Promise<Pair> {
   return { stream, received: () => received, far: () => other, answers: () => answers }
 }
 
-describe('the multiplexer', () => {
-  it('does not answer small messages', async () => {
+describe('the yamux multiplexer', () => {
+  it('sends no window updates for small messages', async () => {
     const { stream, received, answers } = await connect()
     for (let i = 1; i <= 100; i++) {
       stream.send(new Uint8Array(100))
       await until('a message', () => received() === i * 100, { everyMs: 1 })
     }
-    // One answers the opening of the stream.
+    // One frame acknowledges the opening of the stream.
     expect(answers()).toBeLessThanOrEqual(2)
   })
 
@@ -54,7 +54,7 @@ describe('the multiplexer', () => {
     expect(answers()).toBeGreaterThan(30)
   })
 
-  it('takes a mebibyte at once on a stream that was widened', async () => {
+  it('accepts a mebibyte at once on a stream with an enlarged window', async () => {
     const { stream, far } = await connect()
     stream.send(new Uint8Array(1))
     const other = await until('the other end', () => far(), { everyMs: 1 })

@@ -8,7 +8,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-it('polls often while there is work, rarely without, and soon again when woken', () => {
+it('adaptive polling is frequent while there is work, rare when idle, and resumes when woken', () => {
   let hasWork = true
   let count = 0
   const during = (ms: number): number => {

@@ -8,7 +8,7 @@ afterEach(() => vi.useRealTimers())
 const LAN = '/ip4/192.0.2.5/tcp/7946'
 const ofNight = (night: number): string => `/ip6/2001:db8:${night}::5/tcp/7946`
 
-it('a peer that is renumbered every night is stored with its newest addresses, also after months', () => {
+it('the peer store keeps the newest 16 addresses of a peer whose address changes daily', () => {
   const targets = new PeerStore(
     'self',
     () => true,
@@ -23,13 +23,13 @@ it('a peer that is renumbered every night is stored with its newest addresses, a
   expect(known?.addresses.slice(0, 3)).toEqual([LAN, ofNight(100), ofNight(99)])
   const [target] = targets.all()
   expect(target && dialOrder(target).slice(0, 2).map(String)).toEqual([LAN, ofNight(100)])
-  // It was told in vain for a while.
+  // Mark all known addresses as recently failed.
   for (const place of target?.addresses.values() ?? []) place.failedAt = performance.now()
   expect(targets.learn('peer', [LAN, ofNight(101)])?.isNew).toBe(true)
   expect(targets.known()[0]?.addresses.slice(0, 2)).toEqual([LAN, ofNight(101)])
 })
 
-it('the address where a peer was last reached is kept, beside any number that it announces', () => {
+it('the peer store keeps the last working address, however many addresses the peer announces', () => {
   const targets = new PeerStore(
     'self',
     () => true,
@@ -49,7 +49,7 @@ it('the address where a peer was last reached is kept, beside any number that it
   expect(target && dialOrder(target).map(String)[0]).toBe(router)
 })
 
-it('one answering port of a configured host is enough, unless it is this machine’s own', () => {
+it('a configured host counts as connected if one of its ports answers, unless that port is the local machine', () => {
   const targets = new PeerStore(
     'self',
     (peer) => peer === 'other',

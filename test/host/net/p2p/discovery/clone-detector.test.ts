@@ -6,8 +6,8 @@ afterEach(() => peers.end())
 
 const SOON = { timeout: 120_000, interval: 20 }
 
-describe('a machine with a cloned key', () => {
-  it('is told so, and the other one too', async () => {
+describe('clone detection', () => {
+  it('notifies both machines that share an identity key', async () => {
     const privateKey = await newKey()
     const met: string[] = []
     const original = await peers.start({ privateKey, onCloneDetected: () => met.push('original') })
@@ -17,11 +17,11 @@ describe('a machine with a cloned key', () => {
     await vi.waitFor(() => expect([...new Set(met)].sort()).toEqual(['copy', 'original']), SOON)
   })
 
-  it('is not the one that reaches itself by another address', async () => {
+  it('ignores a machine that reaches itself through another address', async () => {
     const met: string[] = []
     const port = await freePort()
     const alone = await peers.start({ onCloneDetected: (ip) => met.push(ip), listen: [`0.0.0.0:${port}`] })
-    // All of 127/8 leads here, as a router's port may.
+    // All of 127/8 reaches this machine, as a forwarded router port might.
     alone.network.dial(alone.id, [`/ip4/127.0.0.2/tcp/${port}`])
     await vi.waitFor(() => expect(alone.count('network.stranger')).toBeGreaterThan(0), SOON)
     expect(met).toEqual([])

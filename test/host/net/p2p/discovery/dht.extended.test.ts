@@ -12,10 +12,10 @@ const peers = makePeers()
 afterEach(() => peers.end())
 
 const KEY = '/muster/leader/0123'
-/** Says nothing about speed. */
+/** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 50 }
 
-/** Good values are `term N`. */
+/** Valid values have the form `term N`. */
 const rules: RecordRules = {
   validate: (key, value) => (key === KEY && text(value).startsWith('term ') ? null : 'forged'),
   newest: (values) => {
@@ -31,7 +31,7 @@ const found = async (peer: TestPeer, key: string = KEY): Promise<string[]> =>
   (await peer.network.lookup(key)).map(text)
 
 describe('the DHT', { timeout: 300_000 }, () => {
-  it('a newcomer that knows one peer finds the value, and the others through it', async () => {
+  it('lets a new node that knows one peer find a published value', async () => {
     const b = await start()
     const a = await start([b])
     a.network.publish(KEY, bytes('term 3'))
@@ -41,7 +41,7 @@ describe('the DHT', { timeout: 300_000 }, () => {
     await vi.waitFor(() => expect([...c.network.connected()].sort()).toEqual([a.id, b.id].sort()), SOON)
   })
 
-  it('a value waits until a peer stores it, and a newer one replaces it', async () => {
+  it('delays publishing until a peer is available, then publishes only the newest value', async () => {
     const a = await start()
     a.network.publish(KEY, bytes('term 1'))
     a.network.publish(KEY, bytes('term 2'))
@@ -50,7 +50,7 @@ describe('the DHT', { timeout: 300_000 }, () => {
     await vi.waitFor(async () => expect(new Set(await found(b))).toEqual(new Set(['term 2'])), SOON)
   })
 
-  it('a lookup collects several answers, so that a stale one does not decide', async () => {
+  it('collects several answers per lookup, so that one stale answer does not decide', async () => {
     const a = await start()
     const others = await Promise.all([1, 2, 3].map(() => start([a])))
     a.network.publish(KEY, bytes('term 4'))
@@ -60,7 +60,7 @@ describe('the DHT', { timeout: 300_000 }, () => {
     }
   })
 
-  it('a forged value is stored by nobody and believed by nobody', async () => {
+  it('neither stores nor returns a forged value', async () => {
     const a = await start()
     const b = await start([a])
     const forger = await start([a, b], credulous)
@@ -78,13 +78,13 @@ describe('the DHT', { timeout: 300_000 }, () => {
     await vi.waitFor(async () => expect(await found(b)).toContain('term 5'), SOON)
   })
 
-  it('without it look-ups are empty and publishing is nothing', async () => {
+  it('returns nothing and publishes nothing when disabled', async () => {
     const a = await peers.start({ dht: false })
     a.network.publish(KEY, bytes('term 1'))
     expect(await found(a)).toEqual([])
   })
 
-  it('a lookup without answers ends when aborted', async () => {
+  it('ends an unanswered lookup when it is aborted', async () => {
     const a = await start()
     const told = new AbortController()
     const patient = a.network.lookup(KEY).then(() => 'the one that nobody ended')
@@ -94,12 +94,12 @@ describe('the DHT', { timeout: 300_000 }, () => {
   })
 })
 
-describe('the store of the DHT', () => {
+describe('the DHT store', () => {
   type Key = Parameters<MemoryDatastore['put']>[0]
   const recordKey = (name: string): Key =>
     ({ toString: () => `/dht/record/${base32.baseEncode(bytes(name))}` }) as Key
 
-  it('keeps a bounded number of records, and those that this node cares for', () => {
+  it('limits the number of records, but never evicts those that this node uses', () => {
     const store = new DhtStore()
     const theirs = Array.from({ length: 10 * RECORDS_MAX }, (_, i) => recordKey(`/muster/leader/${i}`))
     store.keep('/muster/leader/ours')
@@ -117,7 +117,7 @@ describe('the store of the DHT', () => {
     }
   })
 
-  it('keeps a bounded number of peers, and this node itself', async () => {
+  it('limits the number and size of peer entries, but keeps its own entry', async () => {
     const store = new DhtStore()
     const self = peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
     const peerKey = (name: string): Key => ({ toString: () => `/peers/${name}` }) as Key
@@ -136,7 +136,7 @@ describe('the store of the DHT', () => {
     expect(store.get(own)).toBe(huge)
   })
 
-  it('keeps no provider records, and everything else', () => {
+  it('drops provider records but keeps peer entries', () => {
     const store = new DhtStore()
     const [provider, peer] = ['/dht/provider/x/y', '/peers/x'].map(
       (path) => ({ toString: () => path }) as Key,

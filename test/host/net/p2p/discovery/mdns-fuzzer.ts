@@ -24,7 +24,7 @@ function question(name: string): Uint8Array {
   return Uint8Array.from([0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, ...labels, 0, 0, 12, 0, 1])
 }
 
-/** The same in every run (Numerical Recipes' generator). */
+/** A deterministic random number generator from Numerical Recipes. */
 let state = 1
 const random = (below: number): number => {
   state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0

@@ -5,7 +5,7 @@ import { multicastProblem } from '../../../../../src/host/net/p2p/discovery/mdns
 import { type AgentHost, makeAgents } from '../agents.ts'
 
 const agents = makeAgents()
-/** Says nothing about speed. */
+/** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 50 }
 afterAll(() => agents.end())
 
@@ -14,13 +14,13 @@ async function untilMet([one, other]: readonly [AgentHost, AgentHost]): Promise<
   await vi.waitFor(() => expect(one.agent.connected()).toEqual([other.agent.id()]), SOON)
 }
 
-it('machines that have only public addresses find each other', { timeout: 300_000 }, async () => {
-  // libp2p takes documentation ranges for private. Nothing leaves the switch.
+it('machines with only public addresses find each other through mDNS', { timeout: 300_000 }, async () => {
+  // libp2p treats documentation ranges as private. No traffic leaves the switch.
   const host = () => agents.host({ network: '44.0.0', token: 11 })
   await untilMet([await host(), await host()])
 })
 
-it('machines find each other at the addresses that they gave themselves, for want of DHCP', {
+it('machines without DHCP find each other through mDNS on link-local addresses', {
   timeout: 300_000,
 }, async () => {
   const host = () => agents.host({ network: '169.254.7', token: 14 })
@@ -39,11 +39,11 @@ describe('a machine with IPv6 only', { timeout: 300_000 }, () => {
     return host
   }
 
-  it('finds another one', async () => {
+  it('finds another IPv6-only machine through mDNS', async () => {
     await untilMet([await withSixAlone(15), await withSixAlone(15)])
   })
 
-  it('finds a dual-stack machine', async () => {
+  it('finds a dual-stack machine through mDNS', async () => {
     await untilMet([await withSixAlone(16), await withSix(16)])
   })
 })
@@ -61,7 +61,7 @@ it('machines find each other on a LAN without a route for multicast', {
   await untilMet([routeless, elsewhere])
 })
 
-it('a machine is found that no multicast reaches, as behind switches and access points that lose it', {
+it('mDNS discovers a machine that receives no multicast packets', {
   timeout: 300_000,
 }, async () => {
   const deaf = await agents.host({ token: 13 })
@@ -70,7 +70,7 @@ it('a machine is found that no multicast reaches, as behind switches and access 
   await untilMet([deaf, await agents.host({ token: 13 })])
 })
 
-it('an answer with many addresses stays one datagram, and names none twice', () => {
+it('an mDNS response with many addresses fits in one datagram and has no duplicates', () => {
   const named = { name: '_lab._udp.local', type: 'PTR', data: 'peer._lab._udp.local' } as const
   const own = Array.from({ length: 50 }, (_, i) => `/ip4/44.0.0.${i}/tcp/7946/p2p/${'x'.repeat(52)}`)
   const known = { name: named.data, type: 'TXT', data: `dnsaddr=${own[0]}` } as const
@@ -85,7 +85,7 @@ const on = (address: string, internal = false) => ({
   ...(address.includes(':') ? { family: 'IPv6' as const, scopeid: 0 } : { family: 'IPv4' as const }),
 })
 
-it('queries leave by each LAN once, and not to containers, pods or the mesh', () => {
+it('mDNS queries go out once per LAN interface, and not to containers, pods or the mesh', () => {
   const interfaces = {
     lo: [on('127.0.0.1', true), on('::1', true)],
     eth0: [on('192.168.78.1'), on('192.168.78.2'), on('fe80::1')],
@@ -109,6 +109,6 @@ it.each([
   ['no DHCP', { eth0: [on('fe80::1')] }, 'network.no-address'],
   ['an address of its own choice', { eth0: [on('169.254.7.1'), on('fe80::1')] }, undefined],
   ['IPv6 alone', { eth0: [on('fd78::1'), on('fe80::1')] }, undefined],
-])('a machine with %s says what is in the way of mDNS, if anything is', (_, interfaces, code) => {
+])('the mDNS interface check gives the right result for a machine with %s', (_, interfaces, code) => {
   expect(multicastProblem(['192.168.78.1'], interfaces)?.code).toBe(code)
 })

@@ -1,9 +1,9 @@
-/** Between hosts on one switch: loopback has no multicast. */
+/** Uses hosts on a virtual switch, because loopback has no multicast. */
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { type AgentHost, makeAgents } from '../agents.ts'
 
 const agents = makeAgents()
-/** Says nothing about speed. */
+/** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 50 }
 
 let ours: AgentHost[] = []
@@ -22,7 +22,7 @@ const others = (host: AgentHost) =>
     .map(({ agent }) => agent.id())
     .sort()
 
-describe('mDNS', { timeout: 300_000 }, () => {
+describe('with mDNS discovery,', { timeout: 300_000 }, () => {
   it('three hosts that start together find each other', async () => {
     for (const host of ours) {
       await vi.waitFor(() => expect(host.agent.connected()).toEqual(others(host)), SOON)
@@ -40,12 +40,12 @@ describe('mDNS', { timeout: 300_000 }, () => {
     )
   })
 
-  it('a host with another token neither sees nor is seen', () => {
+  it('a host with a different token is never contacted', () => {
     expect(foreign?.agent.connected()).toEqual([])
     expect(ours.map(({ agent }) => agent.counts('network.stranger'))).toEqual([0, 0, 0])
   })
 
-  it('a machine that answers with broken packets disturbs nobody', async () => {
+  it('malformed responses affect no host', async () => {
     const parrot = await agents.host({ token: 10 })
     const script = `${import.meta.dirname}/mdns-fuzzer.ts`
     const heard = parrot.exec(`${process.execPath} ${script} _lab7._udp.local ${parrot.ip} 3000`)
@@ -57,14 +57,14 @@ describe('mDNS', { timeout: 300_000 }, () => {
     }
   })
 
-  it('a newcomer is found though everybody queries rarely by now', async () => {
+  it('a late host is found even after the others have slowed their queries', async () => {
     const late = await agents.host()
     await late.agent.start()
     const all = ours.map(({ agent }) => agent.id()).sort()
     await vi.waitFor(() => expect(late.agent.connected()).toEqual(all), SOON)
   })
 
-  it('a host that stops ends, with nothing left to keep it alive', async () => {
+  it('the process exits cleanly when the network stops', async () => {
     const [host] = ours
     await host?.agent.stop()
   })

@@ -14,13 +14,13 @@ describe('remembered peers', () => {
   })
   afterEach(() => rmSync(directory, { recursive: true }))
 
-  it('are what the network knew when the daemon ended', async () => {
+  it('are saved when the daemon stops', async () => {
     const known = [{ id: 'peer', addresses: ['/ip4/192.0.2.1/tcp/7946'] }]
     await keepPeersFile(directory, () => known).stop()
     expect(readRememberedPeers(directory)).toEqual(known)
   })
 
-  it('stay when the next run finds nobody', async () => {
+  it('are kept if the next daemon finds no peers', async () => {
     const known = [{ id: 'peer', addresses: ['/ip4/192.0.2.1/tcp/7946'] }]
     await keepPeersFile(directory, () => known).stop()
     await keepPeersFile(directory, () => []).stop()
@@ -28,14 +28,14 @@ describe('remembered peers', () => {
   })
 
   it.each(['', '{', '[{"id":1}]', '[{"id":"a","addresses":["b"],"more":1}]'])(
-    'are none where the file holds %j, and the daemon starts',
+    'are empty if the file contains the invalid text %j',
     async (text) => {
       writeFileSync(join(directory, 'peers.json'), text)
       expect(readRememberedPeers(directory)).toEqual([])
     },
   )
 
-  it('are not written where the disk refuses, and nothing else happens', async () => {
+  it('cause no error if the file cannot be written', async () => {
     const gone = join(directory, 'gone')
     await keepPeersFile(gone, () => [{ id: 'peer', addresses: [] }]).stop()
     expect(() => readFileSync(join(gone, 'peers.json'))).toThrow(/ENOENT/)

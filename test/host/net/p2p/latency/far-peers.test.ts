@@ -16,7 +16,7 @@ afterEach(() => {
   for (const end of ended.splice(0)) end()
 })
 
-/** To the kernel it is near. */
+/** Opens a loopback connection, for which the kernel measures a low round-trip time. */
 async function besides(): Promise<Connection> {
   const server = createServer()
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
@@ -37,7 +37,7 @@ const RELAYED = {
   remoteAddr: multiaddr('/ip4/192.0.2.1/tcp/7946/p2p-circuit'),
 } as Connection
 
-/** What the core is told of a peer whose daemon answers pings this late. */
+/** Records what is reported to the core about a peer that answers pings after `pingMs`. */
 function measured(connection: Connection, pingMs: () => number, meshMs: number | null = null) {
   const told: (readonly FarPeer[])[] = []
   const distances: FarPeers = watchFarPeers({
@@ -53,18 +53,18 @@ function measured(connection: Connection, pingMs: () => number, meshMs: number |
 const being = [{ id: 'peer', ms: null }]
 
 describe('a peer', () => {
-  it('is reported as being measured when it is new, and not at all when it is near', async () => {
+  it('is reported as being measured at first, and no longer once its latency proves low', async () => {
     const { told } = measured(await besides(), () => 3)
     expect(told).toEqual([being])
     await eventually(() => expect(told).toEqual([being, []]))
   })
 
-  it('is near even if its busy daemon answers late', async () => {
+  it('counts as low-latency even if its busy daemon answers pings slowly', async () => {
     const { told } = measured(await besides(), () => 300)
     await eventually(() => expect(told).toEqual([being, []]))
   })
 
-  it('behind a relay is far only after minutes without an early answer', async () => {
+  it('behind a relay counts as high-latency only after minutes of slow pings', async () => {
     vi.useFakeTimers()
     let pingMs = 180
     const { told, distances } = measured(RELAYED, () => pingMs)
@@ -82,21 +82,21 @@ describe('a peer', () => {
   })
 })
 
-it('a relayed peer is near if the mesh has a shorter path to it', async () => {
+it('a relayed peer counts as low-latency if its mesh path is fast', async () => {
   vi.useFakeTimers()
   const { told } = measured(RELAYED, () => 180, 15)
   await vi.advanceTimersByTimeAsync(20 * 60_000)
   expect(told).toEqual([being, []])
 })
 
-it('a relayed peer is far once a direct mesh path is slow', async () => {
+it('a relayed peer counts as high-latency once its direct mesh path proves slow', async () => {
   vi.useFakeTimers()
   const { told } = measured(RELAYED, () => 180, 160)
   await vi.advanceTimersByTimeAsync(60_000)
   expect(told.at(-1)).toEqual([{ id: 'peer', ms: 160 }])
 })
 
-it('the kernel’s shortest round trip is read for each remote address', () => {
+it('the minimum round-trip time for each remote address is parsed from the output of ss', () => {
   const text = [
     'ESTAB 0      0         10.0.0.1:7946      10.0.0.2:41000',
     '\t cubic wscale:7,7 rto:204 rtt:81.2/0.5 minrtt:80.1',

@@ -4,7 +4,7 @@ import { RelayComparison, type RelayRoute } from '../../../../../src/host/net/p2
 const LOOK_MS = 30_000
 const HOUR_MS = 60 * 60_000
 
-/** One peer's, at round trips that each look may change. */
+/** Returns the relays that one peer uses over a series of polls with varying round-trip times. */
 function relaysOver(
   looks: number,
   waysAt: (look: number) => readonly RelayRoute[],
@@ -25,14 +25,14 @@ function relaysOver(
 const first = { relay: 'first', ms: 180 }
 const near = { relay: 'near', ms: 20 }
 
-it('a relay is replaced by the nearest one that was there for a while', () => {
+it('a relay is replaced by the lowest-latency relay that has been stable for a while', () => {
   const middle = { relay: 'middle', ms: 60 }
   expect(relaysOver(2, () => [first, near])).toEqual(['first'])
   expect(relaysOver(100, () => [first, middle, near])).toEqual(['first', 'near'])
   expect(relaysOver(100, (look) => (look % 2 === 0 ? [first, near] : [first]))).toEqual(['first'])
 })
 
-it('relays whose round trips vary, or differ little, do not alternate', () => {
+it('relay selection does not flap when round-trip times jitter or differ only slightly', () => {
   const busy = (): number => 30 + Math.random() * 10
   expect(
     relaysOver(1_000, () => [
@@ -48,7 +48,7 @@ it('relays whose round trips vary, or differ little, do not alternate', () => {
   ).toEqual(['first'])
 })
 
-it('a relay without UDP is replaced, also by a farther one', () => {
+it('a relay without UDP is replaced, even by one with higher latency', () => {
   const far = { relay: 'far', ms: 300 }
   expect(
     relaysOver(
@@ -59,7 +59,7 @@ it('a relay without UDP is replaced, also by a farther one', () => {
   ).toEqual(['first', 'far'])
 })
 
-it('if UDP passes through none, few are tried', () => {
+it('only three relays are tried per hour if none passes UDP', () => {
   const all = ['first', 'b', 'c', 'd', 'e'].map((relay) => ({ relay, ms: 50 }))
   const looks = HOUR_MS / LOOK_MS
   expect(

@@ -9,8 +9,8 @@ const SOON = { timeout: 120_000, interval: 20 }
 const behind = (relay: TestPeer, options: Parameters<typeof peers.start>[0] = {}): Promise<TestPeer> =>
   peers.start({ listen: [], peers: [relay.address], ...options })
 
-describe('two peers that nobody can dial', () => {
-  it('talk through the nearest of several', async ({ onTestFinished }) => {
+describe('two peers that accept no inbound connections', () => {
+  it('use the relay with the lowest latency', async ({ onTestFinished }) => {
     const [near, ...far] = [await peers.start(), await peers.start(), await peers.start()]
     const lines = await Promise.all(far.map(({ address }) => longLine(Number(address.split(':')[1]), 50)))
     onTestFinished(() => {
@@ -31,7 +31,9 @@ describe('two peers that nobody can dial', () => {
     )
   })
 
-  it('switch to a nearer relay that came later', { timeout: 360_000 }, async ({ onTestFinished }) => {
+  it('switch to a lower-latency relay that appears later', { timeout: 360_000 }, async ({
+    onTestFinished,
+  }) => {
     const [far, near] = [await peers.start(), await peers.start()]
     const line = await longLine(Number(far.address.split(':')[1]), 100)
     onTestFinished(() => line.close())

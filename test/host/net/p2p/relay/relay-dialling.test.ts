@@ -49,19 +49,19 @@ async function askedAfter(
   return asked
 }
 
-it('no relay is asked before a peer was dialled directly', async () => {
+it('no relay is used before a direct dial has been tried', async () => {
   expect(await askedAfter(() => false, false)).toBe(Number.POSITIVE_INFINITY)
 })
 
-it('a relay is asked soon where a peer does not answer, and late where its handshake takes long', async () => {
+it('a relay is tried quickly if a peer does not answer, and later if a direct handshake is in progress', async () => {
   expect(await askedAfter(() => false)).toBeLessThanOrEqual(2)
   expect(await askedAfter((ip, seconds) => ip === IP && seconds < 5)).toBe(5)
-  // An endless handshake delays nobody for good.
+  // A handshake that never finishes delays the relay only for a limited time.
   expect(await askedAfter((ip) => ip === IP)).toBeGreaterThanOrEqual(9)
   expect(await askedAfter((ip) => ip === IP)).toBeLessThanOrEqual(11)
 })
 
-it('the nearest relay is asked first, and in time each of the others', () => {
+it('the lowest-latency relay is tried first, and every other relay eventually', () => {
   const relays = [180, 90, null, 12, 200, 70, 60, 95].map((ms) => ({ isDialled: true, ms }))
   const near = { isDialled: false, ms: 1 }
   const tries = Array.from({ length: 500 }, () => rankRelays(shuffled([...relays, near])))

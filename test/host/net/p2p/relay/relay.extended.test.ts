@@ -1,4 +1,4 @@
-/** Peers that nobody can dial listen nowhere, as if behind routers. */
+/** Peers without a listen address simulate machines behind NAT. */
 import type { Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { afterEach, describe, expect, it, vi } from 'vitest'
@@ -17,7 +17,7 @@ const behind = (relay: TestPeer, options: Parameters<typeof peers.start>[0] = {}
   peers.start({ listen: [], peers: [relay.address], ...options })
 const isConnected = (one: TestPeer, other: TestPeer): boolean => one.network.connected().includes(other.id)
 
-/** Two peers behind routers, connected with the relay. The second has heard the first's hello. */
+/** Starts two peers behind NAT, connects them to the relay, and delivers a message from the first to the second. */
 async function meet(
   relay: TestPeer,
   more: Parameters<typeof peers.start>[0] = {},
@@ -28,8 +28,8 @@ async function meet(
   return [a, b]
 }
 
-describe('two peers that nobody can dial', () => {
-  it('talk through a third that both reach', async () => {
+describe('two peers that accept no inbound connections', () => {
+  it('exchange messages through a relay that both can reach', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
     await deliver(b, a, 'you too')
@@ -41,7 +41,7 @@ describe('two peers that nobody can dial', () => {
     await vi.waitFor(() => expect(a.network.routeTo(relay.id)).toEqual({ via: null, rttMs: measured }), SOON)
   })
 
-  it('send each other bulk data, whole and in order', async () => {
+  it('relay bulk data completely and in order', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
     await vi.waitFor(() => expect(isConnected(a, b)).toBe(true), SOON)
@@ -70,7 +70,7 @@ describe('two peers that nobody can dial', () => {
     const a = await behind(relay)
     const b = await peers.start({ peers: [relay.address], isInside: () => false })
     await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(2), SOON)
-    // It does not know the other's address yet.
+    // a does not know the address of b yet.
     await deliver(a, b, 'through the relay')
     a.network.dial(b.id, [`/ip4/127.0.0.1/tcp/${b.address.split(':')[1]}`])
     await vi.waitFor(() => expect(a.network.known().map(({ id }) => id)).toContain(b.id), SOON)
@@ -94,7 +94,7 @@ describe('two peers that nobody can dial', () => {
 })
 
 describe('a blocked peer', () => {
-  it('stays out, also through a relay that does not know of it yet', async () => {
+  it('cannot connect through a relay that has not yet learned of the revocation', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
     b.network.setRevoked([a.id])
@@ -107,7 +107,7 @@ describe('a blocked peer', () => {
     expect(isConnected(b, a)).toBe(false)
   })
 
-  it('relays for nobody', async () => {
+  it('is no longer used as a relay', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
     b.network.setRevoked([relay.id])
@@ -132,8 +132,8 @@ describe('a blocked peer', () => {
   })
 })
 
-describe('the relay’s budget', () => {
-  it('takes no more from one end than the other takes, so that it never fills up', async () => {
+describe('a relay', () => {
+  it('applies backpressure to the sender when the receiver stops reading', async () => {
     const relay = await peers.start()
     const [talker, sleeper] = [await peers.stranger(), await peers.stranger()]
     await sleeper.node.handle('/muster/relayed/1', async (stream) => {
@@ -161,15 +161,15 @@ describe('the relay’s budget', () => {
     expect(sent).toBeLessThan(64)
   })
 
-  it('passes a heartbeat at once while others download', () => {
+  it('forwards a heartbeat immediately while a download exhausts its budget', () => {
     const allowance = new RelayBudget()
     const [download, beats] = [allowance.share('a,b'), allowance.share('a,c')]
-    // More than any pause of this test pays for.
+    // Spend more of the budget than can refill during the test.
     expect(download.passed(1024 * 1024, 60_000)).toBe(false)
     expect(beats.passed(400, 0.1)).toBe(true)
   })
 
-  it('gives a turn to each pair, however many connections one has', async () => {
+  it('schedules pairs of peers fairly, regardless of their number of connections', async () => {
     const allowance = new RelayBudget()
     const pairs = ['a,b', 'a,b', 'a,b', 'c,d']
     const shares = pairs.map((pair) => allowance.share(pair))

@@ -13,8 +13,8 @@ import { eventually } from '../../../../eventually.ts'
 const LIMITS = { frameBytesMax: 1_024 }
 const MS = 120_000
 
-describe('a frame', () => {
-  it('is what it holds after its length as a varint, also where it is empty', async () => {
+describe('a p2p frame', () => {
+  it('consists of a varint length and the payload, which may be empty', async () => {
     const [one, other] = await streamPair()
     const came: number[] = []
     other.addEventListener('message', ({ data }) => void came.push(...data.subarray()))
@@ -24,7 +24,7 @@ describe('a frame', () => {
     expect(came.slice(0, 8)).toEqual([3, 97, 98, 99, 0, 0xac, 0x02, 1])
   })
 
-  it('comes whole, whatever the pieces in which it was sent', async () => {
+  it('is reassembled from single bytes', async () => {
     const [one, other] = await streamPair()
     const sent = [Buffer.alloc(900, 1), Buffer.alloc(0), Buffer.alloc(5, 2)]
     for (const byte of Buffer.concat(sent.flatMap((frame) => [lengthOf(frame), frame])))
@@ -41,13 +41,13 @@ describe('a frame', () => {
   it.each([
     ['oversized', Buffer.from([0xff, 0x7f, 0])],
     ['malformed', Buffer.alloc(64, 0xff)],
-  ] as const)('that is %s is refused as such', async (kind, bytes) => {
+  ] as const)('is rejected with the matching error if it is %s', async (kind, bytes) => {
     const [one, other] = await streamPair()
     one.send(bytes)
     await expect(new Frames(other, LIMITS).read()).rejects.toEqual(new FrameError(kind))
   })
 
-  it('that breaks off is the connection’s fault, and no protocol violation', async () => {
+  it('that is truncated counts as a connection error, not a protocol violation', async () => {
     const [one, other] = await streamPair()
     const conversation = new TypedStream(other, jsonCodec(LIMITS))
     one.send(Buffer.from([5, 1]))
@@ -58,7 +58,7 @@ describe('a frame', () => {
   })
 })
 
-it('a peer waits for a slow reader, and everything arrives', async () => {
+it('a slow frame reader applies backpressure and loses nothing', async () => {
   const [one, other] = await streamPair()
   const frames = new Frames(other, LIMITS)
   const writing = new Frames(one, LIMITS)
@@ -72,7 +72,7 @@ it('a peer waits for a slow reader, and everything arrives', async () => {
   await all
 })
 
-it('a peer over its rate limit waits at once, and no longer than necessary', async () => {
+it('rate limiting pauses a stream immediately and resumes it afterwards', async () => {
   const [one, other] = await streamPair()
   const frames = new Frames(other, LIMITS)
   const resting = frames.rest(1)
@@ -87,7 +87,7 @@ const DOUBLE: RequestType<number, number> = {
   ...{ streamsMax: 1, timeoutMs: MS },
 }
 
-it('a request gets its answer, or an error if there is none, or garbage', async () => {
+it('a stream request returns the response, or fails if the response is missing or malformed', async () => {
   const asked = async (give: (question: number) => number): Promise<number> => {
     const [one, other] = await streamPair()
     void respond(other, DOUBLE, give)
