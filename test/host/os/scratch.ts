@@ -1,6 +1,6 @@
 /**
- * For the disks of simulated machines: in memory, if there is space. Their power cuts are simulated, and a
- * real disk takes milliseconds for each of the engines' fsyncs.
+ * Scratch space for simulated disks, in memory if possible. Power cuts are simulated anyway, and each fsync on a
+ * real disk takes milliseconds.
  */
 import { accessSync, constants, statfsSync } from 'node:fs'
 import { tmpdir } from 'node:os'

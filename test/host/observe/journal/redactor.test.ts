@@ -19,7 +19,7 @@ const KEY = [
   '-----END EC PRIVATE KEY-----',
 ]
 
-describe('a secret that nobody told of is struck out by its form', () => {
+describe('pattern-based redaction', () => {
   it.for([
     ['a token of muster', 'joining with muster1EbQp7QFLnTdx3nKb3RtXq8Uz', 'EbQp7'],
     ['a token of k3s', `level=info msg="token K10${CA}::server:0123456789abcdef"`, '0123456789abcdef'],
@@ -34,19 +34,19 @@ describe('a secret that nobody told of is struck out by its form', () => {
     ['a named one', 'starting with --etcd-s3-secret-key=wJalrXUtnFEMI and more', 'wJalr'],
     ['a named one in quotes', '{"password":"correct horse battery"}', 'horse'],
     ['a quoted one in JSON', JSON.stringify({ msg: '{"token":"correct horse"}' }), 'horse'],
-  ] as const)('%s', ([, text, secret]) => {
+  ] as const)('removes %s', ([, text, secret]) => {
     const shown = new Redactor([]).redact(text)
     expect(shown).not.toContain(secret)
     expect(shown).toContain('[secret]')
   })
 
-  it('also where a key takes many lines, and no further', () => {
+  it('removes all lines of a multi-line key, and no others', () => {
     const censor = new Redactor([])
     const shown = ['before', ...KEY, 'after'].map((line) => censor.redactLine('k3s', line))
     expect(shown).toEqual(['before', '[secret]', '[secret]', '[secret]', '[secret]', 'after'])
   })
 
-  it('and what a person needs to find a fault stays', () => {
+  it('keeps ordinary diagnostic log lines unchanged', () => {
     for (const line of [
       'time="2026-01-02T03:04:05Z" level=info msg="Running kube-apiserver --service-account-key-file=/var/lib/rancher/k3s/server/tls/service.key"',
       'E0102 03:04:05.678901 12 pod_workers.go:965] "Error syncing pod" pod="kube-system/coredns-6799fbcd5-x2x9f"',
@@ -56,8 +56,8 @@ describe('a secret that nobody told of is struck out by its form', () => {
   })
 })
 
-describe('a secret that is known is struck out', () => {
-  it('in each form in which bytes are written', () => {
+describe('redaction of known secrets', () => {
+  it('covers every common encoding of a binary secret', () => {
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 32, maxLength: 32 }), (bytes) => {
         const censor = new Redactor(encodingsOfBytes(bytes))
@@ -69,15 +69,15 @@ describe('a secret that is known is struck out', () => {
     )
   })
 
-  it('and a password, also encoded', () => {
+  it('covers a password in plain, URL-encoded and base64 form', () => {
     const censor = new Redactor(encodingsOfText('p@ss "word" 1'))
     for (const form of ['p@ss "word" 1', 'p%40ss%20%22word%22%201', 'cEBzcyAid29yZCIgMQ'])
       expect(censor.redact(`user=k3s pw ${form}`)).toBe('user=k3s pw [secret]')
   })
 })
 
-describe('a file of secrets', () => {
-  it('of S3 has its keys, also where they look like names, and not the words beside them', () => {
+describe('secrets extracted for redaction', () => {
+  it('include S3 keys that look like words, but not the other settings in the file', () => {
     const directory = mkdtempSync(join(tmpdir(), 'muster-keys-'))
     const file = join(directory, 'credentials')
     const [id, key] = ['onlylettersandnothingelse', '0b9a7c1e-4f5d-4e0a-9c38-1f2e3d4c5b6a']
@@ -92,7 +92,7 @@ describe('a file of secrets', () => {
     expect(passwordsInFiles(settings)).toEqual([])
   })
 
-  it('has its keys, tokens and passwords, and not the certificates, paths and names beside them', () => {
+  it('include keys, tokens and passwords, but not certificates, paths or names', () => {
     const key = KEY.join('\n')
     const kubeconfig = `server: https://127.0.0.1:6443
 certificate-authority-data: ${Buffer.from('-----BEGIN CERTIFICATE-----').toString('base64')}

@@ -11,7 +11,7 @@ const figures = (status: StatusDocument, traffic: readonly PeerTraffic[] = []) =
   traffic,
 })
 
-it('a metric that cannot be made costs no others', async () => {
+it('an error in one metric does not affect the other metrics', async () => {
   const parts: string[] = []
   const broken = figures({ ...readyStatus(), problems: null as never })
   const text = await createMetrics().text(broken, (part) => parts.push(part))
@@ -20,8 +20,8 @@ it('a metric that cannot be made costs no others', async () => {
   expect(text).toContain('muster_peer_alive{')
 })
 
-describe('counters', () => {
-  it('come to be when something is first counted, with labels or without', async () => {
+describe('Prometheus counters', () => {
+  it('are created on first use, with or without labels', async () => {
     const metrics = createMetrics()
     metrics.count('message.refused')
     metrics.count('message.refused', { what: 'frame' })
@@ -35,7 +35,7 @@ describe('counters', () => {
     expect(metrics.value('message.refused', { what: 'nothing' })).toBe(0)
   })
 
-  it('stay bounded, however many labels somebody invents', async () => {
+  it('have bounded label cardinality', async () => {
     const metrics = createMetrics()
     for (let n = 0; n < 10_000; n++) metrics.count('invented', { peer: `peer-${n}` })
     for (let n = 0; n < 10_000; n++) metrics.count(`invented.${n}`)
@@ -45,7 +45,7 @@ describe('counters', () => {
     expect(text).toContain('muster_other_total 9489\n')
   })
 
-  it('of names that read the same are not an error', async () => {
+  it('tolerate names that normalise to the same metric name', async () => {
     const metrics = createMetrics()
     metrics.count('a.b')
     metrics.count('a-b')
@@ -53,8 +53,8 @@ describe('counters', () => {
   })
 })
 
-describe('gauges', () => {
-  it('say what the status says', async () => {
+describe('Prometheus gauges', () => {
+  it('reflect the cluster status', async () => {
     const metrics = createMetrics()
     const ready = await metrics.text(figures(readyStatus()))
     expect(ready).toContain('muster_ready 1\n')
@@ -69,7 +69,7 @@ describe('gauges', () => {
     expect(forming).toContain('muster_waiting_for 1\n')
     expect(forming).not.toContain('muster_plan_index')
   })
-  it('say of each other machine whether it is there, and what went through the mesh', async () => {
+  it('report the reachability and mesh traffic of each peer', async () => {
     const status = readyStatus()
     const [, other = status.self] = status.nodes
     const traffic = [
@@ -86,7 +86,7 @@ describe('gauges', () => {
     expect(text).not.toContain('muster_peer_sent_bytes_total{node="rack-3"')
   })
 
-  it('name each problem by its code, and how far a rollout is', async () => {
+  it('report problems by code, and the progress of a rollout', async () => {
     const problem = { severity: 'error', since: '2026-01-02T03:04:05Z', message: 'm', hint: 'h' } as const
     const nodes = (['done', 'changing', 'waiting'] as const).map((state, at) => ({
       name: `rack-${at}`,

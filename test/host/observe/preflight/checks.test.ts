@@ -55,8 +55,8 @@ async function takenUdpPort(): Promise<number> {
   return socket.address().port
 }
 
-describe('before there is a cluster, a machine says', () => {
-  it('that it has no WireGuard, if this kernel has none and wireguard-go is missing', {
+describe('the preflight checks report', () => {
+  it('missing WireGuard if there is neither kernel support nor wireguard-go', {
     tags: ['iproute2'],
   }, async ({ skip }) => {
     const add = ['--map-root-user', '--net', 'ip', 'link', 'add', 'dev', 'w', 'type', 'wireguard']
@@ -70,13 +70,13 @@ describe('before there is a cluster, a machine says', () => {
     expect((await codesOf('programs', prospect({}))).includes('mesh.no-wireguard')).toBe(tried.failed)
   })
 
-  it('that the port of the mesh is taken', async () => {
+  it('a mesh port that is in use', async () => {
     const meshPort = await takenUdpPort()
     expect(await codesOf('ports', prospect({}, { meshPort }))).toEqual(['mesh.port-taken'])
     expect(await codesOf('ports', prospect({ vpnMode: 'none' }, { meshPort }))).toEqual([])
   })
 
-  it('that pods would have addresses of its own network, with a range to write instead', async () => {
+  it('a pod CIDR that overlaps a local network, and suggest another', async () => {
     const own = Object.values(networkInterfaces())
       .flat()
       .find((info) => info?.family === 'IPv4' && !info.internal)
@@ -94,21 +94,21 @@ describe('before there is a cluster, a machine says', () => {
     ).toEqual([])
   })
 
-  it('that the disk has no room', async () => {
+  it('insufficient disk space', async () => {
     expect(await codesOf('disk', prospect({}, { stateDirectory: '/proc/self' }))).toEqual(['disk.small'])
     expect(await codesOf('disk', prospect({}))).toEqual([])
   })
 })
 
-describe('whether something arrives', () => {
-  it('by UDP is told by the refusal of a port at which nobody listens', async () => {
+describe('the firewall probe', () => {
+  it('detects that UDP arrives from the refusal of a closed port', async () => {
     const port = await takenUdpPort()
     expect(await isUdpRefused('127.0.0.1', port)).toBe(false)
     for (const close of closing.splice(0)) close()
     expect(await isUdpRefused('127.0.0.1', port)).toBe(true)
   })
 
-  it('by TCP is told by any answer', async () => {
+  it('treats both an accepted and a refused TCP connection as reachable', async () => {
     const server = createServer()
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')

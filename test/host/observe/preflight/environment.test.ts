@@ -34,7 +34,7 @@ const codes = async (now = TODAY, peers: readonly string[] = []): Promise<string
     problems.map(({ code }) => code),
   )
 
-it('a kernel without the control groups that containers need is named, in either form', async () => {
+it('the environment check reports missing controllers for both cgroup v1 and v2', async () => {
   expect(await codes()).toEqual([])
   write(
     'proc/cgroups',
@@ -45,7 +45,7 @@ it('a kernel without the control groups that containers need is named, in either
   expect(await codes()).toEqual([])
 })
 
-it('a clock that is long past, or that no time server has set, is named', async () => {
+it('the environment check reports a clock that is far in the past or not synchronised', async () => {
   expect(await codes(0)).toEqual(['clock.past'])
   mkdirSync(join(root, 'run/systemd/timesync'), { recursive: true })
   expect(await codes()).toEqual(['clock.unset'])
@@ -53,11 +53,11 @@ it('a clock that is long past, or that no time server has set, is named', async 
   expect(await codes()).toEqual([])
 })
 
-it('a machine of the configuration counts as there when it refuses: the way is open', async () => {
+it('the environment check treats a configured peer that refuses the connection as reachable', async () => {
   expect(await codes(TODAY, [`127.0.0.1:${await freePort()}`])).toEqual([])
 })
 
-it('a machine without a watchdog, with only the kernel’s, or with one that nothing uses is told so', async () => {
+it('the environment check reports a missing, software-only or unused watchdog', async () => {
   const watchdog = (number: number, identity: string, state: string): void => {
     write(`sys/class/watchdog/watchdog${number}/identity`, `${identity}\n`)
     write(`sys/class/watchdog/watchdog${number}/state`, `${state}\n`)

@@ -17,7 +17,7 @@ const kernelWith = (builtIn: string, loadable: string): void => {
   writeFileSync(join(modules, 'modules.dep'), loadable)
 }
 
-it('a kernel lacks a module only where its lists are there, and do not name it', async () => {
+it('a kernel module counts as missing only if the module lists exist and omit it', async () => {
   expect(await lacksKernelModule('vxlan', root)).toBe(false)
   kernelWith('kernel/drivers/net/dummy.ko\n', 'kernel/drivers/net/veth.ko.xz:\n')
   expect(await lacksKernelModule('vxlan', root)).toBe(true)
@@ -28,7 +28,7 @@ it('a kernel lacks a module only where its lists are there, and do not name it',
 it.each([
   ['built in', 'kernel/drivers/net/vxlan/vxlan.ko\n', ''],
   ['to be loaded', '', 'kernel/drivers/net/vxlan/vxlan.ko.zst: kernel/net/ipv4/udp_tunnel.ko.zst\n'],
-])('a module that is %s is there', async (_how, builtIn, loadable) => {
+])('a kernel module counts as available if it is %s', async (_how, builtIn, loadable) => {
   kernelWith(builtIn, loadable)
   expect(await lacksKernelModule('vxlan', root)).toBe(false)
 })

@@ -9,7 +9,7 @@ async function* pieces(text: string, size = 7) {
   for (let at = 0; at < text.length; at += size) yield Buffer.from(text.slice(at, at + size))
 }
 
-it('a word is heard in any pieces, and what a newer release says beyond it is passed over', async () => {
+it('a peer’s preflight report is parsed from chunks, and unknown fields are ignored', async () => {
   expect(await readReport(pieces(JSON.stringify({ ...WORD, more: true })))).toEqual(WORD)
 })
 
@@ -18,6 +18,6 @@ it.for([
   ['what is none', '{"name": "rack-2"'],
   ['a name that would not be one in a message', JSON.stringify({ ...WORD, name: 'rack\u001b[2J' })],
   ['more problems than anybody reads', JSON.stringify({ ...WORD, problems: Array(9).fill({}) })],
-] as const)('%s is refused', async ([, text]) => {
+] as const)('a peer’s preflight report is rejected for %s', async ([, text]) => {
   await expect(readReport(pieces(text, 4_096))).rejects.toThrow()
 })

@@ -10,12 +10,12 @@ const hear = (word: Partial<NeighbourReport>, wallMs = 1_000_000): Neighbours =>
 }
 const told = (neighbours: Neighbours, now = 0) => neighbours.problems(now, 51_871, 'muster0')
 
-describe('of the neighbours', () => {
-  it('nothing is said where all arrives and clocks agree', () => {
+describe('the peer preflight checks', () => {
+  it('report nothing if all probes arrive and the clocks agree', () => {
     expect(told(hear({}))).toEqual([])
   })
 
-  it('both sides name a firewall once what one sends did not arrive for a while', () => {
+  it('report a firewall on both sides after probes have been lost for a while', () => {
     const sender = hear({})
     for (const now of [0, 10_000, 20_000]) sender.tried('peer', 'udp', false, now)
     expect(sender.lostTo('peer', 20_000)).toEqual([])
@@ -34,7 +34,7 @@ describe('of the neighbours', () => {
     expect(told(sender, 30_000)).toEqual([])
   })
 
-  it('a firewall is no guess for what failed before an address changed, or a connection was made anew', () => {
+  it('discard lost probes from before an address change or reconnection', () => {
     const neighbours = hear({ lost: ['udp'] })
     for (const now of [0, 10_000, 20_000]) neighbours.tried('peer', 'mesh', false, now)
     neighbours.changed('peer')
@@ -43,14 +43,14 @@ describe('of the neighbours', () => {
     expect(neighbours.isDoubted('peer')).toBe(true)
   })
 
-  it('a way that was not tried for long is not judged by what was then', () => {
+  it('discard stale probe results', () => {
     const neighbours = hear({})
     neighbours.tried('peer', 'mesh', false, 0)
     neighbours.tried('peer', 'mesh', false, FORGET_MS + 1)
     expect(neighbours.lostTo('peer', FORGET_MS + 1)).toEqual([])
   })
 
-  it('a clock that stays far off is named, and which way; one that is set soon after a boot is not', () => {
+  it('report a persistent clock skew and its direction, but not a brief one after a boot', () => {
     const neighbours = hear({ now: 1_300_000 })
     expect(told(neighbours)).toEqual([])
     expect(neighbours.isDoubted('peer')).toBe(true)
@@ -63,7 +63,7 @@ describe('of the neighbours', () => {
     expect(neighbours.isDoubted('peer')).toBe(false)
   })
 
-  it('what stands in the way of one is told by all, until it is silent', () => {
+  it('show a peer’s preflight problem until that peer stops reporting', () => {
     const problem = { code: 'mesh.no-wg', message: 'no wg', hint: 'install wireguard-tools' }
     const neighbours = hear({ problems: [problem] })
     expect(told(neighbours)).toEqual([

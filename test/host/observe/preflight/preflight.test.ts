@@ -1,4 +1,4 @@
-/** After the first check DHCP answers late, or a cable is plugged in. */
+/** Tests machines that get their network only after the first check, such as from a slow DHCP server. */
 import { networkInterfaces } from 'node:os'
 import { expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
@@ -11,8 +11,9 @@ import { eventually } from '../../../eventually.ts'
 const PEER = nodeId('12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8')
 
 /**
- * Without a network at the first check. @param podRange its pods would use
- * @param meshRange of its cluster; null while there is none
+ * Sets up a machine that has no network at the first check.
+ * @param podRange the pod CIDR
+ * @param meshRange the mesh CIDR, or null before bootstrap
  */
 function lateMachine(podRange: string, meshRange: string | null = null) {
   const told: (readonly string[])[] = []
@@ -36,7 +37,7 @@ function lateMachine(podRange: string, meshRange: string | null = null) {
       etcd: [],
       k3s: { dataDirectory: null },
       stateDirectory: '/',
-      // In place of the mesh's interface: it is up and has an address.
+      // Loopback substitutes for the mesh interface, because it is up and has an address.
       interfaceName: 'lo',
       meshPort: 51_871,
       mayServe: true,
@@ -60,7 +61,7 @@ const ownRange = (): string =>
     .flat()
     .find((info) => info?.family === 'IPv4' && !info.internal)?.cidr ?? ''
 
-it('a machine whose late network overlaps the pods takes no part in the founding, and says why', {
+it('a machine whose network comes up late and overlaps the pod CIDR reports it and does not bootstrap', {
   tags: ['network'],
 }, async () => {
   const { preflight, told, holds, getNetwork } = lateMachine(ownRange())
@@ -71,7 +72,7 @@ it('a machine whose late network overlaps the pods takes no part in the founding
   expect(preflight.problems()).toMatchObject([{ code: 'k3s.range-overlap' }])
 })
 
-it('one whose late network is fine founds once that was looked at', async () => {
+it('a machine whose network comes up late bootstraps only after that network has been checked', async () => {
   const { preflight, told, holds, getNetwork } = lateMachine('198.18.0.0/24')
   preflight.connected(PEER, [])
   expect(told).toEqual([])
@@ -81,7 +82,7 @@ it('one whose late network is fine founds once that was looked at', async () => 
   await eventually(() => expect(holds()).toBe(false))
 })
 
-it('a member that gets a network with the mesh’s own addresses says so, and not only after a reboot', {
+it('a member reports a new local network that overlaps the mesh CIDR, without a reboot', {
   tags: ['network', 'iproute2'],
 }, async () => {
   const { preflight, told, getNetwork } = lateMachine('198.18.0.0/24', ownRange())

@@ -23,7 +23,7 @@ const noted = (env: Record<string, string>) => ({
   [`${STATE}/boot_assessment`]: formatEnvBlock(new Map(Object.entries(env))),
 })
 
-it('passive stands in only if neither a person nor a trial is the reason', () => {
+it('a passive boot is reported as a fallback only if neither the user nor a trial boot caused it', () => {
   expect([standIn('active'), standIn('passive'), standIn('passive', 'upgrade_failure')]).toEqual([
     null,
     null,
@@ -35,7 +35,7 @@ it('passive stands in only if neither a person nor a trial is the reason', () =>
   expect(standIn('passive', '', noted({ muster_why: 'unreadable' }))?.message).toContain('cannot be loaded')
 })
 
-it('quotes what the initrd said, without what a damaged disk made of it', () => {
+it('a fallback boot quotes the initrd’s error without control characters', () => {
   const fault = { [`${STATE}/muster/boot-fault`]: `cannot mount\u001b\n/dev/sda6${'\0'.repeat(4_000)}` }
   expect(standIn('passive', 'muster.fell=boots', fault)?.message).toMatch(
     /in a row \(cannot mount \/dev\/sda6\)$/,
@@ -47,7 +47,7 @@ it.each([
   ['COS_PERSISTENT missing ', 'COS_PERSISTENT is missing', 'replace the disk'],
   ['COS_PERSISTENT shut /dev/sda6', 'COS_PERSISTENT is locked', '`muster disk open`'],
   ['COS_OEM repaired /dev/sda3', 'COS_OEM was repaired', '`muster boot restore`'],
-])('recovery that found "%s" says so, and what to do', (line, what, hint) => {
+])('a recovery boot reports the partition state "%s" with a fix', (line, what, hint) => {
   const found = standIn('recovery', 'muster.fell=boots', {
     'run/slots/partitions': `COS_STATE sound /dev/sda5\n${line}\n`,
   })
@@ -58,13 +58,13 @@ it.each([
   })
 })
 
-it('Kairos’ own recovery is left to itself', () => {
+it('a boot of Kairos’ own recovery system is not reported', () => {
   expect(standIn('recovery')).toBeNull()
 })
 
 const SOUND = { 'run/slots/partitions': 'COS_STATE sound /dev/sda5\n' }
 
-it('recovery that a person chose says that a reboot is enough, and the active slot never stands in', () => {
+it('a manually selected recovery boot suggests a reboot, and an active boot is never reported', () => {
   expect(standIn('recovery', '', SOUND)).toMatchObject({
     message: 'this machine is in recovery; its file systems are intact',
     hint: expect.stringMatching(/^`reboot` starts/),
@@ -75,7 +75,7 @@ it('recovery that a person chose says that a reboot is enough, and the active sl
 it.each([
   ['boots', 'in a row (no root);'],
   ['unreadable', 'from the disk;'],
-])('recovery quotes the initrd only if that has run: %s', (fell, said) => {
+])('a recovery boot quotes the initrd’s error only if the initrd ran (trigger: %s)', (fell, said) => {
   expect(
     standIn('recovery', `muster.fell=${fell}`, { ...SOUND, 'run/slots/boot-fault': 'no root' }),
   ).toMatchObject({

@@ -15,7 +15,7 @@ it.each<[string, () => FakeOs, string]>([
   ['bootc', () => new BootcFake(), `bootc switch --retain --transport oci ${LAYOUT}`],
   ['rpm-ostree', () => new RpmOstreeFake(), `ostree-unverified-image:oci:${LAYOUT}`],
   ['kairos-agent', () => new KairosAgentFake(), 'kairos-agent upgrade --source ocifile:/content/os:v2'],
-])('%s boots it', async (_, make, told) => {
+])('%s boots an image from an OCI archive', async (_, make, told) => {
   const machine = make()
   try {
     // Unpacking is tested separately below.
@@ -33,7 +33,9 @@ it.each<[string, () => FakeOs, string]>([
   }
 })
 
-it('it is unpacked for nobody else to read, as long as the tool needs it', { tags: ['root'] }, async () => {
+it('an OCI archive is unpacked into a private directory that is removed afterwards', {
+  tags: ['root'],
+}, async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-archive-'))
   try {
     const archive = join(directory, 'os.tar')
@@ -41,7 +43,7 @@ it('it is unpacked for nobody else to read, as long as the tool needs it', { tag
     writeFileSync(join(directory, 'image/index.json'), '{}')
     execFileSync('tar', ['-cf', archive, '-C', join(directory, 'image'), '.'])
     const place = join(directory, 'cache')
-    // Left by a daemon that was killed in between.
+    // Simulate a directory that a killed daemon left behind.
     mkdirSync(join(place, 'os-before'), { recursive: true })
     const shell = systemShell({ env: process.env, notes: directory })
     const seen = await withLayout(

@@ -1,4 +1,4 @@
-/** They reboot into an image as soon as it is staged, outside any turn. */
+/** Auto-update services reboot into an image as soon as it is staged, outside any rollout step. */
 import { expect, it } from 'vitest'
 import { BootcFake } from './deployments.ts'
 import { FlatcarFake } from './flatcar-fake.ts'
@@ -6,7 +6,7 @@ import { FlatcarFake } from './flatcar-fake.ts'
 it.each([
   ['locksmithd.service', () => new FlatcarFake()],
   ['bootc-fetch-apply-updates.timer', () => new BootcFake()],
-])('nothing is staged beside %s, and that is said before anybody’s turn', async (unit, make) => {
+])('staging is refused with a hint while %s could reboot the machine', async (unit, make) => {
   const machine = make()
   try {
     machine.isImpatient = true

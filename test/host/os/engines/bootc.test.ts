@@ -3,7 +3,7 @@ import type { SlotEngine } from '../../../../src/host/os/slot-engine.ts'
 import { BootcFake } from './deployments.ts'
 import { named } from './fake.ts'
 
-it('an image that was only downloaded is not what boots next', async () => {
+it('bootc does not treat a downloaded-only image as the next boot', async () => {
   const machine = new BootcFake()
   try {
     machine.fetched = named('v3')
@@ -17,7 +17,7 @@ it('an image that was only downloaded is not what boots next', async () => {
   }
 })
 
-describe.each(['ostree', 'composefs'] as const)('with %s, after somebody has queued a rollback', (by) => {
+describe.each(['ostree', 'composefs'] as const)('with %s and a manually queued rollback,', (by) => {
   let machine: BootcFake
   let engine: SlotEngine
 
@@ -32,7 +32,7 @@ describe.each(['ostree', 'composefs'] as const)('with %s, after somebody has que
   })
   afterEach(() => machine.remove())
 
-  it('the next image is what boots, and is on trial', async () => {
+  it('a newly armed image still gets its trial boot', async () => {
     const target = machine.target('v3')
     await engine.stage(target)
     await engine.arm({ attempt: 2, digest: target.digest })
@@ -40,13 +40,13 @@ describe.each(['ostree', 'composefs'] as const)('with %s, after somebody has que
     expect(await engine.status()).toMatchObject({ trial: { attempt: 2, isBooted: true }, fallback: null })
   })
 
-  it('a turn that ends early leaves the running system to boot, and keeps the previous one', async () => {
+  it('an aborted rollout step boots the running system again, and keeps the previous one', async () => {
     await engine.unstage?.()
     expect((await engine.status()).slots.map(({ slot }) => slot)).toEqual([named('v2'), named('v1')])
     expect(await machine.boot()).toBe('v2')
   })
 
-  it('the way back drops an image that was staged since', async () => {
+  it('muster’s rollback discards an image that was staged in the meantime', async () => {
     await machine.shell.run('bootc', ['switch', 'quay.io/os:v3'])
     await engine.rollback(1, 'all machines went back')
     expect(await machine.boot()).toBe('v1')

@@ -1,4 +1,4 @@
-/** Fakes of OSTree, rpm-ostree and bootc, by the documentation that their engines name. */
+/** Fakes of OSTree, rpm-ostree and bootc, based on the documentation that their engines cite. */
 
 import { BootcTool } from '../../../../src/host/os/engines/bootc.ts'
 import { OstreeTool } from '../../../../src/host/os/engines/ostree.ts'
@@ -40,7 +40,7 @@ abstract class Deployments extends FakeOs {
       : [this.staged, ...this.order.filter((each) => each !== this.staged)]
   }
 
-  /** By the image's reference, or by the layout that muster made of a file. */
+  /** Finds the commit for an image reference, or for an OCI layout that muster unpacked from a file. */
   protected commitOf(ref: string): string {
     const digest = /\/os-([0-9a-f]{16})$/.exec(ref)?.[1]
     return named(
@@ -57,7 +57,7 @@ abstract class Deployments extends FakeOs {
 
 export class OstreeFake extends Deployments {
   protected override hasGreenboot = false
-  /** The head of every branch; null for its name. */
+  /** Overrides the head of every branch. If null, the head is derived from the branch name. */
   moved: string | null = null
   readonly programs: Readonly<Record<string, ToolFake>> = {
     ostree: ([verb, ...args]) => {
@@ -171,7 +171,7 @@ export class BootcFake extends Deployments {
     ostree: (args) => {
       if (this.#by !== 'ostree') return failedWith('error: loading sysroot: no such file')
       if (args.join(' ') !== 'admin undeploy 0') return failedWith('unknown')
-      // The first deployment, whatever it is.
+      // This always affects the first deployment.
       if (this.staged !== null) this.staged = null
       else if (this.#isQueued) [this.order, this.#isQueued] = [[this.booted], false]
       else return failedWith('error: Cannot undeploy currently booted deployment 0')

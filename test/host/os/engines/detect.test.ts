@@ -30,7 +30,7 @@ function shellOf(
 }
 const machine = (shell: Shell) => ({ shell, stateDirectory: directory, root: directory })
 
-it('every system that muster’s GRUB boots is known by its command line', async () => {
+it('the booted slot is detected from the kernel command line of every entry in muster’s GRUB menu', async () => {
   const config = readFileSync(join(import.meta.dirname, '../../../../config/grub.cfg'), 'utf8')
   const [installed = '', live = ''] = [...config.matchAll(/set place="([^"]+)"/g)].map(
     ([, line = '']) => line,
@@ -44,7 +44,7 @@ it('every system that muster’s GRUB boots is known by its command line', async
     expect(await detectSlots(machine(shellOf({ '/proc/cmdline': line }, [])), AUTO)).toBe('kairos')
 })
 
-describe('what a machine has', () => {
+describe('slot engine detection', () => {
   const ostree = { '/run/ostree-booted': '' }
   it.each([
     [
@@ -78,11 +78,11 @@ describe('what a machine has', () => {
     ['k3OS', { '/etc/os-release': 'ID=k3os' }, ['k3os'], 'k3os'],
     ['RancherOS', {}, ['ros'], 'ros'],
     ['Debian', { '/proc/cmdline': 'root=UUID=1' }, ['apt-get'], 'none'],
-  ] as const)('%s', async (_, files, programs, kind) => {
+  ] as const)('selects the right engine for %s', async (_, files, programs, kind) => {
     expect(await detectSlots(machine(shellOf(files, programs)), AUTO)).toBe(kind)
   })
 
-  it('bootc, unless packages were layered, or the host is none of its own', async () => {
+  it('prefers bootc unless packages are layered or bootc does not manage the host', async () => {
     const programs = ['bootc', 'rpm-ostree']
     const by = (stdout: string) => detectSlots(machine(shellOf(ostree, programs, { stdout })), AUTO)
     const booted = (entry: unknown) => by(JSON.stringify({ status: { staged: null, booted: entry } }))
@@ -97,7 +97,7 @@ describe('what a machine has', () => {
     expect(await detectSlots(machine(shellOf({}, programs, { stdout })), AUTO)).toBe('bootc')
   })
 
-  it('the tool that armed an image judges it, though the host is another tool’s since', async () => {
+  it('keeps the engine that armed the current image, even if the host now matches another', async () => {
     const [commit, image] = ['c'.repeat(64), 'd'.repeat(64)]
     const entry = { image: { image: {}, imageDigest: `sha256:${image}` } }
     const stdout = JSON.stringify({
@@ -119,14 +119,14 @@ describe('what a machine has', () => {
     }
   })
 
-  it('what the configuration names comes first', async () => {
+  it('lets the configuration override the detected engine', async () => {
     const shell = shellOf({ '/etc/kairos-release': '' }, ['rauc'])
     expect(await detectSlots(machine(shell), { ...AUTO, slots: 'rauc' })).toBe('rauc')
     expect(await detectSlots(machine(shell), { ...AUTO, slots: 'none' })).toBe('none')
     expect(await detectSlots(machine(shell), { ...AUTO, exec: '/opt/slots' })).toBe('exec')
   })
 
-  it('a system’s own words go to its tool; files come as they are, and signed where keys are given', async () => {
+  it('passes native references and files through to the tool, and requires a signature if keys are configured', async () => {
     const digest = 'a'.repeat(64)
     const target = (source: string | null) => ({
       version: 'v2',

@@ -1,6 +1,6 @@
 /**
- * A program for the contract of `exec` (docs/systems.md), over a file with two slots. With the verb `boot` it acts as the
- * machine, and prints what runs.
+ * Implements the `exec` engine contract (docs/systems.md) on a file with two slots. The extra `boot` command
+ * simulates a reboot and prints the running version.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 

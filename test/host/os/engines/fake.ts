@@ -1,4 +1,4 @@
-/** What the tools' fakes share: programs are functions, a reboot is a call. */
+/** The base class of the update tool fakes. Programs are functions, and a reboot is a method call. */
 import { mkdtempSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -23,7 +23,7 @@ export abstract class FakeOs implements TestMachine {
   readonly #notes = new Map<string, string>()
   readonly record = join(this.#directory, 'slots.json')
   readonly files = new Map<string, string>()
-  /** Without queries. */
+  /** The commands that were run, excluding queries. */
   readonly called: string[] = []
   #boots = 1
 

@@ -1,5 +1,5 @@
 /**
- * One fake for each tool, by the documentation that its engine names. Those based on OSTree are in
+ * A fake for each update tool, based on the documentation that its engine cites. The OSTree fakes are in
  * deployments.ts.
  */
 
@@ -110,7 +110,7 @@ export class RaucFake extends FakeOs {
 
 export class SnapperFake extends FakeOs {
   readonly #snapshots: Snapshots
-  /** By snapshot number. */
+  /** The OS version for each snapshot number. */
   readonly #versions = new Map([[1, 'v1']])
   #active = 1
   #lastWorking = 1
@@ -130,7 +130,7 @@ export class SnapperFake extends FakeOs {
     this.#noteWorking(1)
   }
 
-  /** New packages in the repository. */
+  /** Publishes new packages in the repository. */
   offer(index: string): void {
     this.files.set('/var/cache/zypp/raw/repo-oss/repodata/repomd.xml', index)
     this.files.set('/var/cache/zypp/raw/own/repodata/repomd.xml', 'the index of its own')
@@ -182,7 +182,7 @@ export class SnapperFake extends FakeOs {
     return this.#versions.get(this.#active) ?? ''
   }
 
-  /** As health-checker does after each healthy boot. The first number is btrfs' own. */
+  /** Records the working snapshot, as health-checker does after a healthy boot. The first number is the btrfs ID. */
   #noteWorking(number: number): void {
     this.#working = number
     this.files.set(
@@ -211,17 +211,16 @@ export class SnapFake extends FakeOs {
   #trying: number | null = null
   #status: '' | 'try' | 'trying' = ''
   #isFailed = false
-  /**
-   * After a refresh or revert snapd is silent, and the machine goes down a minute later (snapd:
-   * HandleRestart, doReboot).
-   */
+  /** After a refresh or revert, snapd stops responding and reboots a minute later (snapd: HandleRestart, doReboot). */
   isGoingDown = false
   get isSilent(): boolean {
     return this.isGoingDown
   }
   readonly #hasLinks: boolean
 
-  /** @param hasLinks as with GRUB since Ubuntu Core 20; before, everything is in variables */
+  /**
+   * @param hasLinks whether symlinks select the kernel, as with GRUB since Ubuntu Core 20, instead of boot variables
+   */
   constructor(hasLinks: boolean) {
     super()
     this.#hasLinks = hasLinks
@@ -308,7 +307,7 @@ export class SnapFake extends FakeOs {
     return ''
   }
 
-  /** Some time after the boot: an early query still sees the trial. */
+  /** Marks the boot as successful. This happens with a delay, so an early query still sees the trial. */
   #mark(): void {
     if (this.#status !== 'trying') return
     this.#kernel = this.#trying ?? this.#kernel
@@ -462,7 +461,7 @@ export class TalosFake extends FakeOs {
   /** Before 1.13 an upgrade always reboots (talosctl: upgrade.go, upgradeLegacy). */
   isGoingDown = false
 
-  /** @param release of Talos in the images */
+  /** @param release the Talos release in the images */
   constructor(release = 'v1.13.2') {
     super()
     this.#release = release

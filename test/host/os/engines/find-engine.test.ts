@@ -43,7 +43,7 @@ async function start(settings: SlotsSettings): Promise<void> {
   })
 }
 
-it('are asked for again, with the reason told meanwhile, and then get the order that was given', async () => {
+it('slot detection reports a temporary error and retries, then applies the pending desired state', async () => {
   const [program, locked, state] = ['slots', 'locked', 'state'].map((name) => join(directory, name))
   if (program === undefined || locked === undefined || state === undefined) throw new Error('no paths')
   const fake = join(import.meta.dirname, 'exec-fake.ts')
@@ -72,7 +72,7 @@ it('are asked for again, with the reason told meanwhile, and then get the order 
   expect(await part.offer(asked, new AbortController().signal)).toMatchObject({ version: 'v2' })
 })
 
-it('are not asked for again where there are none', async () => {
+it('slot detection is not retried on a machine without slots', async () => {
   await start({ slots: 'none', exec: null, talosNode: null })
   const asked = { source: 'ref:v2', architectures: [], signature: null }
   const offered = part.offer(asked, new AbortController().signal)

@@ -1,6 +1,6 @@
 /**
- * The disk of a fresh Flatcar: /usr in one partition, the other empty. All change what boots through cgpt,
- * even GRUB: its `gptprio.next` is `cgpt next` (seismograph: cgpt_*.c).
+ * The disk of a fresh Flatcar machine, with /usr in one partition and the other partition empty. Every change of the
+ * boot partition uses cgpt: GRUB's `gptprio.next` equals `cgpt next` (seismograph: cgpt_*.c).
  */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { parseArgs } from 'node:util'
 import { failedWith, type ToolFake } from './fake.ts'
 
 export interface Disk {
-  /** The kernel's name for it. */
+  /** The path of the block device. */
   readonly device: string
   readonly cgpt: ToolFake
   remove(): void
@@ -77,7 +77,7 @@ export class PlayedDisk implements Disk {
       case 'next':
         return this.#next()
       case 'find':
-        // Wrong if the disk's name ends in a digit.
+        // Like the real cgpt, this prints a wrong name if the disk's name ends in a digit.
         return this.#partitions
           .filter(({ label }) => label === values.label)
           .map(({ number }) => `${this.device}${number}\n`)
@@ -89,7 +89,7 @@ export class PlayedDisk implements Disk {
 
   remove(): void {}
 
-  /** From 1 up, the chosen one highest. Those at 0 must not boot. */
+  /** Renumbers the priorities from 1, with the chosen partition highest. Priority 0 means unbootable. */
   #prioritize(chosen: Partition | undefined): void {
     const before = this.#partitions.map((each) => (each === chosen ? 16 : each.priority))
     const ranks = [0, ...new Set(before.filter((rank) => rank > 0).sort((a, b) => a - b))]
@@ -119,7 +119,7 @@ function shown({ number, label, uuid, priority, tries, successful }: Partition):
 const SECTORS = 2_048
 const startOf = (number: number): number => number * SECTORS
 
-/** By the real cgpt, on a loop device. Needs root. */
+/** Uses the real cgpt on a loop device. Requires root. */
 export class RealDisk implements Disk {
   readonly #directory = mkdtempSync(join(tmpdir(), 'muster-flatcar-'))
   readonly device: string

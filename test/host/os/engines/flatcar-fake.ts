@@ -1,6 +1,6 @@
 /**
- * A fake of Flatcar by its sources: update_engine (flatcar-postinst, flatcar-setgoodroot), init
- * (flatcar-update), locksmith. Its disk may be real.
+ * A fake of Flatcar, based on the sources of update_engine (flatcar-postinst, flatcar-setgoodroot), init
+ * (flatcar-update) and locksmith. It can use a real disk.
  */
 
 import { FlatcarTool } from '../../../../src/host/os/engines/flatcar.ts'
@@ -18,7 +18,7 @@ export class FlatcarFake extends FakeOs {
   readonly #versions = new Map<Label, string>([['USR-A', 'v1']])
   #booted: Label = 'USR-A'
   #operation = 'UPDATE_STATUS_IDLE'
-  /** locksmithd runs, as by default. */
+  /** Whether locksmithd runs, as it does on a default installation. */
   isImpatient = false
   /** The agent of Flatcar's update operator, in a pod. */
   hasOperator = false

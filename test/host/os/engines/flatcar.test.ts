@@ -1,4 +1,4 @@
-/** The real cgpt: CGPT_BIN=/path/to/cgpt. */
+/** Set CGPT_BIN=/path/to/cgpt to test with the real cgpt too. */
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { leaveOut } from '../../../left-out.ts'
@@ -16,7 +16,7 @@ const disks: readonly (readonly [string, () => Disk])[] = [
 
 if (cgpt === null) leaveOut('on the real cgpt', 'CGPT_BIN')
 
-describe.each(disks)('on %s', (name, make) => {
+describe.each(disks)('Flatcar on %s', (name, make) => {
   const made: FlatcarFake[] = []
   afterEach(async () => {
     for (const machine of made.splice(0)) await machine.remove()
@@ -29,7 +29,7 @@ describe.each(disks)('on %s', (name, make) => {
 
   slotContract({ name: `Flatcar on ${name}`, death: 'died', machine: async () => new FlatcarFake(make()) })
 
-  it('the partition that a new machine has never used is empty, not bad', async () => {
+  it('reports a never-used partition as empty, not bad', async () => {
     const { slots, next } = await (await start().engine()).status()
     expect(slots.map(({ slot, state }) => [slot, state])).toEqual([
       ['USR-A', 'good'],
@@ -38,7 +38,7 @@ describe.each(disks)('on %s', (name, make) => {
     expect(next).toEqual({ slot: 'USR-A', once: false })
   })
 
-  it('an update that Flatcar wrote for itself gives way to the one that is wanted', async () => {
+  it('replaces its own automatic update with the requested version', async () => {
     const machine = start()
     machine.update('v3')
     const engine = await machine.engine()
@@ -47,27 +47,27 @@ describe.each(disks)('on %s', (name, make) => {
     expect(await machine.boot()).toBe('v2')
   })
 
-  it('what Flatcar writes for itself during a trial is no way back', async () => {
+  it('refuses to roll back if an automatic update overwrote the previous system during the trial', async () => {
     const machine = start()
     const { digest } = machine.target('v2')
     await (await machine.engine()).stage(machine.target('v2'))
     await (await machine.engine()).arm({ attempt: 1, digest })
     expect(await machine.boot()).toBe('v2')
-    // Somebody has it check for updates.
+    // Simulate a manual check for updates.
     machine.update('newest')
     await expect((await machine.engine()).rollback(1, 'sick')).rejects.toThrow(
       /overwritten the previous system/,
     )
   })
 
-  it('an update is served on other ports where something listens on the usual ones', async () => {
+  it('serves the update on other ports if the default ports are in use', async () => {
     const machine = start()
     machine.taken = [9_090, 9_092]
     await (await machine.engine()).stage(machine.target('v2'))
     expect(machine.called.join('\n')).toContain('--listen-port-1 9091 --listen-port-2 9093')
   })
 
-  it('an update that update_engine does not write is told with the place of the reason', async () => {
+  it('points to the update-engine journal if the update is not written', async () => {
     const machine = start()
     machine.isDamaged = true
     const staging = (await machine.engine()).stage(machine.target('v2'))
@@ -78,14 +78,14 @@ describe.each(disks)('on %s', (name, make) => {
     expect(await machine.boot()).toBe('v1')
   })
 
-  it('nothing is staged beside Flatcar’s own operator, which would boot it at once', async () => {
+  it('refuses to stage while its update operator is running', async () => {
     const machine = start()
     machine.hasOperator = true
     await expect((await machine.engine()).stage(machine.target('v2'))).rejects.toThrow(/update operator/)
     expect(await machine.boot()).toBe('v1')
   })
 
-  it('cgpt says and does what is relied on', () => {
+  it('gets the cgpt output and behaviour that muster relies on', () => {
     const disk = make()
     start(disk)
     const at = (number: number): string => partitionOn(disk, number)
@@ -99,7 +99,7 @@ describe.each(disks)('on %s', (name, make) => {
     expect(tried).toEqual(['e03dd35c', 'e03dd35c', '7130c94a'])
     said(disk, 'prioritize', at(3))
     expect(attributes()).toEqual(['priority=2 tries=0 successful=1', 'priority=1 tries=0 successful=0'])
-    // Why muster finds partitions by label.
+    // This wrong name is why muster finds partitions by label.
     expect(said(disk, 'find', '-l', 'USR-B', disk.device)).toBe(`${disk.device}4\n`)
     expect(disk.cgpt(['show', '/dev/none'])).toMatchObject({
       exitCode: 1,

@@ -1,4 +1,4 @@
-/** The real one, as root: KAIROS_AGENT_BIN=/path/to/kairos-agent. */
+/** Set KAIROS_AGENT_BIN=/path/to/kairos-agent and run as root to test with the real agent too. */
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -30,7 +30,7 @@ function playedAgent(): Agent {
   }
 }
 
-/** A root of its own without a network, booted active. */
+/** Runs the agent in a separate root without a network, as if booted from the active slot. */
 const IN_ROOT = `mount -t proc proc "$0/proc" && mount --bind "$0/cmdline" "$0/proc/cmdline" &&
 mount --bind "$1" "$0/kairos-agent" && cd "$0" && shift && exec chroot . /kairos-agent "$@"`
 
@@ -61,7 +61,7 @@ const agents: readonly (readonly [string, () => Agent])[] = [
 if (real === null) leaveOut('kairos-agent itself', 'KAIROS_AGENT_BIN')
 
 describe.each(agents)('%s', (_, make) => {
-  it('answers for its state and configuration with nothing else, and takes an entry that GRUB has', async () => {
+  it('prints its state and configuration without extra output, and accepts only existing GRUB entries', async () => {
     const agent = make()
     const asked = (...args: readonly string[]) => {
       const said = agent.run(args)

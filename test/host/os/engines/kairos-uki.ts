@@ -104,7 +104,7 @@ export class KairosUkiFake extends FakeOs {
     return KairosAgentTool.start(shell)
   }
 
-  /** Those without tries come last. */
+  /** Selects the boot entry. Entries with no tries left sort last. */
   #chosen(): string {
     const isSpent = (entry: string) => entry.includes('+0')
     const sorted = [...this.#entries].sort(
@@ -117,7 +117,7 @@ export class KairosUkiFake extends FakeOs {
     return once ?? matching(this.#default) ?? sorted[0] ?? ''
   }
 
-  /** Active becomes passive, with its boot counter, whatever runs. */
+  /** Moves active to passive together with its boot counter, regardless of the running slot. */
   #upgrade(version: string): string {
     const active = this.#entryOf('active')
     this.#images.set('/efi/EFI/kairos/passive.efi', this.#images.get('/efi/EFI/kairos/active.efi') ?? '')

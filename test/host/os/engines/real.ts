@@ -12,7 +12,7 @@ export function realProgram(variable: string): ToolFake | null {
   return path === null ? null : programAt(path)
 }
 
-/** Null if it is missing. */
+/** Returns null if the program is not installed. */
 export const installedProgram = (name: string): ToolFake | null =>
   spawnSync('sh', ['-c', `command -v ${name}`]).status === 0 ? programAt(name) : null
 

@@ -4,7 +4,7 @@ import { SnapTool } from '../../../../src/host/os/engines/snap.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 
 export function snapFacts(name: string, start: () => Promise<Shell>): void {
-  it(`${name} says which kernel runs, which is tried next, and why the last one was not kept`, async () => {
+  it(`${name} reports the running kernel, the next trial kernel, and the reason for the last rollback`, async () => {
     const tool = new SnapTool(await start())
     const slot = (revision: number) => {
       const name = `pc-kernel=${revision}`

@@ -1,6 +1,6 @@
 /**
- * With fake snapshots, and with real ones if the kernel has btrfs, by the installed snapper or
- * SNAPPER_BIN=/path/to/snapper. transactional-update is always a fake.
+ * Uses fake snapshots, and also real ones if the kernel has btrfs and snapper is installed or set in SNAPPER_BIN.
+ * transactional-update is always a fake.
  */
 
 import { readFileSync } from 'node:fs'
@@ -20,14 +20,14 @@ const kinds: readonly (readonly [string, () => Snapshots])[] = [
 
 if (snapper === null) leaveOut('on the real snapper', 'SNAPPER_BIN, or a kernel with btrfs')
 
-describe.each(kinds)('on %s', (name, make) => {
+describe.each(kinds)('with the snapper engine on %s,', (name, make) => {
   slotContract({
     name: `transactional-update with health-checker, on ${name}`,
     death: 'died',
     machine: async () => new SnapperFake(make()),
   })
 
-  it('an image that dies: the snapshot that runs again is named by its number', async () => {
+  it('a fallback from an unbootable image names the snapshot numbers', async () => {
     const machine = new SnapperFake(make())
     try {
       const target = machine.target('dies')
@@ -41,7 +41,7 @@ describe.each(kinds)('on %s', (name, make) => {
     }
   })
 
-  it('health-checker does not take a machine back to what muster has given up', async () => {
+  it('health-checker never returns to a snapshot that muster has rolled back', async () => {
     const machine = new SnapperFake(make())
     try {
       const target = machine.target('v2')
@@ -56,7 +56,7 @@ describe.each(kinds)('on %s', (name, make) => {
     }
   })
 
-  it('snapper says and does what is relied on', () => {
+  it('snapper has the output and behaviour that muster relies on', () => {
     const snapshots = make()
     try {
       const listed = (): unknown => {

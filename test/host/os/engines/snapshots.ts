@@ -1,6 +1,6 @@
 /**
- * MicroOS' snapshots of the root file system: read-only, and the default one boots (snapper: cmd-list.cc,
- * cmd-rollback.cc). Fake, or by the real snapper on btrfs in a file.
+ * The read-only root snapshots of MicroOS, of which the default boots (snapper: cmd-list.cc, cmd-rollback.cc). One
+ * implementation is a fake, and the other uses the real snapper on a btrfs image file.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { failedWith, type ToolFake } from './fake.ts'
 
 export interface Snapshots {
   readonly snapper: ToolFake
-  /** Of the running system, as the new default (transactional-update: tukit). @returns its number */
+  /** Snapshots the running system as the new default (transactional-update: tukit), and returns its number. */
   add(): number
   /** @returns the running snapshot's number */
   boot(): number

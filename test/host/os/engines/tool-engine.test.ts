@@ -9,7 +9,7 @@ beforeEach(() => {
 })
 afterEach(() => machine.remove())
 
-/** The power fails when the tool is called like this. */
+/** Simulates a power cut when the tool is called with this argument. */
 function cutBefore(word: string): void {
   const { run } = machine.shell
   const cut: Shell['run'] = async (program, args) => {
@@ -20,7 +20,7 @@ function cutBefore(word: string): void {
 }
 const { digest } = new RaucFake(false).target('v2')
 
-it('cut before the tool set the next boot: never armed, and the same can be had again', async () => {
+it('a power cut before the update tool sets the next boot leaves no trial, and arming can be retried', async () => {
   await (await machine.engine()).stage(machine.target('v2'))
   const { run } = machine.shell
   cutBefore('mark-active')
@@ -35,7 +35,7 @@ it('cut before the tool set the next boot: never armed, and the same can be had 
   expect(await machine.boot()).toBe('v2')
 })
 
-it('cut while an image is written: nothing is staged', async () => {
+it('a power cut while the update tool writes an image leaves nothing staged', async () => {
   cutBefore('install')
   await expect((await machine.engine()).stage(machine.target('v2'))).rejects.toThrow('cut')
   const status = await (await machine.engine()).status()
@@ -43,7 +43,7 @@ it('cut while an image is written: nothing is staged', async () => {
   expect(await machine.boot()).toBe('v1')
 })
 
-it('cut before the tool gave an image up: it is given up when that is asked for again', async () => {
+it('a rollback that was interrupted before the update tool ran completes when retried', async () => {
   await (await machine.engine()).stage(machine.target('v2'))
   await (await machine.engine()).arm({ attempt: 1, digest })
   expect(await machine.boot()).toBe('v2')
@@ -66,14 +66,14 @@ it('cut before the tool gave an image up: it is given up when that is asked for 
   expect(fallback).toMatchObject({ attempt: 1, reason: 'unhealthy', evidence: 'sick' })
 })
 
-it('what somebody else wrote into the slot since is not armed', async () => {
+it('a slot that another program overwrote after staging cannot be armed', async () => {
   await (await machine.engine()).stage(machine.target('v2'))
   await machine.shell.run('rauc', ['install', '/bundles/v3.raucb'])
   const arm = (await machine.engine()).arm({ attempt: 1, digest })
   await expect(arm).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
 })
 
-it('a record that cannot be read is named', async () => {
+it('a corrupt engine state file fails with MUSTER_E_SLOT_LAYOUT', async () => {
   writeFileSync(machine.record, '{"version":1')
   await expect((await machine.engine()).status()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_LAYOUT' })
 })

@@ -33,7 +33,7 @@ function machine(drain: NodeDrainer['drain'] = async () => true) {
   return { node, start }
 }
 
-it('keeps a machine drained through its reboot, and no longer than it holds the act', async () => {
+it('a machine stays drained across its reboot, and is uncordoned when it releases the disruption lock', async () => {
   const { node, start } = machine()
   const before = start()
   expect(before.ask(7)).toMatchObject({ ok: false, later: true })
@@ -48,7 +48,7 @@ it('keeps a machine drained through its reboot, and no longer than it holds the 
   await expect.poll(() => node.isCordoned).toBe(false)
 })
 
-it('says which pods stay, and what to do', async () => {
+it('a failed drain for a guarded command reports the remaining pods and a hint', async () => {
   const { start } = machine(() =>
     Promise.reject(new DrainError('shop/till-0 did not leave', 'mend its budget')),
   )
@@ -58,7 +58,7 @@ it('says which pods stay, and what to do', async () => {
     .toEqual({ ok: false, later: false, message: 'shop/till-0 did not leave', hint: 'mend its budget' })
 })
 
-it('stops draining when the act ends first', async () => {
+it('a drain is cancelled when the disruption lock is released', async () => {
   const { node, start } = machine(
     (signal) => new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason))),
   )
@@ -68,7 +68,7 @@ it('stops draining when the act ends first', async () => {
   await expect.poll(() => node.isCordoned).toBe(false)
 })
 
-it('drains for no act but this machine’s own', () => {
+it('a drain is refused unless the machine holds the matching disruption lock', () => {
   const { node, start } = machine()
   expect(start().ask(8)).toMatchObject({ ok: false, later: false })
   expect(node.isCordoned).toBe(false)

@@ -37,7 +37,7 @@ const order = (text: string, changes: Partial<GuardedCommandOrder> = {}): Guarde
   ...changes,
 })
 
-/** As a daemon does. Records its reports. */
+/** Starts the runner as the daemon does, and records its reports. */
 function start(options: Partial<GuardedCommandRunnerOptions> = {}) {
   const verdicts: (readonly [number, string | null])[] = []
   const asked: string[] = []
@@ -61,7 +61,7 @@ function start(options: Partial<GuardedCommandRunnerOptions> = {}) {
   return { part, verdicts, asked }
 }
 
-it('runs once it may begin, and tells that it succeeded', async () => {
+it('a guarded command runs once after it is permitted, and its success is reported', async () => {
   const { part, verdicts, asked } = start()
   part.apply(order(`echo "$DEBIAN_FRONTEND" >>${note()}`))
   // The plan changed for another reason, and names the process.
@@ -70,7 +70,7 @@ it('runs once it may begin, and tells that it succeeded', async () => {
   expect(readFileSync(note(), 'utf8')).toBe('noninteractive\n')
 })
 
-it('tells how a command failed and what it said last, without colours and secrets', async () => {
+it('a failed guarded command reports its exit code and last output, without colours or secrets', async () => {
   const { part, verdicts } = start()
   part.apply(order(`printf '\\033[31mE: lock\\033[0m\\nkey hunter2 ${'x'.repeat(20)}'; exit 100`))
   await expect.poll(() => verdicts).toHaveLength(1)
@@ -80,7 +80,7 @@ it('tells how a command failed and what it said last, without colours and secret
 it.each([
   ['with its last words', ''],
   ['before it ends', 'until [ -e "$0.1" ]; do sleep 0.02; done;'],
-])('tells what a command said last whose output was rotated %s', async (_when, wait) => {
+])('a guarded command reports its last output if its log is rotated %s', async (_when, wait) => {
   const { part, verdicts } = start()
   const script = `head -c 4194300 /dev/zero | tr '\\0' x; echo ' E: disk full'; ${wait} exit 1`
   part.apply(order('', { words: ['/bin/sh', '-c', script, join(directory, 'errand/7.log')] }))
@@ -88,7 +88,7 @@ it.each([
   expect(verdicts[0]?.[1]).toMatch(/x E: disk full$/)
 })
 
-it('does not begin before it may, and never once its turn is over', async () => {
+it('a guarded command starts neither without permission nor after its rollout step has ended', async () => {
   const { part, verdicts, asked } = start({
     begin: async ({ process: name }) => {
       asked.push(name)
@@ -104,7 +104,7 @@ it('does not begin before it may, and never once its turn is over', async () => 
   expect(verdicts).toEqual([])
 })
 
-it('goes on while the daemon is updated, and the next one tells how it ended', async () => {
+it('a guarded command survives a daemon update, and the new daemon reports its result', async () => {
   const first = start()
   first.part.apply(order(`while [ ! -e ${note('go')} ]; do sleep 0.05; done; echo late; exit 3`))
   await expect.poll(() => first.asked).toHaveLength(1)
@@ -122,20 +122,23 @@ it.each([
   ['failed before the boot', '100', true, 'the command exited with code 100'],
   ['is said to reboot, and did', null, true, null],
   ['lost its power half way', null, false, 'the command did not finish'],
-])('after a boot, a command that %s is judged by what it left', async (_, code, reboots, fault) => {
-  const { part, verdicts } = start()
-  part.apply(order('true'))
-  await expect.poll(() => verdicts).toHaveLength(1)
-  const path = join(directory, 'errand/7.code')
-  if (code === null) rmSync(path)
-  else writeFileSync(path, `${code}\n`)
-  const next = start()
-  next.part.apply(order('', { process: '1 1', hasBooted: true, reboots }))
-  await expect.poll(() => next.verdicts).toHaveLength(1)
-  expect(next.verdicts[0]?.[1]).toEqual(fault === null ? null : expect.stringContaining(fault))
-})
+])(
+  'after a reboot, the right result is reported for a guarded command that %s',
+  async (_, code, reboots, fault) => {
+    const { part, verdicts } = start()
+    part.apply(order('true'))
+    await expect.poll(() => verdicts).toHaveLength(1)
+    const path = join(directory, 'errand/7.code')
+    if (code === null) rmSync(path)
+    else writeFileSync(path, `${code}\n`)
+    const next = start()
+    next.part.apply(order('', { process: '1 1', hasBooted: true, reboots }))
+    await expect.poll(() => next.verdicts).toHaveLength(1)
+    expect(next.verdicts[0]?.[1]).toEqual(fault === null ? null : expect.stringContaining(fault))
+  },
+)
 
-it('is through only once the machine’s own checks pass, and says which one does not', async () => {
+it('a guarded command succeeds only once the health checks pass, and a failing check is named', async () => {
   const watch = () =>
     startHealthChecks({ commands: [`test -e ${note('up')}`], timeoutMs: 5_000, env: {}, pauseMs: 10 })
   const { part, verdicts } = start({ watchHealth: watch })
@@ -145,7 +148,7 @@ it('is through only once the machine’s own checks pass, and says which one doe
   writeFileSync(note('up'), '')
   await expect.poll(() => verdicts).toEqual([[7, null]])
   rmSync(note('up'))
-  // The check has failed before the runner's patience begins, however long its shell takes to start.
+  // Let the check fail before the runner's timeout starts, however long its shell takes to start.
   const failing = watch()
   await expect.poll(() => failing.failure()).toContain('test -e')
   const sick = start({ watchHealth: () => failing, patienceMs: 50 })
@@ -153,7 +156,7 @@ it('is through only once the machine’s own checks pass, and says which one doe
   await expect.poll(() => sick.verdicts).toEqual([[8, expect.stringContaining('test -e')]])
 })
 
-it('empties the machine first where that is asked for', async () => {
+it('a guarded command drains the machine first if requested', async () => {
   const did: string[] = []
   const { part, verdicts } = start({
     drain: async () => void did.push(existsSync(note()) ? 'too late' : 'empty'),
@@ -163,7 +166,7 @@ it('empties the machine first where that is asked for', async () => {
   expect(did).toEqual(['empty'])
 })
 
-it('that cannot be emptied runs nothing, and says why', async () => {
+it('a guarded command does not run if the drain fails, and the reason is reported', async () => {
   const { part, verdicts, asked } = start({
     drain: () => Promise.reject(new Error('shop/till-0 did not leave')),
   })
@@ -172,7 +175,7 @@ it('that cannot be emptied runs nothing, and says why', async () => {
   expect(asked).toEqual([])
 })
 
-it('says nothing while the machine goes down', async () => {
+it('no result of a guarded command is reported while the machine is shutting down', async () => {
   let isGoingDown = true
   let asked = 0
   const { part, verdicts } = start({
@@ -188,7 +191,7 @@ it('says nothing while the machine goes down', async () => {
   await expect.poll(() => verdicts).toHaveLength(1)
 })
 
-it('does not run on a machine that takes only what is signed', async () => {
+it('a guarded command rollout is refused on a machine that accepts only signed images', async () => {
   const { part, verdicts, asked } = start({ takesSignedOnly: true })
   part.apply(order(`echo began >${note()}`))
   await expect.poll(() => verdicts).toEqual([[7, expect.stringContaining('os.keys')]])

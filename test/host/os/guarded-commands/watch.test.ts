@@ -24,7 +24,7 @@ afterEach(() => {
   rmSync(root, { recursive: true, force: true })
 })
 
-/** As in proc(5), with a name that imitates further fields. */
+/** Writes a stat file as in proc(5), with a process name that imitates further fields. */
 function runs(pid: number, ticks: number, state = 'S'): void {
   mkdirSync(join(root, `proc/${pid}`), { recursive: true })
   const fields = Array.from({ length: 40 }, (_, i) => String(i))
@@ -44,8 +44,8 @@ function watching(isGoingDown?: () => Promise<boolean>): GuardedCommandWatch {
   return watch
 }
 
-describe('the process of a command under an act', () => {
-  it('is over when it is gone, also where its number has passed on to another, or nobody buries it', async () => {
+describe('the process of a guarded command', () => {
+  it('counts as finished if it has exited, is a zombie, or its PID was reused', async () => {
     for (const change of [() => ends(7), () => runs(7, 2_000), () => runs(7, 1_000, 'Z')]) {
       runs(7, 1_000)
       over.length = 0
@@ -58,7 +58,7 @@ describe('the process of a command under an act', () => {
     }
   })
 
-  it('is over with the code that was said of it, before its end was seen or after', async () => {
+  it('gets its reported exit code, whether the report comes before or after the exit', async () => {
     runs(7, 1_000)
     const one = watching()
     one.watch('7 1000')
@@ -71,7 +71,7 @@ describe('the process of a command under an act', () => {
     await eventually(() => expect(over).toContainEqual(['8 1000', 1]))
   })
 
-  it('is not over while the machine is on its way down', async () => {
+  it('does not count as finished while the machine is shutting down', async () => {
     let isGoingDown = true
     let asked = 0
     watching(async () => {
@@ -85,7 +85,7 @@ describe('the process of a command under an act', () => {
   })
 
   it.each(['run/systemd/shutdown/scheduled', 'run/openrc/rc.stopping'])(
-    'waits while there is %s',
+    'does not count as finished while %s exists',
     async (file) => {
       mkdirSync(join(root, file, '..'), { recursive: true })
       writeFileSync(join(root, file), '')
@@ -101,7 +101,7 @@ describe('the process of a command under an act', () => {
     },
   )
 
-  it('waits while logind has the order to reboot, and systemd does not know of it yet', async () => {
+  it('does not count as finished while logind prepares a reboot that systemd has not started', async () => {
     const answer = (program: string, text: string): void =>
       writeFileSync(join(root, 'bin', program), `#!/bin/sh\necho ${text}\n`, { mode: 0o755 })
     for (const directory of ['bin', 'run/systemd/system'])
@@ -113,14 +113,14 @@ describe('the process of a command under an act', () => {
     expect(await isShuttingDown(root)).toBe(true)
     answer('busctl', 'b false')
     expect(await isShuttingDown(root)).toBe(false)
-    // A machine without logind's tools has only systemd's word.
+    // Without logind's tools, only the state of systemd is available.
     rmSync(join(root, 'bin/busctl'))
     expect(await isShuttingDown(root)).toBe(false)
     answer('systemctl', 'stopping')
     expect(await isShuttingDown(root)).toBe(true)
   })
 
-  it('of this very machine is known by its number and start, as long as it lives', async () => {
+  it('is identified by its PID and start time while it is alive', async () => {
     const child = spawn('sleep', ['60'])
     await new Promise((resolve) => child.once('spawn', resolve))
     const name = processIdentity(child.pid ?? 0)
@@ -133,8 +133,8 @@ describe('the process of a command under an act', () => {
   })
 })
 
-describe('the boot', () => {
-  it('has an ID of the kernel’s, and none where that says nothing of use', () => {
+describe('the boot ID', () => {
+  it('is read from the kernel, and is null if it is missing or invalid', () => {
     expect(bootId()).toMatch(/^[0-9a-f-]{36}$/)
     expect(bootId(root)).toBeNull()
     mkdirSync(join(root, 'proc/sys/kernel/random'), { recursive: true })

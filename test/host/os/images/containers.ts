@@ -12,7 +12,7 @@ import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
 
 export const digestOf = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex')
 
-/** An x86-64 kernel's header, and nothing that could run. */
+/** Builds an x86-64 kernel header without any code. */
 function kernel(): Buffer {
   const bytes = Buffer.alloc(8_192)
   bytes.writeUInt16LE(0xaa55, 0x1fe)
@@ -22,7 +22,7 @@ function kernel(): Buffer {
   return bytes
 }
 
-/** As in containers: no mount points, kernel and initrd behind their usual symlinks. */
+/** Creates a root as found in containers: without mount points, and with the usual kernel and initrd symlinks. */
 export function rootTree(path: string, version = '1.2'): string {
   for (const at of ['boot', 'etc', 'usr/bin']) mkdirSync(join(path, at), { recursive: true })
   writeFileSync(join(path, 'boot/vmlinuz-6.1'), kernel())
@@ -34,13 +34,13 @@ export function rootTree(path: string, version = '1.2'): string {
   return path
 }
 
-/** With all that a boot needs. */
+/** Creates a root with everything that booting requires. */
 export function bootableTree(path: string): string {
   for (const at of ['dev', 'proc', 'run', 'sys']) mkdirSync(join(path, at), { recursive: true })
   return rootTree(path)
 }
 
-/** With all that new machines need. */
+/** Creates a root with everything that installing a new machine requires. */
 export function machineTree(path: string): string {
   bootableTree(path)
   for (const at of ['etc/initramfs-tools/scripts', 'etc/systemd/system/multi-user.target.wants'])
@@ -79,7 +79,7 @@ export interface BuiltContainer {
 interface ContainerOptions {
   readonly architecture?: string
   readonly packing?: Packing
-  /** By default the manifest says gzip whatever the packing is: muster goes by the bytes, other tools do not. */
+  /** By default, the manifest declares gzip for any compression. muster inspects the bytes, but other tools do not. */
   readonly layerType?: string
   readonly labels?: Readonly<Record<string, string>>
 }
@@ -142,7 +142,7 @@ export function writeLayout(path: string, built: BuiltContainer, index: Buffer):
   return path
 }
 
-/** As by `docker save`. */
+/** Writes an archive in the format of `docker save`. */
 export function writeDockerArchive(work: string, path: string, { blobs, manifest }: BuiltContainer): string {
   const { config, layers } = JSON.parse(manifest.toString()) as {
     config: { digest: string }
@@ -168,19 +168,19 @@ export function writeDockerArchive(work: string, path: string, { blobs, manifest
 export interface Registry extends AsyncDisposable {
   readonly host: string
   readonly caFile: string
-  /** Method, path, and whether with credentials. */
+  /** The received requests, and whether each had credentials. */
   readonly asked: string[]
   readonly manifests: Map<string, Buffer>
   readonly blobs: Map<string, Buffer>
-  /** It wants a token, which it issues for these. */
+  /** If set, the registry requires a token, which it issues for these credentials. */
   credentials: { readonly username: string; readonly password: string } | null
   /** WWW-Authenticate challenges instead of the default; `REALM` becomes the token server's address. */
   logins: readonly string[] | null
-  /** A new one makes all earlier ones invalid. */
+  /** The valid token. Changing it invalidates all earlier tokens. */
   token: string
   /**
-   * The connection breaks after this many bytes of a layer, so many times. With `arrived` only after they
-   * have arrived: data in flight may be lost.
+   * Breaks the connection `times` times after `after` bytes of a layer. If `arrived` is set, the break waits for it,
+   * because data in flight may be lost.
    */
   breaks: {
     readonly after: number
@@ -188,17 +188,17 @@ export interface Registry extends AsyncDisposable {
     readonly status?: number
     readonly arrived?: () => Promise<unknown>
   } | null
-  /** Bytes of layers. */
+  /** The number of layer bytes sent. */
   sent: number
   /** Where requests for blobs are redirected. */
   elsewhere: string | null
-  /** For every request. */
+  /** If set, every request gets this HTTP status. */
   status: number | null
   /** Answers this many requests with 429, or this status, and Retry-After. */
   limit: { times: number; readonly retryAfter: string; readonly status?: number } | null
 }
 
-/** @param hosts its names */
+/** @param hosts the names in the registry's certificate */
 export async function startRegistry(
   directory: string,
   name: string,

@@ -18,7 +18,7 @@ import { expect, it } from 'vitest'
 import { extractLayer } from '../../../../src/host/os/images/layers.ts'
 import { digestOf } from './containers.ts'
 
-it('goes through a link below it to the directory behind, as layers of `COPY --link` do', async () => {
+it('layer extraction follows a symlink from a lower layer, as `COPY --link` layers require', async () => {
   const work = mkdtempSync(join(tmpdir(), 'muster-layers-'))
   try {
     const tree = join(work, 'tree')
@@ -48,7 +48,7 @@ it('goes through a link below it to the directory behind, as layers of `COPY --l
   }
 })
 
-it('takes a layer with dates before 1970, and one without the two empty blocks at its end', async () => {
+it('layer extraction accepts dates before 1970 and a missing end-of-archive marker', async () => {
   const work = mkdtempSync(join(tmpdir(), 'muster-layers-'))
   try {
     const [tree, upper] = [join(work, 'tree'), join(work, 'upper')]

@@ -41,13 +41,13 @@ function keyOf(text: string): MinisignKey {
   return key
 }
 
-describe('a signature of minisign', () => {
-  it('is good for what was signed, and gives the trusted comment', async () => {
+describe('a minisign signature', () => {
+  it('verifies the signed file and returns the trusted comment', async () => {
     const keys = [keyOf(OTHER_KEY), keyOf(KEY)]
     expect(await verifySignature(image, parseSignature(SIGNATURE), keys)).toBe('muster test image 1.2')
   })
 
-  it('is read from files with either end of line, and keys with their comment', () => {
+  it('can have CRLF line endings, and its key can include a comment', () => {
     expect(parseSignature(SIGNATURE.replaceAll('\n', '\r\n')).keyId).toBe('3BF73F814AA1148D')
     expect(keyOf(`untrusted comment: minisign public key 3BF73F814AA1148D\n${KEY}\n`).id).toBe(
       '3BF73F814AA1148D',
@@ -67,11 +67,11 @@ describe('a signature of minisign', () => {
     await expect(verified).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })
 
-  it('of the legacy kind is refused by its name', () => {
+  it('in the legacy format is rejected with a specific error', () => {
     expect(() => parseSignature(LEGACY)).toThrow(/legacy/)
   })
 
-  it('is refused whatever one bit of it is changed', async () => {
+  it('is rejected if a single bit is flipped', async () => {
     const line = SIGNATURE.split('\n')[1] ?? ''
     const bytes = Buffer.from(line, 'base64')
     for (let bit = 10 * 8; bit < bytes.length * 8; bit += 37) {
@@ -82,7 +82,7 @@ describe('a signature of minisign', () => {
     }
   })
 
-  it('parsers take any text, and refuse it by their own error', () => {
+  it('with arbitrary content fails to parse only with a SlotError', () => {
     fc.assert(
       fc.property(
         fc.oneof(

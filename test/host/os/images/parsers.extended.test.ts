@@ -21,7 +21,7 @@ import { parseSource } from '../../../../src/host/os/sources/image-source.ts'
 
 const HEX = 'a'.repeat(64)
 
-/** Parsed, or refused with an error of ours. */
+/** Checks that parsing either succeeds or throws a SlotError. */
 function refusesOnlySo(parse: () => unknown): void {
   try {
     parse()
@@ -30,7 +30,7 @@ function refusesOnlySo(parse: () => unknown): void {
   }
 }
 
-describe('a reference', () => {
+describe('the image reference', () => {
   it.each([
     ['ubuntu', 'registry-1.docker.io', 'library/ubuntu', 'latest'],
     ['kairos/ubuntu:24.04', 'registry-1.docker.io', 'kairos/ubuntu', '24.04'],
@@ -40,7 +40,7 @@ describe('a reference', () => {
     ['localhost/os', 'localhost', 'os', 'latest'],
     ['registry.shop:5000/a/b/c', 'registry.shop:5000', 'a/b/c', 'latest'],
     [`quay.io/a:v1@sha256:${HEX}`, 'quay.io', 'a', `sha256:${HEX}`],
-  ])('%s', (text, registry, repository, target) => {
+  ])('%s is parsed into registry, repository and tag or digest', (text, registry, repository, target) => {
     expect(parseReference(text)).toMatchObject({ registry, repository, target })
   })
 
@@ -56,11 +56,11 @@ describe('a reference', () => {
     'a b',
     'x:1/y:2:3',
     '.x/y',
-  ])('%j is none', (text) => {
+  ])('%j is invalid', (text) => {
     expect(parseReference(text)).toBeNull()
   })
 
-  it('never leads to another path of the registry, whatever the text', () => {
+  it('cannot escape its repository path in the registry URL', () => {
     fc.assert(
       fc.property(fc.string({ unit: fc.constantFrom(...'ab./:@-_?#%0A\\ ') }), (text) => {
         const reference = parseReference(text)
@@ -74,7 +74,7 @@ describe('a reference', () => {
   })
 })
 
-describe('a source', () => {
+describe('the image source', () => {
   it.each([
     ['oci:quay.io/a/b:1', 'registry'],
     ['docker://quay.io/a/b:1', 'registry'],
@@ -89,22 +89,22 @@ describe('a source', () => {
   })
 
   it.each(['quay.io/a/b', 'file:a.img', 'dir:', 'oci:', 'ftp://x/y', 'constructor:/x'])(
-    '%s is none',
+    '%s is rejected',
     (text) => {
       expect(() => parseSource(text)).toThrow(/is not an image/)
     },
   )
 
-  it('any text is one, or refused', () => {
+  it('parser throws only SlotError for arbitrary text', () => {
     fc.assert(fc.property(fc.string(), (text) => refusesOnlySo(() => parseSource(text))))
   })
 })
 
-describe('documents of a container image', () => {
+describe('parsing OCI documents', () => {
   const descriptor: OciDescriptor = { digest: `sha256:${HEX}`, size: 3 }
   const bytes = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value))
 
-  it('an index, a manifest, a configuration', () => {
+  it('recognises an index, a manifest and a configuration', () => {
     expect(parseDocument(bytes({ manifests: [descriptor] }), 'it').kind).toBe('index')
     expect(parseDocument(bytes({ config: descriptor, layers: [descriptor] }), 'it').kind).toBe('manifest')
     const config = { architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [`sha256:${HEX}`] } }
@@ -117,11 +117,11 @@ describe('documents of a container image', () => {
     ['a negative size', { config: descriptor, layers: [{ ...descriptor, size: -1 }] }],
     ['no layers', { config: descriptor, layers: [] }],
     ['Docker’s first schema', { schemaVersion: 1, fsLayers: [] }],
-  ])('%s is refused', (_, value) => {
+  ])('rejects %s', (_, value) => {
     expect(() => parseDocument(bytes(value), 'it')).toThrow(SlotError)
   })
 
-  it('any bytes and any JSON are one, or refused', () => {
+  it('throws only SlotError for arbitrary bytes or JSON', () => {
     const any = fc.oneof(
       fc.uint8Array({ maxLength: 200 }),
       fc.jsonValue().map(bytes),
@@ -135,7 +135,7 @@ describe('documents of a container image', () => {
     )
   })
 
-  it('the manifest of this architecture is chosen, and what is offered instead is named', () => {
+  it('selects the manifest for the architecture, or lists the available platforms', () => {
     const of = (architecture: string): OciDescriptor => ({
       ...descriptor,
       platform: { os: 'linux', architecture },
@@ -149,7 +149,7 @@ describe('documents of a container image', () => {
   })
 })
 
-describe('before a layer is extracted', () => {
+describe('planning a layer extraction', () => {
   const file = (path: string): LayerEntry => ({ path, kind: 'other' })
   const link = (path: string): LayerEntry => ({ path, kind: 'symlink' })
   const directory = (path: string): LayerEntry => ({ path, kind: 'directory' })
@@ -159,7 +159,7 @@ describe('before a layer is extracted', () => {
   })
   const through = new Map()
 
-  it('what it whites out goes, and what it replaces by another kind', async () => {
+  it('removes whited-out paths and paths that change their type', async () => {
     const tree = below({ etc: 'directory', 'etc/a': 'other', lib: 'directory', run: 'symlink' })
     const entries = [
       directory('etc'),
@@ -175,7 +175,7 @@ describe('before a layer is extracted', () => {
     })
   })
 
-  it('a file that replaces a file needs nothing', async () => {
+  it('removes nothing when a file replaces a file', async () => {
     expect(await planLayer([file('a')], below({ a: 'other' }))).toEqual({ remove: [], empty: [], through })
   })
 
@@ -187,13 +187,13 @@ describe('before a layer is extracted', () => {
     ['through a link of a lower layer', [file('out/passwd')]],
     ['a whiteout through a link', [file('out/.wh.passwd')]],
     ['through a directory that it replaces by a link', [link('etc'), file('etc/passwd')]],
-  ])('a path that leads outside is refused: %s', async (_, entries) => {
+  ])('rejects a path that escapes the root: %s', async (_, entries) => {
     await expect(planLayer(entries, below({ out: 'symlink', etc: 'directory' }))).rejects.toThrow(
       /outside|symbolic link/,
     )
   })
 
-  it('what goes through a link of a lower layer is meant for the directory behind it', async () => {
+  it('resolves paths through a symlink from a lower layer', async () => {
     const tree = below({ lib: 'symlink', 'usr/lib/a': 'other', 'usr/lib/b': 'symlink' }, { lib: 'usr/lib' })
     expect(await planLayer([file('lib/.wh.a'), directory('lib/b')], tree)).toEqual({
       remove: ['usr/lib/a', 'usr/lib/b'],
@@ -203,12 +203,12 @@ describe('before a layer is extracted', () => {
     await expect(planLayer([file('lib/b/c')], tree)).rejects.toThrow(/symbolic link/)
   })
 
-  it('a link that it replaces by a directory first leads nowhere', async () => {
+  it('does not follow a symlink that the layer replaces with a directory', async () => {
     const entries = [directory('out'), file('out/passwd')]
     expect((await planLayer(entries, below({ out: 'symlink' }))).remove).toEqual(['out'])
   })
 
-  it('60,000 files beside 3,000 whiteouts take a moment, not that for each whiteout', async () => {
+  it('stays fast with 60,000 files and 3,000 whiteouts', async () => {
     const names = (count: number, name: string): LayerEntry[] =>
       Array.from({ length: count }, (_, i) => file(`usr/share/doc/${i % 500}/${name}${i}`))
     const cpuTime = async (whiteouts: number): Promise<number> => {
@@ -223,7 +223,7 @@ describe('before a layer is extracted', () => {
   })
 })
 
-describe('a kernel', () => {
+describe('kernel architecture detection', () => {
   const head = (write: (bytes: Buffer) => void): Buffer => {
     const bytes = Buffer.alloc(4_096)
     write(bytes)
@@ -267,11 +267,11 @@ describe('a kernel', () => {
     ],
     [null, gzipSync(head(() => undefined))],
     [null, head(() => undefined)],
-  ])('for %s', (architecture, bytes) => {
+  ])('recognises %s', (architecture, bytes) => {
     expect(kernelArchitecture(bytes)).toBe(architecture)
   })
 
-  it('any bytes are one, or none', () => {
+  it('never throws on arbitrary bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 1_024 }), (bytes) => {
         const found = kernelArchitecture(bytes)

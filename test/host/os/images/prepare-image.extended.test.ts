@@ -31,7 +31,7 @@ import {
 } from './containers.ts'
 
 const KEY = 'RWSNFKFKgT/3O9B9V+lUJ4VJAG/kGw5rZkVBrYBdsLrYiae12B8v+qHl'
-/** Made with that key, over other content. */
+/** A signature by that key over different content. */
 const SIGNATURE = `untrusted comment: signature from minisign secret key
 RUSNFKFKgT/3O7xuph1sSqxBa43mXIULMWV8lahyTl4tenNIixOM8glXElCW+khrkhDbMBSE1i+65g6UGjMJxl9E32TiyDJXBwY=
 trusted comment: muster test image 1.2
@@ -89,8 +89,8 @@ const trusting = () => {
   return [key]
 }
 
-describe('an image is made', () => {
-  it('of a directory: with modes, kernel and initrd through their links, and the version of its os-release', async () => {
+describe('a slot image is prepared', () => {
+  it('from a directory, with its file modes and its os-release version', async () => {
     const image = await prepareImage(wanted(`dir:${tree}`), options())
     expect(image).toMatchObject({ version: '1.2', digest: digestOf(await readFile(image.path)) })
     expect(inodeOf(image.path, '/usr/bin/tool')).toMatch(/Mode: {2}04755/)
@@ -98,7 +98,7 @@ describe('an image is made', () => {
   })
 
   it.each(['gzip', 'zstd', 'zstd:chunked', 'plain'] as const)(
-    'of an OCI layout whose layers are %s',
+    'from an OCI layout with %s layers',
     async (packing) => {
       const own = containerOf([base], { packing })
       const layout = writeLayout(join(work, 'layout'), own, indexOf([{ built: own, architecture: 'amd64' }]))
@@ -113,7 +113,7 @@ describe('an image is made', () => {
     },
   )
 
-  it('where a daemon was killed while it made one, and what that left is gone', async () => {
+  it('after removing the leftovers of a killed daemon', async () => {
     const left = join(work, 'images/container-killed')
     mkdirSync(join(left, 'root/usr'), { recursive: true })
     const layout = writeLayout(join(work, 'layout'), built, built.manifest)
@@ -121,7 +121,7 @@ describe('an image is made', () => {
     expect(existsSync(left)).toBe(false)
   })
 
-  it('of an archive as buildx writes it: its index names that of the image', async () => {
+  it('from a buildx archive with a nested index', async () => {
     const image = indexOf([{ built, architecture: 'amd64' }])
     const named = { digest: `sha256:${digestOf(image)}`, size: image.length }
     const index = Buffer.from(JSON.stringify({ manifests: [named] }))
@@ -132,7 +132,7 @@ describe('an image is made', () => {
     expect(version).toBe('v1.2-container')
   })
 
-  it('of layers one over the other: files replaced, whited out, hidden, of another kind', async () => {
+  it('from several layers with overwrites, whiteouts, opaque directories and type changes', async () => {
     mkdirSync(join(tree, 'opt/old'), { recursive: true })
     writeFileSync(join(tree, 'opt/old/file'), 'old')
     mkdirSync(join(tree, 'opt/kind'), { recursive: true })
@@ -157,7 +157,7 @@ describe('an image is made', () => {
     expect(inodeOf(path, '/opt/old/.wh..wh..opq')).not.toMatch(/Type/)
   })
 
-  it('of archives: an OCI layout in a tar, and what docker save writes', async () => {
+  it('from an OCI tar archive or a `docker save` archive', async () => {
     const layout = writeLayout(join(work, 'layout'), built, indexOf([{ built, architecture: 'amd64' }]))
     const oci = join(work, 'oci.tar')
     execFileSync('tar', ['-c', '-f', oci, '-C', layout, '.'])
@@ -170,7 +170,7 @@ describe('an image is made', () => {
     expect(readdirSync(join(work, 'images'))).toHaveLength(1)
   })
 
-  it('with every directory that is mounted on, which containers lack; what has the name stays', async () => {
+  it('with the mount points that containers lack, without replacing existing paths', async () => {
     const root = rootTree(join(work, 'root'))
     const outside = join(work, 'outside')
     mkdirSync(outside)
@@ -194,7 +194,7 @@ describe('an image is made', () => {
     expect(readdirSync(outside)).toEqual([])
   })
 
-  it('of a file on a read-only stick', async () => {
+  it('from a file on a read-only USB stick', async () => {
     const { path, digest } = await prepareImage(wanted(`dir:${tree}`), options())
     const stick = join(work, 'USB DISK')
     mkdirSync(stick)
@@ -207,7 +207,7 @@ describe('an image is made', () => {
     }
   })
 
-  it('of a file as it is, and of one from the network by its digest', async () => {
+  it('from a local image file, or from a URL with a digest', async () => {
     const first = await prepareImage(wanted(`dir:${tree}`), options())
     const file = join(work, 'image.img')
     execFileSync('cp', [first.path, file])
@@ -227,7 +227,7 @@ describe('an image is made', () => {
   })
 })
 
-describe('is refused before a slot is touched', () => {
+describe('image preparation rejects', () => {
   const arm = containerOf([Buffer.alloc(1_024)], { architecture: 'arm64' })
   const refused = (what: PrepareRequest, code: string, more: Partial<PrepareOptions> = {}) =>
     expect(prepareImage(what, options(more))).rejects.toMatchObject({ code })
@@ -240,7 +240,7 @@ describe('is refused before a slot is touched', () => {
     return path
   }
 
-  it('what is not there, and what is no image', async () => {
+  it('a missing source, and a file that is not an image', async () => {
     await refused(wanted('file:/nowhere/image'), 'MUSTER_E_SLOT_SOURCE')
     await refused(wanted('ocidir:/nowhere'), 'MUSTER_E_SLOT_SOURCE')
     const text = join(work, 'text')
@@ -249,7 +249,7 @@ describe('is refused before a slot is touched', () => {
     await refused(wanted(`ocifile:${text}`), 'MUSTER_E_SLOT_IMAGE')
   })
 
-  it('another digest: of a file, of a manifest, and none for an address', async () => {
+  it('a file or manifest with the wrong digest, and a URL without a digest', async () => {
     await refused(
       wanted(`file:${await image(() => undefined)}`, { digest: 'a'.repeat(64) }),
       'MUSTER_E_SLOT_DIGEST',
@@ -265,7 +265,7 @@ describe('is refused before a slot is touched', () => {
     })
   })
 
-  it('a layer that was changed, and one whose content is not what the configuration says', async () => {
+  it('a layer that does not match its digest or the image configuration', async () => {
     const layout = writeLayout(join(work, 'layout'), built, built.manifest)
     const { layers } = JSON.parse(built.manifest.toString()) as { layers: [{ digest: string }] }
     writeFileSync(join(layout, 'blobs/sha256', layers[0].digest.slice(7)), 'changed')
@@ -279,7 +279,7 @@ describe('is refused before a slot is touched', () => {
     await refused(wanted(`ocidir:${second}`), 'MUSTER_E_SLOT_IMAGE')
   })
 
-  it('a layer that leads outside of its tree, and nothing is written there', async () => {
+  it('a layer that escapes the root, and writes nothing outside it', async () => {
     const outside = join(work, 'outside')
     mkdirSync(outside)
     const root = rootTree(join(work, 'root'))
@@ -297,7 +297,7 @@ describe('is refused before a slot is touched', () => {
     }
   })
 
-  it('another architecture: of the container, and of the kernel', async () => {
+  it('a container or kernel for another architecture', async () => {
     const layout = writeLayout(join(work, 'layout'), arm, indexOf([{ built: arm, architecture: 'arm64' }]))
     await refused(wanted(`ocidir:${layout}`), 'MUSTER_E_SLOT_ARCHITECTURE')
     const plain = writeLayout(join(work, 'plain'), arm, arm.manifest)
@@ -316,7 +316,7 @@ describe('is refused before a slot is touched', () => {
     await refused(wanted(`file:${await image(change)}`), 'MUSTER_E_SLOT_KERNEL')
   })
 
-  it('an image without a directory that its system mounts on: nobody can make one in a slot', async () => {
+  it('an image that lacks a required mount point', async () => {
     const without = (...names: string[]) =>
       image((root) => {
         for (const name of names) rmSync(join(root, name), { recursive: true })
@@ -328,7 +328,7 @@ describe('is refused before a slot is touched', () => {
     await refusal(kairos).toThrow(/no directory \/oem/)
   })
 
-  it('what is not signed, or not so, where keys are given; a good signature of minisign passes', async () => {
+  it('a missing or invalid signature if keys are configured', async () => {
     const keys = trusting()
     const path = await image(() => undefined)
     await refused(wanted(`file:${path}`), 'MUSTER_E_SLOT_SIGNATURE', { keys })
@@ -337,12 +337,12 @@ describe('is refused before a slot is touched', () => {
     await refused(wanted(`file:${path}`, { signature: SIGNATURE }), 'MUSTER_E_SLOT_SIGNATURE', { keys })
     const layout = writeLayout(join(work, 'layout'), built, built.manifest)
     await refused(wanted(`ocidir:${layout}`, { signature: SIGNATURE }), 'MUSTER_E_SLOT_SIGNATURE', { keys })
-    // Signed, but no image.
+    // This file has a valid signature, but is not an image.
     writeFileSync(path, 'an image of an operating system\n')
     await refused(wanted(`file:${path}`, { signature: SIGNATURE }), 'MUSTER_E_SLOT_IMAGE', { keys })
   })
 
-  it('what has no room', async () => {
+  it('an image that does not fit on the disk', async () => {
     const huge = JSON.parse(built.manifest.toString()) as { layers: { size: number }[] }
     const manifest = Buffer.from(
       JSON.stringify({ ...huge, layers: huge.layers.map((layer) => ({ ...layer, size: 2 ** 50 })) }),
@@ -352,7 +352,7 @@ describe('is refused before a slot is touched', () => {
   })
 })
 
-describe('from a registry over TLS', () => {
+describe('pulling an OS image over TLS', () => {
   async function registries(...names: string[]): Promise<{ all: Registry[] } & AsyncDisposable> {
     const all = await Promise.all(names.map((name) => startRegistry(work, name)))
     return {
@@ -383,7 +383,7 @@ describe('from a registry over TLS', () => {
     return { registry, [Symbol.asyncDispose]: end }
   }
 
-  it('by tag through an index, and by digest', async () => {
+  it('works by tag through an index, and verifies a digest', async () => {
     await using running = await one()
     const { registry } = running
     const image = await prepareImage(source(registry), options(reaching(registry)))
@@ -396,7 +396,7 @@ describe('from a registry over TLS', () => {
     })
   })
 
-  it('without its CA nothing is believed', async () => {
+  it('fails if the registry’s CA is not trusted', async () => {
     await using running = await one()
     const { registry } = running
     await expect(
@@ -405,7 +405,7 @@ describe('from a registry over TLS', () => {
     expect(registry.asked).toEqual([])
   })
 
-  it('with credentials, by a token; a wrong password is named', async () => {
+  it('exchanges credentials for a token, and reports a wrong password', async () => {
     await using running = await one()
     const { registry } = running
     registry.credentials = { username: 'shop', password: 'right' }
@@ -419,14 +419,14 @@ describe('from a registry over TLS', () => {
     await expect(without).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
   })
 
-  it('a connection that breaks is gone on with, and one that stays broken leaves what it brought', async () => {
+  it('resumes after a broken connection, and keeps partial layers for the next attempt', async () => {
     await using running = await one()
     const { registry } = running
     registry.breaks = { after: 100, times: 3 }
     const impatient = { ...reaching(registry), backoffMs: 1 }
     await prepareImage(source(registry), options(impatient))
     expect(registry.breaks.times).toBe(0)
-    // In the middle of a layer, for longer than the retries last.
+    // Break the connection in the middle of a layer, for longer than the retries last.
     const layers = join(work, 'images/layers')
     const arrived = () =>
       until('the first bytes are on disk', () =>
@@ -441,7 +441,7 @@ describe('from a registry over TLS', () => {
     expect(registry.sent).toBe(layerBytes(built))
   })
 
-  it('a layer that a power cut took from the disk again is fetched anew', async () => {
+  it('downloads a layer again if a power cut corrupted it', async () => {
     await using running = await one()
     const { registry } = running
     const { layers } = JSON.parse(built.manifest.toString()) as { layers: [{ digest: string }] }
@@ -451,7 +451,7 @@ describe('from a registry over TLS', () => {
     expect(read(image.path, '/etc/os-release')).toContain('NAME=test')
   })
 
-  it('the layers of an image that was given up take no room from the next one', async () => {
+  it('removes the cached layers of an abandoned image', async () => {
     await using running = await one()
     const { registry } = running
     const layers = join(work, 'images/layers')
@@ -464,7 +464,7 @@ describe('from a registry over TLS', () => {
     expect(readdirSync(layers)).toEqual([])
   })
 
-  it('a mirror is asked first; what it lacks or has damaged comes from the registry', async () => {
+  it('tries the mirror first, and falls back to the registry for missing or corrupt data', async () => {
     const { all, [Symbol.asyncDispose]: end } = await registries('registry', 'mirror')
     await using _ = { [Symbol.asyncDispose]: end }
     const [registry, mirror] = all
@@ -487,7 +487,7 @@ describe('from a registry over TLS', () => {
     await prepareImage(source(registry), options(access))
   })
 
-  it('credentials do not follow a redirect to another host', async () => {
+  it('does not send credentials after a redirect to another host', async () => {
     const { all, [Symbol.asyncDispose]: end } = await registries('registry', 'store')
     await using _ = { [Symbol.asyncDispose]: end }
     const [registry, store] = all
@@ -504,7 +504,7 @@ describe('from a registry over TLS', () => {
     expect(store.asked.every((line) => line.endsWith(' open'))).toBe(true)
   })
 
-  it('what the registry refuses is named', async () => {
+  it('explains "not found" and "access denied" responses', async () => {
     await using running = await one()
     const { registry } = running
     await expect(prepareImage(source(registry, ':v9'), options(reaching(registry)))).rejects.toThrow(

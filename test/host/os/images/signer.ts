@@ -1,4 +1,4 @@
-/** Signs like minisign, with a new key, what is not known beforehand. */
+/** Signs generated test content in the minisign format, with a fresh key. */
 import { createHash, generateKeyPairSync, randomBytes, sign } from 'node:crypto'
 import { type MinisignKey, parseSigningKey } from '../../../../src/host/os/images/minisign.ts'
 

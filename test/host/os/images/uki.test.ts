@@ -55,13 +55,15 @@ function imageOf(files: readonly string[]): string {
   return programWith({ '.linux': Buffer.from('a kernel'), '.initrd': zstdCompressSync(archive) })
 }
 
-it('has the names of its root, wherever they stand', { tags: ['busybox-static'] }, async () => {
+it('namesInUki finds files at any position in the initrd of a unified kernel image', {
+  tags: ['busybox-static'],
+}, async () => {
   const path = imageOf(['etc/os-release', 'usr/bin/muster', 'usr/bin/sh', 'usr/lib/x'])
   expect([...(await namesInUki(path, ['usr/bin/muster', 'usr/bin/k3s']))]).toEqual(['usr/bin/muster'])
   expect([...(await namesInUki(path, ['usr/bin/sh']))]).toEqual(['usr/bin/sh'])
 })
 
-it('is refused without muster, where this machine has it in the same place', {
+it('a unified kernel image is rejected if it lacks muster while the running image contains it', {
   tags: ['busybox-static'],
 }, async () => {
   const look = async (path: string, here: readonly string[]): Promise<string | undefined> => {
@@ -81,7 +83,7 @@ it('is refused without muster, where this machine has it in the same place', {
   expect(await look(imageOf(['usr/bin/agent-provider-muster']), both)).toBeUndefined()
 })
 
-it('is told from other files', async () => {
+it('namesInUki rejects files that are not unified kernel images', async () => {
   const path = join(directory, 'x.efi')
   writeFileSync(path, 'no program')
   await expect(namesInUki(path, ['x'])).rejects.toThrow(/not a unified kernel image/)

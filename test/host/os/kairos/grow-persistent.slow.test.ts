@@ -1,6 +1,6 @@
 /**
- * On loop devices, with the real kernel, sfdisk and partx. A fake stands for resize2fs, because containers
- * lack the capability to grow a mounted file system; test/boot/real-kairos.test.ts has the real one.
+ * Uses loop devices with the real kernel, sfdisk and partx. resize2fs is a fake, because containers lack the
+ * capability to grow a mounted file system. test/boot/real-kairos.test.ts uses the real resize2fs.
  */
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { growPersistent } from '../../../../src/host/os/kairos/grow-persistent.ts'
 
 const MIB = 2 ** 20
-/** The disk has 8 GiB. The partition starts at 9 MiB, and the table's copy takes the last one. */
+/** The disk has 8 GiB. The partition starts at 9 MiB, and the backup GPT occupies the last MiB. */
 const ALL_MIB = 8 * 1_024 - 10
 
 const run = (program: string, args: readonly string[], input = ''): string =>
@@ -47,7 +47,7 @@ function machine({ table = ',256M', label = 'COS_PERSISTENT', mode = 'rw', secto
     replace,
     restore: (program: string) => rmSync(at(`bin/${program}`)),
     grow: () => growPersistent(() => undefined, at('local')),
-    /** In MiB; and whether resize2fs was asked. */
+    /** The partition sizes in MiB, and whether resize2fs was called. */
     sizes: () => ({
       table: Math.floor(Number(run('partx', ['-g', '-b', '-o', 'SIZE', '--nr', '2', disk])) / MIB),
       kernel: Math.floor(Number(readFileSync(`/sys/class/block/${basename(device)}/size`, 'utf8')) / 2_048),
@@ -59,7 +59,7 @@ function machine({ table = ',256M', label = 'COS_PERSISTENT', mode = 'rw', secto
 const GROWN = { table: ALL_MIB, kernel: ALL_MIB, isResized: true }
 
 it.each([512, 4_096])(
-  'takes the rest of a disk with sectors of %i bytes, and keeps its ID',
+  'the persistent partition grows to fill a disk with %i-byte sectors, and keeps its UUID',
   async (sector) => {
     const { grow, sizes, disk } = machine({ sector })
     const entries = (): string => run('partx', ['-g', '-o', 'START,UUID,TYPE,NAME', disk])
@@ -70,7 +70,7 @@ it.each([512, 4_096])(
   },
 )
 
-it('tells the kernel and the file system of a table that Kairos has changed', async () => {
+it('the kernel and the file system are updated if Kairos has grown only the partition table entry', async () => {
   const { grow, sizes, sfdisk } = machine({ table: ',2G' })
   sfdisk(', +', '-N', '2')
   expect(sizes()).toEqual({ table: ALL_MIB, kernel: 2_048, isResized: false })
@@ -78,7 +78,7 @@ it('tells the kernel and the file system of a table that Kairos has changed', as
   expect(sizes()).toEqual(GROWN)
 })
 
-it('grows the file system in a partition that the kernel knows to be larger', async () => {
+it('the file system is grown if the persistent partition is already larger', async () => {
   const { grow, sizes, sfdisk, disk } = machine()
   sfdisk(', +', '-N', '2')
   run('partx', ['--update', disk])
@@ -91,20 +91,20 @@ it.each([
   ['a partition that is not the last', { table: ',256M\nstart=2G,size=8M' }, 256],
   ['another file system than Kairos’', { label: 'mine' }, 256],
   ['a file system that is mounted read-only', { mode: 'ro' }, 256],
-])('leaves alone %s', async (_, options, size) => {
+])('growing the persistent partition skips %s', async (_, options, size) => {
   const { grow, sizes } = machine(options)
   expect(await grow()).toEqual([])
   expect(sizes()).toEqual({ table: size, kernel: size, isResized: false })
 })
 
-it('leaves alone a partition behind which the table has one that the kernel does not know yet', async () => {
+it('the persistent partition is not grown over a partition that the kernel has not seen yet', async () => {
   const { grow, sizes, sfdisk } = machine()
   sfdisk('start=2G,size=8M', '--append')
   expect(await grow()).toEqual([])
   expect(sizes()).toEqual({ table: 256, kernel: 256, isResized: false })
 })
 
-it('says which step failed, and goes on from there at the next start', async () => {
+it('growing the persistent partition reports a failed step, and resumes at the next start', async () => {
   const { grow, sizes, replace, restore } = machine()
   replace('partx', 'exit 0')
   expect(await grow()).toMatchObject([

@@ -29,14 +29,14 @@ async function foundIn(groups: readonly string[], ...daemonSets: object[]): Prom
   return found.map(({ unit }) => unit)
 }
 
-it('operators are known by their kinds of resources', async () => {
+it('operators that reboot nodes are detected by their API groups', async () => {
   expect(await foundIn(['apps', 'operator.kairos.io', 'upgrade.cattle.io'])).toEqual([
     'the Kairos operator',
     'system-upgrade-controller',
   ])
 })
 
-it('kured and Flatcar’s operator are known by their images, whatever they are called and wherever they come from', async () => {
+it('kured and the Flatcar update operator are detected by image, regardless of name and registry', async () => {
   const found = await foundIn(
     ['apps'],
     daemonSet('reboots', { image: 'registry.shop.example:5000/mirror/kured:1.23.0@sha256:ab' }),
@@ -56,7 +56,7 @@ it.each(['muster run', 'muster act run'])('accepts a kured that reboots with %s'
   expect(await foundIn([], daemonSet('kured', { image: 'kured', command }))).toEqual([])
 })
 
-it('the server that leads names them in the same problem as what reboots itself, with the line that removes each', async () => {
+it('the leader reports reboot operators together with local auto-reboot services, with a removal command for each', async () => {
   await using api = await ApiServerFake.start()
   const { spec } = DEFINITION
   const names = { plural: 'plans', singular: 'plan', kind: 'Plan', listKind: 'PlanList' }

@@ -14,7 +14,7 @@ interface Made {
   readonly refuses?: boolean
 }
 
-/** With systemd: masking stops a unit permanently. */
+/** A fake systemd machine, on which masking a unit stops it permanently. */
 function machineWith({ active, files = {}, says = {}, refuses = false }: Made) {
   const on = new Set(active)
   const ran: string[] = []
@@ -46,7 +46,7 @@ const ALLOWED = 'kairos-agent config get phonehome.allowed_commands'
 const unitsOf = async (made: Made): Promise<string[]> =>
   (await findRebooters(machineWith(made).shell)).map(({ unit }) => unit)
 
-describe('found', () => {
+describe('auto-reboot detection', () => {
   it.each([
     ['Flatcar', 'locksmithd.service'],
     ['Flatcar that updates itself', 'update-engine.service'],
@@ -56,7 +56,7 @@ describe('found', () => {
     ['a host with rebootmgr', 'rebootmgr.service'],
     ['a host with systemd-sysupdate', 'systemd-sysupdate-reboot.timer'],
     ['openSUSE with os-update', 'os-update.timer'],
-  ])('on %s: %s', async (_, unit) => {
+  ])('on %s finds %s', async (_, unit) => {
     expect(await unitsOf({ active: [unit, 'sshd.service'] })).toEqual([unit])
   })
 
@@ -87,7 +87,7 @@ describe('found', () => {
     ['snapd.service', { '/proc/cmdline': 'root=UUID=1' }, {}],
     ['kairos-agent-phonehome.service', {}, { [ALLOWED]: '- unregister\n- apply-cloud-config\n' }],
     ['kairos-agent-phonehome.service', {}, { [ALLOWED]: '[]\n' }],
-  ])('not where %s was told to leave the machine alone', async (unit, files, says) => {
+  ])('ignores %s if it is configured not to reboot', async (unit, files, says) => {
     expect(await unitsOf({ active: [unit], files, says })).toEqual([])
   })
 
@@ -107,14 +107,14 @@ describe('found', () => {
     ['snapd.service', { '/proc/cmdline': 'snapd_recovery_mode=run' }, {}],
     ['kairos-agent-phonehome.service', {}, { [ALLOWED]: 'null\n' }],
     ['kairos-agent-phonehome.service', {}, { [ALLOWED]: '- unregister\n- reboot\n' }],
-    // Lasts only until the next reboot.
+    // This setting lasts only until the next reboot.
     ['rebootmgr.service', {}, { 'rebootmgrctl get-strategy': 'Reboot strategy: off\n' }],
     ...['True', 'yes', '1'].map((yes): [string, Record<string, string>, Record<string, string>] => [
       'rauc-hawkbit-updater.service',
       { '/etc/rauc-hawkbit-updater/config.conf': `[client]\npost_update_reboot=${yes}\n` },
       {},
     ]),
-  ])('where %s reboots', async (unit, files, says) => {
+  ])('finds %s if it is configured to reboot', async (unit, files, says) => {
     expect(await unitsOf({ active: [unit], files, says })).toEqual([unit])
   })
 })
@@ -134,7 +134,7 @@ it.each([
   ],
   ['update-engine.service', '/etc/flatcar/update.conf', 'SERVER=https://updates.example\n', 'GROUP=beta'],
 ])(
-  'the line for %s has it leave the machine alone, and its file else as it was',
+  'the suggested command for %s disables its reboots and keeps its other settings',
   async (unit, path, text, kept) => {
     const directory = mkdtempSync(join(tmpdir(), 'muster-rebooters-'))
     try {
@@ -152,7 +152,7 @@ it.each([
   },
 )
 
-describe('watched', () => {
+describe('an auto-reboot service', () => {
   const watch = async (made: Made, isAllowed: boolean) => {
     const { shell, ran } = machineWith(made)
     const log = vi.fn()
@@ -165,7 +165,7 @@ describe('watched', () => {
   }
   const made = { active: ['locksmithd.service'] }
 
-  it('it is named with what it does, and with the line that ends it', async () => {
+  it('is reported with its effect and a command that disables it', async () => {
     const { problems, ran } = await watch(made, false)
     expect(ran).toEqual([])
     expect(problems).toMatchObject([{ code: 'os.others-reboot', severity: 'warning' }])
@@ -175,13 +175,13 @@ describe('watched', () => {
     expect(problems[0]?.hint).toContain('`systemctl mask --now locksmithd.service`')
   })
 
-  it('it is switched off where the configuration allows it', async () => {
+  it('is disabled if the configuration allows it', async () => {
     const { problems, ran } = await watch(made, true)
     expect(ran).toEqual(['systemctl mask --now locksmithd.service'])
     expect(problems).toEqual([])
   })
 
-  it('what cannot be switched off is named still', async () => {
+  it('is still reported if it cannot be disabled', async () => {
     const { problems, log } = await watch({ ...made, refuses: true }, true)
     expect(problems).toHaveLength(1)
     expect(log).toHaveBeenCalledWith('warn', 'rebooter.stays', {

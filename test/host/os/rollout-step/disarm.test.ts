@@ -54,7 +54,7 @@ afterEach(async () => {
   await rm(directory, { recursive: true })
 })
 
-test('an image that nobody went down for is only kept from being booted again', async () => {
+test('an armed image that was never booted is disarmed without a reboot', async () => {
   machine.armed = { attempt: 7, digest: NEW }
   await told({ armed: 7, trial: null })
   machine.boot()
@@ -66,7 +66,7 @@ test('an image that nobody went down for is only kept from being booted again', 
   expect(machine.calls).toEqual(['rollback 7'])
 })
 
-test('an image that differs from the first machine’s is taken back, and its turn ends with the reason', async () => {
+test('an image that differs from the first machine’s is disarmed, and the rollout step fails with the reason', async () => {
   slots.apply(order({ kind: 'stage' }))
   await told({ staged: 1 })
   slots.apply(order({ kind: 'drain', attempt: 7 }))
@@ -76,7 +76,7 @@ test('an image that differs from the first machine’s is taken back, and its tu
   expect(machine.calls).toEqual(['stage b', 'arm 7', 'rollback 7'])
 })
 
-test('a system that arms by staging boots what it runs also where that was cut off, and its tool ended it', async () => {
+test('if staging also arms, an interrupted staging that the tool completed is undone', async () => {
   machine.declares = { ...NO_TRAITS, stageArms: true }
   const { status } = machine
   let next = 'active'
@@ -100,7 +100,7 @@ test('a system that arms by staging boots what it runs also where that was cut o
   expect(machine.calls).toEqual(['unstage'])
 })
 
-test('a system that takes nothing back without a reboot says what boots next', async () => {
+test('an engine that cannot disarm without a reboot reports which image boots next', async () => {
   machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
   machine.armed = { attempt: 7, digest: NEW }
   slots.apply(order({ kind: 'rest' }))

@@ -23,7 +23,7 @@ const judge = (upMs: number, engine = async (): Promise<TwoSlotMachine | null> =
     reboot: async () => void machine.calls.push('reboot'),
   })
 
-test('a configuration that it refuses: it is started again while the image has time, and says both', async () => {
+test('a daemon that rejects its configuration during a trial boot exits for a restart, and reports the time left', async () => {
   const judged = await judge(LATE_MS - 1)
   expect(machine.calls).toEqual([])
   const failure = failureOf(judged)
@@ -35,22 +35,22 @@ test('a configuration that it refuses: it is started again while the image has t
   ])
 })
 
-test('after that time the machine boots what ran before, and its fallback names the reason', async () => {
+test('a daemon that still cannot start at the trial deadline rolls the image back and records the reason', async () => {
   await judge(LATE_MS)
   expect(machine.calls).toEqual(['rollback 7', 'reboot'])
   expect(machine.fallback?.evidence).toMatch(/does not start: .*unknown key/s)
-  // The order to reboot got lost.
+  // Simulate that the reboot request was lost.
   await judge(LATE_MS)
   expect(machine.calls).toEqual(['rollback 7', 'reboot', 'reboot'])
 })
 
-test('a machine that is on no trial keeps its error, and so does one without slots', async () => {
+test('a failed daemon start causes no rollback outside a trial boot or without slots', async () => {
   expect(await judge(LATE_MS, async () => null)).toBeNull()
   await machine.confirm(7)
   expect(await judge(LATE_MS)).toBeNull()
 })
 
-test('slots that cannot be read yet are looked at again', async () => {
+test('a failed daemon start exits for a restart if the slots cannot be read yet', async () => {
   const judged = await judge(LATE_MS, () => Promise.reject(new Error('the service starts')))
   expect(failureOf(judged)?.exitCode).toBe(1)
   expect(machine.calls).toEqual([])

@@ -22,7 +22,7 @@ const tells = (what: unknown) =>
 
 afterEach(() => health?.stop())
 
-/** By a word of its command line. */
+/** Checks whether a process has this word in its command line. */
 async function runs(word: string): Promise<boolean> {
   const lines = (await readdir('/proc'))
     .filter((name) => /^\d+$/.test(name))
@@ -30,19 +30,19 @@ async function runs(word: string): Promise<boolean> {
   return (await Promise.all(lines)).some((line) => line.includes(word))
 }
 
-describe('the checks of a machine’s own', () => {
-  test('are well where there are none, and not before they have run where there are some', async () => {
+describe('user-defined health checks', () => {
+  test('pass if none are configured, and otherwise only after they have run', async () => {
     expect(start([]).failure()).toBeNull()
     expect(start(['true', 'true']).failure()).toBe('its checks have not run yet')
     await tells(null)
   })
 
-  test('tell the first that fails, with its last words', async () => {
+  test('report the first failing check with its last output', async () => {
     start(['true', 'echo some; echo words >&2; exit 3', 'echo never; exit 4'])
     await tells('echo some; echo words >&2; exit 3 exited with code 3: some words')
   })
 
-  test('are looked at again and again', async () => {
+  test('run repeatedly', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'health-'))
     try {
       start([`test -e ${directory}/well`])
@@ -56,7 +56,7 @@ describe('the checks of a machine’s own', () => {
     }
   })
 
-  test('that hang are ended with all that they started', async () => {
+  test('are killed with their child processes on timeout', async () => {
     const mark = `31${process.pid}.5`
     // Only the child has the mark in its command line, so the shell has printed its output when the mark appears.
     const command = 'echo waiting; sleep $MARK & wait'
@@ -71,25 +71,25 @@ describe('the checks of a machine’s own', () => {
     await eventually(async () => expect(await runs(mark)).toBe(false))
   })
 
-  test('end at once with what they leave in the background, which holds nothing up', async () => {
+  test('do not wait for background processes, and kill them', async () => {
     const mark = `32${process.pid}.5`
     start([`sleep ${mark} & true`], { pauseMs: 60_000 })
     await tells(null)
     await eventually(async () => expect(await runs(mark)).toBe(false))
   })
 
-  test('say little, however much they print', async () => {
+  test('report a short message regardless of the output size', async () => {
     start(['yes a long line of words | head -c 3000000; exit 1'])
     await vi.waitFor(() => expect(health?.failure()).toMatch(/exited with code 1/), { timeout: 60_000 })
     expect(health?.failure()?.length).toBeLessThan(400)
   })
 
-  test('that flee from their group hold nothing up either', async () => {
+  test('do not wait for a child that leaves the process group', async () => {
     start(['setsid sleep 3 & echo gone; exit 1'], { pauseMs: 60_000 })
     await tells('setsid sleep 3 & echo gone; exit 1 exited with code 1: gone')
   })
 
-  test('that the system cannot start are told, and tried again', async () => {
+  test('are reported and retried if they cannot be spawned', async () => {
     const env: Record<string, string> = { LARGE: 'x'.repeat(4_000_000) }
     start(['true'], { env })
     await tells(expect.stringMatching(/^true does not run: .*E2BIG/))
@@ -97,7 +97,7 @@ describe('the checks of a machine’s own', () => {
     await tells(null)
   })
 
-  test('end with the daemon', async () => {
+  test('are killed when the daemon stops', async () => {
     const mark = `33${process.pid}.5`
     start([`sleep ${mark}`])
     health?.failure()

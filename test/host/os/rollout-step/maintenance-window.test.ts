@@ -13,10 +13,10 @@ test.for([
   ['22:30-05:00', 12, 0, false],
   ['24:00-05:00', 3, 0, false],
   ['nights', 3, 0, false],
-] as const)('%s at %i:%i is %s', ([window, hour, minute, open]) => {
+] as const)('the maintenance window %s at %i:%i is open: %s', ([window, hour, minute, open]) => {
   expect(isWindowOpen(window, at(hour, minute))).toBe(open)
 })
 
-test('without a window it is always open', () => {
+test('maintenance is always allowed if no window is configured', () => {
   expect(isWindowOpen(null, at(12, 0))).toBe(true)
 })

@@ -17,7 +17,7 @@ it.each([
   ['systemd', 'run/systemd/system', 'systemctl reboot'],
   ['OpenRC', 'run/openrc', 'reboot'],
   ['neither, such as RancherOS', 'run', 'reboot'],
-])('with %s', async (_, sign, command) => {
+])('rebootMachine runs the right command and reports its failure with %s', async (_, sign, command) => {
   mkdirSync(join(root, sign), { recursive: true })
   const machine = new RaucFake(false)
   Object.assign(machine.programs, { systemctl: () => '', reboot: () => '' })

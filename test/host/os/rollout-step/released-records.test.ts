@@ -1,6 +1,4 @@
-/**
- * In the middle of a turn a machine is updated to this muster, or falls back from it to an earlier release.
- */
+/** Covers a machine that is updated to this muster, or falls back to an earlier release, during its rollout step. */
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -17,9 +15,9 @@ interface Recorded {
   readonly state: string
   readonly declares: EngineTraits
   readonly status: SlotStatus
-  /** As that release wrote them. */
+  /** The files as that release wrote them. */
   readonly files: Readonly<Record<string, object>>
-  /** What it reported to the core after a restart. */
+  /** The facts that the release reported to the core after a restart. */
   readonly told: Partial<OsFacts>
 }
 
@@ -36,7 +34,7 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(directory, { recursive: true }))
 
-/** This muster starts on those files. @returns its first report */
+/** Starts the current slot controller on the recorded files, and returns its first report. */
 async function openedHere({ declares, status }: Recorded): Promise<OsFacts | null> {
   let facts: OsFacts | null = null
   const engine = Object.assign(new TwoSlotMachine(), { declares, status: async () => status })
@@ -63,14 +61,14 @@ const keysOf = (value: unknown, path = ''): string[] =>
     ? []
     : Object.entries(value).flatMap(([key, inner]) => [`${path}.${key}`, ...keysOf(inner, `${path}.${key}`)])
 
-describe.each(recorded)('what $release noted of a turn', ({ turns }) => {
+describe.each(recorded)('the rollout progress file of release $release', ({ turns }) => {
   const known = new Set(turns.flatMap(({ files }) => keysOf(files)))
 
-  it.each(turns)('is opened whole: $state', async (turn) => {
+  it.each(turns)('is read without loss and stays backward compatible: $state', async (turn) => {
     for (const [name, content] of Object.entries(turn.files))
       writeFileSync(join(directory, name), JSON.stringify(content))
     expect(await openedHere(turn)).toMatchObject(turn.told)
-    // Also after this muster has rewritten it, with no key that the release does not know.
+    // The rewritten file must give the same result, and contain no key that the release does not know.
     expect(await openedHere(turn)).toMatchObject(turn.told)
     const rollout = JSON.parse(readFileSync(join(directory, 'rollout.json'), 'utf8'))
     expect(keysOf(rollout, '.rollout.json').filter((key) => !known.has(key))).toEqual([])

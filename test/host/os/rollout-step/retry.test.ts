@@ -1,5 +1,5 @@
 // @module-tag e2fsprogs
-/** With Kairos slots in files. */
+/** Tests repeated rollout steps on file-based Kairos slots. */
 import { writeFileSync } from 'node:fs'
 import { afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
 import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
@@ -16,7 +16,7 @@ beforeAll(async () => {
   v2 = await buildImage('v2')
 })
 
-/** Even with little CPU time. */
+/** The timeout allows for an overloaded CPU. */
 const until = (said: () => void): Promise<void> => vi.waitFor(said, { timeout: 120_000 })
 
 let machine: KairosTestMachine
@@ -67,7 +67,7 @@ afterEach(async () => {
   await machine.remove()
 })
 
-it('has the image once more where it was given up', async () => {
+it('a machine can retry an image that it has rolled back', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   expect(await reboot()).toBe('v2')
@@ -78,7 +78,7 @@ it('has the image once more where it was given up', async () => {
   expect(await reboot()).toBe('v2')
 })
 
-it('has its turn once more where the power was cut while it was on trial, and only once', async () => {
+it('a trial boot that a power cut interrupts is retried exactly once', async () => {
   // muster's GRUB allows two boots per trial, Kairos' one.
   await slots.stop()
   await machine.remove()
@@ -90,7 +90,7 @@ it('has its turn once more where the power was cut while it was on trial, and on
   await order({ kind: 'wait' }, { trial: 1 })
   expect(await reboot()).toBe('v1')
   await order({ kind: 'wait' }, { trial: null, drained: null, fallback: null })
-  // Also after a restart of the daemon.
+  // The retry must survive a daemon restart.
   await slots.stop()
   start()
   await order({ kind: 'stage' }, { staged: 1, fallback: null })
@@ -109,7 +109,7 @@ it('has its turn once more where the power was cut while it was on trial, and on
   await order({ kind: 'wait' }, { fallback: expect.objectContaining({ attempt: 2 }) })
 })
 
-it('is told that it lies there only where it can be armed, wherever the power was cut', async () => {
+it('after a power cut at any step, an image is reported as staged only if it can be armed', async () => {
   await slots.stop()
   await machine.engine().stage(v2)
   for (let step = 0; machine.running.version === 'v1'; step++) {
@@ -119,7 +119,7 @@ it('is told that it lies there only where it can be armed, wherever the power wa
   }
 })
 
-it('has it armed anew where its hours were over before it went down', async () => {
+it('an image is armed again if the maintenance window closed before the reboot', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   await order({ kind: 'stage' }, { staged: 1, drained: null })
@@ -128,7 +128,7 @@ it('has it armed anew where its hours were over before it went down', async () =
 })
 
 it.each(['rest', 'stage'] as const)(
-  'boots what it runs where its turn ended before it went down: %s',
+  'a machine keeps its current image if its rollout step changes to "%s" before the reboot',
   async (kind) => {
     await order({ kind: 'stage' }, { staged: 1 })
     await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
@@ -140,7 +140,7 @@ it.each(['rest', 'stage'] as const)(
   },
 )
 
-it('boots what it runs where the image was taken back from all before it went down', async () => {
+it('a machine keeps its current image if the rollout is cancelled before the reboot', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   slots.apply({ number: 2, target: null, window: null, step: { kind: 'rest' } })
@@ -148,7 +148,7 @@ it('boots what it runs where the image was taken back from all before it went do
   expect(await reboot()).toBe('v1')
 })
 
-it('does so also while no API server is there that would fill it again', async () => {
+it('a cancelled image is disarmed even if no API server is available for uncordoning', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   restore = () => Promise.reject(new Error('the API server is away'))
@@ -157,7 +157,7 @@ it('does so also while no API server is there that would fill it again', async (
   expect(await reboot()).toBe('v1')
 })
 
-it('is filled again also where that image cannot be taken back', async () => {
+it('a machine is uncordoned even if its cancelled image cannot be disarmed', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   writeFileSync(machine.layout.passive, 'broken')

@@ -54,14 +54,14 @@ afterEach(async () => {
   await rm(directory, { recursive: true })
 })
 
-describe('an image without muster', () => {
+describe('an OS image without muster', () => {
   let why: string | null
   const stagedImageError = async () => (why === null ? null : new SlotError('MUSTER_E_SLOT_IMAGE', why, 'x'))
   beforeEach(() => {
     why = 'muster is not in it'
   })
 
-  test('is named before anybody has a turn, and taken once what was wrong is mended', async () => {
+  test('is reported during staging, and accepted once the error is fixed', async () => {
     await start({ stagedImageError })
     slots.apply(order({ kind: 'stage' }))
     await told({ staged: null, problem: 'muster is not in it' })
@@ -69,7 +69,7 @@ describe('an image without muster', () => {
     await told({ staged: 1, problem: null })
   })
 
-  test('is taken back in the machine’s turn where staging arms, and the machine stays at work', async () => {
+  test('is unstaged without a reboot if staging also arms it', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.unstage = async () => void machine.calls.push('unstage')
     await start({ stagedImageError })
@@ -81,10 +81,10 @@ describe('an image without muster', () => {
   })
 })
 
-describe('an image that fills the disk', () => {
+describe('an OS image that fills the disk', () => {
   const reserve = (): string => join(directory, 'reserve')
 
-  test('is given up all the same, and the machine goes down', async () => {
+  test('is still rolled back with a reboot', async () => {
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
     await start()
@@ -98,7 +98,7 @@ describe('an image that fills the disk', () => {
     rmdirSync(full)
   })
 
-  test('leaves the room that was kept from it to what runs afterwards', async () => {
+  test('leaves the reserved space to the system that boots after the rollback', async () => {
     const bytes = 3 * 1024 * 1024
     await start({ reserveBytes: bytes })
     machine.armed = { attempt: 7, digest: NEW }

@@ -24,8 +24,8 @@ async function upgrade(machine: GrubMachine, image: typeof v1, attempt: number):
   return started
 }
 
-describe('a system that does not come up', () => {
-  it('gives way to passive after three boots, which tries it once more, and once at each later boot', async () => {
+describe('an active slot that fails to boot', () => {
+  it('falls back to passive after three boots, is retried once, and then once per power-on', async () => {
     await using machine = await upgraded()
     machine.broken.add('active')
     expect(await machine.powerOn()).toBe('active active active passive active passive')
@@ -36,7 +36,7 @@ describe('a system that does not come up', () => {
     expect(machine.commandLine).not.toContain('muster.fell')
   })
 
-  it('is written anew by an upgrade, also to the same image', async () => {
+  it('is rewritten by an upgrade, even to the same image', async () => {
     await using machine = await fresh()
     await machine.powerOn()
     await upgrade(machine, v2, 1)
@@ -48,7 +48,7 @@ describe('a system that does not come up', () => {
     expect((await machine.engine().status()).slots[0]?.state).toBe('good')
   })
 
-  it('with a passive that does not either gives way to recovery, which tries once more, not for ever', async () => {
+  it('falls back to recovery without a boot loop if passive fails too', async () => {
     await using machine = await upgraded()
     machine.broken.add('active').add('passive')
     expect(await machine.powerOn()).toBe(
@@ -64,7 +64,7 @@ describe('a system that does not come up', () => {
     expect(await machine.powerOn()).toBe('active active active recovery active recovery')
   })
 
-  it('never gives way to an image that was rolled back', async () => {
+  it('never falls back to an image that was rolled back', async () => {
     await using machine = await fresh()
     await machine.powerOn()
     await upgrade(machine, v2, 1)
@@ -75,8 +75,8 @@ describe('a system that does not come up', () => {
   })
 })
 
-describe('power cuts during the boot', () => {
-  it.each([2, 3, 4, 6, 7])('%i in a row end in the active system', async (count) => {
+describe('repeated power cuts during boot', () => {
+  it.each([2, 3, 4, 6, 7])('(%i in a row) still end with the active slot running', async (count) => {
     for (const install of [fresh, upgraded]) {
       await using machine = await install()
       await cuts(machine, count)
@@ -87,13 +87,13 @@ describe('power cuts during the boot', () => {
   })
 })
 
-describe('a power cut after each write of a boot that came up', () => {
+describe('a power cut at any write after a successful boot', () => {
   it.each([
     ['active', upgraded, 0],
     ['passive', upgraded, 3],
     ['recovery', fresh, 3],
   ] as const)(
-    'in %s ends in the active system, if that works, and else in the stand-in',
+    'of %s leads to the active slot if it works, and otherwise to the fallback slot',
     async (slot, install, before) => {
       for (const isBroken of slot === 'active' ? [false] : [false, true]) {
         for (let step = 0, isCut = true; isCut; step++) {
@@ -112,7 +112,7 @@ describe('a power cut after each write of a boot that came up', () => {
 })
 
 describe('`muster boot restore`', () => {
-  it.each([false, true])('can be repeated after a power cut in any step, half done: %s', async (isTorn) => {
+  it.each([false, true])('can be repeated after a power cut at any step (torn write: %s)', async (isTorn) => {
     for (let step = 0, isCut = true; isCut; step++) {
       await using machine = await fresh()
       writeFileSync(machine.files.layout.active, Buffer.alloc(4_096))
@@ -132,12 +132,12 @@ describe('`muster boot restore`', () => {
   })
 })
 
-describe('the menu', () => {
+describe('the GRUB menu', () => {
   it.each([
     ['fallback', 'passive'],
     ['recovery', 'recovery'],
     ['reset', 'recovery'],
-  ])('starts %s for one boot, and nothing reboots it', async (entry, slot) => {
+  ])('boots the entry %s once, without an automatic reboot', async (entry, slot) => {
     await using machine = await upgraded()
     expect(await machine.powerOn(entry)).toBe(slot)
     expect(machine.commandLine).not.toContain('muster.fell')
@@ -145,7 +145,7 @@ describe('the menu', () => {
     expect(await machine.powerOn()).toBe('active')
   })
 
-  it('has Kairos’ reset only for the boot that was ordered', async () => {
+  it('offers the Kairos reset entry only for the boot that requested it', async () => {
     await using machine = await upgraded()
     expect(await machine.grub('statereset')).toBe('active')
     writeFileSync(machine.files.layout.grubenv, formatEnvBlock(new Map([['next_entry', 'statereset']])))
@@ -155,36 +155,33 @@ describe('the menu', () => {
   })
 })
 
-describe('beside release 0.1.0', () => {
+describe('compatibility with release 0.1.0:', () => {
   it.each([
     ['old', RELEASED_GRUB],
     ['new', GRUB_CONFIG],
-  ])(
-    'with the %s grub.cfg old and new systems follow each other, and each keeps booting',
-    async (_, config) => {
-      await using machine = await GrubMachine.installed({ active: old, passive: null, recovery: old, config })
-      for (const [i, next] of [v1, old, null].entries()) {
-        for (let boot = 0; boot < 4; boot++) expect(await machine.powerOn()).toBe('active')
-        // An old system finds a count that nobody clears.
-        await cuts(machine, 2)
-        if (next !== null) expect(await upgrade(machine, next, i + 1)).toBe('active')
-      }
-    },
-  )
+  ])('the %s grub.cfg boots alternating old and new images', async (_, config) => {
+    await using machine = await GrubMachine.installed({ active: old, passive: null, recovery: old, config })
+    for (const [i, next] of [v1, old, null].entries()) {
+      for (let boot = 0; boot < 4; boot++) expect(await machine.powerOn()).toBe('active')
+      // An old image never clears the boot counter.
+      await cuts(machine, 2)
+      if (next !== null) expect(await upgrade(machine, next, i + 1)).toBe('active')
+    }
+  })
 
-  it('an old passive, whose muster would start any k3s, is passed over for recovery', async () => {
+  it('the fallback skips an old passive image, which lacks the k3s version check, and boots recovery', async () => {
     await using machine = await GrubMachine.installed({ active: v1, passive: old, recovery: v1 })
     machine.broken.add('active')
     expect(await machine.powerOn()).toBe('active active active recovery active recovery')
   })
 
-  it('an old recovery is left at the next boot', async () => {
+  it('the boot after an old recovery image returns to active', async () => {
     await using machine = await GrubMachine.installed({ active: v1, passive: null, recovery: old })
     await cuts(machine, 3)
     expect([await machine.powerOn(), await machine.powerOn()]).toEqual(['recovery', 'active'])
   })
 
-  it('with the old grub.cfg a new passive knows that active cannot be loaded', async () => {
+  it('with the old grub.cfg, a new passive image reports an unloadable active slot as bad', async () => {
     await using machine = await GrubMachine.installed({
       active: v2,
       passive: v1,

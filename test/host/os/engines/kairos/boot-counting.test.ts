@@ -1,4 +1,4 @@
-/** The table of docs/protocol.md. boot-counting.slow.test.ts plays it with the real GRUB. */
+/** Tests the table in docs/protocol.md. boot-counting.slow.test.ts runs it with the real GRUB. */
 import { expect, it } from 'vitest'
 import {
   afterBoot,
@@ -22,20 +22,23 @@ it.each([
   [{ slot: 'recovery', fell: 'boots' }, 'recovery', false, { muster_stood_in: 'recovery' }],
   [{ slot: 'recovery' }, null, false, {}],
   [{ slot: null, fell: 'boots' }, null, false, {}],
-] as const)('a boot of %j, after %s stood in, reboots: %s', (booted, stoodIn, isAgain, changes) => {
-  const env = new Map(stoodIn === null ? [] : [['muster_stood_in', stoodIn]])
-  expect(afterBoot(booted, env)).toEqual({ changes, isAgain })
-})
+] as const)(
+  'afterBoot updates the GRUB counters for a boot of %j (last fallback: %s, reboots again: %s)',
+  (booted, stoodIn, isAgain, changes) => {
+    const env = new Map(stoodIn === null ? [] : [['muster_stood_in', stoodIn]])
+    expect(afterBoot(booted, env)).toEqual({ changes, isAgain })
+  },
+)
 
 it.each([
   ['2', false, 2],
   ['1', true, 1],
   ['2', true, null],
   ['x', false, null],
-])('a trial with the count %s, booted: %s, has %s tries left', (count, isBooted, left) => {
+])('a trial boot with muster_tries=%s (booted: %s) has %s tries left', (count, isBooted, left) => {
   expect(triesLeft(new Map([['muster_tries', count]]), isBooted)).toBe(left)
 })
 
-it('an old GRUB’s note of an unreadable system does not explain a boot of recovery', () => {
+it('an old GRUB’s "unreadable" flag is not reported as the cause of a recovery boot', () => {
   expect(fallbackTriggerOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
 })

@@ -31,8 +31,8 @@ async function machineOn(grub: Grub, active: PreparedImage = v1): Promise<Kairos
   return machine
 }
 
-describe.each<Grub>(['muster', 'kairos'])('with the GRUB configuration of %s', (grub) => {
-  it('upgrades: the new image is on trial until it is confirmed', async () => {
+describe.each<Grub>(['muster', 'kairos'])('the Kairos engine with the GRUB configuration of %s', (grub) => {
+  it('keeps a new image on trial until it is confirmed', async () => {
     const machine = await machineOn(grub)
     await machine.engine().stage(v2)
     const staged = await machine.engine().status()
@@ -51,7 +51,7 @@ describe.each<Grub>(['muster', 'kairos'])('with the GRUB configuration of %s', (
     for (let i = 0; i < 4; i++) expect(await machine.boot()).toEqual({ slot: 'active', version: 'v2' })
   })
 
-  it('falls back to what ran before, which is in passive, when the new image panics', async () => {
+  it('falls back to the previous image in the passive slot if the new image panics', async () => {
     const machine = await machineOn(grub)
     expect(await upgrade(machine, panics)).toEqual({ slot: 'passive', version: 'v1' })
     const status = await machine.engine().status()
@@ -61,7 +61,7 @@ describe.each<Grub>(['muster', 'kairos'])('with the GRUB configuration of %s', (
     for (let i = 0; i < 3; i++) expect((await machine.boot()).version).toBe('v1')
   })
 
-  it('a trial that is never confirmed falls back after its boots', async () => {
+  it('falls back when an unconfirmed trial has used all its boots', async () => {
     const machine = await machineOn(grub)
     await upgrade(machine, v2)
     let { version } = machine.running
@@ -70,14 +70,14 @@ describe.each<Grub>(['muster', 'kairos'])('with the GRUB configuration of %s', (
     expect((await machine.engine().status()).fallback).toMatchObject({ reason: 'died' })
   })
 
-  it('says that GRUB could not load the new image, as far as GRUB tells', async () => {
+  it('falls back from an unloadable image, and reports the cause if GRUB records it', async () => {
     const machine = await machineOn(grub)
     expect(await upgrade(machine, unreadable)).toEqual({ slot: 'passive', version: 'v1' })
     const { fallback } = await machine.engine().status()
     expect(fallback?.reason).toBe(grub === 'muster' ? 'unreadable' : 'unknown')
   })
 
-  it('a rollback lasts, and the next upgrade is tried again', async () => {
+  it('keeps a rollback across reboots, and allows another upgrade', async () => {
     const machine = await machineOn(grub)
     await upgrade(machine, v2)
     await machine.engine().rollback(1, 'the shop’s own check failed')
@@ -87,7 +87,7 @@ describe.each<Grub>(['muster', 'kairos'])('with the GRUB configuration of %s', (
     expect(await upgrade(machine, v2, 2)).toEqual({ slot: 'active', version: 'v2' })
   })
 
-  it('three upgrades in a row', async () => {
+  it('performs three upgrades in a row', async () => {
     const machine = await machineOn(grub)
     for (const [i, image] of [v2, v1, v2].entries()) {
       expect((await upgrade(machine, image, i)).version).toBe(image.version)
@@ -97,7 +97,7 @@ describe.each<Grub>(['muster', 'kairos'])('with the GRUB configuration of %s', (
     expect(slots.map(({ version }) => version)).toEqual(['v2', 'v1', null])
   })
 
-  it('booted from passive, only active is written, and passive stays', async () => {
+  it('writes only the active slot when booted from passive', async () => {
     const machine = await machineOn(grub)
     await upgrade(machine, panics)
     expect(machine.running.slot).toBe('passive')
@@ -107,7 +107,7 @@ describe.each<Grub>(['muster', 'kairos'])('with the GRUB configuration of %s', (
     expect((await machine.boot()).version).toBe('v1')
   })
 
-  it('booted from recovery, active is never rotated over passive', async () => {
+  it('does not overwrite passive with active when booted from recovery', async () => {
     const machine = await machineOn(grub)
     writeFileSync(machine.layout.active, 'broken')
     writeFileSync(machine.layout.passive, 'broken too')
@@ -119,13 +119,13 @@ describe.each<Grub>(['muster', 'kairos'])('with the GRUB configuration of %s', (
   })
 })
 
-it('boots something that worked when the power is cut in the middle of any step of an upgrade', () =>
+it('a Kairos machine boots a working image after a power cut during any step of an upgrade', () =>
   cutInEveryStep(() => machineOn('muster'), { image: v2, good: v2, isTorn: true }))
 
-describe('recovery', () => {
+describe('the recovery image', () => {
   const renewed = async (machine: KairosTestMachine): Promise<boolean> => machine.engine().renewRecovery()
 
-  it('becomes what runs once that is proven, and not before', async () => {
+  it('is updated to the running image only after that image is confirmed', async () => {
     const machine = await machineOn('muster')
     expect(await renewed(machine)).toBe(false)
     await machine.engine().stage(v2)
@@ -141,14 +141,14 @@ describe('recovery', () => {
     const { slots } = await machine.engine().status()
     expect(slots[2]).toEqual({ slot: 'recovery', digest: v2.digest, version: 'v2', state: 'good' })
     expect(await renewed(machine)).toBe(false)
-    // Recovery is for this: both slots are broken.
+    // Break both slots, so that recovery must boot.
     writeFileSync(machine.layout.active, 'broken')
     writeFileSync(machine.layout.passive, 'broken too')
     expect(await machine.boot()).toEqual({ slot: 'recovery', version: 'v2' })
     expect(await renewed(machine)).toBe(false)
   })
 
-  it('stays what it was where the new image did not stay', async () => {
+  it('is unchanged after a failed upgrade', async () => {
     const machine = await machineOn('muster')
     await upgrade(machine, panics)
     expect(await renewed(machine)).toBe(false)
@@ -161,8 +161,8 @@ describe('recovery', () => {
   })
 })
 
-describe('what is refused before a slot is touched', () => {
-  it('an image of another digest', async () => {
+describe('before it changes any slot, the Kairos engine rejects', () => {
+  it('an image with the wrong digest', async () => {
     const machine = await machineOn('muster')
     const damaged = join(machine.root, 'damaged.img')
     writeFileSync(damaged, 'something else')
@@ -173,9 +173,9 @@ describe('what is refused before a slot is touched', () => {
     expect((await machine.boot()).version).toBe('v1')
   })
 
-  it('one for which there is no room', async () => {
+  it('an image that does not fit on the disk', async () => {
     const machine = await machineOn('kairos')
-    // It is retried, and people's hooks must not run each time.
+    // Staging is retried, and the user's hooks must not run on every attempt.
     const none = async (): Promise<void> => Promise.reject(new Error('a stage runs'))
     const engine = machine.engine({ stages: { before: none, inside: none, after: none } })
     await expect(engine.stage({ ...v2, size: 2 ** 50 })).rejects.toMatchObject({
@@ -184,7 +184,7 @@ describe('what is refused before a slot is touched', () => {
     expect((await machine.engine().status()).staged).toBeNull()
   })
 
-  it('arming what is not staged, or no longer what was staged', async () => {
+  it('arming an image that is not staged or has changed since staging', async () => {
     const machine = await machineOn('muster')
     const arm = () => machine.engine().arm({ attempt: 1, digest: v2.digest })
     await expect(arm()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
@@ -193,19 +193,19 @@ describe('what is refused before a slot is touched', () => {
     await expect(arm()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
   })
 
-  it('staging in a boot that is itself on trial', async () => {
+  it('staging during a trial boot', async () => {
     const machine = await machineOn('muster')
     await upgrade(machine, v2)
     await expect(machine.engine().stage(v1)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_TRIAL' })
   })
 
-  it('confirming what does not run', async () => {
+  it('confirming an image that is not running', async () => {
     const machine = await machineOn('muster')
     await upgrade(machine, panics)
     await expect(machine.engine().confirm(1)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_BOOTED' })
   })
 
-  it('a record that cannot be read: named, and nothing is written', async () => {
+  it('every operation if its state file is corrupt', async () => {
     const machine = await machineOn('muster')
     await machine.engine().stage(v2)
     writeFileSync(machine.layout.record, '{"version":1')
@@ -223,7 +223,7 @@ describe('what is refused before a slot is touched', () => {
   })
 })
 
-it('every verb may be asked for again', async () => {
+it('every operation of the Kairos engine is idempotent', async () => {
   const machine = await machineOn('muster')
   for (let i = 0; i < 2; i++) await machine.engine().stage(v2)
   for (let i = 0; i < 2; i++) await machine.engine().arm({ attempt: 1, digest: v2.digest })
@@ -233,7 +233,7 @@ it('every verb may be asked for again', async () => {
   expect((await machine.boot()).version).toBe('v1')
 })
 
-it('the system’s own stages run around an upgrade, once, and what they do in the new root is part of it', async () => {
+it('Kairos upgrade stages run once before, inside and after an upgrade', async () => {
   const machine = await machineOn('kairos')
   const said: string[] = []
   const stages = {

@@ -5,7 +5,7 @@ import { upgrade } from './upgrades.ts'
 
 const factory = await imageOf('factory')
 const v1 = await imageOf('v1')
-/** It boots, but fails the shop's own check. */
+/** This image boots, but fails the user's health check. */
 const sick = await imageOf('sick')
 const v3 = await imageOf('v3')
 const panics = await imageOf('panics', 'panics')
@@ -47,10 +47,10 @@ const ways: Readonly<Record<string, (machine: KairosTestMachine) => Promise<void
 describe.each<readonly [Grub, string, boolean]>([
   ['muster', 'before', false],
   ['kairos', 'in the middle of', true],
-])(
-  'with the GRUB configuration of %s, the power is cut %s every step of the next upgrade',
-  (grub, _, isTorn) => {
-    it.each(Object.entries(ways))('of a machine whose image was given up %s', async (_way, prepare) => {
+])('with the GRUB configuration of %s, a power cut %s any step of the next upgrade', (grub, _, isTorn) => {
+  it.each(Object.entries(ways))(
+    'leaves a working image on a machine that was rolled back %s',
+    async (_way, prepare) => {
       for (let step = 0; ; step++) {
         const machine = await KairosTestMachine.installed(grub, v1, factory)
         machines.push(machine)
@@ -69,6 +69,6 @@ describe.each<readonly [Grub, string, boolean]>([
           return
         }
       }
-    })
-  },
-)
+    },
+  )
+})

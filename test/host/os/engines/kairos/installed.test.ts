@@ -15,7 +15,7 @@ afterEach(() => {
 
 interface Scene {
   readonly disk: SlotDisk
-  /** Only while it is mounted. */
+  /** A path that exists only while the partition is mounted. */
   readonly path: string
   readonly visits: () => number
 }
@@ -40,7 +40,7 @@ function scene(): Scene {
   return { disk, path: here, visits: () => visits }
 }
 
-it('is visited by one after the other, and not again for what is known', async () => {
+it('the on-demand slot partition is mounted for one read at a time, and results are cached', async () => {
   const { disk, path, visits } = scene()
   const [text, size, digest] = await Promise.all([disk.read(path), disk.size(path), disk.digest(path)])
   expect([String(text), size, digest.length]).toEqual(['one', 3, 64])
@@ -49,7 +49,7 @@ it('is visited by one after the other, and not again for what is known', async (
   expect(visits()).toBe(3)
 })
 
-it('is visited once for all that is written, and what was known is forgotten', async () => {
+it('the on-demand slot partition is mounted once for a batch of writes, which clears the cache', async () => {
   const { disk, path, visits } = scene()
   expect(await disk.size(path)).toBe(3)
   await disk.writable(async () => {
@@ -63,7 +63,7 @@ it('is visited once for all that is written, and what was known is forgotten', a
   expect(String(await disk.read(path))).toBe('second')
 })
 
-describe('an installed machine', () => {
+describe('an installed Kairos machine', () => {
   function machine(): string {
     const root = mkdtempSync(join(tmpdir(), 'muster-installed-'))
     roots.push(root)
@@ -80,13 +80,13 @@ describe('an installed machine', () => {
       '/dev/mapper/vda2',
       'run/initramfs/cos-state/grubenv',
     ],
-  ])('has GRUB’s choice %s', async (_, device, path) => {
+  ])('keeps its grubenv %s', async (_, device, path) => {
     const root = machine()
     writeFileSync(join(root, 'proc/self/mounts'), `proc /proc proc rw 0 0\n${device} /oem ext4 rw 0 0\n`)
     expect((await installedSlots(root)).layout.grubenv).toBe(join(root, path))
   })
 
-  it('takes no image whose kernel its GRUB would start without a command line', {
+  it('rejects an image without the bootargs.cfg that its GRUB needs', {
     tags: ['e2fsprogs'],
   }, async () => {
     const root = machine()

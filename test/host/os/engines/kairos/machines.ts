@@ -34,7 +34,7 @@ interface Version {
   readonly behaviour: Behaviour
 }
 
-/** Whose GRUB configuration: muster's counts boots, Kairos' has one bit. */
+/** The origin of the GRUB configuration. muster's counts boots, and Kairos' has a single flag. */
 export type Grub = 'muster' | 'kairos'
 
 export interface Running {
@@ -55,7 +55,7 @@ export class KairosTestMachine {
   #afterFailure = false
   /** Steps before the power cut; null for none. */
   #cutAfter: number | null = null
-  /** Bytes; null for the real number. */
+  /** The free space in bytes, or null to use the real value. */
   free: number | null = null
   /** The interrupted step is half done. */
   #isTorn = false
@@ -76,7 +76,7 @@ export class KairosTestMachine {
     })
   }
 
-  /** Freshly installed, with a recovery, and booted. */
+  /** Creates and boots a freshly installed machine with a recovery image. */
   static async installed(
     grub: Grub,
     active: PreparedImage,
@@ -97,7 +97,7 @@ export class KairosTestMachine {
     await rm(this.root, { recursive: true, force: true })
   }
 
-  /** As the daemon starts it in this boot. */
+  /** Creates the engine as the daemon would in the current boot. */
   engine(more: Partial<KairosEngineOptions> = {}): KairosEngine {
     const booted = {
       slot: this.running.slot,
@@ -124,7 +124,7 @@ export class KairosTestMachine {
     }
   }
 
-  /** Again after each panic, until something runs. */
+  /** Boots repeatedly until a system starts without a panic. */
   async boot(): Promise<Running> {
     this.#cutAfter = null
     for (let i = 0; i < BOOTS_MAX; i++) {
@@ -149,7 +149,7 @@ export class KairosTestMachine {
     throw new Error(`the machine does not boot: ${BOOTS_MAX} tries`)
   }
 
-  /** GRUB's choice: the saved entry, for once or for good, unless the assessment failed. */
+  /** Returns GRUB's choice: the one-time or saved entry, unless the boot assessment failed. */
   #chosenEntry(): KairosSlot {
     const env = parseEnvBlock(readFileSync(this.layout.grubenv))
     const assessment = parseEnvBlock(readFileSync(this.layout.assessment))
@@ -237,7 +237,7 @@ export class KairosTestMachine {
   }
 }
 
-/** By content: after power cuts the same few images boot again and again. */
+/** A cache by content, because the same few images boot repeatedly after power cuts. */
 const VERSIONS = new Map<string, Version | null>()
 
 async function versionIn(path: string): Promise<Version | null> {
@@ -249,7 +249,7 @@ async function versionIn(path: string): Promise<Version | null> {
   return { name, behaviour: behaviour === 'panics' ? 'panics' : 'healthy' }
 }
 
-/** By path and label. */
+/** A cache by path and label. */
 const LABELLED = new Map<string, Buffer>()
 
 async function labelled(path: string, label: string): Promise<Buffer> {
@@ -263,7 +263,7 @@ async function labelled(path: string, label: string): Promise<Buffer> {
   return bytes
 }
 
-/** Its root says what it is, and how it behaves. Deleted after the file's tests. */
+/** Builds an image that records its name and boot behaviour. It is deleted after the file's tests. */
 export const imageOf = (name: string, behaviour?: Behaviour): Promise<PreparedImage> =>
   imageBuilder()(name, behaviour)
 

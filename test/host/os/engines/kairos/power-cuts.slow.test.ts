@@ -29,12 +29,12 @@ describe.each<readonly [Grub, string, PreparedImage, readonly boolean[]]>([
   ['kairos', 'an image that panics', panics, [false, true]],
   ['kairos', 'an image that GRUB cannot load', unreadable, [false, true]],
 ])('with the GRUB configuration of %s, an upgrade to %s', (grub, _, image, halves) => {
-  it.each(halves)('with the step half done: %s', (isTorn) =>
+  it.each(halves)('survives a power cut at any step (torn write: %s)', (isTorn) =>
     cutInEveryStep(() => machineOn(grub), { image, good: v2, isTorn }),
   )
 })
 
-describe('going back to what passive has', () => {
+describe('a rollback to the image in the passive slot', () => {
   const former = { digest: '', version: 'v2', path: null, size: null, ref: null }
   const goBack = async (machine: KairosTestMachine, attempt: number): Promise<Running> => {
     await machine.engine().stage({ ...former, digest: v2.digest })
@@ -42,7 +42,7 @@ describe('going back to what passive has', () => {
     return machine.boot()
   }
 
-  it.each([false, true])('the step half done: %s', async (isTorn) => {
+  it.each([false, true])('survives a power cut at any step (torn write: %s)', async (isTorn) => {
     for (let step = 0; ; step++) {
       const machine = await machineOn('muster')
       for (const [i, image] of [v2, v1].entries()) {
@@ -57,7 +57,7 @@ describe('going back to what passive has', () => {
       const after = await machine.boot()
       expect(['v1', 'v2'], where).toContain(after.version)
       expect(after.slot, where).not.toBe('recovery')
-      // It can still go back, whatever the cut left.
+      // The rollback must still work after the power cut.
       if (after.version === 'v1') expect((await goBack(machine, 4)).version, where).toBe('v2')
       await machine.engine().confirm(after.version === 'v1' ? 4 : 3)
       for (let i = 0; i < 2; i++) expect((await machine.boot()).version, where).toBe('v2')
@@ -66,8 +66,8 @@ describe('going back to what passive has', () => {
   })
 })
 
-describe('making recovery anew', () => {
-  it.each([false, true])('with the step half done: %s', async (isTorn) => {
+describe('updating the recovery image', () => {
+  it.each([false, true])('survives a power cut at any step (torn write: %s)', async (isTorn) => {
     for (let step = 0; ; step++) {
       const machine = await machineOn('muster')
       await upgrade(machine, v2)

@@ -1,6 +1,6 @@
 /**
- * A machine whose boots the real GRUB decides, as a program on this computer (grub-emu), with a real configuration.
- * Only the kernel is missing: what a system does after GRUB is played here.
+ * A machine whose boot slot is chosen by the real GRUB (grub-emu) with a real configuration. No kernel runs, and
+ * everything after GRUB is simulated.
  */
 import { createHash } from 'node:crypto'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -25,7 +25,7 @@ export const RELEASED_GRUB = readFileSync(
   'utf8',
 )
 
-/** @param isCounted false: a system of release 0.1.0 or of Kairos, which never says that it came up */
+/** @param isCounted false for an image of release 0.1.0 or Kairos, which never marks a boot as successful */
 export async function systemOf(name: string, isCounted: boolean): Promise<PreparedImage> {
   const directory = mkdtempSync(join(SCRATCH, 'muster-system-'))
   afterAll(() => rmSync(directory, { recursive: true, force: true }))
@@ -42,7 +42,7 @@ export async function systemOf(name: string, isCounted: boolean): Promise<Prepar
 
 interface Installation {
   readonly active: PreparedImage
-  /** Null: as on a new machine. */
+  /** Null on a newly installed machine. */
   readonly passive: PreparedImage | null
   readonly recovery: PreparedImage
   readonly config?: string
@@ -94,7 +94,7 @@ export class GrubMachine implements AsyncDisposable {
     return this.files.engine({ booted: async () => booted })
   }
 
-  /** Boots until a system stays. @returns the slots that GRUB started, such as `active active passive` */
+  /** Boots until a system stays up. Returns the slots that GRUB started, such as `active active passive`. */
   async powerOn(entry?: string): Promise<string> {
     const started: KairosSlot[] = []
     while (started.length < BOOTS_MAX) {
@@ -106,7 +106,7 @@ export class GrubMachine implements AsyncDisposable {
     throw new Error(`it boots for ever: ${started.join(' ')}`)
   }
 
-  /** GRUB alone, as in a boot whose power is cut. @param entry a person's choice in the menu */
+  /** Runs only GRUB, as in a boot that loses power. `entry` is the user's choice in the menu. */
   async grub(entry?: string): Promise<KairosSlot> {
     const { root } = this.files
     this.#boots += 1
@@ -122,7 +122,7 @@ export class GrubMachine implements AsyncDisposable {
   }
 }
 
-/** GRUB writes only to disks: each folder becomes one, and what GRUB has written comes back. */
+/** GRUB writes only to disks, so this script turns each folder into a disk and copies the changes back. */
 const RUN = `
 for name; do
   mke2fs -qF -t ext2 -L COS_$name -d \${name,,} $name.disk 1M >&2

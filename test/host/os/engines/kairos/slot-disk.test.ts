@@ -8,13 +8,13 @@ import { slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts
 
 const SEAL = { label: 'COS_ACTIVE', uuid: '01234567-89ab-cdef-0123-456789abcdef' }
 
-test('an ext4 image that was mounted to be filled is sealed like any other', async () => {
+test('an ext4 image that was mounted after its last fsck can still be relabelled', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-disk-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const at = (name: string): string => join(directory, name)
   const image = at('image.img')
   execFileSync('mke2fs', ['-q', '-t', 'ext4', '-O', 'metadata_csum', image, '8M'])
-  // As by a mount an hour after the last fsck.
+  // Simulate a mount one hour after the last fsck.
   execFileSync('debugfs', ['-w', '-R', 'set_super_value lastcheck 20260101000000', image], {
     stdio: 'ignore',
   })

@@ -14,8 +14,9 @@ export async function upgrade(
 }
 
 /**
- * On a new machine for each step. Afterwards something boots that worked before, or the new image if it is
- * good; and the machine can still be upgraded to `good`. @param isTorn the step is half done
+ * Cuts the power at each step of an upgrade, each time on a new machine. The machine must then boot a working image,
+ * and must still be upgradable to `good`.
+ * @param isTorn whether the interrupted step is half done
  */
 export async function cutInEveryStep(
   install: () => Promise<KairosTestMachine>,
@@ -43,7 +44,7 @@ export async function cutInEveryStep(
       expect(status.trial?.isBooted, where).toBe(true)
       await machine.engine().confirm(1)
     } else {
-      // The same upgrade can be repeated, whatever the cut left.
+      // The upgrade must still work after the power cut.
       expect((await upgrade(machine, good, 2)).version, where).toBe(good.version)
       await machine.engine().confirm(2)
     }

@@ -43,7 +43,7 @@ const as = ({ username, password }: typeof ROBOT): Partial<RegistrySettings> => 
   password: new Secret(password),
 })
 
-/** @param accesses by host */
+/** @param accesses the registry settings for each host */
 function reach(accesses: Readonly<Record<string, Partial<RegistrySettings>>>): ImageBlobs {
   const reference = parseReference(`${registry.host}/os/test:v1`)
   if (reference === null) throw new Error('no reference')
@@ -74,20 +74,20 @@ it.each([
     'Basic',
     ['Negotiate', 'Digest realm="a, b"', 'BASIC realm="c"'],
   ],
-])('logs in where a registry offers %s', async (_, scheme, logins) => {
+])('the registry client logs in to a registry that offers %s', async (_, scheme, logins) => {
   registry.logins = logins
   expect(await get({ [registry.host]: as(ROBOT) })).toBe('{}')
   expect(registry.asked.at(-1)).toBe(`/v2/os/test/manifests/v1 ${scheme}`)
 })
 
-it('asks again where the host that gives tokens is down for a moment', async () => {
+it('the registry client retries if the token server is briefly unavailable', async () => {
   registry.logins = [`Bearer realm="https://${mirror.host}/token"`]
   mirror.limit = { times: 2, retryAfter: '0', status: 503 }
   expect(await get({ [registry.host]: as(ROBOT) })).toBe('{}')
   expect(mirror.limit.times).toBe(0)
 })
 
-it('says what a registry wants that offers no such login', async () => {
+it('the registry client explains an unsupported authentication challenge', async () => {
   registry.logins = ['Negotiate']
   await expect(get({ [registry.host]: as(ROBOT) })).rejects.toThrow(
     /does not support password authentication \(neg/,
@@ -99,14 +99,14 @@ it('says what a registry wants that offers no such login', async () => {
 })
 
 it.each([[['Basic realm="a"']], [['Bearer realm="REALM"']]])(
-  'names the host for which the configuration has no login: %s',
+  'the registry client names the host that has no configured credentials (challenge: %s)',
   async (logins) => {
     registry.logins = logins
     await expect(get({})).rejects.toThrow(`os.registries has none for ${registry.host}`)
   },
 )
 
-it('asks for another token where the old one is good no longer, as in a download of hours', async () => {
+it('the registry client renews an expired token', async () => {
   const blobs = reach({ [registry.host]: as(ROBOT) })
   await blobs.root()
   registry.token = 'another'
@@ -115,7 +115,7 @@ it('asks for another token where the old one is good no longer, as in a download
 })
 
 it.each([['Basic realm="mirror"'], ['Bearer realm="REALM"']])(
-  'never tells a mirror the registry’s password, whatever it asks for: %s',
+  'the registry client never sends the registry’s password to a mirror (challenge: %s)',
   async (login) => {
     Object.assign(mirror, { credentials: { username: 'other', password: 'other' }, logins: [login] })
     expect(await get({ [registry.host]: { ...as(ROBOT), mirror: mirror.host } })).toBe('{}')
@@ -124,21 +124,21 @@ it.each([['Basic realm="mirror"'], ['Bearer realm="REALM"']])(
   },
 )
 
-it('logs in to a mirror with the login that its own host has', async () => {
+it('the registry client logs in to a mirror with the mirror’s own credentials', async () => {
   mirror.credentials = { username: 'cache', password: 'own' }
   const accesses = { [registry.host]: { mirror: mirror.host }, [mirror.host]: as(mirror.credentials) }
   expect(await get(accesses)).toBe('{}')
   expect(registry.asked).toEqual([])
 })
 
-it('tells a mirror whose image is meant, and the registry nothing', async () => {
+it('the registry client sends the ns parameter to a mirror, but not to the registry', async () => {
   mirror.manifests.clear()
   await get({ [registry.host]: { ...as(ROBOT), mirror: mirror.host } })
   expect(mirror.asked).toEqual([`/v2/os/test/manifests/v1?ns=${registry.host} open`])
   expect(registry.asked.filter((line) => line.includes('ns='))).toEqual([])
 })
 
-it('tells no password to the host to which a registry redirects, though that asks for it', async () => {
+it('the registry client sends no password to a redirect target that asks for one', async () => {
   Object.assign(registry, { elsewhere: mirror.host })
   for (const logins of [['Bearer realm="REALM"'], ['Basic realm="mine"']]) {
     Object.assign(mirror, { credentials: { username: 'other', password: 'other' }, logins })

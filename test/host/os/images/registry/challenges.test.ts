@@ -73,7 +73,7 @@ it.each([
       ['bearer', { realm: 'b' }],
     ],
   ],
-])('reads %s', (_, header, challenges) => {
+])('the WWW-Authenticate parser reads %s', (_, header, challenges) => {
   expect(read(header)).toEqual(challenges)
 })
 
@@ -85,7 +85,7 @@ const challenge = fc.record({
 })
 const quoted = (text: string): string => `"${text.replaceAll(/["\\]/g, '\\$&')}"`
 
-it('reads any that are written as RFC 9110 says, whatever is in the quotes', () => {
+it('the WWW-Authenticate parser reads any RFC 9110 challenge list, with arbitrary quoted strings', () => {
   fc.assert(
     fc.property(fc.array(challenge), fc.constantFrom(',', ', ', ' ,, '), (challenges, comma) => {
       const header = challenges
@@ -104,7 +104,7 @@ it('reads any that are written as RFC 9110 says, whatever is in the quotes', () 
   )
 })
 
-it('reads any text, quickly', () => {
+it('the WWW-Authenticate parser handles arbitrary text quickly', () => {
   fc.assert(fc.property(fc.string(), (text) => void parseChallenges(text)))
   const began = process.threadCpuUsage()
   for (const piece of ['"\\', 'a ', 'a = ', '"', ',', '\\']) parseChallenges(piece.repeat(8_000))

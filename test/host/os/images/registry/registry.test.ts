@@ -27,14 +27,14 @@ function ask(image = `${registry.host}/os/test:v1`, mirror: string | null = null
   return registryBlobs({ reference, registries, work: directory, env: {}, signal, backoffMs: 1 }).root()
 }
 
-it('is left alone for as long as it says', async () => {
+it('the registry client waits for a short Retry-After', async () => {
   registry.limit = { times: 1, retryAfter: '1' }
   const began = performance.now()
   expect(Buffer.from(await ask()).toString()).toBe('{}')
   expect(performance.now() - began).toBeGreaterThan(990)
 })
 
-it('is not waited for during hours, nor asked meanwhile: that is said, with what helps', async () => {
+it('the registry client fails with a hint instead of waiting for a Retry-After of hours', async () => {
   registry.limit = { times: 9, retryAfter: new Date(Date.now() + 6 * 3_600_000).toUTCString() }
   await expect(ask()).rejects.toMatchObject({
     message: expect.stringMatching(/too many requests, ask again in 3[56]\d min/),
@@ -43,7 +43,7 @@ it('is not waited for during hours, nor asked meanwhile: that is said, with what
   expect(registry.limit.times).toBe(8)
 })
 
-it('has another one’s images below a path, as a proxy project of Harbor', async () => {
+it('the registry client supports a mirror with a path prefix, such as a Harbor proxy project', async () => {
   registry.limit = null
   expect(Buffer.from(await ask('registry.invalid/test:v1', `${registry.host}/os`)).toString()).toBe('{}')
 })
