@@ -252,12 +252,15 @@ it.for([
   ['context.status().nodes', 'context.members()'],
   ['const { nodes, self } = context.status()', 'context.members()'],
   ['const a = ({ nodes }: StatusDocument) => nodes', 'context.members()'],
-] as const)('%s is found in the daemon code of a feature, but not in its CLI', ([text, fix]) => {
-  expect(errorsOf(featureErrors, 'src/features/a/planted.ts', text)).toMatchObject([
-    { message: expect.stringContaining(fix) },
-  ])
-  expect(errorsOf(featureErrors, 'src/features/a/cli/planted.ts', text)).toEqual([])
-})
+] as const)(
+  'the architecture check reports %s in a feature’s daemon code, but not in its CLI code',
+  ([text, fix]) => {
+    expect(errorsOf(featureErrors, 'src/features/a/planted.ts', text)).toMatchObject([
+      { message: expect.stringContaining(fix) },
+    ])
+    expect(errorsOf(featureErrors, 'src/features/a/cli/planted.ts', text)).toEqual([])
+  },
+)
 
 it.for([
   ["import { execa } from 'execa'", 'runProgram', 'host/os/shell.ts'],
@@ -268,11 +271,14 @@ it.for([
     'features/backups/peers.ts',
   ],
   ['setInterval(poll, 1)', 'context.clock', 'features/backups/peers.ts'],
-] as const)('%s needs an exception, which is reported once it is unused', ([text, fix, exempt]) => {
-  expect(errorsOf(sharedToolErrors, 'src/features/a/planted.ts', text)).toMatchObject([
-    { message: expect.stringContaining(fix) },
-  ])
-  expect(errorsOf(sharedToolErrors, `src/${exempt}`, text)).toEqual([])
-  expect(unusedExceptions([parseSource(`src/${exempt}`, text)])).not.toContain(exempt)
-  expect(unusedExceptions([parseSource(`src/${exempt}`, '')])).toContain(exempt)
-})
+] as const)(
+  'the architecture check reports %s unless the file is exempt, and reports unused exemptions',
+  ([text, fix, exempt]) => {
+    expect(errorsOf(sharedToolErrors, 'src/features/a/planted.ts', text)).toMatchObject([
+      { message: expect.stringContaining(fix) },
+    ])
+    expect(errorsOf(sharedToolErrors, `src/${exempt}`, text)).toEqual([])
+    expect(unusedExceptions([parseSource(`src/${exempt}`, text)])).not.toContain(exempt)
+    expect(unusedExceptions([parseSource(`src/${exempt}`, '')])).toContain(exempt)
+  },
+)

@@ -118,13 +118,13 @@ describe('npm run check', () => {
   }, 600_000)
   afterAll(() => rmSync(tree, { recursive: true, force: true }))
 
-  it('runs these tools, and these tests', () => {
+  it('runs tsc, the linter, knip and the architecture tests', () => {
     const stages = packageJson.scripts.check.split(' && ')
     const tests = 'exec env vitest run test/architecture/tree test/architecture/planted'
     expect(stages).toEqual(expect.arrayContaining([TYPES, CORE, LINT, UNUSED, tests]))
   })
 
-  it.for(plants)('$tool finds $path', ({ tool, path, expected }) => {
+  it.for(plants)('fails in $tool for the violation planted in $path', ({ tool, path, expected }) => {
     const lines = (output.get(tool) ?? '').split('\n').filter((line) => line.includes(path))
     expect(lines.join('\n')).toMatch(expected)
   })

@@ -5,7 +5,7 @@ import { documentOf, run } from './run.ts'
 const lab = useDaemon()
 const adopt = (...options: string[]): string[] => ['adopt', '--socket', lab().socket, ...options]
 
-it('passes the word of a person on and says what came of it', async () => {
+it('`muster adopt` sends the request to the daemon and prints the result', async () => {
   await lab().start()
   lab().daemon.answer = { ok: true, message: 'this disk is of this machine now', hint: null, later: false }
   expect(await run(adopt())).toEqual({ code: 0, stdout: 'this disk is of this machine now\n', stderr: '' })
@@ -16,7 +16,7 @@ it('passes the word of a person on and says what came of it', async () => {
   expect(lab().daemon.commands).toEqual(['adopt', 'adopt'])
 })
 
-it('ends with 1 where there is nothing to adopt', async () => {
+it('`muster adopt` exits with 1 if there is nothing to adopt', async () => {
   await lab().start()
   lab().daemon.answer = {
     ok: false,
@@ -29,7 +29,7 @@ it('ends with 1 where there is nothing to adopt', async () => {
   expect(stderr).toMatch(/^muster: the disk is of this machine already\n {2}hint: /)
 })
 
-it('ends with 3 without a daemon, with 2 for what it does not know', async () => {
+it('`muster adopt` exits with 3 without a daemon, and with 2 for an unknown option', async () => {
   expect((await run(adopt())).code).toBe(3)
   expect((await run(adopt('--force'))).code).toBe(2)
 })

@@ -26,15 +26,15 @@ async function staffed() {
   return { ...here, boss, guest, member }
 }
 
-describe('a reader', () => {
-  it('sees status, history, logs and events', async () => {
+describe('a read-only key', () => {
+  it('can read the status, history, logs and events', async () => {
     const { type, member } = await staffed()
     member.daemon.answers.set('rack-1', async function* () {})
     for (const words of [['status'], ['history'], ['logs'], ['events'], ['node', 'list']])
       expect([words, (await type(['--cluster', 'guest', ...words])).code]).toEqual([words, 0])
   })
 
-  it('gets no secret and gives no command', async () => {
+  it('cannot read secrets or change the cluster', async () => {
     const { type, member } = await staffed()
     member.daemon.kubeconfigAnswer = { ok: true, kubeconfig: 'hidden words' }
     const refused = [
@@ -56,8 +56,8 @@ describe('a reader', () => {
   })
 })
 
-describe('an operator', () => {
-  it('gets the kubeconfig, and lets others in and out', async () => {
+describe('a remote operator', () => {
+  it('can get the kubeconfig, and add and remove keys', async () => {
     const { type, member, boss, guest } = await staffed()
     member.daemon.kubeconfigAnswer = { ok: true, kubeconfig: 'apiVersion: v1' }
     expect((await type(['--cluster', 'boss', 'kubeconfig'])).stdout).toBe('apiVersion: v1\n')
@@ -74,7 +74,7 @@ describe('an operator', () => {
     expect((await type(['--cluster', 'guest', 'status'])).stderr).toMatch(/was removed/)
   })
 
-  it('is told before the question that the reason is too long, or the key to sign with is none', async () => {
+  it('gets an error before the prompt if --why is too long or the signing key is invalid', async () => {
     const { type, member, guest } = await staffed()
     await lab().start()
     lab().daemon.planSettings = member.daemon.planSettings
@@ -92,7 +92,7 @@ describe('an operator', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('is not taken out from elsewhere as the last one, but is on a server', async () => {
+  it('cannot remove the last operator key, which is possible only locally on a server', async () => {
     const { type, member, boss, guest } = await staffed()
     const words = ['operator', 'remove', boss.id, '--yes']
     expect((await type(['--cluster', 'boss', ...words])).stderr).toMatch(/the last operator’s key/)
@@ -105,7 +105,7 @@ describe('an operator', () => {
     ])
   })
 
-  it('changes no list that somebody else changed meanwhile', async () => {
+  it('cannot overwrite a key list that somebody else changed in the meantime', async () => {
     const { member, boss, guest, type } = await staffed()
     const planned = [member.daemon.planSettings]
     member.lets({ operators: [boss.id] })
@@ -118,12 +118,12 @@ describe('an operator', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('keeps the key in a directory that is made for it', async () => {
+  it('can create a key in a directory that does not exist yet', async () => {
     const { newKey } = laptop(lab().directory)
     expect((await newKey('new/place/me.pem')).id).toMatch(/^12D3KooW/)
   })
 
-  it('names no file of the machine that is asked', async () => {
+  it('cannot refer to files on the remote machine', async () => {
     const { type, member } = await staffed()
     const ran = await type(['--cluster', 'boss', 'upgrade', 'dir:/etc', '--yes'])
     expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/a file on a cluster member/)])
@@ -132,7 +132,7 @@ describe('an operator', () => {
     expect([restored.code, member.daemon.backupsAsked]).toEqual([1, []])
   })
 
-  it('may have saved the key with an editor of another system', async () => {
+  it('can use a key file with a BOM and CRLF line endings', async () => {
     const { type, boss } = await staffed()
     const text = readFileSync(boss.file, 'utf8').replaceAll('\n', '\r\n')
     writeFileSync(boss.file, `\uFEFF${text}`)
@@ -140,8 +140,8 @@ describe('an operator', () => {
   })
 })
 
-describe('a key that is taken back', () => {
-  it('loses the connections that are open', async () => {
+describe('removing an authorized key', () => {
+  it('closes its open connections', async () => {
     const { type, member, boss } = await staffed()
     let isFollowed = false
     member.daemon.answers.set('rack-1', async function* (_, signal) {

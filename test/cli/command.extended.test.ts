@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { HELP_GROUPS } from '../../src/cli/framework/help-groups.ts'
 import { documentOf, run, Screen, VERSION } from './run.ts'
 
-describe('a command that does not exist', () => {
+describe('an unknown command', () => {
   it.each([
     ['statsu', 'did you mean status?'],
     ['Status', 'did you mean status?'],
@@ -20,7 +20,7 @@ describe('a command that does not exist', () => {
       'the commands are up, status, top, doctor, token, config, node, run, lock, rollout, upgrade',
     ],
     ['weather', 'the commands are'],
-  ])('%s ends with 2 and names those that do', async (command, words) => {
+  ])('%s exits with 2 and suggests valid commands', async (command, words) => {
     for (const argv of [[command], [command, '--image', 'x'], [command, 'list']]) {
       const { code, stdout, stderr } = await run(argv)
       expect([code, stdout]).toEqual([2, ''])
@@ -39,14 +39,14 @@ describe('a command that does not exist', () => {
     [['node', 'aprove'], 'unknown command node aprove', 'did you mean approve?'],
     [['lock', 'start'], 'unknown command lock start', 'list, break'],
     [['rollout', 'stop'], 'unknown command rollout stop', 'status, pause, resume, abort, rollback'],
-  ])('%j likewise', async (argv, message, hint) => {
+  ])('%j exits with 2 and suggests valid subcommands', async (argv, message, hint) => {
     const { code, stderr } = await run(argv)
     expect(code).toBe(2)
     expect(stderr).toContain(message)
     expect(stderr).toContain(hint)
   })
 
-  it('has a document with --json', async () => {
+  it('prints a JSON error with --json', async () => {
     const ran = await run(['install', '--json'])
     expect(ran.code).toBe(2)
     expect(documentOf(ran)).toEqual({
@@ -55,7 +55,7 @@ describe('a command that does not exist', () => {
   })
 })
 
-describe('an option before its command', () => {
+describe('a misplaced or missing option', () => {
   it.each([
     [['--json', 'status'], '--json must come after the command name', '`muster status --json`'],
     [
@@ -68,31 +68,31 @@ describe('an option before its command', () => {
       '--socket=/run/x must come after the command name',
       '`muster node list --socket <path>`',
     ],
-  ])('%j ends with 2 and shows its place', async (argv, message, hint) => {
+  ])('in %j exits with 2 and shows the correct order', async (argv, message, hint) => {
     const { code, stderr } = await run(argv)
     expect(code).toBe(2)
     expect(stderr).toContain(message)
     expect(stderr).toContain(hint)
   })
 
-  it('of a command for the machines is told of the -- that is missing', async () => {
+  it('in `muster run` gets a hint to put -- before the command', async () => {
     const { code, stderr } = await run(['act', 'run', '--all', 'sh', '-c', 'true'])
     expect([code, stderr]).toEqual([2, expect.stringContaining("unknown option '-c'")])
     expect(stderr).toContain('write -- before the command: `muster run [options] -- <command...>`')
   })
 
-  it('is told of where a file stands without it', async () => {
+  it('in `muster up FILE` gets a hint to use --config', async () => {
     const { code, stderr } = await run(['up', 'shop-12.yaml'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('write --config shop-12.yaml')])
   })
 
-  it('is unknown where no command has it', async () => {
+  it('is reported as unknown if no command has it', async () => {
     expect((await run(['--jsn', 'status'])).stderr).toContain("unknown option '--jsn'")
   })
 })
 
-describe('help', () => {
-  it('is there for every command, with exit codes, and ends with 0', async () => {
+describe('the help text', () => {
+  it('exists for every command, lists the exit codes, and exits with 0', async () => {
     const commands = [
       'up',
       'status',
@@ -123,7 +123,7 @@ describe('help', () => {
     }
   })
 
-  it('is that of the command which is named, however deep it is', async () => {
+  it('of `muster help COMMAND` matches --help, including for subcommands', async () => {
     for (const command of [['status'], ['node', 'promote'], ['token', 'new']])
       expect((await run(['help', ...command])).stdout).toBe((await run([...command, '--help'])).stdout)
     expect((await run(['help', 'node'])).stdout).toContain('Usage: muster node')
@@ -146,7 +146,7 @@ describe('help', () => {
       expect(stdout).toContain(wanted)
   })
 
-  it('is shown on stderr, with 2, where the command is missing', async () => {
+  it('goes to stderr with exit code 2 if no command is given', async () => {
     for (const argv of [[], ['token'], ['config']]) {
       const { code, stdout, stderr } = await run(argv)
       expect([code, stdout]).toEqual([2, ''])
@@ -154,15 +154,15 @@ describe('help', () => {
     }
   })
 
-  it('has its usual width on a terminal that does not know its size', async () => {
+  it('uses the default width on a terminal of unknown size', async () => {
     const { stdout } = await run(['status', '--help'], { stdout: new Screen(true, 0, 0) })
     expect(stdout).toBe((await run(['status', '--help'])).stdout)
   })
 
-  it.each([[['reset', '--help']], [[]]])('of %j keeps to the width of the terminal', async (argv) => {
+  it.each([[['reset', '--help']], [[]]])('of %j fits the terminal width', async (argv) => {
     const [stdout, stderr] = [new Screen(true, 80), new Screen(true, 80)]
     await run(argv, { stdout, stderr })
-    // Examples stay on their lines.
+    // Examples are not wrapped.
     const text = stdout.text + stderr.text
     const lines = text.split('\n').filter((line) => !line.startsWith('  muster '))
     expect(lines.length).toBeGreaterThan(15)
@@ -171,7 +171,7 @@ describe('help', () => {
 })
 
 describe('muster version', () => {
-  it('says what runs here', async () => {
+  it('prints the muster and Node.js versions as text and JSON', async () => {
     const text = `muster ${VERSION} (Node ${process.versions.node})\n`
     expect(await run(['version'])).toEqual({ code: 0, stdout: text, stderr: '' })
     expect(await run(['--version'])).toEqual({ code: 0, stdout: text, stderr: '' })
@@ -185,20 +185,20 @@ describe('muster version', () => {
     expect(documentOf(await run(['version', '--json']))).toEqual(document)
   })
 
-  it('ends with 2 for what it does not know', async () => {
+  it('exits with 2 for an unknown option or argument', async () => {
     expect((await run(['version', '--jsn'])).code).toBe(2)
     expect((await run(['version', 'all'])).code).toBe(2)
   })
 })
 
-it('what nobody foresaw is reported as a fault of muster', async () => {
+it('an unexpected exception exits with 1 and asks the user to report a bug', async () => {
   const ran = await run(['up'], { runDaemon: () => Promise.reject(new TypeError('x is not a function')) })
   expect(ran.code).toBe(1)
   expect(ran.stderr).toContain('x is not a function')
   expect(ran.stderr).toContain('please report it')
 })
 
-it('any words end with an exit code, and in one document where that is asked for', async () => {
+it('arbitrary arguments produce a documented exit code, and a single JSON error with --json', async () => {
   const word = fc.oneof(
     fc.string({ unit: 'binary' }),
     fc.constantFrom(
@@ -233,7 +233,7 @@ it('any words end with an exit code, and in one document where that is asked for
   )
 })
 
-it('a reader that has seen enough is no failure', async () => {
+it('a closed stdout pipe exits with 0 and prints no error', async () => {
   const script = `
     import { runCommand } from '${join(import.meta.dirname, '../../src/cli/command.ts')}'
     process.stdin.once('data', async () => {

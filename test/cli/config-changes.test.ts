@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { configChanges } from '../../src/cli/rollout/config-changes.ts'
 import type { DaemonClient } from '../../src/host/api/client.ts'
 
-it('asks other machines for their files while one is slow, and names them in the order of the status', async () => {
+it('machines’ configuration files are queried in parallel, and the results are listed in status order', async () => {
   const nodes = [...'abcdefg'].map((name) => ({ id: name, name, role: 'agent', alive: name !== 'c' }))
   const lastAsked = Promise.withResolvers<void>()
   const client = {

@@ -22,13 +22,13 @@ function write(name: string, text: string, mode = 0o600): string {
 }
 
 describe('muster config check', () => {
-  it('says ok and what was read', async () => {
+  it('prints ok and the files that it read', async () => {
     const ran = await run(['config', 'check', good])
     expect(ran).toEqual({ code: 0, stdout: `ok: ${good}\n`, stderr: '' })
     expect((await run(['config', 'check'], { env: { MUSTER_CONFIG: good } })).stdout).toBe(`ok: ${good}\n`)
   })
 
-  it('names what is unwise', async () => {
+  it('warns about a world-readable token file', async () => {
     chmodSync(lab().directory, 0o755)
     const open = write('open.yaml', `muster: {token: ${TOKEN}, distribution: {kind: etcd}}\n`, 0o644)
     const { code, stdout } = await run(['config', 'check', open])
@@ -38,7 +38,7 @@ describe('muster config check', () => {
     expect(documentOf(ran)).toMatchObject({ ok: true, sources: [open], warnings: [{ severity: 'warning' }] })
   })
 
-  it('names every fault with file, line and key, and ends with 2', async () => {
+  it('lists every error with file, line and key, and exits with 2', async () => {
     const { code, stdout, stderr } = await run(['config', 'check', bad])
     expect([code, stdout]).toEqual([2, ''])
     expect(stderr).toContain(`muster: ${bad}:3: muster.servrs: `)
@@ -46,7 +46,7 @@ describe('muster config check', () => {
     expect(stderr).toContain(`muster: ${bad}:4: muster.distribution.kind: `)
   })
 
-  it('lists the faults with --json', async () => {
+  it('lists the errors as JSON with --json', async () => {
     const ran = await run(['config', 'check', bad, '--json'])
     expect(ran.code).toBe(2)
     const faults = [
@@ -56,7 +56,7 @@ describe('muster config check', () => {
     expect(documentOf(ran)).toMatchObject({ error: { code: 'MUSTER_E_CONFIG' }, faults })
   })
 
-  it('ends with 2 for a file that does not exist', async () => {
+  it('exits with 2 for a missing file', async () => {
     const { code, stderr } = await run(['config', 'check', '/nonexistent.yaml'])
     expect(code).toBe(2)
     expect(stderr).toContain('/nonexistent.yaml')
@@ -64,7 +64,7 @@ describe('muster config check', () => {
 })
 
 describe('muster config print', () => {
-  it('shows the settings in effect, and no secret', async () => {
+  it('shows the effective settings with secrets hidden', async () => {
     const { code, stdout, stderr } = await run(['config', 'print', '--config', good])
     expect([code, stderr]).toEqual([0, ''])
     expect(stdout).toContain('kind: etcd')
@@ -73,13 +73,13 @@ describe('muster config print', () => {
     expect(stdout).not.toContain(TOKEN.slice(7, 30))
   })
 
-  it('merges the files in their order', async () => {
+  it('merges the files in the given order', async () => {
     const more = write('more.yaml', 'muster: {vpn: {cidr: 10.99.0.0/16}}\n')
     const { stdout } = await run(['config', 'print', '--config', good, '--config', more])
     expect(stdout).toContain('cidr: 10.99.0.0/16')
   })
 
-  it('ends with 2 where the configuration is wrong', async () => {
+  it('exits with 2 for an invalid configuration', async () => {
     const { code, stdout, stderr } = await run(['config', 'print', '--config', bad])
     expect([code, stdout]).toEqual([2, ''])
     expect(stderr).toContain('muster.servrs')

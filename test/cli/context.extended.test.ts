@@ -43,8 +43,8 @@ const contextOf = (key: string, addresses: readonly string[], members: readonly 
   return stringify({ contexts: { shop: { addresses, key, members: Object.fromEntries(known) } } })
 }
 
-describe('a cluster elsewhere', () => {
-  it('is met once, and answers as the one of this machine does', async () => {
+describe('the CLI with a remote cluster', () => {
+  it('saves a private context, and then shows the same status as locally', async () => {
     const { type, added, member, contexts } = await met()
     expect(added.stdout).toContain(member.id)
     expect(added.stdout).toContain('Network shop-12')
@@ -56,7 +56,7 @@ describe('a cluster elsewhere', () => {
     expect((await type(['status'], { env: { MUSTER_CLUSTER: 'shop' } })).code).toBe(0)
   })
 
-  it('gets commands signed with the key of its context', async () => {
+  it('signs commands with the context’s key', async () => {
     const { type, member, key } = await met()
     const ran = await type(['--cluster', 'shop', 'node', 'revoke', 'rack-3', '--yes'])
     expect(ran).toMatchObject({ code: 0 })
@@ -65,7 +65,7 @@ describe('a cluster elsewhere', () => {
     ])
   })
 
-  it('is not asked where somebody with another key answers at its address', async () => {
+  it('refuses a server that presents an unknown key', async () => {
     const { type, member, key } = await met()
     await member.stop()
     const other = await startMember(Number(member.address.split(':')[1]))
@@ -77,7 +77,7 @@ describe('a cluster elsewhere', () => {
     expect(other.daemon.orders).toEqual([])
   })
 
-  it('is asked at its next address where one is silent, and the file remembers which answered', async () => {
+  it('tries the next address if one does not respond, and saves the address that worked', async () => {
     const { type, member, contexts } = await met()
     const silent = createServer().listen(0, '127.0.0.1')
     await once(silent, 'listening')
@@ -94,7 +94,7 @@ describe('a cluster elsewhere', () => {
     silent.close()
   })
 
-  it('that does not answer is told in words, with a code of its own', async () => {
+  it('exits with 3 and a clear message if no member responds', async () => {
     const { type, member } = await met()
     await member.stop()
     const ran = await type(['--cluster', 'shop', 'status'])
@@ -102,7 +102,7 @@ describe('a cluster elsewhere', () => {
     expect(ran.stderr).toContain(`no member of shop answers: ${member.address} refuses connections`)
   })
 
-  it('is asked at its next address where a member does not know the key yet', async () => {
+  it('tries the next address if a member does not know the operator key yet', async () => {
     const { type, member, key, contexts } = await met()
     const late = await startMember()
     const text = readFileSync(contexts, 'utf8')
@@ -113,7 +113,7 @@ describe('a cluster elsewhere', () => {
     late.lets({ operators: [key.id] })
   })
 
-  it('gets a command of several steps at one member, or not at all', async () => {
+  it('does not switch members in the middle of a multi-step command', async () => {
     const { type, member, key, contexts } = await met()
     const other = await startMember()
     other.lets({ operators: [key.id] })
@@ -133,7 +133,7 @@ describe('a cluster elsewhere', () => {
     expect([ran.code, other.daemon.recoveries]).toEqual([3, []])
   })
 
-  it('gets it at a member that knows the key, where the first that is asked does not yet', async () => {
+  it('runs a multi-step command on a member that knows the key, if the first does not', async () => {
     const { contexts, type, key, member } = await met()
     const late = await startMember()
     member.daemon.surveyAnswer = drafted
@@ -142,7 +142,7 @@ describe('a cluster elsewhere', () => {
     expect(member.daemon.recoveries).toHaveLength(1)
   })
 
-  it('gets it at one member behind a load balancer too, or says what is in the way', async () => {
+  it('keeps a multi-step command on one member behind a load balancer, or explains why it cannot', async () => {
     const { contexts, type, key, member } = await met()
     const other = await startMember()
     other.lets({ operators: [key.id] })
@@ -167,7 +167,7 @@ describe('a cluster elsewhere', () => {
     balancer.close()
   })
 
-  it('that breaks off in the middle of an answer is told in words', async () => {
+  it('exits with 3 and a clear message if the connection breaks mid-response', async () => {
     const { type, member } = await met()
     const stdout = new Screen()
     member.daemon.answers.set('rack-1', async function* () {
@@ -179,7 +179,7 @@ describe('a cluster elsewhere', () => {
     expect([ran.code, ran.stderr]).toEqual([3, expect.stringMatching(/the connection broke/)])
   })
 
-  it('is believed by the member that a script names, and by no other', async () => {
+  it('adds a context only if the server matches --member', async () => {
     const { type, key, member } = await met()
     const add = (id: string) =>
       type(['context', 'add', 'pinned', member.address, '--key', key.file, '--member', id])
@@ -187,7 +187,7 @@ describe('a cluster elsewhere', () => {
     expect((await add(member.id)).code).toBe(0)
   })
 
-  it('is refused without an answer where nobody can be asked, and where a person says no', async () => {
+  it('adds no context unless the user confirms the server’s identity', async () => {
     const { type, key, member } = await met()
     const words = ['context', 'add', 'again', member.address, '--key', key.file]
     expect((await type(words)).code).toBe(2)
@@ -196,13 +196,13 @@ describe('a cluster elsewhere', () => {
   })
 })
 
-describe('the shared address of a cluster elsewhere', () => {
+describe('the shared address of a remote cluster', () => {
   const SHARED = '127.0.0.2'
   const portOf = ({ address }: RemoteMember): number => Number(address.split(':')[1])
   const addressesIn = (file: string): string[] =>
     [...readFileSync(file, 'utf8').matchAll(/^ +- (.*)$/gm)].map(([, item = '']) => item)
 
-  /** The members name each other, and this shared address; null for none. */
+  /** Makes the members report each other and this shared address, which may be null. */
   const formCluster = (members: readonly RemoteMember[], address: string | null): void => {
     const nodes = members.flatMap(({ daemon }) => daemon.current.nodes.slice(0, 1))
     for (const { daemon } of members) {
@@ -232,7 +232,7 @@ describe('the shared address of a cluster elsewhere', () => {
     expect(readFileSync(contexts, 'utf8')).toContain(`reached: ${holder.address}`)
   })
 
-  it('follows the cluster’s, and leaves what people wrote', async () => {
+  it('is kept up to date in the context, without changing addresses that the user entered', async () => {
     const { type, member, contexts } = await met()
     const learned = async (address: string | null): Promise<string[]> => {
       formCluster([member], address)
@@ -241,12 +241,12 @@ describe('the shared address of a cluster elsewhere', () => {
     }
     expect(await learned(SHARED)).toEqual([member.address, expect.stringMatching(/^127\.0\.0\.2:\d+ #/)])
     expect(await learned('127.0.0.3')).toEqual([member.address, expect.stringMatching(/^127\.0\.0\.3:\d+ #/)])
-    // As a cluster of an earlier release.
+    // An earlier release reports no shared address either.
     expect(await learned(null)).toEqual([member.address])
     expect(await learned('127.0.0.1')).toEqual([member.address])
   })
 
-  it('is noted when it is changed from here, because the old one may have been the only way', async () => {
+  it('is saved immediately when this CLI changes it, because the old address may stop working', async () => {
     const { type, member, contexts } = await met()
     // TEST-NET-2. The order is the last request, so nothing is sent there.
     const change = ['--cluster', 'shop', 'config', 'set', 'address', '198.51.100.10', '--yes']
@@ -254,7 +254,7 @@ describe('the shared address of a cluster elsewhere', () => {
     expect(addressesIn(contexts)[1]).toContain(`198.51.100.10:${portOf(member)}`)
   })
 
-  it('belongs to another cluster at another site, which is no attack', async () => {
+  it('counts as unreachable, not as an impersonation, if another cluster responds there', async () => {
     const { type, member } = await met()
     formCluster([member], SHARED)
     await type(['--cluster', 'shop', 'status'])
@@ -265,8 +265,8 @@ describe('the shared address of a cluster elsewhere', () => {
   })
 })
 
-describe('which cluster a verb means', () => {
-  it('is what `use` says, until it is ended, and --socket names this machine all the same', async () => {
+describe('the selected cluster', () => {
+  it('is set and cleared by `context use`, and overridden by --socket', async () => {
     const { type } = await met()
     await lab().start()
     lab().daemon.current = {
@@ -286,7 +286,7 @@ describe('which cluster a verb means', () => {
     )
   })
 
-  it('is never another where the verb is about this machine', async () => {
+  it('is refused by commands that apply only to the local machine', async () => {
     const { type, member } = await met()
     for (const words of [['reset', '--yes'], ['adopt'], ['act', 'run', '--', 'true'], ['doctor'], ['up']]) {
       const ran = await type(['--cluster', 'shop', ...words])
@@ -298,14 +298,14 @@ describe('which cluster a verb means', () => {
     expect([member.daemon.commands, member.daemon.orders]).toEqual([[], []])
   })
 
-  it('stands in the command lines that a hint proposes', async () => {
+  it('appears as --cluster in the commands that hints suggest', async () => {
     const { type, member } = await met()
     member.daemon.answer = { ok: false, message: 'no', hint: 'see `muster status`', later: false }
     const ran = await type(['--cluster', 'shop', 'node', 'remove', 'rack-1', '--yes'])
     expect(ran.stderr).toContain('see `muster --cluster shop status`')
   })
 
-  it('is forgotten by `remove`, and no longer in use', async () => {
+  it('is deselected and deleted by `context remove`', async () => {
     const { type } = await met()
     await type(['context', 'use', 'shop'])
     expect((await type(['context', 'remove', 'shop'])).code).toBe(0)
@@ -315,7 +315,7 @@ describe('which cluster a verb means', () => {
 })
 
 describe('contexts.yaml', () => {
-  it('works as editors of other systems save it, and keeps what people wrote there', async () => {
+  it('may have a BOM and CRLF line endings, and keeps its comments when updated', async () => {
     const { type, contexts } = await met()
     const text = `# mine\n${readFileSync(contexts, 'utf8')}`.replaceAll('\n', '\r\n')
     writeFileSync(contexts, `\uFEFF${text}`)
@@ -341,7 +341,7 @@ describe('contexts.yaml', () => {
       'contexts:\n  shop: {addresses: [a], key: b}\n  shop: {addresses: [c], key: b}',
       /line 3: contexts\.shop: appears twice/,
     ],
-  ])('that is wrong is named with the place: %s', async (text, message) => {
+  ])('errors name the file and the location: %s', async (text, message) => {
     const { type, contexts } = laptop(lab().directory)
     writeFileSync(contexts, text, { mode: 0o600 })
     const ran = await type(['--cluster', 'shop', 'status'])
@@ -349,7 +349,7 @@ describe('contexts.yaml', () => {
     expect(ran.stderr).toContain(contexts)
   })
 
-  it('hides no cluster because another one has a mistake, and keeps that one’s lines', async () => {
+  it('stays usable if one context is invalid, and keeps that context’s lines', async () => {
     const { type, contexts } = await met()
     writeFileSync(
       contexts,
@@ -366,7 +366,7 @@ describe('contexts.yaml', () => {
     expect((await type(['context', 'remove', 'till'])).code).toBe(0)
   })
 
-  it('may have been written by hand, with numbers as names and nothing in it', async () => {
+  it('may be hand-written, with an empty list or numeric names', async () => {
     const { type, contexts, key, member } = await met()
     writeFileSync(contexts, 'contexts:\n')
     const add = ['context', 'add', '012', member.address, '--key', key.file, '--yes']
@@ -383,7 +383,7 @@ describe('contexts.yaml', () => {
     expect(readFileSync(contexts, 'utf8')).toContain('# mine')
   })
 
-  it('may say of a cluster that it is as another one, which a status and a removal leave whole', async () => {
+  it('may define a context as a YAML alias, which survives updates and removal of the original', async () => {
     const { type, contexts } = await met()
     const text = readFileSync(contexts, 'utf8').replace('shop:', 'shop: &shop')
     writeFileSync(contexts, `${text.replace(/ {4}(reached|seen): .*\n/g, '')}  same: *shop\n`)
@@ -408,13 +408,13 @@ describe('contexts.yaml', () => {
     for (const name of ['b', 'c']) expect((await type(['--cluster', name, 'status'])).code).toBe(0)
   })
 
-  it('is not believed where others can write it', async () => {
+  it('is refused if other users can write to it', async () => {
     const { type, contexts } = await met()
     chmodSync(contexts, 0o620)
     expect((await type(['--cluster', 'shop', 'status'])).stderr).toContain(`chmod 600 ${contexts}`)
   })
 
-  it('loses nothing where several processes change it at once', async () => {
+  it('loses no update when several commands change it concurrently', async () => {
     const { type, key, member } = await met()
     const names = Array.from({ length: 12 }, (_, index) => `site-${index}`)
     const ran = await Promise.all(

@@ -8,7 +8,7 @@ import { run, Screen } from './run.ts'
 
 const lab = useDaemon()
 
-/** What moves, colours, hides or reorders on a terminal. Line feeds are ours. */
+/** Control characters that a terminal would interpret, except for muster's own line feeds. */
 const OBEYED = /(?!\n)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u
 const hostile = fc.oneof(
   fc.string({ unit: 'binary' }),
@@ -52,7 +52,7 @@ function statusOf(text: string): StatusDocument {
   }
 }
 
-describe('text of peers', () => {
+describe('untrusted text from peers', () => {
   it.each([
     ['\x1b[31mred\x1b[0m', 'red'],
     ['\x1b]0;title\x07name', 'name'],
@@ -63,11 +63,11 @@ describe('text of peers', () => {
     ['\ud800x', '\ufffdx'],
     ['größer 名前 🙂', 'größer 名前 🙂'],
     [`token muster1${'z'.repeat(60)}.`, 'token [secret].'],
-  ])('%j becomes %j', (text, expected) => {
+  ])('%j is sanitised to %j', (text, expected) => {
     expect(plain(text)).toBe(expected)
   })
 
-  it('never puts anything on a terminal that it would obey, in words or in JSON', async () => {
+  it('never puts control characters on the terminal, as text or as JSON', async () => {
     await lab().start()
     const verbs = [['status'], ['status', '--json'], ['history'], ['history', '--json'], ['adopt']]
     await fc.assert(
@@ -87,7 +87,7 @@ describe('text of peers', () => {
     )
   })
 
-  it('passes no escape sequence but those of our own colours', async () => {
+  it('adds no escape sequences to muster’s own colour codes', async () => {
     await lab().start()
     lab().daemon.current = statusOf('\x1b[5mblink\x1b[0m')
     const { stdout } = await run(['status', '--socket', lab().socket], { stdout: new Screen(true) })
@@ -99,7 +99,7 @@ describe('text of peers', () => {
   })
 })
 
-it('JSON says the same after it was made harmless', () => {
+it('JSON output escapes control characters without changing its value', () => {
   fc.assert(
     fc.property(fc.jsonValue({ stringUnit: 'binary' }), (value) => {
       const text = jsonText(value)

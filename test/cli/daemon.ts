@@ -1,4 +1,4 @@
-/** A daemon's API on a socket of its own, with a view that tests can change. */
+/** A fake daemon API on a private socket, with state that tests can change. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ export interface DaemonFixture {
   stop(): Promise<void>
 }
 
-/** For every test of the file. The daemon answers once it is started. */
+/** Sets up a fake daemon for every test in the file. The daemon responds once a test starts it. */
 export function useDaemon(): () => DaemonFixture {
   let lab: DaemonFixture | null = null
   beforeEach(async ({ onTestFinished }) => {

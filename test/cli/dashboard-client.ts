@@ -1,9 +1,9 @@
-/** `muster dashboard` for a test, and a visitor who keeps its cookie as a browser does. */
+/** Runs `muster dashboard` for a test, with an HTTP client that keeps its cookie like a browser. */
 import { eventually } from '../eventually.ts'
 import { type CliRunOptions, type CommandResult, run, Screen } from './run.ts'
 
 export interface ServedDashboard {
-  /** The last one printed, with its secret. */
+  /** Returns the last printed URL, including its secret. */
   address(): string
   stop(): Promise<CommandResult>
 }
@@ -34,9 +34,9 @@ export interface Visitor {
   readonly home: string
   readonly cookie: string
   get(path: string): Promise<Response>
-  /** Fills in the form of a page. @returns presses its button */
+  /** Fills in a page's form, and returns a function that submits it. */
   fill(path: string, words?: Readonly<Record<string, string>>): Promise<() => Promise<Response>>
-  /** Fills in the form, and presses its button once. */
+  /** Fills in a page's form, and submits it once. */
   send(path: string, words?: Readonly<Record<string, string>>): Promise<Response>
   read(path: string): Promise<string>
 }

@@ -13,7 +13,7 @@ const lab = useDaemon()
 async function doctor(settings: readonly string[], ...options: string[]): Promise<CommandResult> {
   const { stdout: token } = await run(['token', 'new', '--expect', '3', '--network', 'shop-12'])
   const file = join(dirname(lab().socket), 'node.yaml')
-  // This machine may have a daemon at the usual port.
+  // A real daemon may be using the default port on this machine.
   const usual = ['distribution: { kind: none }', 'listen: [127.0.0.93]'].filter(
     (line) => !settings.some((own) => own.startsWith(line.slice(0, line.indexOf(':') + 1))),
   )
@@ -23,7 +23,7 @@ async function doctor(settings: readonly string[], ...options: string[]): Promis
 }
 
 describe('muster doctor', () => {
-  it('names what it looked at where nothing is in the way', async () => {
+  it('lists the checks that it ran when all pass', async () => {
     const ran = await doctor(['vpn: { mode: none }'])
     expect(ran).toMatchObject({ code: 0, stderr: '' })
     const lines = ran.stdout.trimEnd().split('\n')
@@ -43,7 +43,7 @@ describe('muster doctor', () => {
     ])
   })
 
-  it('tries the machines that the configuration names', async () => {
+  it('tests connectivity to the configured peers', async () => {
     const server = createServer().listen(0, '127.0.0.1')
     await once(server, 'listening')
     const address = server.address()
@@ -57,7 +57,7 @@ describe('muster doctor', () => {
     expect(stdout).toContain(`ok  way to 127.0.0.1:${port}: ${port}/tcp answers\n`)
   })
 
-  it('says before the start that a port is taken, and ends with 1', async () => {
+  it('reports that the mesh port is in use, and exits with 1', async () => {
     const socket = createSocket('udp4').bind(0)
     await once(socket, 'listening')
     const { port } = socket.address()
@@ -78,7 +78,7 @@ describe('muster doctor', () => {
     })
   })
 
-  it('says so of the port on which the daemon is to listen', async () => {
+  it('reports that the daemon’s TCP port is in use', async () => {
     const server = createServer().listen(0, '127.0.0.1')
     await once(server, 'listening')
     const address = server.address()
@@ -90,7 +90,7 @@ describe('muster doctor', () => {
     expect(stdout).toContain(`TCP port ${port} is taken by another program`)
   })
 
-  it('says before the start that k3s is missing, or is another program', async () => {
+  it('reports a missing or invalid k3s binary', async () => {
     const nowhere = join(dirname(lab().socket), 'k3s')
     const settings = (bin: string) => ['vpn: { mode: none }', `distribution: { bin: ${bin} }`]
     const { code, stdout } = await doctor(settings(nowhere), '--json')
@@ -100,14 +100,14 @@ describe('muster doctor', () => {
     expect((await doctor(settings(nowhere))).stdout).toMatch(/^no {2}k3s\n {4}error: .*\n(.*\n)* {6}hint: /m)
   })
 
-  it('finds no fault with a k3s that muster is going to download', async () => {
+  it('accepts a missing k3s binary that muster will download', async () => {
     const distribution = 'distribution: { version: v1.83.1+k3s1 }'
     const state = `state: ${join(lab().directory, 'state')}`
     const { stdout } = await doctor(['vpn: { mode: none }', distribution, state])
     expect(stdout).toMatch(/^ok {2}k3s: v1\.83\.1\+k3s1 is not installed: .* or else downloads it$/m)
   })
 
-  it('shows every fault of a configuration with its cure', async () => {
+  it('shows every configuration error with a hint', async () => {
     const { code, stdout } = await doctor(['servers: 2', 'admision: open'])
     expect(code).toBe(1)
     expect(stdout).toMatch(/^no {2}configuration\n/)
@@ -115,7 +115,7 @@ describe('muster doctor', () => {
     expect(stdout.match(/^ {6}hint: /gm)).toHaveLength(2)
   })
 
-  it('shows what the daemon knows, and not the ports that it holds itself', async () => {
+  it('shows a running daemon’s problems, and skips the ports that the daemon itself uses', async () => {
     await lab().start()
     const problem = {
       code: 'clock.skew',
@@ -145,7 +145,7 @@ describe('muster doctor', () => {
     expect(stdout).not.toContain('ports')
   })
 
-  it('says that the daemon has not read what was written after its start', async () => {
+  it('suggests a restart if the configuration changed after the daemon started', async () => {
     await lab().start()
     utimesSync(lab().socket, new Date(), new Date(Date.now() - 60_000))
     const { code, stdout } = await doctor(['vpn: { mode: none }'])

@@ -1,4 +1,4 @@
-/** Whom `image serve` trusts for the person who runs it. The real machines are in test/boot/end-to-end.test.ts. */
+/** Tests the context that `image serve` creates for its user. test/boot/end-to-end.test.ts covers real machines. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -36,7 +36,7 @@ async function adviceAfter(...members: readonly ConnectedMember[]): Promise<stri
 
 const site = () => readContexts(contexts).all.get('shop-12')
 
-it('the machines that were installed are trusted, and no stranger who has the token', async () => {
+it('`image serve` adds the machines that it installed to the context, but no other machine with the token', async () => {
   await changeContexts(contexts, () => ({
     sites: new Map([['shop-12', { addresses: ['192.0.2.10:7948'], key }]]),
   }))
@@ -46,7 +46,7 @@ it('the machines that were installed are trusted, and no stranger who has the to
   expect(site()).toMatchObject({ key, addresses: ['192.0.2.10:7948', '192.0.2.1:7948', '192.0.2.2:7948'] })
 })
 
-it('machines that were installed otherwise are left to the person, with the whole command', async () => {
+it('`image serve` prints a complete `context add` command for machines that it did not install', async () => {
   const one = member(1, false)
   expect(await adviceAfter(one)).toContain(
     `\nmuster context add shop-12 192.0.2.1:7948 --key ${key} --member ${one.id}`,
@@ -54,7 +54,7 @@ it('machines that were installed otherwise are left to the person, with the whol
   expect(site()).toBeUndefined()
 })
 
-it('a context that trusts other machines stays as it is', async () => {
+it('`image serve` does not change a context that trusts other machines', async () => {
   await adviceAfter(member(1))
   const before = site()
   expect(await adviceAfter(member(2))).toMatch(
@@ -63,7 +63,7 @@ it('a context that trusts other machines stays as it is', async () => {
   expect(site()).toEqual(before)
 })
 
-it('operators whose keys are elsewhere get the command', async () => {
+it('`image serve` prints a `context add` command if the operator key is not on this computer', async () => {
   cluster = { ...cluster, keys: [makeOperatorKey(join(directory, 'far', 'boss.pem')).operator], port: 443 }
   writeFileSync(join(directory, 'certificate.pem'), 'no key')
   const one = member(1)
@@ -71,12 +71,12 @@ it('operators whose keys are elsewhere get the command', async () => {
   expect(site()).toBeUndefined()
 })
 
-it('a mistake in contexts.yaml is named, and stops nothing', async () => {
+it('`image serve` reports an invalid contexts.yaml and continues', async () => {
   writeFileSync(contexts, 'contexts: [', { mode: 0o600 })
   expect(await adviceAfter(member(1))).toMatch(/could not be added.*contexts\.yaml[\s\S]*muster context add/)
 })
 
-it('an image that lets nobody in is called so, and nothing is said before a member is heard', async () => {
+it('`image serve` warns that the image allows no remote access once the first member appears', async () => {
   cluster = { ...cluster, port: 0 }
   expect(await adviceAfter()).toBe('')
   expect(await adviceAfter(member(1))).toContain('lacks `remote` or `operators`')

@@ -6,7 +6,7 @@ import { documentOf, run } from './run.ts'
 const lab = useDaemon()
 const history = (...options: string[]): string[] => ['history', '--socket', lab().socket, ...options]
 
-it('shows what the plan went through, oldest first', async () => {
+it('`muster history` lists the plan changes, oldest first', async () => {
   await lab().start()
   const { code, stdout, stderr } = await run(history())
   expect([code, stderr]).toEqual([0, ''])
@@ -17,7 +17,7 @@ it('shows what the plan went through, oldest first', async () => {
 `)
 })
 
-it('has the document of the API', async () => {
+it('`muster history --json` prints the API’s document', async () => {
   await lab().start()
   expect(documentOf(await run(history('--json')))).toEqual({
     apiVersion: 'muster/v1',
@@ -25,13 +25,13 @@ it('has the document of the API', async () => {
   })
 })
 
-it('says where there is none yet', async () => {
+it('`muster history` says so if there is no cluster yet', async () => {
   await lab().start()
   lab().daemon.history = () => []
   expect((await run(history())).stdout).toBe('no cluster yet\n')
 })
 
-it('ends with 3 without a daemon, with 2 for what it does not know', async () => {
+it('`muster history` exits with 3 without a daemon, and with 2 for an unknown option', async () => {
   expect((await run(history())).code).toBe(3)
   expect((await run(history('--since', '1h'))).code).toBe(2)
 })

@@ -1,4 +1,4 @@
-/** What `muster image build` does before its work. test/boot/built.test.ts builds. */
+/** Tests the preparation steps of `muster image build`. test/boot/built.test.ts runs a real build. */
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -31,7 +31,7 @@ function saved(text: string, name = 'shop.yaml'): string {
   return path
 }
 
-/** @returns what the machines read out of the image's copy */
+/** Returns the configuration that machines would read from the image. */
 async function admitted(text: string, who = person) {
   const disk = readDiskConfig(saved(text), false, {})
   const result = await admit(who, disk.config, disk.text)
@@ -40,19 +40,19 @@ async function admitted(text: string, who = person) {
   return { ...result, operator, operators: writtenKeys(config.settings.cluster), port: config.remote.port }
 }
 
-describe('whoever builds', () => {
+describe('`muster image build`', () => {
   it.each([
     ['as a block', MUSTER],
     ['with comments and four spaces', `muster: # ours\n    # secret\n    token: ${TOKEN}\n`],
     ['in braces', `muster: {token: ${TOKEN}}\n`],
     ['with CRLF', `#cloud-config\r\nmuster:\r\n  token: ${TOKEN}\r\n`],
     ['with an empty list of operators', `muster:\n  operators: []\n  token: ${TOKEN}\n`],
-  ])('gets into the cluster of a file that is written %s', async (_, text) => {
+  ])('adds the user’s operator key to a cloud-config written %s', async (_, text) => {
     const { operator, operators, port } = await admitted(text)
     expect({ operators, port }).toEqual({ operators: [operator], port: 7948 })
   })
 
-  it('leaves readers, the port and all else of the file as they are', async () => {
+  it('preserves reader keys, the remote port and the rest of the cloud-config', async () => {
     const reader = `reader:${makeOperatorKey(join(directory, 'reader.pem')).operator}`
     const rest = 'write_files:\n  - {path: /etc/x, permissions: 0600} # octal for cloud-init\n'
     const found = await admitted(`${MUSTER}  operators:\n    - ${reader}\n  remote: {port: 443}\n${rest}`)
@@ -60,7 +60,7 @@ describe('whoever builds', () => {
     expect(found.text.endsWith(rest)).toBe(true)
   })
 
-  it('gets a context with the shared address, and is told of both', async () => {
+  it('creates a key and a context with the shared address, and reports both files', async () => {
     const { keyFile, warnings } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
     expect(readContexts(person.contexts).all.get('shop-12')).toMatchObject({
       addresses: ['192.0.2.10:7948'],
@@ -70,19 +70,19 @@ describe('whoever builds', () => {
     expect(warnings).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contexts)])
   })
 
-  it('is told how to meet machines that a stick has installed', async () => {
+  it('creates a context that suggests `context add` while it knows no machines', async () => {
     const { keyFile } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
     const ran = await run(['--cluster', 'shop-12', 'status'], { env: { MUSTER_CONTEXTS: person.contexts } })
     expect(ran.stderr).toContain(`muster context add shop-12 192.0.2.10:7948 --key ${keyFile}`)
   })
 
-  it('has the same key next month, with or without a context', async () => {
+  it('reuses the operator key in later builds, with or without a context', async () => {
     const first = await admitted(MUSTER)
     expect((await admitted(`${MUSTER}  address: 192.0.2.10\n`)).operator).toBe(first.operator)
     expect((await admitted(`${MUSTER}  address: 192.0.2.10\n`)).operator).toBe(first.operator)
   })
 
-  it('keeps the context of a cluster that runs, with its key, and gets no other if that is gone', async () => {
+  it('keeps an existing context and its key, and fails if that key is missing', async () => {
     const key = join(directory, 'me.pem')
     const { operator } = makeOperatorKey(key)
     const contexts = `contexts:\n  shop-12: {addresses: [192.0.2.11], key: ${key}}\n`
@@ -93,10 +93,10 @@ describe('whoever builds', () => {
     await expect(admitted(MUSTER)).rejects.toThrow(`${key} cannot be read`)
   })
 
-  it('owns key, context and the new folders behind sudo', async () => {
+  it('under sudo makes the invoking user own the key, the context and new folders', async () => {
     const env = { SUDO_USER: 'nobody', HOME: '/root' }
     const found = await personOf({ env })
-    // Without root, SUDO_USER is only who switched to this account.
+    // SUDO_USER is ignored unless the process runs as root.
     expect(found.behindSudo?.name).toBe(IS_ROOT ? 'nobody' : undefined)
     expect(found.contexts.startsWith('/root/')).toBe(!IS_ROOT)
     const who = { ...found, contexts: person.contexts }
@@ -106,8 +106,8 @@ describe('whoever builds', () => {
   })
 })
 
-describe('the cloud-config', () => {
-  it('names packages, and files beside itself', () => {
+describe('the cloud-config for an image build', () => {
+  it('can specify packages, and files relative to its own folder', () => {
     mkdirSync(join(directory, 'ours'))
     const text = `packages: [htop, g++]\nimage: {files: ours, arch: arm64, mirror: "http://mirror/debian/"}\n`
     expect(readSystemRecipe(saved(`${text}${MUSTER}`))).toEqual({
@@ -128,7 +128,7 @@ describe('the cloud-config', () => {
     ['image: {files: .}', /image\.files: contains this cloud-config, whose token/],
     ['image: {files: ours}', /machines would not see what is in .*usr\/local.*\n.*usr\/bin/],
     ['timzone: UTC', /:\d+: timzone: nothing reads this key\n.*did you mean timezone\?/],
-  ])('is refused before any work with %s', async (line, said) => {
+  ])('is rejected before the build starts if it has %s', async (line, said) => {
     mkdirSync(join(directory, 'ours/usr/local'), { recursive: true })
     const ran = await run(['image', 'build', saved(`${line}\n${MUSTER}`)], {
       env: { MUSTER_CONTEXTS: person.contexts },
@@ -138,14 +138,14 @@ describe('the cloud-config', () => {
   })
 })
 
-describe('`image make` warns before it looks at the system', () => {
+describe('`image make` warns early about an inaccessible image', () => {
   const warning = async (more: string): Promise<string | undefined> => {
     const { stderr } = await run(['image', 'make', join(directory, 'os.tar'), saved(`${MUSTER}${more}`)])
     expect(stderr).toContain('os.tar does not exist')
     return /^warning: .*nobody can get into.*/m.exec(stderr)?.[0]
   }
 
-  it('unless an operator or an account can get in', { tags: ['root'] }, async () => {
+  it('unless it has remote access for an operator, or a login account', { tags: ['root'] }, async () => {
     const operators = `  operators: [${makeOperatorKey(join(directory, 'me.pem')).operator}]\n`
     expect(await warning('')).toContain('muster operator new')
     expect(await warning(operators)).toContain('add `remote: {}`')

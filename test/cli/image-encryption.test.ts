@@ -19,8 +19,8 @@ const read = (top: string, muster = '') => readDiskConfig(saved(top, muster), fa
 const ON = 'disk_encryption: true\n'
 const bucket = (file: string) => `backups: {s3: "https://s3.example.org/shop", s3_credentials_file: ${file}}`
 
-describe('the recovery key', () => {
-  /** @param answers to each question, given the key on the screen; null: there is no terminal */
+describe('the disk recovery key in an image build', () => {
+  /** Runs the key prompt. Each answer is computed from the displayed key. Null means that there is no terminal. */
   async function build(answers: ((shown: string) => string)[] | null, file?: string) {
     const stderr = new Screen()
     const shown = () => /(\w{5}-){7}\w{5}/.exec(stderr.text)?.[0] ?? ''
@@ -38,7 +38,7 @@ describe('the recovery key', () => {
     return { publicHalf, key: shown(), said: stderr.text }
   }
 
-  it('must be typed back without a slip, is not kept, and is not asked for again', async () => {
+  it('must be retyped correctly, is not stored, and is not requested in the next build', async () => {
     const slip = (key: string) => `${key.startsWith('c') ? 'b' : 'c'}${key.slice(1)}`
     const { publicHalf, key, said } = await build([
       () => '',
@@ -55,12 +55,12 @@ describe('the recovery key', () => {
     expect(await build(null)).toMatchObject({ publicHalf })
   })
 
-  it('ends a build in which nobody takes it', async () => {
+  it('aborts the build if nobody confirms it', async () => {
     await expect(build([])).rejects.toThrow('nothing was built')
     await expect(build(null)).rejects.toThrow('no terminal')
   })
 
-  it('goes into a new file, comes from one that Windows saved, and replaces no other', async () => {
+  it('is written to a new file or read from one saved on Windows, and never overwrites another file', async () => {
     const { publicHalf } = await build(null, files.path('key'))
     expect(recoveryPair(readFileSync(files.path('key'), 'utf8'))).toMatchObject({ publicHalf })
     expect(statSync(files.path('key')).mode & 0o777).toBe(0o600)
@@ -72,7 +72,7 @@ describe('the recovery key', () => {
 })
 
 describe('disk_encryption', () => {
-  it('takes the bucket’s keys into /oem, and only it does', () => {
+  it('is required for copying S3 credentials into /oem', () => {
     files.write('secrets/s3', 'keys')
     expect([...read(ON, bucket('./secrets/s3')).oemFiles]).toEqual([['secrets/s3', 'keys']])
     expect(() => read('disk_encryption: no', bucket('secrets/s3'))).toThrow('not copied into the disk image')
@@ -85,7 +85,7 @@ describe('disk_encryption', () => {
     ['', bucket('missing'), 'does not exist'],
     ['users: [{name: anna, passwd: open}]', '', 'password of anna in clear text'],
     ['chpasswd: {list: "root:open"}', '', 'password of root in clear text'],
-  ])('refuses %s%s', (top, muster, words) => {
+  ])('rejects the configuration %s%s', (top, muster, words) => {
     expect(() => read(`${ON}${top}`, muster)).toThrow(words)
   })
 
@@ -98,14 +98,14 @@ describe('disk_encryption', () => {
     ['disk_encryption: {tang: ["https://a"]}', 'needs no https'],
     ['disk_encryption:', 'is empty'],
     ['disk_encrytion: true', 'nothing reads this key'],
-  ])('builds no clear disk from %s', async (top, words) => {
+  ])('fails instead of building an unencrypted disk for %s', async (top, words) => {
     expect(await run(['image', 'build', saved(top)])).toMatchObject({
       code: 2,
       stderr: expect.stringContaining(words),
     })
   })
 
-  it('is refused for other systems, as a recovery key is without it', async () => {
+  it('is rejected for third-party OS images, and is required for --recovery-key', async () => {
     expect((await run(['image', 'make', 'os.tar', saved(ON)])).stderr).toContain(
       'only in images that muster builds itself',
     )

@@ -36,7 +36,7 @@ muster:
   return run(['image', 'make', tree, config, '--output', files.path(`${name}.img`)])
 }
 
-it('takes a large manifest of this computer into the disk image, and finds another in the system', async () => {
+it('`image make` copies a large local manifest into the disk image, and finds another inside the OS image', async () => {
   const made = await make('fine', SHOP)
   expect(made.code, made.stderr).toBe(0)
   const image = await readDiskImage(files.path('fine.img'))
@@ -53,7 +53,7 @@ it('takes a large manifest of this computer into the disk image, and finds anoth
   ])
 }, 120_000)
 
-it('refuses a manifest of the system that would keep the machines from forming a cluster', async () => {
+it('`image make` rejects an invalid manifest inside the OS image', async () => {
   const { code, stderr } = await make('faulty', 'services: {}\n')
   expect([code, stderr]).toEqual([
     2,

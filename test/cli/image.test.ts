@@ -1,4 +1,4 @@
-/** Disks themselves are in test/boot. */
+/** test/boot covers the resulting disk images. */
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -32,13 +32,13 @@ it.each([
     /muster token new/,
   ],
   [
-    'no header, without which machines pass the file over',
+    'no #cloud-config header',
     () => `muster:\n  token: ${tokenFor(3)}\n`,
     /shop\.yaml:1: would be ignored .*#cloud-config/,
     /first line/,
   ],
   [
-    'a token in a file of this computer',
+    'a token file that exists only on this computer',
     () => {
       writeFileSync(join(directory, 'token'), tokenFor(3), { mode: 0o600 })
       return '#cloud-config\nmuster:\n  token_file: token\n'
@@ -47,7 +47,7 @@ it.each([
     /replace token_file with the token itself/,
   ],
   [
-    'another file of this computer',
+    'another file that exists only on this computer',
     () => {
       writeFileSync(join(directory, 'password'), 'secret', { mode: 0o600 })
       const registry = '{host: registry.example.org, username: shop, password_file: password}'
@@ -62,7 +62,7 @@ it.each([
     /shop\.yaml:3: muster\.token: is for one machine/,
     /muster token new --expect 3 --network shop-12.*--one-machine/,
   ],
-])('refuses %s', async (_, text, message, hint) => {
+])('`image make` rejects a cloud-config with %s', async (_, text, message, hint) => {
   const ran = await run(['image', 'make', 'os.tar', configured(text()), '--json'])
   expect(ran.code).toBe(2)
   const { faults } = documentOf(ran) as { faults: readonly unknown[] }
@@ -71,7 +71,7 @@ it.each([
   expect(ran.stderr).toMatch(hint)
 })
 
-it('takes a token for one machine where that is meant, and then wants the system', {
+it('`image make --one-machine` accepts a token for one machine', {
   tags: ['root'],
 }, async () => {
   const ran = await run(['image', 'make', join(directory, 'os.tar'), usual(1), '--one-machine'])
@@ -80,7 +80,9 @@ it('takes a token for one machine where that is meant, and then wants the system
   expect(ran.stderr).toContain('docker://REGISTRY/NAME:TAG')
 })
 
-it('wants no files here that the system has', { tags: ['root'] }, async () => {
+it('`image make` does not require local copies of files that the OS image provides', {
+  tags: ['root'],
+}, async () => {
   const registry =
     '{host: registry.example.org, username: shop, password_file: /etc/os/password, ca_file: /etc/os/ca.pem}'
   const text = `#cloud-config\nmuster: {token: ${tokenFor(3)}, os: {registries: [${registry}]}}\n`
@@ -89,7 +91,7 @@ it('wants no files here that the system has', { tags: ['root'] }, async () => {
   expect(ran.stderr).toContain(`${directory}/os.tar does not exist`)
 })
 
-it('leaves a file alone that is there', async () => {
+it('`image make` refuses to overwrite an existing output file', async () => {
   const output = join(directory, 'disk.img')
   writeFileSync(output, 'something')
   const ran = await run(['image', 'make', directory, usual(), '--output', output])
@@ -97,7 +99,7 @@ it('leaves a file alone that is there', async () => {
   expect(ran.stderr).toMatch(/disk\.img already exists\n.*--output/)
 })
 
-it('names a folder that is not there', { tags: ['root'] }, async () => {
+it('`image make` reports a missing output folder', { tags: ['root'] }, async () => {
   const output = join(directory, 'nowhere/disk.img')
   const ran = await run(['image', 'make', directory, usual(), '--output', output])
   expect(ran.code).toBe(1)
@@ -105,14 +107,14 @@ it('names a folder that is not there', { tags: ['root'] }, async () => {
   expect(existsSync(output)).toBe(false)
 })
 
-it.each(['4', '4 apples', '-1GB', ''])('--slot %j is no size', async (slot) => {
+it.each(['4', '4 apples', '-1GB', ''])('`image make` rejects the invalid size --slot %j', async (slot) => {
   const ran = await run(['image', 'make', 'os.tar', usual(), '--slot', slot])
   expect(ran.code).toBe(2)
   expect(ran.stderr).toMatch(/is not a size\n.*such as 4GB/)
 })
 
 it.each(['stick', 'serve'])(
-  '%s takes no other file for the disk of machines',
+  '`image %s` exits with 1 for an unusable disk image or network interface',
   { tags: ['root'] },
   async (verb) => {
     const other = join(directory, 'other.img')
@@ -126,23 +128,26 @@ it.each(['stick', 'serve'])(
   },
 )
 
-it('says of a disk image that is not there just that', async () => {
+it('`image stick` reports a missing disk image', async () => {
   const ran = await run(['image', 'stick', join(directory, 'nowhere.img'), join(directory, 'stick.img')])
   expect(ran.code).toBe(1)
   expect(ran.stderr).toMatch(/nowhere\.img does not exist\n.*muster image make/)
 })
 
-it.each(['a b', '52:54:00', ''])('--wipe %j names no machine', async (name) => {
-  const ran = await run(['image', 'stick', 'shop.img', 'stick.img', `--wipe=${name}`])
-  expect(ran.code).toBe(2)
-  expect(ran.stderr).toMatch(/is neither a MAC address nor .* disk\n.*52:54:00:12:34:56/)
-})
+it.each(['a b', '52:54:00', ''])(
+  '--wipe %j is rejected as neither a MAC address nor a disk serial number',
+  async (name) => {
+    const ran = await run(['image', 'stick', 'shop.img', 'stick.img', `--wipe=${name}`])
+    expect(ran.code).toBe(2)
+    expect(ran.stderr).toMatch(/is neither a MAC address nor .* disk\n.*52:54:00:12:34:56/)
+  },
+)
 
 it.each([
   ['nvme0n1', 'a disk’s name'],
   ['node-3f2a', 'a machine’s name'],
   ['52-54-00-ab-34', 'six bytes'],
-])('--wipe %s is not taken for a serial number', (name, why) => {
+])('--wipe %s is rejected instead of being treated as a disk serial number', (name, why) => {
   expect(() => addWipeTarget(name, [])).toThrow(why)
 })
 
@@ -154,21 +159,21 @@ it.each([
   '52:54:0:ab:34:56',
   'enx525400ab3456',
   '01-52-54-00-ab-34-56',
-])('--wipe %s names a card', (name) => {
+])('--wipe %s is recognised as a MAC address', (name) => {
   expect(addWipeTarget(name, [])).toContain('52:54:00:ab:34:56')
 })
 
 it.each([
-  ['a key twice outside of muster’s block', 'stages: {boot: [], boot: []}', ', address: 192.0.2.10'],
+  ['a duplicate key outside the muster block', 'stages: {boot: [], boot: []}', ', address: 192.0.2.10'],
   ['an old token in a comment', `# until May: ${tokenFor(5)}`, ', address: 192.0.2.10'],
   ['a name that begins like a token', 'hostname: muster1a', ', address: 192.0.2.10'],
-  ['the address where Kairos has it', 'kubevip: {eip: 192.0.2.10}', ''],
-])('serving reads token and address as the machines do: %s', (_, before, more) => {
+  ['the address in Kairos’ kubevip block', 'kubevip: {eip: 192.0.2.10}', ''],
+])('`image serve` finds the token and shared address in a cloud-config with %s', (_, before, more) => {
   const file = configured(`#cloud-config\n${before}\nmuster: {token: ${tokenFor(3)}${more}}\n`)
   expect(clusterIn(file, expect.unreachable)).toMatchObject({ token: { expect: 3 }, address: '192.0.2.10' })
 })
 
-it('serving goes on, and says what it cannot do, with a key of a later release', () => {
+it('`image serve` warns and continues if the cloud-config has a key from a newer release', () => {
   const remarks: string[] = []
   const file = configured(`#cloud-config\nmuster: {token: ${tokenFor(3)}, teleport: true}\n`)
   expect(clusterIn(file, (text) => remarks.push(text))).toBeNull()

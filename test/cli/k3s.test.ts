@@ -43,7 +43,7 @@ function file(name: string, text: string, mode = 0o755): string {
 const program = (version: string): string => `#!/bin/sh\necho "k3s version ${version} (0123abcd)"\n`
 
 describe('muster k3s upgrade', () => {
-  it('gives a file of this machine to all, and has them run it', async () => {
+  it('uploads a local binary and rolls it out to all machines', async () => {
     const path = file('k3s', program('v1.36.3+k3s1'))
     const { code, stderr } = await muster('k3s', 'upgrade', path, '--yes')
     expect([code, stderr]).toEqual([0, expect.stringContaining('muster rollout status --watch')])
@@ -58,7 +58,7 @@ describe('muster k3s upgrade', () => {
     })
   })
 
-  it('promises a way back from another patch release, and none from another minor version', async () => {
+  it('offers a rollback for a patch upgrade, but not for a minor upgrade', async () => {
     const k3s = { ...plainKubernetes(), version: 'v1.36.1+k3s1' }
     const back = '`muster rollout rollback --settings` undoes it'
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
@@ -70,7 +70,7 @@ describe('muster k3s upgrade', () => {
     expect(minor.stderr).not.toContain(back)
   })
 
-  it('promises no way back either from the older program that the machines came with', async () => {
+  it('offers no rollback for a minor upgrade from the preinstalled binary', async () => {
     const status = readyStatus()
     const distribution = { ...status.distribution, kind: 'k3s', version: 'v1.35.4+k3s1' }
     lab().daemon.status = () => ({ ...status, distribution })
@@ -79,7 +79,7 @@ describe('muster k3s upgrade', () => {
     expect(stderr).not.toContain('undoes it')
   })
 
-  it('changes nothing where that version runs already, whoever brought it', async () => {
+  it('changes nothing if the machines already run that version', async () => {
     const version = 'v1.36.3+k3s1'
     const status = readyStatus()
     lab().daemon.status = () => ({
@@ -99,13 +99,13 @@ describe('muster k3s upgrade', () => {
     expect([lab().daemon.orders, lab().daemon.filesTaken]).toEqual([[], []])
   })
 
-  it('says which binary runs afterwards, and names the version for the history', async () => {
+  it('prints the path of the new binary, and records the version in the history', async () => {
     const { stderr } = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--yes')
     expect(stderr).toMatch(/\/var\/lib\/muster\/k3s\/bin\/k3s.* \/usr\/local\/bin\/k3s, is left unchanged/)
     expect(lab().daemon.orders[0]?.by.why).toContain('changed: distribution.version to v1.36.3+k3s1')
   })
 
-  it('goes back only with --allow-downgrade, and never a minor version', async () => {
+  it('downgrades only with --allow-downgrade, and never to an older minor version', async () => {
     const k3s = { ...plainKubernetes(), version: 'v1.36.4+k3s1' }
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
     const back = (version: string, ...flags: string[]) =>
@@ -116,16 +116,16 @@ describe('muster k3s upgrade', () => {
     expect((await back('v1.36.3+k3s1', '--allow-downgrade')).code).toBe(0)
   })
 
-  it('gives nothing away before the yes', async () => {
+  it('uploads nothing in a dry run', async () => {
     const { stdout } = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--dry-run')
     expect(stdout).toContain('  distribution.version: not set → v1.36.3+k3s1\n')
     expect(lab().daemon.filesTaken).toEqual([])
   })
 
   it.each([
-    ['a file that is not there', () => './k3s-gone', 'cannot read the file', 'k3s release binary'],
+    ['a missing file', () => './k3s-gone', 'cannot read the file', 'k3s release binary'],
     [
-      'a page that a proxy sent',
+      'an HTML error page',
       () => file('page', '<html>403 Forbidden</html>'),
       'is not a program',
       'k3s release binary',
@@ -137,7 +137,7 @@ describe('muster k3s upgrade', () => {
       'kubectl v1',
     ],
     [
-      'one that may not run',
+      'a file that is not executable',
       () => file('k3s', program('v1.36.3+k3s1'), 0o644),
       'is not executable',
       'chmod +x',
@@ -149,7 +149,7 @@ describe('muster k3s upgrade', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('asks for the files of all kinds of machines that the cluster has', async () => {
+  it('requires a binary for every architecture in the cluster', async () => {
     const other = ownArchitecture() === 'arm64' ? 'amd64' : 'arm64'
     const artefacts = [{ arch: other, url: null, sha256: 'ab'.repeat(32) }] as const
     const k3s = { ...plainKubernetes(), version: 'v1.35.1+k3s1', artefacts: [...artefacts] }
@@ -158,7 +158,7 @@ describe('muster k3s upgrade', () => {
     expect(stderr).toContain(`the cluster has machines with ${other}`)
   })
 
-  it('takes a version alone, and says where the machines get it', async () => {
+  it('accepts a version without a file, and says where the machines download it', async () => {
     const { code, stderr } = await muster('k3s', 'upgrade', 'v1.36.3+k3s1', '--yes')
     expect([code, stderr]).toEqual([0, expect.stringContaining('from the official release')])
     expect(lab().daemon.orders[0]?.command).toMatchObject({
@@ -166,14 +166,14 @@ describe('muster k3s upgrade', () => {
     })
   })
 
-  it('takes a version alone for k0s only where its address is known', async () => {
+  it('for k0s rejects a version without a known download URL', async () => {
     lab().daemon.planSettings = { index: 4, settings: { ...settings, distribution: 'k0s' } }
     const { code, stderr } = await muster('k0s', 'upgrade', 'v1.36.3+k0s.0', '--yes')
     expect([code, stderr]).toEqual([2, expect.stringContaining('muster k0s upgrade ./k0s')])
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('is not for a cluster of another kind', async () => {
+  it('is suggested when `muster k0s upgrade` is run on a k3s cluster', async () => {
     expect((await muster('k0s', 'upgrade', './k0s', '--yes')).stderr).toContain('`muster k3s upgrade`')
   })
 })
@@ -184,17 +184,20 @@ describe('muster rollout rollback', () => {
   })
   const before = { ...plainKubernetes(), version: 'v1.36.3+k3s1' }
 
-  it.each(['halted', 'done'] as const)('takes settings back whose rollout is %s', async (state) => {
-    lab().daemon.current = { ...readyStatus(), rollout: rollout('distribution', state) }
-    lab().daemon.planSettings = { index: 4, settings, before }
-    const { code } = await muster('rollout', 'rollback', '--yes', '--accept-downtime')
-    expect([code, lab().daemon.orders[0]?.command]).toEqual([
-      0,
-      { verb: 'config', settings: { k3s: before }, acceptDowntime: true, allowDowngrade: true },
-    ])
-  })
+  it.each(['halted', 'done'] as const)(
+    'restores the previous settings when their rollout is %s',
+    async (state) => {
+      lab().daemon.current = { ...readyStatus(), rollout: rollout('distribution', state) }
+      lab().daemon.planSettings = { index: 4, settings, before }
+      const { code } = await muster('rollout', 'rollback', '--yes', '--accept-downtime')
+      expect([code, lab().daemon.orders[0]?.command]).toEqual([
+        0,
+        { verb: 'config', settings: { k3s: before }, acceptDowntime: true, allowDowngrade: true },
+      ])
+    },
+  )
 
-  it('says that it means to go back, and does not offer to undo itself', async () => {
+  it('allows the downgrade implicitly, and does not offer to undo the rollback', async () => {
     const k3s = { ...before, version: 'v1.36.4+k3s1' }
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s }, before }
     const order = lab().daemon.order.bind(lab().daemon)
@@ -207,13 +210,13 @@ describe('muster rollout rollback', () => {
     ])
   })
 
-  it('says where to ask when this machine knows of none before', async () => {
+  it('suggests another server if this one does not have the previous settings', async () => {
     lab().daemon.current = { ...readyStatus(), rollout: rollout('distribution', 'done') }
     const { code, stderr } = await muster('rollout', 'rollback', '--yes')
     expect([code, stderr]).toEqual([1, expect.stringContaining('run the command on another server')])
   })
 
-  it('means an operating system where that came last, unless --settings says otherwise', async () => {
+  it('rolls back the OS if that was the last rollout, unless --settings is given', async () => {
     lab().daemon.current = { ...readyStatus(), rollout: rollout('os', 'halted') }
     lab().daemon.planSettings = { index: 4, settings, before }
     await muster('rollout', 'rollback')

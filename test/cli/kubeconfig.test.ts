@@ -6,7 +6,7 @@ const lab = useDaemon()
 
 const TEXT = 'apiVersion: v1\nkind: Config\n'
 
-it('prints what the daemon gives, as it is', async () => {
+it('`muster kubeconfig` prints the daemon’s kubeconfig unchanged', async () => {
   await lab().start()
   lab().daemon.kubeconfigAnswer = { ok: true, kubeconfig: TEXT }
   const argv = ['kubeconfig', '--socket', lab().socket]
@@ -18,14 +18,14 @@ it.each([
   [[], 'lan'],
   [['--address', 'mesh'], 'mesh'],
   [['--address', 'api.shop-12.example:8443/&x=1'], 'api.shop-12.example:8443/&x=1'],
-])('%j asks for the address %s', async (words, address) => {
+])('`muster kubeconfig` with %j requests the address %s', async (words, address) => {
   await lab().start()
   lab().daemon.kubeconfigAnswer = { ok: true, kubeconfig: TEXT }
   await run(['kubeconfig', ...words, '--socket', lab().socket])
   expect(lab().daemon.addresses).toEqual([address])
 })
 
-it('ends with 1 and says what to do where there is none, with 3 where there is no daemon', async () => {
+it('`muster kubeconfig` exits with 1 and a hint if the daemon refuses, and with 3 without a daemon', async () => {
   const argv = ['kubeconfig', '--socket', lab().socket]
   expect((await run(argv)).code).toBe(3)
   await lab().start()

@@ -33,7 +33,7 @@ beforeEach(async () => {
   atLevel(15)
 })
 
-it('names the slots that would drop out, and raises only after a yes', async () => {
+it('`level raise` lists the OS slots that would become too old, and requires confirmation', async () => {
   const { code, stderr } = await muster('level raise', 'n\n')
   expect(stderr).toMatch(
     /from 15 to 16\. This cannot be undone.*other slot of rack-2 may.*recovery system of rack-1 may/s,
@@ -44,7 +44,7 @@ it('names the slots that would drop out, and raises only after a yes', async () 
   expect(carriedOut()).toEqual([{ verb: 'raise', level: 16 }])
 })
 
-it('does not ask if the leader would refuse, or there is nothing to raise', async () => {
+it('`level raise` does not prompt if the leader would refuse or the level is already current', async () => {
   lab().daemon.answer = no('muster on rack-3 is too old', 'update it')
   expect(await muster('level raise', 'y\n')).toMatchObject({
     code: 1,
@@ -58,7 +58,7 @@ it('does not ask if the leader would refuse, or there is nothing to raise', asyn
   expect(carriedOut()).toEqual([])
 })
 
-it('tells scripts the same', async () => {
+it('`level status --json` prints the format levels and the outdated OS slots', async () => {
   expect(JSON.parse((await muster('level status --json')).stdout)).toEqual({
     level: 15,
     highest: 16,
@@ -77,7 +77,7 @@ it.each([
   expect(carriedOut()).toMatchObject([{ settings }])
 })
 
-it('takes no failover time by way of k3s’ variables', async () => {
+it('`config set` refuses MUSTER_FAILOVER_AFTER_MS as a k3s variable, and suggests failover_after', async () => {
   const { stderr } = await muster('config set distribution.env.MUSTER_FAILOVER_AFTER_MS 3600000 --yes')
   expect(stderr).toContain('use muster.failover_after instead')
   expect(carriedOut()).toEqual([])

@@ -21,7 +21,7 @@ async function* lines(): AsyncGenerator<LogLine> {
   yield* LINES
 }
 
-it('shows the last lines of this machine’s muster, one a line', async () => {
+it('`muster logs` prints the local daemon’s last log entries, one per line', async () => {
   await lab().start()
   lab().daemon.answers.set('rack-1', lines)
   const { code, stdout, stderr } = await run(logs())
@@ -34,7 +34,7 @@ it('shows the last lines of this machine’s muster, one a line', async () => {
   ])
 })
 
-it('asks any machine for what it names, and says whose line is whose', async () => {
+it('`muster logs NODE --all` queries that machine, and labels each line with its source', async () => {
   await lab().start()
   lab().daemon.answers.set('rack-3', lines)
   const { stdout } = await run(logs('rack-3', '--all', '--since', '1h'))
@@ -47,7 +47,7 @@ it('asks any machine for what it names, and says whose line is whose', async () 
   ])
 })
 
-it('has one document, and one for each line where it is followed', async () => {
+it('`muster logs --json` prints one document, or one per line with --follow', async () => {
   await lab().start()
   lab().daemon.answers.set('rack-1', lines)
   expect(documentOf(await run(logs('--json')))).toEqual({ apiVersion: 'muster/v1', lines: LINES })
@@ -60,7 +60,7 @@ it('has one document, and one for each line where it is followed', async () => {
   ).toEqual(LINES)
 })
 
-it('goes on until the user leaves', async () => {
+it('`muster logs --follow` runs until it is interrupted', async () => {
   await lab().start()
   const leaving = new AbortController()
   const stdout = new Screen()
@@ -77,7 +77,7 @@ it('goes on until the user leaves', async () => {
   await eventually(() => expect(isLeft).toBe(true))
 })
 
-it('says which machine does not answer, and what is wrong with the command line', async () => {
+it('`muster logs` reports an unreachable machine and invalid options with distinct exit codes', async () => {
   expect((await run(logs())).code).toBe(3)
   await lab().start()
   const silent = await run(logs('rack-2'))

@@ -18,13 +18,13 @@ function textsOf({ program, comments }: SourceFile): string[] {
   return texts
 }
 
-/** Between backticks, without the program's name. */
+/** Finds muster command lines in backticks, and returns them without the program name. */
 const mentionsIn = (text: string): string[] =>
   [...text.matchAll(/`(?:sudo |npx )?muster ([^`]+)`/g)].map(([, line = '']) =>
     line.replace(/\s+(\* )?/g, ' '),
   )
 
-/** Indented in a help text, or in a code block of a page. */
+/** Finds muster command lines in help examples and in the manual's code blocks. */
 const examplesIn = (text: string): string[] =>
   [
     ...text.matchAll(/^(?: {2}|\$ |)(?:sudo |fakeroot )?muster ([a-z-][^:].*?)(?= {2,}| #| [|&>]|\)|$)/gm),
@@ -39,7 +39,7 @@ const codeIn = (page: string): string =>
     .join('\n')
 
 const helps = new Map<string, Promise<string>>()
-/** Of a command that does not exist: its group's help, or nothing. */
+/** Returns a command's help. For an unknown command, returns its group's help or an empty string. */
 function helpOf(commands: readonly string[]): Promise<string> {
   const key = commands.join(' ')
   const known = helps.get(key) ?? run([...commands, '--help']).then(({ stdout }) => stdout)
@@ -47,7 +47,7 @@ function helpOf(commands: readonly string[]): Promise<string> {
   return known
 }
 
-/** @returns the unknown command or flag; null if all exist */
+/** Returns the unknown command or flag, or null if all exist. */
 async function unknownIn(mention: string): Promise<string | null> {
   // --cluster comes before the command.
   const words =
@@ -64,7 +64,7 @@ async function unknownIn(mention: string): Promise<string | null> {
     commands.push(word)
   }
   const help = await helpOf(commands)
-  // These take arguments of k3s as values.
+  // These keys accept k3s arguments as values.
   const own = words.findIndex((word) => /^distribution\.(agent\.)?args$/.test(word))
   const flags = (own < 0 ? words : words.toSpliced(own + 1, 1)).flatMap(
     (word) => /^--[a-z0-9-]+/.exec(word) ?? [],
@@ -72,7 +72,7 @@ async function unknownIn(mention: string): Promise<string | null> {
   return flags.find((flag) => !new RegExp(`(^|\\s)${flag}\\b(?!-)`, 'm').test(help)) ?? null
 }
 
-it('every command line that people are told of exists, with its flags', async () => {
+it('every muster command and flag mentioned in the source or the manual exists', async () => {
   const documents = ['README.md', ...globSync(['docs/*.md', 'config/**/*.yaml'], { cwd: ROOT })]
   const told = [
     ...readSources(ROOT, ['src']).map((source) => ({ path: source.path, texts: textsOf(source) })),
@@ -102,7 +102,7 @@ it.each([
   ['node approve rack --server', null],
   ['run -- reboot --force', null],
   ['rollout …', null],
-])('of `muster %s` it finds %j', async (mention, unknown) => {
+])('the check for unknown commands and flags, given `muster %s`, reports %j', async (mention, unknown) => {
   expect(await unknownIn(mention)).toBe(unknown)
 })
 
@@ -110,13 +110,13 @@ const KEYS = musterKeys().map((key) => `muster.${key}.`)
 const isKey = (name: string): boolean =>
   KEYS.some((key) => key.startsWith(`${name}.`) || `${name}.`.startsWith(key))
 
-/** Only below a key that exists, because a name such as `muster.service` is a file's. */
+/** Only keys below an existing section are checked, because names such as `muster.service` are file names. */
 const unknownKeysIn = (text: string): string[] =>
   [...text.matchAll(/\b(muster\.\w+)(?:\.\w+)+/g)].flatMap(([name, top = '']) =>
     isKey(top) && !isKey(name) ? [name] : [],
   )
 
-it('every key below a section that a hint, a message or a page names exists', () => {
+it('every nested configuration key mentioned in the source or the manual exists', () => {
   const paths = globSync(['src/**/*.ts', 'README.md', 'docs/*.md'], { cwd: ROOT })
   const faults = paths.flatMap((path) =>
     unknownKeysIn(readFileSync(join(ROOT, path), 'utf8')).map((key) => `${path}: there is no ${key}`),

@@ -11,7 +11,7 @@ import { documentOf, run } from './run.ts'
 const lab = useDaemon()
 const at = (...words: string[]): string[] => [...words, '--socket', lab().socket]
 
-describe('commands about the cluster', () => {
+describe('muster node', () => {
   it.each([
     [['node', 'approve', 'rack-4'], { verb: 'approve', node: 'rack-4', as: 'agent' }],
     [['node', 'approve', 'rack-4', '--server'], { verb: 'approve', node: 'rack-4', as: 'server' }],
@@ -29,7 +29,7 @@ describe('commands about the cluster', () => {
       { verb: 'rollout', to: 'rollback', limits: { acceptDowntime: true } },
     ],
     [['rollout', 'abort', '--os'], { verb: 'rollout', to: 'abort', kind: 'os' }],
-  ])('%j', async (words, command) => {
+  ])('sends the matching command and --why to the daemon for %j', async (words, command) => {
     await lab().start()
     const ran = await run(at(...words, '--why', 'a new shop'))
     expect(ran).toEqual({ code: 0, stdout: 'done\n', stderr: '' })
@@ -39,7 +39,7 @@ describe('commands about the cluster', () => {
   })
 
   it.each([['revoke'], ['remove'], ['reset'], ['replace', 'rack-4']])(
-    '%s warns about encrypted disks before it acts',
+    '%s warns about encrypted disks before it changes anything',
     async (verb, ...more) => {
       lab().daemon.departureWarnings = ({ leaving }) => ({ warnings: [`unprotected without ${leaving}`] })
       await lab().start()
@@ -54,7 +54,7 @@ describe('commands about the cluster', () => {
     },
   )
 
-  it('a refusal ends with 1 and says what to do', async () => {
+  it('exits with 1 and prints the hint if the daemon refuses', async () => {
     await lab().start()
     lab().daemon.answer = {
       ok: false,
@@ -70,18 +70,15 @@ describe('commands about the cluster', () => {
     })
   })
 
-  it.each([['remove'], ['revoke'], ['demote']])(
-    '%s asks, and where nobody can answer wants --yes',
-    async (verb) => {
-      await lab().start()
-      const { code, stderr } = await run(at('node', verb, 'rack-1'))
-      expect(code).toBe(2)
-      expect(stderr).toContain('add --yes')
-      expect(lab().daemon.orders).toEqual([])
-    },
-  )
+  it.each([['remove'], ['revoke'], ['demote']])('%s requires --yes when it cannot prompt', async (verb) => {
+    await lab().start()
+    const { code, stderr } = await run(at('node', verb, 'rack-1'))
+    expect(code).toBe(2)
+    expect(stderr).toContain('add --yes')
+    expect(lab().daemon.orders).toEqual([])
+  })
 
-  it('says that there is no such machine before it asks', async () => {
+  it('reports an unknown machine before it prompts', async () => {
     await lab().start()
     for (const words of [
       ['demote', 'nuc-x'],
@@ -104,7 +101,7 @@ describe('commands about the cluster', () => {
     expect((await run(at('node', 'revoke', 'nuc-x'), { isInteractive: true, stdin: 'y\n' })).code).toBe(0)
   })
 
-  it('promote asks a person, and no script, where the machine is far away', async () => {
+  it('promote prompts for a high-latency machine, but only in an interactive terminal', async () => {
     await lab().start()
     const status = readyStatus()
     const far = node(3, { role: 'agent', rttMs: 170 })
@@ -120,7 +117,7 @@ describe('commands about the cluster', () => {
     expect(lab().daemon.orders).toHaveLength(3)
   })
 
-  it('wants a reason that the history can keep', async () => {
+  it('rejects a blank or overlong --why', async () => {
     await lab().start()
     for (const [why, message] of [
       ['', '--why is blank'],
@@ -133,13 +130,13 @@ describe('commands about the cluster', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('ends with 3 without a daemon', async () => {
+  it('exits with 3 without a daemon', async () => {
     expect((await run(at('node', 'promote', 'rack-4'))).code).toBe(3)
     expect((await run(at('node', 'remove', 'rack-4', '--yes'))).code).toBe(3)
   })
 })
 
-it('lists the machines, and those that wait', async () => {
+it('`muster node list` shows members and pending machines', async () => {
   const waiting = node(3, { role: 'pending', address: null, stage: null })
   await lab().start()
   const status = readyStatus()
@@ -152,10 +149,10 @@ it('lists the machines, and those that wait', async () => {
   })
 })
 
-describe('acts', () => {
+describe('muster lock', () => {
   const act = { kind: 'join', node: 'rack-2', attempt: 5, ageMs: 65_000, by: null }
 
-  it('shows the one under way, and ends it by its number', async () => {
+  it('lists the held disruption lock, and breaks it by number', async () => {
     await lab().start()
     lab().daemon.become({ ...readyStatus(), act })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: join on rack-2, for /)
@@ -164,14 +161,14 @@ describe('acts', () => {
     expect((await run(at('act', 'break', 'five', '--yes'))).code).toBe(2)
   })
 
-  it('says of new settings that a server has to reconfigure: an upgrade is another image', async () => {
+  it('shows a settings change as "reconfigure", and keeps the kind "upgrade" in JSON', async () => {
     await lab().start()
     lab().daemon.become({ ...readyStatus(), act: { ...act, kind: 'upgrade' } })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: reconfigure on rack-2, for /)
     expect(JSON.parse((await run(at('act', 'list', '--json'))).stdout).acts[0].kind).toBe('upgrade')
   })
 
-  it('shows agents on the way to another image, and ends the turn that is named', async () => {
+  it('lists agents’ OS rollout steps, and breaks the step with the given number', async () => {
     await lab().start()
     const turns = [6, 7].map((attempt) => ({ ...act, kind: 'reboot', node: `rack-${attempt}`, attempt }))
     lab().daemon.become({ ...readyStatus(), turns })
@@ -183,7 +180,7 @@ describe('acts', () => {
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'act-break', attempt: 7 })
   })
 
-  it('says that there is none', async () => {
+  it('reports that no disruption lock is held', async () => {
     await lab().start()
     expect((await run(at('act', 'list'))).stdout).toBe(
       'no disruption lock is held: no machine has reserved a reboot or other downtime\n',
@@ -250,7 +247,7 @@ describe('config apply', () => {
     expect(lab().daemon.orders).toMatchObject([{ command: { settings: { admission: 'approve' } } }])
   })
 
-  it('leaves the keys of people as they are, unless the file speaks of them', async () => {
+  it('keeps the operator keys unless the file sets them', async () => {
     await lab().start()
     const keys = [nodeId('12D3KooWSUVJDGZoXiYxRE4TbNL2Q5mi6S1mSK2Yc4KHd22gQnMe')]
     lab().daemon.planSettings = { index: 4, settings: { ...settings, operators: keys } }
@@ -260,7 +257,7 @@ describe('config apply', () => {
     expect(await changes('  operators: []\n')).toMatchObject({ changes: [{ key: 'operators', to: [] }] })
   })
 
-  it('shows what would change, then changes that and nothing else', async () => {
+  it('previews the changes with --dry-run, and then applies exactly those', async () => {
     await lab().start()
     lab().daemon.planSettings = { index: 4, settings }
     const path = file('  admission: approve\n')
@@ -279,7 +276,7 @@ describe('config apply', () => {
     expect(lab().daemon.orders[0]?.by.why).toBe('changed: admission')
   })
 
-  it('says what goes back to its default because no file names it', async () => {
+  it('shows which settings are reset to their default because no file sets them', async () => {
     await lab().start()
     lab().daemon.planSettings = { index: 4, settings: { ...settings, admission: 'approve', maxNodes: 9 } }
     const { stdout } = await run(at('config', 'apply', '--dry-run', file('  max_nodes: 1000\n')))
@@ -288,7 +285,7 @@ describe('config apply', () => {
     )
   })
 
-  it('is not needed by a machine whose last file is what `config print --plan` says', async () => {
+  it('has nothing to change for the output of `config print --plan`', async () => {
     await lab().start()
     lab().daemon.planSettings = { index: 4, settings: { ...settings, admission: 'approve', servers: 3 } }
     const own = file('')
@@ -298,7 +295,7 @@ describe('config apply', () => {
     expect((await run(at('config', 'apply', own, saved))).stdout).toMatch(/nothing to change/)
   })
 
-  it('has nothing to do where the plan says the same', async () => {
+  it('sends no command if the cluster already has these settings', async () => {
     await lab().start()
     lab().daemon.planSettings = { index: 4, settings }
     expect((await run(at('config', 'apply', file('')))).stdout).toMatch(/nothing to change/)
@@ -309,7 +306,7 @@ describe('config apply', () => {
     ).toEqual([])
   })
 
-  it('wants no files here that the machines have', async () => {
+  it('does not require local copies of files that only the machines need', async () => {
     await lab().start()
     lab().daemon.planSettings = { index: 4, settings }
     const events = '  events: {webhook: "https://alerts.example.org/x", key_file: /etc/muster/webhook-key}\n'
@@ -317,7 +314,7 @@ describe('config apply', () => {
     expect((await run(at('config', 'apply', '--dry-run', path))).stdout).toBe('  admission: open → approve\n')
   })
 
-  it('a faulty file changes nothing', async () => {
+  it('exits with 2 for an invalid file', async () => {
     await lab().start()
     lab().daemon.planSettings = { index: 4, settings }
     const { code, stderr } = await run(at('config', 'apply', '--yes', file('  admision: approve\n')))
@@ -325,7 +322,7 @@ describe('config apply', () => {
     expect(stderr).toContain('admission')
   })
 
-  it('before there is a plan there is nothing to change', async () => {
+  it('exits with 1 before the cluster has formed', async () => {
     await lab().start()
     expect((await run(at('config', 'apply', '--yes', file('')))).code).toBe(1)
   })

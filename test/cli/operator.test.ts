@@ -20,7 +20,7 @@ async function newKey(name = 'operator.pem'): Promise<{ readonly path: string; r
   return { path, operator: stdout.trim() }
 }
 
-/** As the core checks it. */
+/** Verifies the signature in the same way as the core. */
 function isSigned(operator: string, command: Command, index: number, signature: Uint8Array): boolean {
   const key = publicKeyOf(nodeId(operator))
   const era = digest(readyStatus().cluster.era ?? '')
@@ -28,7 +28,7 @@ function isSigned(operator: string, command: Command, index: number, signature: 
 }
 
 describe('an operator key', () => {
-  it('is for its owner’s eyes, and its public half is a peer ID', async () => {
+  it('is saved with mode 0600, and its public key is printed as a peer ID', async () => {
     const { path, operator } = await newKey()
     expect(statSync(path).mode & 0o777).toBe(0o600)
     expect(readFileSync(path, 'utf8')).toMatch(/^-----BEGIN PRIVATE KEY-----/)
@@ -47,7 +47,7 @@ describe('an operator key', () => {
     expect(readFileSync(path, 'utf8')).toBe(before)
   })
 
-  it('that others can read is refused, and so is what is none, without quoting it', async () => {
+  it('is refused if it is readable by others or invalid, without printing its content', async () => {
     const { path } = await newKey()
     chmodSync(path, 0o640)
     const ran = await run(['operator', 'public', path])
@@ -66,7 +66,7 @@ describe('--key', () => {
     [['node', 'revoke', 'rack-3', '--yes'], { verb: 'revoke', node: 'rack-3' }],
     [['node', 'approve', 'rack-3', '--server'], { verb: 'approve', node: 'rack-3', as: 'server' }],
     [['act', 'break', '7', '--yes'], { verb: 'act-break', attempt: 7 }],
-  ])('signs %j in this cluster, at this index of the plan', async (words, command) => {
+  ])('signs %j for this cluster and plan index', async (words, command) => {
     await lab().start()
     const act = { kind: 'join', node: 'rack-3', attempt: 7, ageMs: 65_000, by: null }
     lab().daemon.become({ ...readyStatus(), act })
@@ -81,7 +81,7 @@ describe('--key', () => {
     expect(isSigned(operator, { verb: 'remove', node: 'rack-3' }, 14, signature)).toBe(false)
   })
 
-  it('signs the ID of a machine that is named by the end of it', async () => {
+  it('signs the full node ID when given an ID suffix', async () => {
     await lab().start()
     const { path } = await newKey()
     const words = ['node', 'remove', '…Charlie', '--yes', '--key', path, '--socket', lab().socket]
@@ -89,7 +89,7 @@ describe('--key', () => {
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'remove', node: '12D3KooWCharlie' })
   })
 
-  it('means nothing before there is a cluster', async () => {
+  it('is refused before the cluster has formed', async () => {
     await lab().start()
     lab().daemon.become(formingStatus())
     const { path } = await newKey()
@@ -98,7 +98,7 @@ describe('--key', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('that cannot be read gives no command', async () => {
+  it('sends no command if the key file cannot be read', async () => {
     await lab().start()
     const { code } = await run(['node', 'promote', 'rack-2', '--key', file('none'), '--socket', lab().socket])
     expect([code, lab().daemon.orders]).toEqual([1, []])

@@ -50,8 +50,8 @@ const SURVEY: RecoverySurvey = {
   refused: null,
 }
 
-describe('recover', () => {
-  it('shows who is left and what would be lost, and asks before anything happens', async () => {
+describe('muster recover', () => {
+  it('shows the surviving servers and what would be lost, and prompts before changing anything', async () => {
     await lab().start()
     lab().daemon.surveyAnswer = SURVEY
     const declined = await run(at(), { isInteractive: true, stdin: 'n\n' })
@@ -77,7 +77,7 @@ describe('recover', () => {
     expect(lab().daemon.surveys).toEqual([])
   })
 
-  it('changes nothing with --dry-run, and needs nobody to ask for it', async () => {
+  it('neither prompts nor changes anything with --dry-run', async () => {
     await lab().start()
     lab().daemon.surveyAnswer = SURVEY
     const { code, stdout } = await run(at('--dry-run', '--from', 'rack-1'))
@@ -87,7 +87,7 @@ describe('recover', () => {
     expect(lab().daemon.surveys[0]?.from).toBe('rack-1')
   })
 
-  it('says why nothing can begin', async () => {
+  it('exits with 1 and the reason if recovery is refused', async () => {
     await lab().start()
     const { code, stderr } = await run(at('--yes'))
     expect(code).toBe(1)
@@ -95,7 +95,7 @@ describe('recover', () => {
     expect((await run(at('--dry-run'))).code).toBe(1)
   })
 
-  it('signs with an operator’s key what the daemon then believes', async () => {
+  it('signs the new cluster generation with the operator key', async () => {
     await lab().start()
     lab().daemon.surveyAnswer = SURVEY
     const key = join(lab().directory, 'operator.pem')
@@ -110,7 +110,7 @@ describe('recover', () => {
     )
   })
 
-  it('wants --yes where nobody can answer, and a daemon', async () => {
+  it('requires --yes when it cannot prompt, and exits with 3 without a daemon', async () => {
     await lab().start()
     const { code, stderr } = await run(at())
     expect([code, stderr.includes('add --yes')]).toEqual([2, true])

@@ -1,4 +1,4 @@
-/** A cluster elsewhere, for tests of `--cluster`: members on loopback that serve holders of keys. */
+/** A fake remote cluster for tests of `--cluster`. Its members serve the remote API on loopback. */
 
 import { generateKeyPairSync } from 'node:crypto'
 import { join } from 'node:path'
@@ -32,10 +32,10 @@ export interface RemoteMember {
   readonly address: string
   readonly credentials: KeyCredentials
   readonly daemon: FakeDaemon
-  /** In the plan from now on. */
+  /** Sets the authorized keys in the member's plan. */
   lets(people: Partial<AuthorizedKeys>): void
   stop(): Promise<void>
-  /** After `stop`, with the same key and address. */
+  /** Listens again after `stop`, with the same key and address. */
   listenAgain(): Promise<void>
 }
 
@@ -44,10 +44,10 @@ afterEach(async () => {
   for (const remote of running.splice(0)) await remote.close()
 })
 
-/** No slow machine runs into these. A test of one of the limits shortens it. */
+/** These timeouts are long enough for any slow machine. A test of a timeout overrides it. */
 const PATIENT = { handshakeMs: 3_600_000, firstRequestMs: 3_600_000 }
 
-/** @param port of a former member, to take its place */
+/** Starts a member. Pass the port of a stopped member to take its place. */
 export async function startMember(
   port?: number,
   host = '127.0.0.1',
@@ -103,7 +103,7 @@ export async function startMember(
   }
 }
 
-/** With keys and contexts.yaml. */
+/** Simulates an operator's computer, with keys and a contexts.yaml. */
 export function laptop(directory: string) {
   const contexts = join(directory, 'contexts.yaml')
   const type = (argv: readonly string[], surroundings: CliRunOptions = {}): Promise<CommandResult> =>

@@ -18,7 +18,7 @@ beforeEach(() => {
 const isUntouched = (): boolean => existsSync(join(state, 'identity'))
 
 describe('muster reset with a daemon', () => {
-  it('asks the daemon, and says what it did', async () => {
+  it('sends the request to the daemon and prints the result', async () => {
     await lab().start()
     lab().daemon.answer = {
       ok: true,
@@ -31,7 +31,7 @@ describe('muster reset with a daemon', () => {
     expect(lab().daemon.commands).toEqual(['reset'])
   })
 
-  it('asks the person first, who is told which machine it is', async () => {
+  it('prompts first, and names the machine', async () => {
     await lab().start()
     const argv = ['reset', '--socket', lab().socket]
     const { code, stderr } = await run(argv, { stdin: 'yes\n', isInteractive: true })
@@ -53,7 +53,7 @@ describe('muster reset with a daemon', () => {
     },
   )
 
-  it('needs --yes where there is nobody to ask', async () => {
+  it('requires --yes when it cannot prompt', async () => {
     await lab().start()
     const { code, stderr } = await run(['reset', '--socket', lab().socket], { stdin: 'yes\n' })
     expect(code).toBe(2)
@@ -61,7 +61,7 @@ describe('muster reset with a daemon', () => {
     expect(lab().daemon.commands).toEqual([])
   })
 
-  it('ends with 1 and says why where the daemon refuses', async () => {
+  it('exits with 1 and the reason if the daemon refuses', async () => {
     await lab().start()
     lab().daemon.answer = { ok: false, message: 'the disk is full', hint: null, later: false }
     const ran = await run(['reset', '--yes', '--socket', lab().socket, '--json'])
@@ -71,7 +71,7 @@ describe('muster reset with a daemon', () => {
     })
   })
 
-  it('does not fall back to a directory where a daemon was named that does not answer', async () => {
+  it('leaves the state directory untouched if the daemon at --socket does not respond', async () => {
     const env = { MUSTER_STATE: state }
     expect((await run(['reset', '--yes', '--socket', lab().socket], { env })).code).toBe(3)
     expect(isUntouched()).toBe(true)
@@ -79,7 +79,7 @@ describe('muster reset with a daemon', () => {
 })
 
 describe('muster reset without a daemon', () => {
-  it('moves everything in the directory aside, and says where to', async () => {
+  it('moves the state directory’s contents aside, and prints the new location', async () => {
     const { code, stdout } = await run(['reset', '--yes', '--state', state])
     expect(code).toBe(0)
     const aside = join(state, 'aside-2026-01-02T03-05-00.000Z')
@@ -88,7 +88,7 @@ describe('muster reset without a daemon', () => {
     expect(isUntouched()).toBe(false)
   })
 
-  it('takes the directory of the configuration where none is named', async () => {
+  it('uses the configured state directory by default', async () => {
     const token = (await run(['token', 'new', '--expect', '3', '--network', 'a'])).stdout.trim()
     const config = join(lab().directory, 'muster.yaml')
     writeFileSync(config, `muster: {token: ${token}, distribution: {kind: none}, state: ${state}}\n`, {
@@ -103,7 +103,7 @@ describe('muster reset without a daemon', () => {
     expect(isUntouched()).toBe(false)
   })
 
-  it('asks the person first', async () => {
+  it('prompts before it moves anything', async () => {
     const argv = ['reset', '--state', state]
     const declined = await run(argv, { stdin: 'n\n', isInteractive: true })
     expect(declined.code).toBe(1)
@@ -113,12 +113,12 @@ describe('muster reset without a daemon', () => {
     expect(isUntouched()).toBe(false)
   })
 
-  it('says where there was nothing', async () => {
+  it('reports that there is no state to reset', async () => {
     const { code, stdout } = await run(['reset', '--yes', '--state', join(lab().directory, 'none')])
     expect([code, stdout]).toEqual([0, expect.stringContaining('there is no state to reset')])
   })
 
-  it('leaves a directory alone on which a daemon runs', async () => {
+  it('refuses a state directory that a running daemon has locked', async () => {
     const lock = await takeLock(join(state, LOCK_FILE))
     const { code, stderr } = await run(['reset', '--yes', '--state', state])
     lock.release()
@@ -128,7 +128,7 @@ describe('muster reset without a daemon', () => {
     expect(readdirSync(state).sort()).toEqual(['identity', LOCK_FILE].sort())
   })
 
-  it('ends with 2 where daemon and directory are both named, or no directory can be known', async () => {
+  it('exits with 2 if both --socket and --state are given, or the state directory is unknown', async () => {
     expect((await run(['reset', '--yes', '--state', state, '--socket', lab().socket])).code).toBe(2)
     const env = { MUSTER_CONFIG: '/nonexistent.yaml', MUSTER_SOCKET: lab().socket }
     const unknown = await run(['reset', '--yes'], { env })

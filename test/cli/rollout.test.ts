@@ -37,8 +37,8 @@ const withRollout = (changes: Partial<StatusRollout>): StatusDocument => ({
 const shown = (document: StatusDocument): string =>
   `\n${rolloutText(document, terminalOf(new Screen(), {}))}\n`
 
-describe('a rollout in words', () => {
-  it('says what each machine does, whom it waits for, and for how long the one under way is', () => {
+describe('the rollout status text', () => {
+  it('shows each machine’s progress, what it waits for, and the current step’s duration', () => {
     const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 12_000, by: null }
     expect(shown({ ...withRollout({}), act })).toBe(`
 rollout 3 to the image v2: running, 1 of 4 done
@@ -51,7 +51,7 @@ under way  rack-2: reboot, for 12 s
 `)
   })
 
-  it('names who boots from no slots, and does not count it', () => {
+  it('lists a machine without A/B slots as skipped, and leaves it out of the total', () => {
     const nodes: StatusRollout['nodes'] = [
       { name: 'rack-1', role: 'server', state: 'done', detail: null },
       { name: 'rack-2', role: 'agent', state: 'skipped', detail: 'has no A/B slots that muster knows' },
@@ -68,7 +68,7 @@ rack-2  agent   skipped  has no A/B slots that muster knows
     expect(shown(withRollout({ target: 'image cd55' }))).toContain('rollout 3 to the image cd55: running')
   })
 
-  it('says why it is halted, and what a person can do', () => {
+  it('shows the reason for a halt, with a hint', () => {
     const problem = { code: 'os.halted', severity: 'error', since: '2026-01-02T03:04:05Z' } as const
     const problems = [{ ...problem, message: 'it is halted', hint: 'fix that node' }]
     const text = shown({ ...withRollout({ state: 'halted', reason: 'rack-2: died' }), problems })
@@ -78,7 +78,7 @@ rack-2  agent   skipped  has no A/B slots that muster knows
 })
 
 describe('muster rollout status --os', () => {
-  it('shows the operating system’s, also while new settings are under way', async () => {
+  it('shows the OS rollout even while a settings rollout is in progress', async () => {
     await lab().start()
     const settings: StatusRollout = { ...running, kind: 'distribution', target: 'v1.31.0+k3s1' }
     lab().daemon.current = { ...readyStatus(), rollout: settings, beside: { ...running, state: 'halted' } }
@@ -96,7 +96,7 @@ describe('muster rollout status --os', () => {
 describe('muster rollout limit', () => {
   const limit = (...words: string[]) => run(['rollout', 'limit', ...words, '--socket', lab().socket])
 
-  it('changes what is given, and nothing else', async () => {
+  it('changes only the given limits', async () => {
     await lab().start()
     const { code, stderr } = await limit('--no-window', '--max-unavailable', '3', '--health-deadline', '5m')
     expect(stderr).toBe('')
@@ -110,7 +110,7 @@ describe('muster rollout limit', () => {
     [['--max-unavailable', '0'], '--max-unavailable: '],
     [['--window', 'at night'], '--window: must be hours such as'],
     [['--window', '02:00-02:00'], '--window: must not begin and end'],
-  ])('given %j is wrong usage', async (words, why) => {
+  ])('exits with a usage error for %j', async (words, why) => {
     const { code, stderr } = await limit(...words)
     expect(code).toBe(2)
     expect(stderr).toContain(why)
@@ -118,7 +118,7 @@ describe('muster rollout limit', () => {
 })
 
 describe('muster rollout status --watch', () => {
-  it('is shown anew when something changes, and ends when everyone has it', async () => {
+  it('redraws on every change, and exits when the rollout is done', async () => {
     await lab().start()
     lab().daemon.current = withRollout({})
     const stdout = new Screen()
@@ -132,7 +132,7 @@ describe('muster rollout status --watch', () => {
 
   const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 12_000, by: null }
 
-  it('ends with 1 where it is halted, also while a machine that is lost holds the act', async () => {
+  it('exits with 1 on a halt, even while a lost machine holds the disruption lock', async () => {
     await lab().start()
     lab().daemon.current = { ...withRollout({ state: 'halted', reason: 'rack-2: silent' }), act }
     const { code, stdout, stderr } = await run(status('--watch'))
@@ -144,7 +144,7 @@ describe('muster rollout status --watch', () => {
   it.each([
     ['server', { act }],
     ['agent', { turns: [act] }],
-  ])('ends with 1 where it is aborted, once no %s is on the way any more that is there', async (_, way) => {
+  ])('exits with 1 after an abort, once no reachable %s is mid-step', async (_, way) => {
     await lab().start()
     const silentFor = (lastSeenMs: number, reason: string | null): StatusDocument => ({
       ...withRollout({ state: 'aborted', reason }),
@@ -162,7 +162,7 @@ describe('muster rollout status --watch', () => {
     expect(stderr).toContain('the rollout is aborted')
   })
 
-  it('excludes --json', async () => {
+  it('cannot be combined with --json', async () => {
     expect((await run(status('--watch', '--json'))).code).toBe(2)
   })
 })

@@ -23,7 +23,7 @@ const holding = (node: string, by: NonNullable<StatusDocument['act']>['by'] = nu
   act: { kind: 'run', node, attempt: 7, ageMs: 65_000, by },
 })
 
-/** Gives the act at once, and has it back when the command ends. */
+/** Starts a fake daemon that grants the disruption lock immediately, and releases it when the command exits. */
 async function giving(): Promise<void> {
   await lab().start()
   const { daemon } = lab()
@@ -42,7 +42,7 @@ const script = (text: string): string[] => ['/bin/sh', '-c', text]
 const noted = (): string => readFileSync(join(directory, 'note'), 'utf8')
 
 describe('muster run', () => {
-  it('runs the command under an act, passes its exit code on, and waits until the act is given back', async () => {
+  it('runs the command under the disruption lock, returns its exit code, and waits for the lock’s release', async () => {
     await giving()
     const ran = await lockRun(script(`printf '%s' "$0" > ${directory}/note; exit 7`))
     expect(ran.code).toBe(7)
@@ -59,7 +59,7 @@ describe('muster run', () => {
     ])
   })
 
-  it('with --drain begins once the machine is drained, and not at all if pods stay', async () => {
+  it('with --drain starts the command after the drain, and not at all if the drain fails', async () => {
     await giving()
     const { daemon } = lab()
     daemon.drainAnswers.push(LATER('this machine is being drained'))
@@ -81,7 +81,7 @@ describe('muster run', () => {
     expect(daemon.errands).toEqual([{ cancelled: 7 }])
   })
 
-  it('does not let it begin before the daemon says so', async () => {
+  it('does not start the command before the daemon permits it', async () => {
     await giving()
     const { daemon } = lab()
     daemon.errandAnswers.push(LATER('a majority of the servers must permit it'))
@@ -97,7 +97,7 @@ describe('muster run', () => {
     expect(stderr).toContain('waiting: a majority of the servers must permit it')
   })
 
-  it('holds the act through a reboot, and for whatever is said to reboot the machine', async () => {
+  it('tells the daemon to expect a reboot for known reboot commands, and when the user declares one', async () => {
     for (const [words, options, reboots] of [
       [['systemctl', 'reboot'], [], true],
       [['/usr/sbin/shutdown', '-r', 'now'], [], true],
@@ -107,7 +107,7 @@ describe('muster run', () => {
     ] as const) {
       await giving()
       const { daemon } = lab()
-      // Never really: the word to begin does not come.
+      // The reboot commands never run, because the fake daemon never permits the start.
       daemon.errandAnswers = Array(60).fill(LATER('not yet'))
       const timeout = new AbortController()
       daemon.onErrand = () => timeout.abort()
@@ -118,7 +118,7 @@ describe('muster run', () => {
     }
   })
 
-  it('says once who holds what, for how long and why it waits; gives up in time, and holds nothing', async () => {
+  it('reports the current lock holder once while it waits, and times out without running the command', async () => {
     await lab().start()
     const { daemon } = lab()
     daemon.answer = LATER('rack-2 holds act 7 (run)')
@@ -143,7 +143,7 @@ describe('muster run', () => {
     expect(daemon.errands).toEqual([])
   })
 
-  it('gives the act back that it was given and did not use', async () => {
+  it('releases the disruption lock if it times out before the command starts', async () => {
     await giving()
     const { daemon } = lab()
     daemon.errandAnswers = Array(60).fill(LATER('not yet'))
@@ -160,7 +160,7 @@ describe('muster run', () => {
     expect(noted).toThrow()
   })
 
-  it('is interrupted with nothing held', async () => {
+  it('releases the disruption lock and exits with 130 if it is interrupted while waiting', async () => {
     await giving()
     const { daemon } = lab()
     daemon.errandAnswers = Array(60).fill(LATER('not yet'))
@@ -181,7 +181,7 @@ describe('muster run', () => {
     expect(noted).toThrow()
   })
 
-  it('passes on what asks it to end to a command that runs', async () => {
+  it('forwards SIGTERM to the running command', async () => {
     await giving()
     const { daemon } = lab()
     let end = (): void => undefined
@@ -197,7 +197,7 @@ describe('muster run', () => {
     expect((await ended).code).toBe(143)
   })
 
-  it('is refused for good with the reason, and nothing began', async () => {
+  it('prints the reason for a permanent refusal, and does not run the command', async () => {
     await lab().start()
     const { daemon } = lab()
     daemon.answer = { ok: false, message: 'with 1 server no quorum', hint: '--accept-downtime', later: false }
@@ -210,7 +210,7 @@ describe('muster run', () => {
     expect(noted).toThrow()
   })
 
-  it('prints one document, and the command’s words beside it', async () => {
+  it('prints the lock number and exit code as one JSON document with --json', async () => {
     await giving()
     const ran = await lockRun(script('exit 3'), {}, '--json')
     expect(ran.code).toBe(3)
@@ -233,7 +233,7 @@ describe('muster run', () => {
     expect(documentOf(ran)).toEqual({ act: 7, exitCode, returned: true, failedCheck: failed })
   })
 
-  it('does not stay for ever where the node is not healthy after it', async () => {
+  it('times out and reports the held lock if the node stays unhealthy after the command', async () => {
     await giving()
     const { daemon } = lab()
     const timeout = new AbortController()
@@ -246,7 +246,7 @@ describe('muster run', () => {
     expect(ran.stderr).toContain('still holds lock 7')
   })
 
-  it('needs a command and a daemon', async () => {
+  it('fails without a command, without a daemon or with an invalid timeout', async () => {
     expect((await run(['act', 'run', '--socket', lab().socket])).code).toBe(2)
     expect((await lockRun(['true'])).code).toBe(3)
     writeFileSync(join(directory, 'key'), 'no key')
@@ -254,7 +254,7 @@ describe('muster run', () => {
     expect((await lockRun(['true'], {}, '--timeout', 'soon')).code).toBe(2)
   })
 
-  it('with --all is ordered for every machine, and runs nothing here', async () => {
+  it('with --all starts a rollout instead of running the command locally', async () => {
     await lab().start()
     const { daemon } = lab()
     daemon.answer = { ...YES, message: 'every machine runs it' }
@@ -277,17 +277,20 @@ describe('muster run', () => {
     [['--timeout', '2s'], ['true'], 'out of range'],
     [[], ['x'.repeat(5_000)], 'more than 4096 characters'],
     [[], [''], 'the command is empty'],
-  ])('with --all and %j refuses what no machine would take', async (options, words, message) => {
-    await lab().start()
-    const { code, stderr } = await lockRun(words, {}, '--all', ...options)
-    expect(code).toBe(2)
-    expect(stderr).toContain(message)
-    expect(lab().daemon.orders).toEqual([])
-  })
+  ])(
+    'with --all and %j rejects a command or timeout that exceeds the limits',
+    async (options, words, message) => {
+      await lab().start()
+      const { code, stderr } = await lockRun(words, {}, '--all', ...options)
+      expect(code).toBe(2)
+      expect(stderr).toContain(message)
+      expect(lab().daemon.orders).toEqual([])
+    },
+  )
 })
 
 describe('muster lock list', () => {
-  it('says who asked for it, and that its holder is silent', async () => {
+  it('shows who requested the lock, and that its holder is unreachable', async () => {
     await lab().start()
     const { daemon } = lab()
     const held = holding('rack-2', { who: 'root@rack-2', why: 'kernel' })
@@ -301,7 +304,7 @@ describe('muster lock list', () => {
   })
 })
 
-it('has the weekly update of the manual as its example, word for word', async () => {
+it('the help of `muster run` has the same weekly update example as the manual', async () => {
   const manual = readFileSync(join(import.meta.dirname, '../../docs/upgrades.md'), 'utf8')
   const [, example = ''] = /```sh\n(muster run --all [^`]+)\n```/.exec(manual) ?? []
   expect(example).toMatch(/--with-new-pkgs.*--force-confold/)

@@ -19,7 +19,7 @@ function ranOn(machine: string, files: Readonly<Record<string, string>>): void {
 }
 
 describe('muster rollout output', () => {
-  it('shows each machine’s output as harmless text, and which machine is silent', async () => {
+  it('shows each machine’s sanitised output, and names unreachable machines', async () => {
     await lab().start()
     const log = 'Size  Used\n 28G  \x1b[31m3G\x07\n10 %\r100 %\r\nhunter2\n'
     ranOn('rack-1', { command: 'df -h', code: '0\n', log })

@@ -1,4 +1,4 @@
-/** Runs command lines in this process, and keeps what they say. */
+/** Runs CLI commands in this process, and captures their output. */
 import { runCommand } from '../../src/cli/command.ts'
 import type { FullScreen, KeyListener } from '../../src/cli/terminal/full-screen.ts'
 import type { Input, Io, Output } from '../../src/cli/terminal/io.ts'
@@ -28,16 +28,16 @@ export class Screen implements Output {
 export interface CliRunOptions {
   readonly stdout?: Screen
   readonly stderr?: Screen
-  /** Typed or piped. */
+  /** The text that is typed or piped into the command. */
   readonly stdin?: string
   readonly isInteractive?: boolean
   readonly env?: Readonly<Record<string, string>>
   readonly leaving?: AbortSignal
-  /** Aborted when all waits time out. Such tests decide themselves when. */
+  /** Makes all waits time out when it is aborted, so that the test controls the timing. */
   readonly timeout?: AbortSignal
-  /** Gets the function that tells the verb of a signal. */
+  /** Receives a function that delivers a signal to the command. */
   readonly onSignal?: (heard: (name: NodeJS.Signals) => void) => void
-  /** For a verb that draws on the whole terminal. */
+  /** Provides the terminal for a full-screen command. */
   readonly openFullScreen?: (listener: KeyListener) => FullScreen
   readonly runDaemon?: (inputs: ConfigInputs, version: string) => Promise<number>
 }
@@ -87,13 +87,13 @@ function inputOf(text: string, isTTY: boolean): Input {
   return {
     isTTY,
     async *[Symbol.asyncIterator]() {
-      // Splits characters, as pipes may.
+      // Yield single bytes, because a pipe may split multi-byte characters.
       for (const byte of new TextEncoder().encode(text)) yield Uint8Array.of(byte)
     },
   }
 }
 
-/** Fails where stdout has anything else. */
+/** Parses stdout as one JSON document, and throws if it contains anything else. */
 export function documentOf({ stdout }: CommandResult): unknown {
   return JSON.parse(stdout)
 }

@@ -27,8 +27,8 @@ function withProblems(...given: readonly Partial<StatusProblem>[]): Partial<Scre
   return { muster: { kind: 'running', status: { ...readyStatus(), problems } } }
 }
 
-describe('the machine’s screen', () => {
-  it('shows the name, the cards, and what the cluster waits for', () => {
+describe('the console screen', () => {
+  it('shows the host name, the network interfaces, and what the cluster waits for', () => {
     const links = [
       card('enp4s0', [], { isConnected: false }),
       card('enp3s0', ['169.254.7.7/16']),
@@ -58,14 +58,14 @@ describe('the machine’s screen', () => {
     expect(text).not.toContain('slight')
   })
 
-  it('shows no secret, and lets no text give commands to the terminal or to agetty', () => {
+  it('hides secrets, and neutralises terminal and agetty escape sequences', () => {
     const message = `\x1b]0;x\x07\x1b[2J\x9b2J \\e[2J \\S{X} ${TOKEN} password=hunter2 https://a:hunter3@b`
     const text = screenText({ ...FACTS, ...withProblems({ message }) }, NOW)
     expect(text).not.toMatch(/hunter|muster1/)
     expect(text.replace(/\p{Cc}\[\d+m|\n|\\\\/gu, '')).not.toMatch(/[\p{Cc}\\]/u)
   })
 
-  it('fits 80 columns and 25 rows with the prompt, however much there is to say', () => {
+  it('fits 80 columns and 25 rows including the login prompt, even with long messages', () => {
     const long = { message: 'word '.repeat(300), hint: 'x'.repeat(300).concat(' word'.repeat(300)) }
     const status = { ...formingStatus(), waitingFor: [long.message] }
     const usual = { code: 'network.no-interface', severity: 'error', since: NOW.toISOString() } as const
@@ -80,7 +80,7 @@ describe('the machine’s screen', () => {
     expect(lines).not.toMatch(/.{80}/)
   })
 
-  it('says why muster does not start, in the words with which it ended', async () => {
+  it('shows the daemon’s last error if muster does not start', async () => {
     const { stderr } = await run(['config', 'check', '/nowhere/muster.yaml'])
     const why = complaintIn(`muster: an older error\n{"level":"info"}\n${stderr}muster: a second one\n`)
     expect(why).toEqual({
@@ -92,7 +92,7 @@ describe('the machine’s screen', () => {
     )
   })
 
-  it('names the second mistake once a person has mended the first', () => {
+  it('shows the next configuration error once the first is fixed', () => {
     const journal = [
       ['a', 'muster: shop.yaml:4: muster.distrbution: unknown key'],
       ['a', '  hint: did you mean muster.distribution?'],

@@ -57,7 +57,7 @@ async function config(
 const ordered = (): object | undefined => lab().daemon.orders.at(-1)?.command
 
 describe('muster config set', () => {
-  it('changes what is said, and nothing else', async () => {
+  it('changes only the given keys', async () => {
     const { code, stdout } = await config(['set', '--yes', 'servers', '3', 'muster.replace_after=never'])
     expect([code, stdout]).toEqual([0, 'done\n'])
     expect(ordered()).toEqual({
@@ -68,7 +68,7 @@ describe('muster config set', () => {
     expect(lab().daemon.orders[0]?.by.why).toBe('changed: servers, replace_after')
   })
 
-  it('keeps every other setting of k3s, secrets and texts that look like numbers too', async () => {
+  it('preserves all other k3s settings, including secrets and numeric-looking strings', async () => {
     await config(['set', '--yes', 'distribution.registry', 'true'])
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, registry: true } } })
   })
@@ -79,7 +79,7 @@ describe('muster config set', () => {
     expect(ordered()).toMatchObject({ settings: { address: '192.0.2.10' } })
   })
 
-  it('takes kube-vip away as a whole', async () => {
+  it('removes all kube-vip settings when distribution.kubevip is unset', async () => {
     const kubevip = {
       eip: '192.0.2.10',
       interface: 'eth0',
@@ -92,7 +92,7 @@ describe('muster config set', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, kubevip: null } } })
   })
 
-  it('brings the text of a manifest to the cluster, and then orders it', async () => {
+  it('uploads an inline manifest before it changes the settings', async () => {
     const text = 'apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n'
     await config([
       'set',
@@ -105,7 +105,7 @@ describe('muster config set', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, manifests } } })
   })
 
-  it('asks with a line for each key, in the words of the configuration', async () => {
+  it('prompts with one line for each changed configuration key', async () => {
     const words = ['set', 'distribution.args', '[--disable=servicelb]', 'distribution.env.UMASK', '0077']
     const { stderr } = await config(words, { isInteractive: true, stdin: 'n\n' })
     expect(stderr).toContain(
@@ -158,21 +158,21 @@ describe('muster config set', () => {
     [['distribution.args', '--disable=traefik'], 'write it in [ ]', 'hint'],
     [['distribution.args', '[--disable'], 'the value is not valid YAML', 'write a list as [a, b]'],
     [['distribution.args', '[--token=x]'], 'distribution.args', 'hint'],
-  ])('refuses %j with what to do', async (words, message, hint) => {
+  ])('rejects %j with a hint', async (words, message, hint) => {
     const { code, stderr } = await config(['set', '--yes', '--', ...words])
     expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
     expect(stderr).toContain(hint)
     expect(ordered()).toBeUndefined()
   })
 
-  it('takes a value that looks like an option, and no option that it does not know', async () => {
+  it('accepts a value that looks like an option, but rejects an unknown option', async () => {
     await config(['set', 'distribution.env.FLAGS', '--verbose', '--yes'])
     expect(ordered()).toMatchObject({ settings: { k3s: { server: { env: { FLAGS: '--verbose' } } } } })
     const { code, stderr } = await config(['set', 'servers', '3', '--dryrun', '--yes'])
     expect([code, stderr]).toEqual([2, expect.stringContaining("unknown option '--dryrun'")])
   })
 
-  it('refuses where somebody else changed the settings while the person was asked', async () => {
+  it('detects that somebody else changed the settings during the prompt', async () => {
     class Slow extends Screen {
       override write(text: string): boolean {
         lab().daemon.planSettings = { index: 5, settings: { ...settings, maxNodes: 9 } }
@@ -186,7 +186,7 @@ describe('muster config set', () => {
 })
 
 describe('muster config add, remove and unset', () => {
-  it('take an argument of k3s as it is written', async () => {
+  it('accept a k3s argument verbatim', async () => {
     await config(['add', 'distribution.args', '--disable=servicelb', '--yes'])
     expect(ordered()).toMatchObject({
       settings: { k3s: { server: { args: ['--disable=traefik', '--disable=servicelb'] } } },
@@ -195,12 +195,12 @@ describe('muster config add, remove and unset', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { server: { args: [] } } } })
   })
 
-  it('say what a list has, where the item is not in it', async () => {
+  it('list the existing items if the item to remove is not found', async () => {
     const { code, stderr } = await config(['remove', '--yes', 'distribution.args', '--disable=traefic'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('it contains --disable=traefik')])
   })
 
-  it('do not leave the machines to the binary that they came with, unless a person says so', async () => {
+  it('revert to the preinstalled k3s binary only with --allow-downgrade', async () => {
     const words = ['unset', '--yes', 'distribution.version', 'distribution.download']
     const { code, stderr } = await config(words)
     expect([code, stderr, ordered()]).toEqual([1, expect.stringContaining('--allow-downgrade'), undefined])
@@ -222,16 +222,16 @@ describe('muster config edit', () => {
     return { env: { VISUAL: path, EDITOR: 'false' } }
   }
 
-  it('applies what was changed when the editor has ended', async () => {
+  it('applies the changes after the editor exits', async () => {
     await config(['edit', '--yes'], editor('admission: open', 'admission: approve'))
     expect(ordered()).toMatchObject({ settings: { admission: 'approve' } })
   })
 
-  it('changes nothing where nothing was changed', async () => {
+  it('changes nothing if the file was not edited', async () => {
     expect((await config(['edit', '--yes'], editor('x', 'x'))).stdout).toContain('nothing to change')
   })
 
-  it('names the line of a mistake, in a file that stays', async () => {
+  it('reports the line of an error, and keeps the edited file', async () => {
     const { code, stderr } = await config(['edit', '--yes'], editor('admission: open', 'admission: aprove'))
     expect([code, stderr]).toEqual([
       2,
@@ -248,7 +248,7 @@ describe('muster config set distribution.version', () => {
     k3s: { ...k3s, artefacts: [{ arch: 'amd64', url, sha256: SUM }] },
   })
 
-  it('follows the release to its new address and checksum', async () => {
+  it('updates the download URL and checksum for the new version', async () => {
     const server = createServer((request, response) => {
       const isThere = request.url === '/v1.36.3%2Bk3s1/sha256sum-amd64.txt'
       response.writeHead(isThere ? 200 : 404).end(isThere ? `${SUM}  k3s-images.txt\n${OTHER}  k3s\n` : '')
@@ -274,7 +274,7 @@ describe('muster config set distribution.version', () => {
     }
   })
 
-  it('leaves the download to the machines where the program of before came as a file', async () => {
+  it('lets the machines download the release if the previous binary was uploaded', async () => {
     const { code, stderr } = await config(['set', '--yes', 'distribution.version', 'v1.36.3+k3s1'])
     expect(code, stderr).toBe(0)
     expect(ordered()).toMatchObject({ settings: { k3s: { version: 'v1.36.3+k3s1', artefacts: [] } } })
@@ -293,7 +293,7 @@ describe('muster config apply', () => {
   const asked = (answer: string): Promise<CommandResult> =>
     config(['apply', file(', registry: true')], { isInteractive: true, stdin: `${answer}\n` })
 
-  it('names what the file would set back, and asks for that apart', async () => {
+  it('lists the keys that would be reset, and asks about them separately', async () => {
     const { stderr } = await asked('n')
     expect(stderr).toContain(
       'For all machines:\n  distribution.registry: false → true\nThe file does not set these keys',
@@ -316,14 +316,14 @@ describe('muster config apply', () => {
     expect(ordered()).toBeUndefined()
   })
 
-  it('keeps the environment where the file names arguments alone', async () => {
+  it('can keep the k3s environment when the file sets only arguments', async () => {
     const words = ['apply', file(', args: [--disable=servicelb]')]
     await config(words, { isInteractive: true, stdin: 'k\n' })
     const server = { ...k3s.server, args: ['--disable=servicelb'] }
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, server } } })
   })
 
-  it('sets all but the version back with --yes, and says what', async () => {
+  it('with --yes resets and lists all omitted keys except the version', async () => {
     const { code, stderr } = await config(['apply', '--yes', file('')])
     expect([code, stderr]).toEqual([
       0,
@@ -333,22 +333,22 @@ describe('muster config apply', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
   })
 
-  it('resets the version only for a person who says so', async () => {
+  it('resets the version only with --allow-downgrade', async () => {
     await config(['apply', '--yes', '--allow-downgrade', file('')])
     expect(ordered()).toMatchObject({ settings: { k3s: plainKubernetes() } })
   })
 
-  it('keeps the download of a version that the file names again', async () => {
+  it('keeps the download settings if the file names the current version', async () => {
     await config(['apply', '--yes', file(', version: v1.35.1+k3s1')])
     expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
   })
 
-  it('refuses the first day’s file, which names an older version', async () => {
+  it('refuses an outdated file that would downgrade k3s', async () => {
     const { code, stderr } = await config(['apply', '--yes', '--keep', file(', version: v1.35.0+k3s1')])
     expect([code, stderr, ordered()]).toEqual([1, expect.stringContaining('--allow-downgrade'), undefined])
   })
 
-  it('removes no app by leaving it out, and says what k0s deletes where the list has another name', async () => {
+  it('keeps manifests that the file omits, and warns that k0s deletes the objects of a renamed manifest', async () => {
     const manifests = [{ name: 'shop-1-4', url: null, sha256: SUM }]
     await config(['apply', '--yes', file('')], {}, { ...settings, k3s: { ...k3s, manifests } })
     expect(ordered()).toMatchObject({ settings: { k3s: { manifests } } })
@@ -373,7 +373,7 @@ describe('muster config apply', () => {
     })
   })
 
-  it('speaks of a restart only for the answer that brings one', async () => {
+  it('mentions a k3s restart only for the choice that causes one', async () => {
     const images = `, images: [{name: shop.tar, checksum: ${OTHER}}]`
     const kept = await config(['apply', '--keep', file(images)], { isInteractive: true, stdin: 'n\n' })
     expect(kept.stderr).toContain('distribution.images')
@@ -382,13 +382,13 @@ describe('muster config apply', () => {
     expect(stderr).toContain('If they are reset: k3s restarts on the servers')
   })
 
-  it('keeps what was written down at the founding, where the file is silent', async () => {
+  it('keeps settings that were fixed at bootstrap if the file omits them', async () => {
     await config(['apply', '--yes', file('')], {}, { ...settings, vpnCidr: '10.99.0.0/24', maxNodes: 250 })
     expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
     expect(ordered()).not.toHaveProperty('settings.vpnCidr')
   })
 
-  it('prints for scripts both names of each setting', async () => {
+  it('prints both the internal name and the configuration key of each change with --json', async () => {
     const { changes, settings: named } = documentOf(
       await config(['apply', '--dry-run', '--json', file(', registry: true')]),
     ) as { changes: object[]; settings: object[] }
@@ -412,7 +412,7 @@ describe('failover_after', () => {
     return path
   }
 
-  it('is set under its own name, and nobody is told of a restart', async () => {
+  it('is changed under its own key, with no mention of a restart or rollout', async () => {
     const words = ['set', 'failover_after', '30s']
     const { stderr } = await config(words, { isInteractive: true, stdin: 'y\n' })
     expect(stderr).toContain('failover_after: not set → 30s')
@@ -431,7 +431,7 @@ describe('failover_after', () => {
     },
   )
 
-  it('follows a file that names it, while the variables are kept', async () => {
+  it('is updated by `config apply --keep` without changing the k3s environment', async () => {
     await config(
       ['apply', '--keep', '--yes', fileWith('  failover_after: never\n')],
       undefined,

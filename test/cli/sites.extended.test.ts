@@ -11,7 +11,7 @@ import { documentOf, Screen } from './run.ts'
 
 const lab = useDaemon()
 
-/** Clusters of one machine each, as `site-0` and so on. */
+/** Creates contexts for single-machine clusters named `site-0`, `site-1` and so on. */
 async function knowing(count: number) {
   const here = laptop(lab().directory)
   const key = await here.newKey('me.pem')
@@ -32,7 +32,7 @@ async function knowing(count: number) {
 const rowsOf = ({ stdout }: { readonly stdout: string }): string[] => stdout.trimEnd().split('\n').slice(1)
 
 describe('muster sites', () => {
-  it('shows the worst first: who is silent, who is not well, and then the others', async () => {
+  it('lists unreachable sites first, then unhealthy sites, then the rest', async () => {
     const { type, members, contexts } = await knowing(4)
     const [well, ill, gone] = members
     expect(rowsOf(await type(['sites']))).toHaveLength(4)
@@ -75,7 +75,7 @@ describe('muster sites', () => {
     expect(stderr).toContain('keeps trusting any machine with the token of site-0')
   })
 
-  it('waits for no silent one longer than for all together', async () => {
+  it('queries sites in parallel, so that unresponsive sites do not add up their timeouts', async () => {
     const { type, members, contexts } = await knowing(40)
     const silent = createServer().listen(0, '127.0.0.1')
     await once(silent, 'listening')
@@ -91,7 +91,7 @@ describe('muster sites', () => {
     silent.close()
   })
 
-  it('asks another member of a site where one is cut off from the rest', async () => {
+  it('queries another member if the first is partitioned from its cluster', async () => {
     const { type, members, contexts } = await knowing(2)
     const [lonely, other] = members
     if (lonely === undefined || other === undefined) throw new Error('too few')
@@ -107,7 +107,7 @@ describe('muster sites', () => {
     expect(rowsOf(await type(['sites']))[0]).toMatch(/^shop +formed/)
   })
 
-  it('goes on showing them until somebody leaves, each time over the last', async () => {
+  it('with --watch redraws until it is interrupted', async () => {
     const { type } = await knowing(1)
     const leaving = new AbortController()
     const stdout = new Screen(true)
@@ -118,7 +118,7 @@ describe('muster sites', () => {
     expect(stdout.text).toContain('Ctrl-C to quit')
   })
 
-  it('says how to begin where there are none', async () => {
+  it('suggests `muster context add` if there are no contexts', async () => {
     const { type } = laptop(lab().directory)
     const ran = await type(['sites'])
     expect([ran.code, ran.stdout]).toEqual([0, expect.stringMatching(/muster context add/)])

@@ -60,8 +60,8 @@ const degradedStatus = (): StatusDocument => {
   }
 }
 
-describe('status in words', () => {
-  it('says before the founding who is in sight and what is missing since when', () => {
+describe('the status text', () => {
+  it('shows the discovered and missing machines before bootstrap', () => {
     const status = {
       ...formingStatus(),
       waitingFor: [`1 more machine: 2 of 3 are here (since ${ago(40)})`],
@@ -78,7 +78,7 @@ waiting for  1 more machine: 2 of 3 are here, for 40 s
 `)
   })
 
-  it('says that a datastore is there of which a machine that has just started does not know', () => {
+  it('shows an existing datastore as not reachable yet on a machine that has just started', () => {
     const status = readyStatus()
     const distribution = { ...status.distribution, healthy: false, members: [] }
     expect(shown({ ...status, distribution })).toContain(
@@ -86,7 +86,7 @@ waiting for  1 more machine: 2 of 3 are here, for 40 s
     )
   })
 
-  it('does not say that there is no datastore before the members have said how far they are', () => {
+  it('does not show the datastore as unformed before the members have reported their stage', () => {
     const status = readyStatus()
     const distribution = { ...status.distribution, healthy: false, members: [] }
     const nodes = status.nodes.map((node) => ({
@@ -96,7 +96,7 @@ waiting for  1 more machine: 2 of 3 are here, for 40 s
     expect(shown({ ...status, distribution, nodes })).toContain('etcd, not reachable from this machine yet\n')
   })
 
-  it('says of a formed cluster who leads, who is in, and what runs on it', () => {
+  it('shows the leader, members and datastore of a formed cluster', () => {
     expect(shown(readyStatus())).toBe(`
 shop-12: formed, 4 of 4 machines, leader rack-2; this machine rack-1 (server, 10.86.0.1) is ready
 
@@ -111,7 +111,7 @@ plan       14 of term 2, cluster 4f1d9a0c4f1d
 `)
   })
 
-  it('says which apps are not up and why, what is too full, and how old the last backup is', () => {
+  it('shows unavailable apps with reasons, overloaded machines, and the age of the last backup', () => {
     const health = healthOf(TILL_DOWN, STOCK)
     const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), { health, isElsewhere: false })
     expect(text).toContain(`
@@ -121,7 +121,7 @@ not up       shop/till, 0 of 1: cannot get its image
 overloaded   rack-1: disk /var is 97 % full`)
   })
 
-  it('says what one machine would take away, what does not answer, and that volumes are not backed up', () => {
+  it('shows single points of failure, unresponsive Ingresses, and volumes without backups', () => {
     const remarks = {
       unanswered: ['the Ingress shop/till'],
       risks: ['rack-2 alone runs shop/stock'],
@@ -141,7 +141,7 @@ no answer          the Ingress shop/till
 at risk            rack-2 alone runs shop/stock`)
   })
 
-  it('says so if Kubernetes has not told how the apps are', () => {
+  it('shows app health as unknown if Kubernetes has not reported it', () => {
     const ready = readyStatus()
     const beside = { health: { ...healthOf(), apps: null }, isElsewhere: false }
     const textWith = (kind: string): string =>
@@ -155,7 +155,7 @@ at risk            rack-2 alone runs shop/stock`)
     expect(textWith('etcd')).not.toContain('apps up')
   })
 
-  it('calls no machine elsewhere this one', () => {
+  it('does not call a remote machine "this machine"', () => {
     const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), {
       health: null,
       isElsewhere: true,
@@ -164,7 +164,7 @@ at risk            rack-2 alone runs shop/stock`)
     expect(text).not.toContain('this machine')
   })
 
-  it('calls a datastore healthy only where all of its members are', () => {
+  it('shows the datastore as healthy only if all of its members are', () => {
     const { distribution, ...status } = readyStatus()
     const [first, second] = distribution.members
     if (first === undefined || second === undefined) throw new Error('it has members')
@@ -174,7 +174,7 @@ at risk            rack-2 alone runs shop/stock`)
     )
   })
 
-  it('says how far a rollout is, and why it does not go on; of one that is done, nothing', () => {
+  it('shows a rollout’s progress and halt reason, and omits a finished rollout', () => {
     const rollout = {
       kind: 'distribution',
       number: 2,
@@ -198,7 +198,7 @@ at risk            rack-2 alone runs shop/stock`)
     expect(shown({ ...readyStatus(), rollout: { ...rollout, state: 'done' } })).not.toContain('rollout')
   })
 
-  it('says of a degraded cluster who is silent since when, what is under way, and what to do, worst first', () => {
+  it('of a degraded cluster shows unreachable machines, current operations and problems, worst first', () => {
     expect(shown(degradedStatus())).toBe(`
 shop-12: degraded, 2 of 4 machines, 1 more not admitted yet, no leader; this machine rack-1 (server, 10.86.0.1) is ready
 
@@ -224,7 +224,7 @@ info: this machine has no ID of its own: a copied disk cannot be told from the o
 `)
   })
 
-  it('says of a cluster with one expected machine and of too many that they are that many', () => {
+  it('shows the discovered and expected machine counts, even if there are too many machines', () => {
     const forming = formingStatus()
     const firstLine = (expectedMachines: number, state: 'discovering' | 'conflict'): string =>
       shown({ ...forming, cluster: { ...forming.cluster, expect: expectedMachines, state } }).split(';')[0] ??
@@ -235,7 +235,7 @@ info: this machine has no ID of its own: a copied disk cannot be told from the o
     )
   })
 
-  it('speaks of machines discovered where the cluster is known and its plan is not yet', () => {
+  it('counts discovered machines while a joining node has no plan yet', () => {
     const forming = formingStatus()
     const status: StatusDocument = {
       ...forming,
@@ -248,7 +248,7 @@ info: this machine has no ID of its own: a copied disk cannot be told from the o
     expect(shown(status)).toContain('\nplan         none yet, cluster 4f1d9a0c4f1d\n')
   })
 
-  it('tells machines of one name apart', () => {
+  it('adds IDs to distinguish machines with the same name', () => {
     const nodes = formingStatus().nodes.map((item) => ({ ...item, name: 'rack' }))
     const status = { ...formingStatus(), nodes }
     expect(shown(status)).toContain(`
@@ -258,7 +258,7 @@ rack  …ooWBravo            alive
 `)
   })
 
-  it('names a leader that it does not know by its ID', () => {
+  it('shows the leader’s ID if its name is unknown', () => {
     const ready = readyStatus()
     const status = { ...ready, cluster: { ...ready.cluster, leader: '12D3KooWSomebodyElse' } }
     expect(shown(status)).toContain('leader …bodyElse;')
@@ -273,14 +273,14 @@ rack  …ooWBravo            alive
     ['ready', 'is ready'],
     ['blocked', 'is blocked until an operator decides'],
     ['leaving', 'is leaving'],
-  ] as const)('has words for the stage %s', (stage, words) => {
+  ] as const)('describes the stage %s', (stage, words) => {
     const ready = readyStatus()
     expect(shown({ ...ready, self: { ...ready.self, stage } }).split('\n')[1]).toMatch(
       new RegExp(`; this machine rack-1 \\(server, 10\\.86\\.0\\.1\\) ${words}$`),
     )
   })
 
-  it('is coloured for people only, and not for those who do not want it', () => {
+  it('is coloured only on a terminal, and only if colours are not disabled', () => {
     const plainText = shown(degradedStatus())
     const wide = new Screen(true, 500)
     expect(shown(degradedStatus(), new Screen(false), { FORCE_COLOR: '1' })).toBe(plainText)
@@ -292,7 +292,7 @@ rack  …ooWBravo            alive
     expect(coloured.replace(/\x1b\[\d+m/g, '')).toBe(plainText)
   })
 
-  it('breaks sentences, not tables, where the terminal ends', () => {
+  it('wraps sentences, but not tables, at the terminal width', () => {
     const text = shown(degradedStatus(), new Screen(true, 73), { NO_COLOR: '1' })
     expect(text.split('\n').every((line) => line.length <= 73)).toBe(true)
     expect(text).toContain(`

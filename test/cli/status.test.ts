@@ -10,7 +10,7 @@ const status = (...options: string[]): string[] => ['status', '--socket', lab().
 
 const until = (claim: () => void): Promise<void> => vi.waitFor(claim, 120_000)
 
-/** Times out once the verb has asked twice. */
+/** Runs the command, and times it out after it has polled twice. */
 async function waitInVain(options: readonly string[]): Promise<CommandResult> {
   const over = new AbortController()
   const asked = vi.spyOn(lab().daemon, 'status').mockClear()
@@ -21,14 +21,14 @@ async function waitInVain(options: readonly string[]): Promise<CommandResult> {
 }
 
 describe('muster status', () => {
-  it('shows what the daemon says', async () => {
+  it('prints the daemon’s status', async () => {
     await lab().start()
     const { code, stdout, stderr } = await run(status())
     expect([code, stderr]).toEqual([0, ''])
     expect(stdout).toMatch(/^shop-12: formed, 4 of 4 machines, leader rack-2; this machine rack-1 /)
   })
 
-  it('shows each machine’s version of muster only where they differ', async () => {
+  it('shows the machines’ muster versions only if they differ', async () => {
     await lab().start()
     const shown = async (first: string): Promise<string> => {
       const nodes = readyStatus().nodes.map((each, i) => ({
@@ -42,7 +42,7 @@ describe('muster status', () => {
     expect(await shown('0.1.0')).toMatch(/^rack-1 .* 0\.1\.0 .*\nrack-2 .* 0\.2\.0\+1a2b3c4d /m)
   })
 
-  it('shows each machine’s system only where they differ', async () => {
+  it('shows the machines’ OS versions only if they differ', async () => {
     await lab().start()
     const shown = async (first: string): Promise<string> => {
       const nodes = readyStatus().nodes.map((each, i) => ({
@@ -58,27 +58,27 @@ describe('muster status', () => {
     )
   })
 
-  it('is fine, however the cluster is', async () => {
+  it('exits with 0 even if the node is blocked', async () => {
     await lab().start()
     lab().daemon.current = { ...formingStatus(), self: { ...formingStatus().self, stage: 'blocked' } }
     expect((await run(status())).code).toBe(0)
   })
 
-  it('prints the document as it is with --json', async () => {
+  it('prints the status document unchanged with --json', async () => {
     await lab().start()
     const ran = await run(status('--json'))
     expect(ran).toMatchObject({ code: 0, stderr: '' })
     expect(documentOf(ran)).toEqual(readyStatus())
   })
 
-  it('takes the socket from MUSTER_SOCKET where no option names one', async () => {
+  it('uses MUSTER_SOCKET unless --socket is given', async () => {
     await lab().start()
     const ran = await run(['status', '--json'], { env: { MUSTER_SOCKET: lab().socket } })
     expect(documentOf(ran)).toEqual(readyStatus())
     expect((await run(status(), { env: { MUSTER_SOCKET: '/nonexistent' } })).code).toBe(0)
   })
 
-  it('ends with 3 and says what to do where no daemon answers', async () => {
+  it('exits with 3 and a hint if no daemon responds', async () => {
     const { code, stdout, stderr } = await run(status())
     expect([code, stdout]).toEqual([3, ''])
     expect(stderr).toBe(
@@ -95,7 +95,7 @@ describe('muster status', () => {
     })
   })
 
-  it('ends with 1 where the daemon fails', async () => {
+  it('exits with 1 if the daemon returns an error', async () => {
     await lab().start()
     lab().daemon.status = () => {
       throw new Error('detail')
@@ -107,7 +107,7 @@ describe('muster status', () => {
 })
 
 describe('muster status --wait', () => {
-  it('ends at once where the stage is reached, or a later one', async () => {
+  it('returns immediately if the node has reached or passed the stage', async () => {
     await lab().start()
     for (const stage of ['ready', 'meshing', 'discovering']) {
       const ran = await run(status('--wait', stage, '--json'))
@@ -120,7 +120,7 @@ describe('muster status --wait', () => {
     ['ready', 'blocked'],
     ['blocked', 'ready'],
     ['blocked', 'leaving'],
-  ] as const)('takes a node that is %s for none that is %s', async (stage, wanted) => {
+  ] as const)('does not accept a node that is %s when waiting for %s', async (stage, wanted) => {
     await lab().start()
     const ready = readyStatus()
     lab().daemon.current = { ...ready, self: { ...ready.self, stage } }
@@ -128,7 +128,7 @@ describe('muster status --wait', () => {
     expect((await run(status('--wait', stage))).code).toBe(0)
   })
 
-  it('does not take a ready node for ready while a restore is under way, and says for whom it waits', async () => {
+  it('does not count the node as ready during a restore, and names the pending machines', async () => {
     await lab().start()
     lab().daemon.current = { ...readyStatus(), restore: { waitsFor: ['rack-2', 'rack-3'] } }
     const { code, stderr } = await waitInVain(['--wait', 'ready'])
@@ -137,7 +137,7 @@ describe('muster status --wait', () => {
     expect((await run(status())).stdout).toMatch(/^shop-12: a restore is under way, /)
   })
 
-  it('waits for a daemon that is not there yet and for a stage that comes later', async () => {
+  it('waits for the daemon to start and then for the stage', async () => {
     const waiting = run(status('--wait', 'ready'))
     const asked = vi.spyOn(lab().daemon, 'status')
     lab().daemon.current = formingStatus()
@@ -149,7 +149,7 @@ describe('muster status --wait', () => {
     expect(stdout).toContain('is ready')
   })
 
-  it('says what is waited for and what is wrong when the time is over', async () => {
+  it('prints the pending conditions and problems on timeout', async () => {
     await lab().start()
     const problem: StatusProblem = {
       code: 'mesh.unreachable',
@@ -174,13 +174,13 @@ describe('muster status --wait', () => {
     expect(documentOf(ran)).toMatchObject({ error: { code: 'MUSTER_E_NOT_REACHED' }, status: forming })
   })
 
-  it('ends with 3 where no daemon ever answered', async () => {
+  it('exits with 3 if no daemon ever responded', async () => {
     const { code, stderr } = await run(status('--wait', 'ready'), { timeout: AbortSignal.timeout(1) })
     expect(code).toBe(3)
     expect(stderr).toContain('no daemon answers')
   })
 
-  it('ends with 1 where a daemon answered and went', async () => {
+  it('exits with 1 if the daemon responded and then stopped', async () => {
     lab().daemon.current = formingStatus()
     await lab().start()
     const over = new AbortController()
@@ -202,7 +202,7 @@ describe('muster status --wait', () => {
     expect(stderr).toContain('the daemon no longer answers: no daemon answers at')
   })
 
-  it('does not hang on a daemon that accepts and is silent', async () => {
+  it('times out if the daemon accepts the connection but never responds', async () => {
     const over = new AbortController()
     const silent = createServer(() => over.abort()).listen(lab().socket)
     const { code, stderr } = await run(status('--wait', 'ready'), { timeout: over.signal })
@@ -211,7 +211,7 @@ describe('muster status --wait', () => {
     expect(stderr).toContain('the daemon did not answer within 60 s')
   })
 
-  it('does not wait where waiting does not help', async () => {
+  it('fails immediately if the daemon returns an error', async () => {
     await lab().start()
     lab().daemon.status = () => {
       throw new Error('detail')
@@ -223,7 +223,7 @@ describe('muster status --wait', () => {
 })
 
 describe('muster status --watch', () => {
-  it('prints on change, and nothing for the mere passing of time, where no person looks', async () => {
+  it('prints only when the status changes if stdout is not a terminal', async () => {
     await lab().start()
     lab().daemon.current = formingStatus()
     const stdout = new Screen()
@@ -244,7 +244,7 @@ describe('muster status --watch', () => {
     expect(stdout.text).not.toContain('\x1b')
   })
 
-  it('draws over itself on a terminal, and never more than fits', async () => {
+  it('redraws in place on a terminal, and truncates to the screen height', async () => {
     await lab().start()
     const ready = readyStatus()
     lab().daemon.current = { ...ready, nodes: Array.from({ length: 50 }, (_, index) => node(index)) }
@@ -262,7 +262,7 @@ describe('muster status --watch', () => {
     expect(stdout.text.split('\x1b[2J')).toHaveLength(2)
   })
 
-  it('draws all of it on a terminal that does not know its size', async () => {
+  it('prints the full status on a terminal of unknown size', async () => {
     await lab().start()
     const stdout = new Screen(true, 0, 0)
     const end = new AbortController()
@@ -273,7 +273,7 @@ describe('muster status --watch', () => {
     expect(stdout.text).toContain('this machine rack-1 (server, 10.86.0.1)')
   })
 
-  it('ends with 3 where no daemon answered until the user left', async () => {
+  it('exits with 3 if it is interrupted before any daemon responded', async () => {
     const stdout = new Screen()
     const end = new AbortController()
     const watching = run(status('--watch'), { stdout, leaving: end.signal })
@@ -282,7 +282,7 @@ describe('muster status --watch', () => {
     expect((await watching).code).toBe(3)
   })
 
-  it('ends with 1 where the daemon refuses', async () => {
+  it('exits with 1 if the daemon returns an error', async () => {
     await lab().start()
     lab().daemon.status = () => {
       throw new Error('detail')
@@ -291,7 +291,7 @@ describe('muster status --watch', () => {
   })
 })
 
-describe('muster status with wrong options', () => {
+describe('muster status with invalid options', () => {
   it.each([
     [['--wait', 'redy'], 'did you mean ready?'],
     [['--wait', 'happy'], 'the stages are discovering, founding'],
@@ -305,7 +305,7 @@ describe('muster status with wrong options', () => {
     [['--watch', '--json'], 'muster status --json'],
     [['--jsno'], 'Did you mean --json?'],
     [['extra'], 'too many arguments'],
-  ])('%j ends with 2 and says why', async (options, words) => {
+  ])('%j exits with 2 and the reason', async (options, words) => {
     const { code, stderr } = await run(status(...options))
     expect(code).toBe(2)
     expect(stderr).toContain(words)

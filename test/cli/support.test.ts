@@ -19,7 +19,7 @@ async function filesIn(path: string): Promise<Map<string, string>> {
   )
 }
 
-it('has the files of every machine that answers, and names the others', async () => {
+it('`muster support` archives the files of all reachable machines, and lists the unreachable machines', async () => {
   await lab().start()
   const [one, two] = lab().daemon.current.nodes
   lab().daemon.answers.set(one?.id ?? '', async function* () {
@@ -48,7 +48,7 @@ it('has the files of every machine that answers, and names the others', async ()
   expect([again.code, again.stderr]).toEqual([1, expect.stringContaining('it already exists')])
 })
 
-it('takes no file from a machine that chooses where it lies', async () => {
+it('`muster support` rejects a file name with path traversal from a machine', async () => {
   await lab().start()
   const [one] = lab().daemon.current.nodes
   lab().daemon.answers.set(one?.id ?? '', async function* () {
@@ -58,7 +58,7 @@ it('takes no file from a machine that chooses where it lies', async () => {
   expect((await run(['support', file, '--socket', lab().socket])).stdout).toContain('0 machines, 4 missing')
 })
 
-it('without a daemon is of this machine, and has none of its secrets, whoever logged them', async () => {
+it('`muster support` without a daemon archives the local files with all secrets redacted', async () => {
   const at = (...path: string[]): string => join(lab().directory, ...path)
   const write = (path: string, text: string): void => {
     mkdirSync(dirname(at(path)), { recursive: true })

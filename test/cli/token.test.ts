@@ -35,12 +35,12 @@ describe('muster token new', () => {
     expect(stderr).not.toContain(stdout.trim())
   })
 
-  it('makes a secret of its own each time', async () => {
+  it('generates a different secret each time', async () => {
     const secrets = await Promise.all(Array.from({ length: 20 }, () => newToken()))
     expect(new Set(secrets.map((text) => String(parseToken(text).secret.reveal()))).size).toBe(20)
   })
 
-  it('has a document', async () => {
+  it('prints the token and its parameters with --json', async () => {
     const ran = await run(['token', 'new', '--expect', '512', '--network', 'a', '--json'])
     const { token, ...rest } = documentOf(ran) as { token: string }
     expect(rest).toEqual({ expect: 512, network: 'a' })
@@ -58,7 +58,7 @@ describe('muster token new', () => {
     [['--expect', '3', '--network', 'Shop 12'], 'is not a DNS label'],
     [['--expect', '3', '--network', ''], 'is not a DNS label'],
     [['--expect', '3', '--network', 'a', 'b'], 'too many arguments'],
-  ])('with %j ends with 2 and prints no token', async (options, words) => {
+  ])('with %j exits with 2 and prints no token', async (options, words) => {
     const { code, stdout, stderr } = await run(['token', 'new', ...options])
     expect([code, stdout]).toEqual([2, ''])
     expect(stderr).toContain(words)
@@ -72,7 +72,7 @@ pin      none: it may form a cluster, and joins any cluster of its network
 version  1
 `
 
-  it('shows what the token says, from a file, the standard input, an argument or the configuration', async () => {
+  it('shows the fields of a token from a file, stdin, an argument or the configuration', async () => {
     const token = await newToken()
     const file = write('token', `# the shop's\n\n${token}\n`)
     const silent = [
@@ -93,12 +93,12 @@ version  1
     expect(stderr).toContain('warning: others can see arguments')
   })
 
-  it('has a document', async () => {
+  it('prints the token’s fields with --json', async () => {
     const ran = await run(['token', 'inspect', '-', '--json'], { stdin: await newToken() })
     expect(documentOf(ran)).toEqual({ version: 1, expect: 3, network: 'shop-12', pin: null })
   })
 
-  it('never shows the secret, even of a token that is wrong', async () => {
+  it('never prints the secret, even for an invalid token', async () => {
     const token = await newToken()
     const wrong = `${token.slice(0, -3)}111`
     const surroundings = { ...configured(token), stdin: wrong }
@@ -137,7 +137,7 @@ version  1
     [['--file', '/'], '', '/'],
     [['hello', '--file', '-'], '', 'there are two tokens'],
     [['--config', '/nonexistent.yaml'], '', '/nonexistent.yaml'],
-  ])('of %j ends with 2 and says why', async (options, stdin, words) => {
+  ])('with %j exits with 2 and the reason', async (options, stdin, words) => {
     const { code, stdout, stderr } = await run(['token', 'inspect', ...options], { stdin })
     expect([code, stdout]).toEqual([2, ''])
     expect(stderr).toContain(words)
@@ -157,7 +157,7 @@ describe('muster token pin', () => {
     expect(ran.stderr).not.toContain(ran.stdout.trim())
   })
 
-  it('needs no daemon where the cluster is named, and pins what is pinned to it already', async () => {
+  it('needs no daemon with --genesis, and is idempotent', async () => {
     const stdin = await newToken()
     const argv = ['token', 'pin', '--token-file', '-', '--genesis', OTHER]
     const { stdout } = await run(argv, { stdin })
@@ -165,7 +165,7 @@ describe('muster token pin', () => {
     expect((await run(argv, { stdin: stdout })).stdout).toBe(stdout)
   })
 
-  it('has a document', async () => {
+  it('prints the pinned token and its fields with --json', async () => {
     const argv = ['token', 'pin', '--token-file', '-', '--genesis', OTHER, '--json']
     const document = documentOf(await run(argv, { stdin: await newToken() }))
     expect(document).toEqual({ token: expect.any(String), expect: 3, network: 'shop-12', pin: OTHER })
@@ -180,7 +180,7 @@ describe('muster token pin', () => {
     expect(ran.stderr).toContain('pinned to another cluster')
   })
 
-  it('refuses to mix networks, and a cluster that is not founded', async () => {
+  it('refuses a token of another network, and a cluster that has not formed', async () => {
     await lab().start()
     const argv = ['token', 'pin', '--token-file', '-', '--socket', lab().socket]
     const other = await run(argv, { stdin: await newToken('another') })
@@ -194,7 +194,7 @@ describe('muster token pin', () => {
     expect(early.stderr).toContain('no cluster yet')
   })
 
-  it('ends with 3 without a daemon, with 2 for what is no cluster ID', async () => {
+  it('exits with 3 without a daemon, and with 2 for an invalid cluster ID', async () => {
     const stdin = await newToken()
     const argv = ['token', 'pin', '--token-file', '-', '--socket', lab().socket]
     expect((await run(argv, { stdin })).code).toBe(3)
@@ -207,7 +207,7 @@ describe('muster token pin', () => {
 describe('muster token rotate', () => {
   const at = (...words: string[]): string[] => ['token', 'rotate', ...words, '--socket', lab().socket]
 
-  it('prints the new token last, and tells where it must go', async () => {
+  it('prints the new token last, with a reminder to update the configuration', async () => {
     await lab().start()
     const token = await newToken()
     lab().daemon.onOrder = () => {
@@ -220,7 +220,7 @@ describe('muster token rotate', () => {
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'rotate', acceptDowntime: true })
   })
 
-  it('has a document', async () => {
+  it('prints the new token with --json', async () => {
     await lab().start()
     const token = await newToken()
     lab().daemon.onOrder = () => {
@@ -229,14 +229,14 @@ describe('muster token rotate', () => {
     expect(documentOf(await run(at('--yes', '--json')))).toEqual({ ok: true, message: 'done', token })
   })
 
-  it('asks first, and shows no token where it was refused', async () => {
+  it('requires confirmation, and prints no token if the daemon refuses', async () => {
     await lab().start()
     expect((await run(at())).code).toBe(2)
     lab().daemon.answer = { ok: false, message: 'a rollout is under way', hint: 'wait', later: false }
     expect(await run(at('--yes'))).toMatchObject({ code: 1, stdout: '' })
   })
 
-  it('is what `token pin` shows from then on', async () => {
+  it('makes `token pin` use the new token afterwards', async () => {
     await lab().start()
     const [old, token] = [await newToken(), await newToken()]
     lab().daemon.token = { generation: 1, token }

@@ -34,7 +34,7 @@ const crowd = (count: number) => ({
   ...readyStatus(),
   nodes: Array.from({ length: count }, (_, at) => node(at)),
 })
-/** Null where the last key ended it. */
+/** Returns the state after these key presses, or null if a key quit the program. */
 const stateAfter = (what: TopData, where: ScreenSize, ...keys: readonly string[]): TopState | null =>
   keys.reduce<TopState | null>(
     (state, key) => (state === null ? null : stateAfterKey(state, key, scrollRange(what, state, where))),
@@ -44,7 +44,7 @@ const shown = (what: TopData, where: ScreenSize, ...keys: readonly string[]): st
   screenLines(what, stateAfter(what, where, ...keys) ?? INITIAL_STATE, where).join('\n')
 
 describe('the screen of muster top', () => {
-  it('shows a cluster that is well', () => {
+  it('shows the machines, traffic and history of a healthy cluster', () => {
     const rates = new Map([['12D3KooWBravo', { received: 2_100_000, sent: 940 }]])
     expect(shown(seen(readyStatus(), { rates }), plainRoom(18)).split('\n')).toEqual([
       'shop-12: formed, 4 of 4 machines, leader rack-2; this machine rack-1 (server, 10.86.0.1) is ready',
@@ -68,7 +68,7 @@ describe('the screen of muster top', () => {
     ])
   })
 
-  it('shows how far a rollout is, who changes, and every problem with what to do', () => {
+  it('shows rollout progress, the current machine, and every problem with its hint', () => {
     const text = shown(seen(busyStatus()), plainRoom())
     expect(text).toContain('progress     [########......................] 1 of 4, now rack-3')
     expect(text).toMatch(/error: two servers are silent .*\n.*\n {2}hint: switch them on/)
@@ -89,18 +89,18 @@ describe('the screen of muster top', () => {
     }
   })
 
-  it('has colours only where they are wanted', () => {
+  it('has no colours with NO_COLOR or a dumb terminal', () => {
     expect(shown(seen(busyStatus()), room())).toContain('\x1b[')
     for (const env of [{ NO_COLOR: '1' }, { TERM: 'dumb' }])
       expect(shown(seen(busyStatus()), room(30, 100, env))).not.toContain('\x1b')
   })
 
-  it('says that the daemon is silent, beside what it said last', () => {
+  it('keeps the last status and shows an error if the daemon stops responding', () => {
     const text = shown(seen(readyStatus(), { daemonError: 'no daemon answers' }), plainRoom())
     expect(text).toMatch(/rack-2[\s\S]*\nno daemon answers$/)
   })
 
-  it('counts traffic between two looks, and nothing across a restart of the interface', () => {
+  it('computes traffic rates between two samples, and skips counters that were reset', () => {
     const peer = (id: string, receivedBytes: number) => ({
       ...{ id: nodeId(id), handshakeS: null, receivedBytes, sentBytes: 0 },
     })
@@ -109,8 +109,8 @@ describe('the screen of muster top', () => {
   })
 })
 
-describe('the keys of muster top', () => {
-  it('choose a machine, show all about it, its log, and lead back', () => {
+describe('keyboard input in muster top', () => {
+  it('selects a machine, opens its details and log, and returns with Escape', () => {
     const log = Array.from({ length: 100 }, (_, at) => `line ${at}`)
     const what = seen(readyStatus(), { log })
     const at = plainRoom(12)
@@ -126,7 +126,7 @@ describe('the keys of muster top', () => {
     expect(stateAfter(what, at, 'j', 'l', 'escape', 'escape')).toMatchObject({ view: 'cluster' })
   })
 
-  it('show the machine that is listed, also where others are hidden', () => {
+  it('opens the displayed machine when a filter hides others', () => {
     const what = seen()
     for (const key of ['return', 'l']) {
       const state = stateAfter(what, plainRoom(), '/', 'a', 'g', 'e', 'n', 't', 'return', key)
@@ -136,7 +136,7 @@ describe('the keys of muster top', () => {
     expect(stateAfter(what, plainRoom(), '/', '~', 'return', 'l')?.view).toBe('cluster')
   })
 
-  it('go no further than there is something', () => {
+  it('does not move or scroll past the end of a list', () => {
     const what = seen(crowd(50))
     expect(stateAfter(what, plainRoom(), 'G', 'down', 'pagedown')?.machine).toBe('12D3KooWNode49')
     expect(stateAfter(what, plainRoom(), 'end', 'home', 'up')?.machine).toBe('12D3KooWAlpha')
@@ -146,7 +146,7 @@ describe('the keys of muster top', () => {
     ).toBeNull()
   })
 
-  it('list only the machines with a word in their line', () => {
+  it('filters the machines by a search term', () => {
     const what = seen()
     const typed = ['/', 'A', 'g', 'x', 'backspace', 'e', 'n', 't']
     expect(shown(what, plainRoom(), ...typed)).toMatch(/\n\/Agent_/)
@@ -154,11 +154,11 @@ describe('the keys of muster top', () => {
     expect(stateAfter(what, plainRoom(), '/', 'q', 'escape')).toEqual(INITIAL_STATE)
   })
 
-  it.each([['q'], ['f10'], ['ctrl-c'], ['?', 'q'], ['/', 'ctrl-c']])('end it: %s %s', (...keys) => {
+  it.each([['q'], ['f10'], ['ctrl-c'], ['?', 'q'], ['/', 'ctrl-c']])('quits with %s %s', (...keys) => {
     expect(stateAfter(seen(), plainRoom(), ...keys)).toBeNull()
   })
 
-  it('stand in its help', () => {
+  it('is described on the help screen', () => {
     expect(shown(seen(), plainRoom(), '?')).toMatch(/^keys\n\n↑ ↓.*\nEnter/)
   })
 })
@@ -184,14 +184,14 @@ describe('muster top', () => {
     return { terminal, running }
   }
 
-  it('shows the status, and ends, while the daemon is still counting', async () => {
+  it('shows the status and can quit while the traffic request hangs', async () => {
     lab().daemon.traffic = () => new Promise(() => undefined)
     const { terminal, running } = await start()
     terminal.press('q')
     expect(await running).toMatchObject({ code: 0, stderr: '' })
   })
 
-  it('asks again for a history that it did not get', async () => {
+  it('retries a failed history request', async () => {
     const { daemon } = lab()
     let asked = 0
     daemon.history = () => {
@@ -205,7 +205,7 @@ describe('muster top', () => {
     await running
   })
 
-  it('follows the log of the machine that it names', async () => {
+  it('follows the log of the selected machine', async () => {
     lab().daemon.answers.set('12D3KooWDelta', async function* () {
       yield { at: null, source: 'muster', level: 'info', text: 'words of rack-4', fields: {} }
     })
@@ -217,7 +217,7 @@ describe('muster top', () => {
   })
 })
 
-it('muster top without a terminal names what works there', async () => {
+it('muster top without a terminal suggests `muster status --watch`', async () => {
   const { code, stderr } = await run(['top'])
   expect(code).toBe(2)
   expect(stderr).toMatch(/no terminal, which `muster top` requires\n.*muster status --watch/)

@@ -3,7 +3,7 @@ import { ConfigError, NOWHERE } from '../../src/config/config-error.ts'
 import type { ConfigInputs } from '../../src/config.ts'
 import { run, VERSION } from './run.ts'
 
-it('hands files, environment and flags to the daemon, and its exit code to the caller', async () => {
+it('`muster up` passes files, environment and flags to the daemon, and returns its exit code', async () => {
   const started: [ConfigInputs, string][] = []
   const runDaemon = (inputs: ConfigInputs, version: string): Promise<number> => {
     started.push([inputs, version])
@@ -33,14 +33,14 @@ it('hands files, environment and flags to the daemon, and its exit code to the c
   ])
 })
 
-it('says what is wrong with the configuration where the daemon leaves that to it', async () => {
+it('`muster up` prints configuration errors and exits with 2', async () => {
   const fault = { ...NOWHERE, file: '/etc/muster/a.yaml', line: 3, message: 'is odd', hint: 'make it even' }
   const { code, stderr } = await run(['up'], { runDaemon: () => Promise.reject(new ConfigError([fault])) })
   expect(code).toBe(2)
   expect(stderr).toBe('muster: /etc/muster/a.yaml:3: is odd\n  hint: make it even\n')
 })
 
-it('starts no daemon for a command line that is wrong', async () => {
+it('`muster up` starts no daemon for invalid arguments or --help', async () => {
   for (const argv of [
     ['up', '--role', 'server'],
     ['up', 'now'],

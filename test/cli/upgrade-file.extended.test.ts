@@ -68,7 +68,7 @@ let computer: ReturnType<typeof laptop>
 let content: Content
 let slots: OsUpdater
 let offsets: number[]
-/** Runs before the member takes a piece. */
+/** Runs before the member accepts an upload chunk. */
 let onPiece: (offset: number) => Promise<void>
 
 async function startDaemon(): Promise<void> {
@@ -141,7 +141,7 @@ const written = (name: string, bytes: Uint8Array | string): string => {
 }
 
 describe('muster --cluster NAME upgrade FILE', () => {
-  it('sends only the system of a disk image, never its token, and orders that', async () => {
+  it('uploads and rolls out only the OS of a disk image, never its token', async () => {
     const { code, stderr } = await upgrade(at('shop-12.img'), '--yes')
     expect(stderr).toMatch(/its token and its cloud-config stay here.*sent 0 MiB of .*\(100 %\)/s)
     expect(code).toBe(0)
@@ -153,7 +153,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(readdirSync(join(work, 'os/uploads'))).toEqual(['boot'])
   })
 
-  it('does not send again what the cluster has, however it is packed, also after a dry run', async () => {
+  it('skips an image that a dry run already uploaded, even with different compression', async () => {
     expect((await upgrade(written('os.img.gz', gzipSync(system)), '--dry-run')).code).toBe(0)
     expect(targets()).toEqual([])
     offsets = []
@@ -163,7 +163,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(targets()).toHaveLength(1)
   })
 
-  it('has the member make the image of a `docker save` archive', async () => {
+  it('has the member convert a `docker save` archive into an OS image', async () => {
     const archive = writeDockerArchive(
       join(work, 'docker'),
       join(work, 'os.tar'),
@@ -175,7 +175,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(await content.find(digest)).not.toBeNull()
   })
 
-  it('goes on where it stopped when it is run again, also after a restart of the daemon', async () => {
+  it('resumes an interrupted upload, even after a daemon restart', async () => {
     onPiece = async (offset) => {
       if (offset > 0) await member.stop()
     }
@@ -192,7 +192,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(offsets[0]).toBeGreaterThanOrEqual(UPLOAD_PIECE_BYTES)
   })
 
-  it('waits for a member that lost power, and sends again what that lost', async () => {
+  it('waits for a member that lost power, and uploads the lost data again', async () => {
     onPiece = async (offset) => {
       if (offset === 0) return
       onPiece = async () => undefined
@@ -214,9 +214,9 @@ describe('muster --cluster NAME upgrade FILE', () => {
     ['an empty file', () => written('empty.img', ''), /is empty/],
     ['a missing file', () => join(work, 'shop-13.img'), /shop-13.img does not exist/],
     ['a directory', () => work, /is not a file/],
-    ['a cut archive', () => written('cut.gz', gzipSync(system).subarray(0, 4_000)), /cannot be read/],
+    ['a truncated archive', () => written('cut.gz', gzipSync(system).subarray(0, 4_000)), /cannot be read/],
     [
-      'a packed disk',
+      'a compressed disk image',
       () => written('disk.gz', gzipSync(readFileSync(at('shop-12.img')).subarray(0, 4_096))),
       /unpack it first/,
     ],
@@ -226,7 +226,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
       /cannot use an image from a file of this type/,
     ],
     [
-      'a file of the member',
+      'a path on the remote member',
       () => `ocifile:${at('os.tar')}`,
       /to upload a file from this computer, pass its plain path/,
     ],
@@ -239,14 +239,14 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(offsets).toEqual([])
   })
 
-  it('refuses a system without a kernel in a dry run too, by the file’s own name', async () => {
+  it('rejects an OS image without a kernel, even in a dry run', async () => {
     execFileSync('mke2fs', ['-q', '-F', join(work, 'bare.img'), '1M'])
     const { code, stderr } = await upgrade(join(work, 'bare.img'), '--dry-run')
     expect(stderr).toContain('the image has no /boot/vmlinuz')
     expect(code).toBe(1)
   })
 
-  it('sends nothing if the upgrade is refused anyway, or nobody could confirm it', async () => {
+  it('uploads nothing if the upgrade would be refused or cannot be confirmed', async () => {
     expect((await upgrade(at('system.img'))).stderr).toContain('add --yes')
     member.daemon.answer = { ok: false, message: 'one server', hint: 'add --accept-downtime', later: false }
     expect((await upgrade(at('system.img'), '--yes')).stderr).toContain('add --accept-downtime')
@@ -264,7 +264,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
   })
 })
 
-describe('a member with an older system in a slot', () => {
+describe('an OS image upload to a member that has an older image', () => {
   let next: Buffer
   beforeEach(() => {
     const old = Buffer.concat([system, randomBytes(10 * 2 ** 20)])
@@ -273,14 +273,14 @@ describe('a member with an older system in a slot', () => {
     next = Buffer.concat([system, randomBytes(1.5 * 2 ** 20), old.subarray(system.length)])
   })
 
-  it('gets only what changed, and the dry run says how much that is', async () => {
+  it('sends only the changed blocks, and the dry run reports their size', async () => {
     const { code, stderr } = await upgrade(written('next.img', next), '--dry-run')
     expect(stderr).toMatch(/sent 2 MiB of changes for (\d+) MiB of \1 MiB \(100 %\)/)
     expect(code).toBe(0)
     expect(await content.find(sumOf(next))).not.toBeNull()
   })
 
-  it('gets it although it restarts between the IDs of a piece and its blocks', async () => {
+  it('succeeds if the daemon restarts between comparing and receiving blocks', async () => {
     onPiece = async () => {
       onPiece = async () => undefined
       await stopDaemon()
@@ -290,7 +290,7 @@ describe('a member with an older system in a slot', () => {
     expect(targets()).toMatchObject([{ images: [{ digest: sumOf(next) }] }])
   })
 
-  it('gets the whole file if its release compares no blocks', async () => {
+  it('sends the whole file if the member’s release cannot compare blocks', async () => {
     const message = 'this concerns only one machine, and cannot be done from elsewhere'
     member.daemon.compareBlocks = () =>
       errorResponse(403, { code: 'MUSTER_E_API_RIGHT', message, hint: 'log in' })
@@ -299,7 +299,7 @@ describe('a member with an older system in a slot', () => {
   })
 })
 
-describe('with --with-config', () => {
+describe('muster upgrade --with-config', () => {
   async function diskWith(keys: string, network = member.daemon.status().cluster.network): Promise<string> {
     const token = (await computer.type(['token', 'new', '--expect', '3', '--network', network])).stdout.trim()
     return makeDisk(
@@ -308,7 +308,7 @@ describe('with --with-config', () => {
     )
   }
 
-  it('says first what changes, and sends the keys without the token, as `image extract` gives them to sign', async () => {
+  it('previews the changes, and uploads the same token-free image that `image extract` produces', async () => {
     const disk = await diskWith('users: [{name: anna, passwd: s3cret}]')
     const { stderr } = await upgrade(disk, '--with-config', '--yes')
     expect(stderr).toMatch(/including local edits.*adds the account anna.*sent 0 MiB/s)
@@ -326,11 +326,11 @@ describe('with --with-config', () => {
       'network settings of other, but this cluster’s network is',
     ],
     [
-      'a token in a packed file',
+      'a token in a compressed file',
       () => diskWith('write_files: [{path: /etc/a, encoding: gz+b64, content: PACKED}]'),
       'must not be uploaded',
     ],
-    ['a disk of 0.2.0', async () => at('shop-12.img'), 'of this release'],
+    ['a disk image built by 0.2.0', async () => at('shop-12.img'), 'of this release'],
     ['a container', async () => 'docker://registry.example.org/os:2', 'requires a disk image'],
   ])('refuses %s before it sends anything', async (_, image, words) => {
     expect((await upgrade(await image(), '--with-config', '--yes')).stderr).toContain(words)

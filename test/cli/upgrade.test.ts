@@ -19,7 +19,7 @@ const ordered = () =>
 const upgrade = (...words: string[]) => run(['upgrade', ...words, '--socket', lab().socket])
 
 describe('muster upgrade', () => {
-  it('orders the image with its policy', async () => {
+  it('sends the image and the rollout policy to the daemon', async () => {
     await lab().start()
     const flags = ['--named', 'v2', '--canary', '1', '--max-unavailable', '3', '--health-deadline', '5m']
     const { code, stderr } = await upgrade(
@@ -50,7 +50,7 @@ describe('muster upgrade', () => {
     })
   })
 
-  it('takes one image for each kind of machine, each with its signature', async () => {
+  it('accepts one image and signature per architecture', async () => {
     await lab().start()
     const [first, second] = ['one', 'two'].map((name) => {
       const path = join(lab().directory, `${name}.minisig`)
@@ -73,7 +73,7 @@ describe('muster upgrade', () => {
 
   const made = { digest: SUM, arch: 'amd64', size: 7, source: 'docker://r.test/os@sha256:1', signature: null }
 
-  it('has an image made of a container on the daemon’s machine, and orders that', async () => {
+  it('has the daemon convert a container image, and rolls out the result', async () => {
     await lab().start()
     lab().daemon.imageAnswer = { ok: true, version: 'v7', images: [made] }
     const words = ['docker://r.test/os:latest', '--arch', 'amd64', 'arm64', '--yes']
@@ -85,7 +85,7 @@ describe('muster upgrade', () => {
     expect(ordered()).toMatchObject([{ target: { version: 'v7', images: [made] } }])
   })
 
-  it('says what is in the way before anything is fetched', async () => {
+  it('reports a refusal before it downloads anything', async () => {
     await lab().start()
     const message = 'no machine in this cluster has A/B slots to upgrade'
     lab().daemon.answer = { ok: false, message, hint: 'see `muster doctor`', later: false }
@@ -94,7 +94,7 @@ describe('muster upgrade', () => {
   })
 
   it.each(['oci:r.test/os:1', 'ocifile:/os.tar', 'ocidir:/os:v1', 'dir:/root', 'file:/os.img', 'ref:dup'])(
-    'takes %s for what an image is made of, and orders nothing where that fails',
+    'accepts %s as an image source, and starts no rollout if the conversion fails',
     async (source) => {
       await lab().start()
       const { code, stderr } = await upgrade(source, '--yes')
@@ -105,14 +105,14 @@ describe('muster upgrade', () => {
     },
   )
 
-  it('refuses in a dry run an image that cannot be made, however long the reference is', async () => {
+  it('reports a failed image conversion in a dry run, even for a very long reference', async () => {
     await lab().start()
     const { code, stderr } = await upgrade(`docker://r.test/${'os/'.repeat(100)}os:latest`, '--dry-run')
     expect(code).toBe(1)
     expect(stderr).toContain('there is no such image')
   })
 
-  it('shows who would go in which order, the leader’s server last, and changes nothing', async () => {
+  it('with --dry-run shows the upgrade order, with the leader as the last server', async () => {
     await lab().start()
     const ran = await upgrade(IMAGE, '--named', 'v2', '--dry-run', '--json')
     expect(ran.code).toBe(0)
@@ -126,7 +126,7 @@ describe('muster upgrade', () => {
     ])
   })
 
-  it('shows canaries first, and says what the leader answers', async () => {
+  it('with --dry-run lists canaries first, and prints the leader’s verdict', async () => {
     await lab().start()
     lab().daemon.answer = {
       ok: true,
@@ -146,12 +146,12 @@ nothing stands in the way of the upgrade
 `)
   })
 
-  it('ends a dry run with 1 where the command would be refused, and says why', async () => {
+  it('with --dry-run exits with 1 and the reason if the upgrade would be refused', async () => {
     await lab().start()
     lab().daemon.answer = { ok: false, message: 'no quorum', hint: 'add servers', later: false }
     const { code, stdout, stderr } = await upgrade(IMAGE, '--dry-run')
     expect(code).toBe(1)
-    // Whoever reads an order believes that it is carried out.
+    // Printing the upgrade order would suggest that the upgrade can proceed.
     expect(stdout).toBe('')
     expect(stderr).toBe('muster: no quorum\n  hint: add servers\n')
     expect(documentOf(await upgrade(IMAGE, '--dry-run', '--json'))).toMatchObject({
@@ -183,13 +183,13 @@ nothing stands in the way of the upgrade
       [IMAGE, `arm64=${IMAGE}`, '--signature', '/dev/null'],
       'images (2) does not match the number of signatures (1)',
     ],
-  ])('refuses %s, in words', async ([, words, said]) => {
+  ])('exits with 2 and an explanation when given %s', async ([, words, said]) => {
     const { code, stderr } = await upgrade(...words, '--yes')
     expect(code).toBe(2)
     expect(stderr).toContain(said)
   })
 
-  it('parses whatever it prints, and nothing with a blank in it', () => {
+  it('parses any image URL with a digest, and rejects whitespace', () => {
     fc.assert(
       fc.property(
         fc.webUrl({ validSchemes: ['https', 'http'] }),

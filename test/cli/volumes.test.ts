@@ -16,7 +16,7 @@ const volume = (claim: string, machine: string): Volume => ({
   path: `/storage/${claim}`,
   createdAt: 0,
 })
-/** The machine that is asked first does not answer. */
+/** Makes another machine report these volumes, because the first machine queried does not respond. */
 const has = (...volumes: Volume[]): void =>
   void lab().daemon.answers.set(node(2).id, async function* () {
     yield* volumes
@@ -33,7 +33,7 @@ it.each([
   [['node', 'revoke', node(0).id], 'until you restore them on another machine'],
   [['node', 'replace', 'rack-1', 'rack-4'], 'only if it has the old disk'],
   [['reset'], 'until the machine rejoins'],
-])('%j names that machine’s volumes before it asks', async (words, fate) => {
+])('%j lists the machine’s local volumes before it prompts', async (words, fate) => {
   has({ ...volume('till', 'rack-1'), backupAgeMs: 720_000 }, volume('stock', 'rack-2'))
   const question = await asked(...words)
   expect(question).toContain(fate)
@@ -62,25 +62,25 @@ it.each([['node', 'remove', 'rack-1'], ['node', 'replace', 'rack-1', 'rack-4'], 
   },
 )
 
-it('a stolen machine is revoked with its last replica, which is named', async () => {
+it('`node revoke` succeeds with a warning if the machine has a volume’s last good replica', async () => {
   has(replicated('rack-1'))
   const { code, stderr } = await run(at('node', 'revoke', 'rack-1', '--yes'))
   expect([code, stderr]).toEqual([0, expect.stringContaining('Only rack-1 has a good replica')])
 })
 
-it('a machine without volumes is removed without a word about them', async () => {
+it('`node remove` does not mention volumes if the machine has none', async () => {
   has(volume('stock', 'rack-2'))
   expect(await asked('node', 'remove', 'rack-1')).not.toContain('volume')
 })
 
-it('a script finds them on stderr, and only the first twenty', async () => {
+it('`node remove --yes` lists the first twenty affected volumes on stderr', async () => {
   has(...Array.from({ length: 25 }, (_, n) => volume(`db-${n}`, 'rack-2')))
   const { code, stdout, stderr } = await run(at('node', 'remove', 'rack-2', '--yes'))
   expect([code, stdout]).toEqual([0, 'done\n'])
   expect(stderr).toMatch(/shop\/db-19: \/storage\/db-19 \(no backup\)\n *and 5 more/)
 })
 
-it('where Kubernetes cannot be asked the question says so, and the verb works', async () => {
+it('`node remove` warns in its prompt if the affected volumes are unknown, and proceeds after confirmation', async () => {
   const ran = await run(at('node', 'remove', 'rack-2'), { isInteractive: true, stdin: 'y\n' })
   expect(ran.stderr).toContain('it is not known which volumes this affects')
   expect([ran.code, lab().daemon.orders.length]).toEqual([0, 1])

@@ -13,14 +13,14 @@ const withBucket = (s3: string, keys = KEYS) =>
     ),
   ])
 
-describe('a bucket for backups', () => {
-  it('may stand in the host’s name at AWS, which also tells the region', () => {
+describe('an S3 backup bucket', () => {
+  it('can be a virtual-hosted AWS URL, from which the region is derived', () => {
     const { backups } = withBucket('https://backups.s3.eu-central-1.amazonaws.com')
     expect(backups.s3?.region).toBe('eu-central-1')
     expect(withBucket('https://s3.example.org/backups').backups.s3?.region).toBe('us-east-1')
   })
 
-  it('with keys that cannot be used is warned of before the first backup', () => {
+  it('with incomplete credentials gets a warning when the configuration is read', () => {
     expect(withBucket('https://s3.example.org/backups').warnings).toEqual([])
     expect(withBucket('https://s3.example.org/backups', 'aws_access_key_id = a\n').warnings).toMatchObject([
       {

@@ -1,4 +1,4 @@
-/** Configuration files of one test, in a directory of their own. */
+/** Creates a test's configuration files in a temporary directory. */
 import { createHash } from 'node:crypto'
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -36,7 +36,7 @@ export const EDGEVPN = Buffer.from(EDGEVPN_YAML).toString('base64')
 export interface Files {
   readonly directory: string
   path(name: string): string
-  /** By default with mode 0600. Creates directories. */
+  /** Writes a file and its parent directories. The default mode is 0600. */
   write(name: string, text: string | Uint8Array, mode?: number): string
   chmod(name: string, mode: number): void
   remove(): void
@@ -64,7 +64,7 @@ export function makeFiles(): Files {
 export const read = (files: readonly string[], more: Partial<ConfigInputs> = {}): NodeConfig =>
   readConfig({ files, env: {}, flags: {}, ...more })
 
-/** Fails the test if there are none. */
+/** Returns the configuration errors, and throws if there are none. */
 export function errorsOf(files: readonly string[], more: Partial<ConfigInputs> = {}): readonly ConfigIssue[] {
   try {
     read(files, more)
@@ -75,11 +75,11 @@ export function errorsOf(files: readonly string[], more: Partial<ConfigInputs> =
   throw new Error('the configuration has no fault')
 }
 
-/** `line key: message`. */
+/** Formats an error as `line key: message`. */
 export const short = ({ line, key, message }: ConfigIssue): string =>
   `${line ?? '-'} ${key ?? '-'}: ${message}`
 
-/** Minimal, with further lines below `muster:`. */
+/** Builds a minimal configuration with additional lines below `muster:`. */
 export const muster = (...lines: readonly string[]): string =>
   [
     'muster:',

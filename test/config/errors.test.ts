@@ -12,7 +12,7 @@ const faultsIn = (text: string | Uint8Array): readonly string[] =>
 
 const hintIn = (text: string): string | undefined => errorsOf([files.write('muster.yaml', text)])[0]?.hint
 
-describe('a fault', () => {
+describe('a configuration error', () => {
   it('is shown as file, line, key and message, with a hint below', () => {
     const file = files.write('shown.yaml', muster('servers: 2'))
     expect(() => read([file])).toThrow(
@@ -20,7 +20,7 @@ describe('a fault', () => {
     )
   })
 
-  it('does not hide the others, of this file or of another', () => {
+  it('does not hide other errors in the same or another file', () => {
     const first = files.write(
       'first.yaml',
       muster('servers: 2', 'vpn: {mode: tunnel, prot: 1}', 'expect: none'),
@@ -36,30 +36,30 @@ describe('a fault', () => {
     ])
   })
 
-  it('has the line of the item in a list', () => {
+  it('in a list points to the item’s line', () => {
     expect(faultsIn(muster('discovery:', '  peers:', '    - 10.0.0.1', '    - 10.0.0.300'))).toEqual([
       '7 muster.discovery.peers.1: is not a valid address: "10.0.0.300"',
     ])
   })
 
-  it('has the line of a key that came by an alias', () => {
+  it('behind a YAML alias points to the line of the anchored key', () => {
     const text = `#cloud-config\nbase: &base\n  vpn:\n    mode: tunnel\nmuster: *base\n`
     expect(faultsIn(text)).toContain('4 muster.vpn.mode: must be wireguard or none, not "tunnel"')
   })
 
-  it('leads to the file that explains its key', () => {
+  it('has a hint that points to the reference file', () => {
     const [path = ''] = hintIn(muster('expect: three'))?.split(' explains every key') ?? []
     expect(readFileSync(path, 'utf8')).toContain('expect: 3')
   })
 
-  it('is an error of its own kind with a code for scripts', () => {
+  it('is a ConfigError with the code MUSTER_E_CONFIG', () => {
     const file = files.write('coded.yaml', 'muster: 1\n')
     expect(() => read([file])).toThrow(ConfigError)
     expect(() => read([file])).toThrow(expect.objectContaining({ code: 'MUSTER_E_CONFIG' }))
   })
 })
 
-describe('an unknown key', () => {
+describe('an unknown configuration key', () => {
   it.each([
     ['serves: 3', 'did you mean muster.servers?'],
     ['cidr: 10.9.0.0/16', 'did you mean muster.vpn.cidr?'],
@@ -71,17 +71,17 @@ describe('an unknown key', () => {
     ['k3s: {version: v1.33.10+k3s1}', 'did you mean muster.distribution?'],
     ['name: rack-1', 'muster uses the machine’s host name: leave this out'],
     ['vpn: {on: true}', 'known keys here: mode, cidr, interface, port, names'],
-  ])('%s is an error, and the nearest known is suggested', (line, hint) => {
+  ])('in %s is an error that suggests the closest known key', (line, hint) => {
     expect(hintIn(muster(line))).toBe(hint)
   })
 
-  it.each(['image', 'packages', 'users'])('that is %s needs the header, not another place', (key) => {
+  it.each(['image', 'packages', 'users'])('named %s gets a hint to add the #cloud-config header', (key) => {
     expect(hintIn(`${key}: []\n${muster()}`)).toMatch(
       /^a file with .* must begin with the line #cloud-config$/,
     )
   })
 
-  it('beside `muster:` is an error in a file of muster’s own', () => {
+  it('outside `muster:` is an error in a plain muster configuration file', () => {
     expect(faultsIn(`token: ${TOKEN}\n${muster()}`)).toEqual([
       '1 token: this key is outside the `muster:` block, so muster cannot use it',
     ])
@@ -90,13 +90,13 @@ describe('an unknown key', () => {
     )
   })
 
-  it('beside `muster:` is somebody else’s in a cloud-config', () => {
+  it('outside `muster:` is ignored in a cloud-config', () => {
     const file = files.write('cloud.yaml', `#cloud-config\nusers: [{name: a}]\nusers: twice\n${muster()}`)
     expect(read([file]).settings.expect).toBe(3)
   })
 })
 
-describe('a value', () => {
+describe('configuration validation', () => {
   it.each([
     ['expect: 0', '4 muster.expect: must be a whole number from 1 to 512, not 0'],
     ['expect: 2.5', '4 muster.expect: must be a whole number from 1 to 512, not 2.5'],
@@ -163,11 +163,11 @@ describe('a value', () => {
       '4 muster.backups.s3: has a link-local host: such addresses belong to services of the machine or the cloud, not to S3',
     ],
     ['max_nodes:', '4 muster.max_nodes: has no value: it must be a whole number from 1 to 4096'],
-  ])('%s is refused', (line, fault) => {
+  ])('rejects %s', (line, fault) => {
     expect(faultsIn(muster(line))).toEqual([fault])
   })
 
-  it('that must never be a server cannot wish to be one', () => {
+  it('rejects server_preference: prefer together with role: agent', () => {
     expect(faultsIn(muster('role: agent', 'server_preference: prefer'))).toEqual([
       expect.stringMatching(
         /^5 muster.server_preference: the server preference is prefer, but .*:4: muster.role specifies that/,
@@ -175,7 +175,7 @@ describe('a value', () => {
     ])
   })
 
-  it('is checked against the others', () => {
+  it('rejects node counts that do not fit the mesh CIDR', () => {
     expect(faultsIn(muster('vpn: {cidr: 10.86.0.0/24}', 'max_nodes: 300'))).toEqual([
       '5 muster.max_nodes: the node limit is 300, but the range 10.86.0.0/24 has addresses for only 254 nodes',
     ])
@@ -192,42 +192,45 @@ describe('a value', () => {
   })
 })
 
-describe('a distribution', () => {
+describe('distribution.kind', () => {
   const without = `muster:\n  token: ${TOKEN}\n`
 
-  it('of no name is k3s', () => {
+  it('defaults to k3s', () => {
     const kinds = [without, `${without}  distribution: {}\n`, `${without}  distribution:\n`].map(
       (text) => read([files.write('muster.yaml', text)]).settings.cluster.distribution,
     )
     expect(kinds).toEqual(['k3s', 'k3s', 'k3s'])
   })
 
-  it('must be one that there is', () => {
+  it('rejects an unknown value', () => {
     expect(faultsIn(`${without}  distribution: {kind: k8s}\n`)).toEqual([
       '3 muster.distribution.kind: must be k3s, k0s, etcd or none, not "k8s"',
     ])
   })
 
-  it.each(['etcd', 'none'])('%s has no keys of k3s, and still no range that Kubernetes takes', (kind) => {
-    const text = (line: string): string => `${without}  distribution: {kind: ${kind}${line}}\n`
-    expect(faultsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([
-      `3 muster.distribution.version: this key cannot be used when distribution.kind is ${kind}`,
-      `3 muster.distribution.args: this key cannot be used when distribution.kind is ${kind}`,
-    ])
-    expect(faultsIn(`${text('')}  vpn: {cidr: 10.43.0.0/16}\n`)).toEqual([
-      '4 muster.vpn.cidr: overlaps with 10.43.0.0/16, which Kubernetes uses for services; 10.86.0.0/16 is free',
-    ])
-  })
+  it.each(['etcd', 'none'])(
+    '%s rejects k3s keys, and still reserves the Kubernetes address ranges',
+    (kind) => {
+      const text = (line: string): string => `${without}  distribution: {kind: ${kind}${line}}\n`
+      expect(faultsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([
+        `3 muster.distribution.version: this key cannot be used when distribution.kind is ${kind}`,
+        `3 muster.distribution.args: this key cannot be used when distribution.kind is ${kind}`,
+      ])
+      expect(faultsIn(`${text('')}  vpn: {cidr: 10.43.0.0/16}\n`)).toEqual([
+        '4 muster.vpn.cidr: overlaps with 10.43.0.0/16, which Kubernetes uses for services; 10.86.0.0/16 is free',
+      ])
+    },
+  )
 })
 
-describe('a file', () => {
-  it('that was named must be there', () => {
+describe('a configuration file', () => {
+  it('that is given explicitly must exist', () => {
     expect(errorsOf([files.path('missing.yaml')])).toEqual([
       expect.objectContaining({ file: files.path('missing.yaml'), message: 'does not exist' }),
     ])
   })
 
-  it('must be a regular one', () => {
+  it('must be a regular file', () => {
     mkdirSync(files.path('directory'))
     execFileSync('mkfifo', [files.path('pipe')])
     for (const name of ['directory', 'pipe']) {
@@ -237,19 +240,23 @@ describe('a file', () => {
   })
 
   it.each([
-    ['nothing in it', '', '- -: is empty'],
+    ['no content', '', '- -: is empty'],
     ['only comments', '# nothing\n', '- -: is empty'],
     ['a list', '- muster\n', '1 -: is not a map of settings'],
     ['two documents', `${muster()}---\n${muster()}`, '4 -: contains more than one YAML document'],
-    ['bytes that are no text', new Uint8Array([0x6d, 0xff, 0xfe, 0x00]), '- -: is not UTF-8 text'],
+    ['invalid UTF-8', new Uint8Array([0x6d, 0xff, 0xfe, 0x00]), '- -: is not UTF-8 text'],
     ['more than a mebibyte', `${muster()}# ${'x'.repeat(1_048_576)}`, '- -: has more than 1048576 bytes'],
-    ['a bracket too few', 'muster: {vpn: {mode: none}\n', '2 -: is not valid YAML here'],
+    ['an unclosed bracket', 'muster: {vpn: {mode: none}\n', '2 -: is not valid YAML here'],
     ['tabs', 'muster:\n\ttoken: x\n', '2 -: is not valid YAML here'],
-    ['no block of muster', '#cloud-config\nusers: []\n', '- -: there is no `muster:` block in this file'],
-    ['a block misspelt', '#cloud-config\nmustr: {}\n', '2 mustr: there is no `muster:` block in this file'],
-    ['a block of another shape', 'muster: [1]\n', '1 muster: must be a map of settings, not a list'],
+    ['no muster block', '#cloud-config\nusers: []\n', '- -: there is no `muster:` block in this file'],
     [
-      'an alias to nothing',
+      'a misspelt muster block',
+      '#cloud-config\nmustr: {}\n',
+      '2 mustr: there is no `muster:` block in this file',
+    ],
+    ['a muster block that is not a map', 'muster: [1]\n', '1 muster: must be a map of settings, not a list'],
+    [
+      'an undefined YAML alias',
       'muster: *gone\n',
       '1 muster: cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than 10000 times',
     ],
@@ -258,19 +265,19 @@ describe('a file', () => {
     expect(found?.startsWith(fault)).toBe(true)
   })
 
-  it('with a key that stands twice is refused, at the second', () => {
+  it('with a duplicate key is rejected at the second occurrence', () => {
     expect(faultsIn(muster('vpn:', '  mode: none', '  mode: wireguard'))).toEqual([
       '6 muster.vpn.mode: appears twice in the same map',
     ])
     expect(faultsIn(`${muster()}muster: {}\n`)).toEqual(['4 muster: appears twice in the same map'])
   })
 
-  it('that uses an anchor for each of 4,096 machines is read', () => {
+  it('can reference one YAML anchor 4,096 times', () => {
     const text = `${muster()}  nonsense: [&dns {a: b}, ${'*dns, '.repeat(4_096)}]\n`
     expect(faultsIn(text)).toEqual([expect.stringContaining('muster.nonsense: unknown key')])
   })
 
-  it('whose aliases would fill the memory is refused', () => {
+  it('with exponentially expanding YAML aliases is rejected', () => {
     const levels = Array.from({ length: 12 }, (_, n) => `  l${n + 1}: &l${n + 1} [${`*l${n}, `.repeat(10)}]`)
     const text = ['muster:', '  l0: &l0 [x]', ...levels].join('\n')
     expect(faultsIn(text)).toEqual([
@@ -278,13 +285,13 @@ describe('a file', () => {
     ])
   })
 
-  it('that is nested without end is refused', () => {
+  it('with excessive nesting is rejected', () => {
     expect(faultsIn(`muster: ${'['.repeat(200_000)}`)[0]).toMatch(
       /^(-|1) -: (cannot be read as|is not valid) YAML/,
     )
   })
 
-  it('that cannot be read leaves the others to be checked, and no guesses about what is missing', () => {
+  it('that cannot be parsed causes no follow-up errors, and other files are still checked', () => {
     const broken = files.write('broken.yaml', 'muster: {')
     const other = files.write('other.yaml', 'muster: {servers: 2}\n')
     expect(errorsOf([broken, other]).map(({ file }) => file)).toEqual([broken, other])

@@ -2,7 +2,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { printableConfig } from '../../src/config.ts'
 import { errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
-it('a release of etcd is named by its makers’ list of checksums, and printed as it reads back', () => {
+it('an etcd download can use the release’s checksum file, and survives printing and re-reading the configuration', () => {
   const files = makeFiles()
   onTestFinished(() => files.remove())
   const [name, sha256] = ['etcd-v3.5.21-linux-amd64.tar.gz', 'a'.repeat(64)]

@@ -81,25 +81,25 @@ const SAYS: Readonly<Record<string, unknown>> = {
   'trusted-lan.yaml': { settings: { cluster: { vpnMode: 'none' } } },
 }
 
-describe('the examples', () => {
-  it('are all known to this test', () => {
+describe('the example configurations', () => {
+  it('each have an expected result in this test', () => {
     expect(EXAMPLES.sort()).toEqual(Object.keys(SAYS).sort())
   })
 
-  it.each(EXAMPLES)('%s is a configuration, and warns of its token', (name) => {
+  it.each(EXAMPLES)('include a valid %s, with a warning about its sample token', (name) => {
     const config = read([path(name)])
     expect(config).toMatchObject(SAYS[name] ?? {})
     expect(config.warnings.map(({ code }) => code)).toContain('config.weak-token')
   })
 })
 
-describe('the reference', () => {
+describe('reference.yaml', () => {
   const usual = (name: string): unknown => {
     const { warnings: _warnings, sources: _sources, unsaid: _unsaid, ...config } = read([path(name)])
     return config
   }
 
-  it('shows the defaults: it means what the minimal example means', () => {
+  it('contains the defaults, and so is equivalent to minimal.yaml', () => {
     expect(usual('reference.yaml')).toEqual(usual('minimal.yaml'))
   })
 

@@ -23,14 +23,14 @@ const write = (...lines: readonly string[]): string =>
 const withKeys = (...lines: readonly string[]): NodeConfig => read([write(...lines)])
 const faultsIn = (...lines: readonly string[]): readonly string[] => errorsOf([write(...lines)]).map(short)
 
-describe('k0s', () => {
-  it('needs nothing said: the machine’s own binary, where k0s usually has its data', () => {
+describe('the k0s configuration', () => {
+  it('defaults to the preinstalled binary and k0s’ own data directory', () => {
     const { settings, k3s } = withKeys()
     expect(settings.cluster).toMatchObject({ distribution: 'k0s', k3s: plainKubernetes() })
     expect(k3s.dataDirectory).toBeNull()
   })
 
-  it('takes what it can be told, and is printed as it reads back', () => {
+  it('accepts the supported keys, and survives printing and re-reading', () => {
     const original = withKeys(
       'version: v1.36.1+k0s.0',
       `download: {amd64: {checksum: ${HASH}}}`,
@@ -52,7 +52,7 @@ describe('k0s', () => {
     expect(again.k3s).toEqual(original.k3s)
   })
 
-  it('finds its checksum by the name that its release has', () => {
+  it('finds the checksum by the release’s file name', () => {
     files.write(
       'sha256sums.txt',
       `${HASH} *k0s-v1.36.1+k0s.0-amd64\n${'b'.repeat(64)} *k0s-v1.36.1+k0s.0-arm64\n`,
@@ -78,13 +78,13 @@ describe('k0s', () => {
     ['args: ["--kubelet-extra-args=--node-ip=1.2.3.4"]', 'args.0: --node-ip cannot be set here'],
     ['agent: {args: ["--labels=a=b"]}', 'agent.args.0: --labels cannot be set here'],
     ['env: {K0S_TOKEN: x}', 'env.K0S_TOKEN: cannot be set here'],
-  ])('refuses %s by its key', (line, fault) => {
+  ])('rejects %s and names the key', (line, fault) => {
     const found = faultsIn(line)
     expect(found).toHaveLength(1)
     expect(found[0]).toContain(`muster.distribution.${fault}`)
   })
 
-  it('has no release of k0s where k3s is to run', () => {
+  it('is required for a k0s version, which k3s rejects', () => {
     const text = ['muster:', `  token: ${TOKEN}`, '  distribution:', '    version: v1.36.1+k0s.0', ''].join(
       '\n',
     )
@@ -93,7 +93,7 @@ describe('k0s', () => {
     ])
   })
 
-  it('keeps its ranges from the mesh', () => {
+  it('rejects a mesh CIDR that overlaps k0s’ service range', () => {
     const path = write()
     const more = files.write('vpn.yaml', 'muster: {vpn: {cidr: 10.96.0.0/16}}\n')
     expect(errorsOf([path, more]).map(short)).toEqual([

@@ -9,7 +9,7 @@ function read(env: Record<string, string>) {
   return { ...readReleaseSource(env, faults), refused: faults.map(({ key }) => key) }
 }
 
-it('without variables, or with empty ones, k3s comes from its official release, which the manual names', () => {
+it('k3s is downloaded from the official release named in the manual if the override variables are unset or empty', () => {
   expect(read({ MUSTER_K3S_MIRROR: '', MUSTER_K3S_TESTED: ' ' })).toEqual({ ...OFFICIAL_K3S, refused: [] })
   expect(releaseUrl(read({}), 'v1.36.3+k3s1', 'k3s-arm64')).toBe(
     'https://github.com/k3s-io/k3s/releases/download/v1.36.3%2Bk3s1/k3s-arm64',
@@ -18,7 +18,7 @@ it('without variables, or with empty ones, k3s comes from its official release, 
   expect(manual).toContain(`**${OFFICIAL_K3S.tested.version}**`)
 })
 
-it('a mirror changes the address, but not the checksums', () => {
+it('MUSTER_K3S_MIRROR changes the download URL, but not the checksums', () => {
   expect(read({ MUSTER_K3S_MIRROR: 'https://mirror.example/k3s/' })).toEqual({
     address: 'https://mirror.example/k3s',
     tested: OFFICIAL_K3S.tested,
@@ -32,6 +32,6 @@ it.each([
   ['MUSTER_K3S_MIRROR', 'https://mirror.example/?key=1'],
   ['MUSTER_K3S_TESTED', '1.36'],
   ['MUSTER_K3S_TESTED', 'v1.36.3+k3s1 amd64=abc'],
-])('refuses %s=%s', (name, value) => {
+])('rejects the invalid environment variable %s=%s', (name, value) => {
   expect(read({ [name]: value }).refused).toEqual([name])
 })

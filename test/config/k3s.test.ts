@@ -21,12 +21,12 @@ const withKeys = (...lines: readonly string[]): NodeConfig => read([write(...lin
 const k3sOf = (...lines: readonly string[]) => withKeys(...lines).settings.cluster.k3s
 const faultsIn = (...lines: readonly string[]): readonly string[] => errorsOf([write(...lines)]).map(short)
 
-describe('k3s', () => {
-  it('needs nothing said: the machine’s own binary, and k3s’ defaults', () => {
+describe('the k3s configuration', () => {
+  it('defaults to the preinstalled binary and k3s’ own defaults', () => {
     expect(k3sOf()).toEqual(plainKubernetes())
   })
 
-  it('takes every key', () => {
+  it('accepts every supported key', () => {
     const { settings, k3s } = withKeys(
       'version: v1.33.10+k3s1',
       'bin: /opt/k3s',
@@ -85,7 +85,7 @@ describe('k3s', () => {
     })
   })
 
-  it('is printed as it reads back, but for the password', () => {
+  it('survives printing and re-reading, except for the hidden password', () => {
     const original = withKeys(
       'version: v1.33.10+k3s1',
       `download: {amd64: {url: "${URL_K3S}", checksum: ${HASH}}}`,
@@ -152,7 +152,7 @@ describe('k3s', () => {
   })
 })
 
-describe('arguments', () => {
+describe('k3s arguments', () => {
   it.each([
     ['--cluster-init', 'muster decides which server initialises the cluster, and who joins it'],
     ['--server=https://other:6443', 'muster decides which server initialises the cluster, and who joins it'],
@@ -169,7 +169,7 @@ describe('arguments', () => {
     ['--with-node-id', 'muster sets it from the cluster’s plan'],
     ['--https-listen-port=7443', 'muster needs the default port'],
     ['--supervisor-port=9345', 'muster needs the default port'],
-  ])('%s is refused, at its line, with what to do instead', (argument, why) => {
+  ])('reject the reserved %s with its line and the reason', (argument, why) => {
     const flag = argument === '-t' ? 'token' : /^--([a-z-]+)/.exec(argument)?.[1]
     expect(faultsIn('args:', '  - --disable=traefik', `  - ${argument}`)).toEqual([
       `6 muster.distribution.args.1: --${flag} cannot be set here: ${why}`,
@@ -177,7 +177,7 @@ describe('arguments', () => {
     expect(faultsIn(`agent: {args: ["${argument}"]}`)).toHaveLength(1)
   })
 
-  it('may not take from muster through the kubelet what k3s may not be told', () => {
+  it('cannot set reserved options indirectly through --kubelet-arg', () => {
     const why = 'cannot be set here: muster sets it from the cluster’s plan'
     expect(faultsIn('args: ["--kubelet-arg=node-ip=10.0.0.1"]')).toEqual([
       `4 muster.distribution.args.0: --node-ip ${why}`,
@@ -185,17 +185,17 @@ describe('arguments', () => {
     expect(faultsIn('args: ["--kubelet-arg", "hostname-override=x"]')).toEqual([
       `4 muster.distribution.args.0: --hostname-override ${why}`,
     ])
-    // Running clusters may have this.
+    // Existing clusters may already use this argument.
     expect(reservedFlag('k3s', ['--kubelet-arg=node-ip=10.0.0.1'])).toBeNull()
   })
 
-  it('with a value after a space are refused, for k3s would not know them', () => {
+  it('are rejected if one item has a flag and its value separated by a space', () => {
     expect(faultsIn('args: ["--write-kubeconfig-mode 0644"]')).toEqual([
       '4 muster.distribution.args.0: contains a space: write "--write-kubeconfig-mode=…", or put the value into the next item',
     ])
   })
 
-  it('that begin like a reserved one are others', () => {
+  it('are accepted if they only share a prefix with a reserved flag', () => {
     const args = [
       '--tls-san=a',
       '--kubelet-arg=v=2',
@@ -207,7 +207,7 @@ describe('arguments', () => {
     expect(k3sOf(`args: ${JSON.stringify(args)}`)?.server.args).toEqual(args)
   })
 
-  it('are flags, or values of the flag before them: k3s would end with others', () => {
+  it('are rejected unless they are flags or follow a flag as its value', () => {
     const words = ['server', '--debug', 'disable: traefik', '\u2013disable=traefik', 'traefik']
     expect(faultsIn(`args: ${JSON.stringify(words)}`)).toEqual([
       '4 muster.distribution.args.0: must begin with --, or be the value of the item before it, not "server"',
@@ -216,7 +216,7 @@ describe('arguments', () => {
     ])
   })
 
-  it('lose the quotes that a shell would take away', () => {
+  it('have shell-style quotes removed', () => {
     const args = ['--kubelet-arg="max-pods=200"', "--node-label='gpu=true'", '"--debug"']
     expect(k3sOf(`args: ${JSON.stringify(args)}`)?.server.args).toEqual([
       '--kubelet-arg=max-pods=200',
@@ -225,7 +225,7 @@ describe('arguments', () => {
     ])
   })
 
-  it('that leave k3s its ingress are warned of where muster listens at its port', () => {
+  it('get a warning if Traefik is enabled while muster listens on port 443', () => {
     const codes = (...args: string[]): string[] => {
       const keys = `listen: [0.0.0.0, "0.0.0.0:443"], distribution: {args: ${JSON.stringify(args)}}`
       const file = files.write('listening.yaml', `muster: {token: ${TOKEN}, ${keys}}\n`)
@@ -235,7 +235,7 @@ describe('arguments', () => {
     expect(codes('--disable=traefik')).not.toContain('listen.ingress')
   })
 
-  it('that hold a secret are warned of, and hidden where they are shown', () => {
+  it('that contain a secret get a warning, and are redacted in output', () => {
     const config = withKeys(
       `args: ["--etcd-s3", "--etcd-s3-secret-key=${PASSWORD}", "--vpn-auth", "${PASSWORD}", "--token-ttl=1h"]`,
       `agent: {env: {DB_PASSWORD: ${PASSWORD}, HTTPS_PROXY: "http://me:${PASSWORD}@proxy:3128", NO_PROXY: a.b}}`,
@@ -254,7 +254,7 @@ describe('arguments', () => {
     expect(printed).toContain('http://me:[secret]@proxy:3128')
   })
 
-  it('that no cluster may be founded with do not keep a member from starting: it follows the plan', () => {
+  it('that are invalid for a new cluster do not stop an existing member from starting', () => {
     const file = write('args: [--with-node-id]')
     const { newcomerErrors, settings } = read([file], { mayBeMember: true })
     expect(newcomerErrors.map(short)).toEqual([
@@ -263,15 +263,15 @@ describe('arguments', () => {
     expect(settings.cluster.k3s?.server.args).toEqual(['--with-node-id'])
   })
 
-  it('in the environment are refused as well', () => {
+  it('that are reserved are also rejected as environment variables', () => {
     expect(faultsIn('env: {K3S_URL: "https://other:6443"}')).toEqual([
       '4 muster.distribution.env.K3S_URL: cannot be set here: muster decides which server initialises the cluster, and who joins it',
     ])
   })
 })
 
-describe('the ranges of pods and services', () => {
-  it('are IPv4, for machines have such addresses in the mesh', () => {
+describe('the pod and service CIDRs', () => {
+  it('must be IPv4, like the mesh addresses', () => {
     expect(faultsIn('args: ["--cluster-cidr=10.52.0.0/16,fd00:52::/56"]')).toEqual([
       '4 muster.distribution.args.0: --cluster-cidr contains "fd00:52::/56", but muster gives k3s nodes only IPv4 addresses',
     ])
@@ -282,7 +282,7 @@ describe('the ranges of pods and services', () => {
     return files.write('ranges.yaml', `${text.join('\n')}\n`)
   }
 
-  it('are k3s’ own unless told otherwise, and the mesh must not overlap with them', () => {
+  it('default to k3s’ ranges, which the mesh must not overlap', () => {
     expect(errorsOf([withVpn('10.42.0.0/16')]).map(short)).toEqual([
       '3 muster.vpn.cidr: 10.42.0.0/16 overlaps with 10.42.0.0/16, which k3s uses for pods',
     ])
@@ -297,23 +297,23 @@ describe('the ranges of pods and services', () => {
       '10.86.0.0/24 for services',
       1,
     ],
-  ])('in %s are told at their line', (args, what, index) => {
+  ])('in %s are reported with their line if they overlap the mesh', (args, what, index) => {
     expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContain(
       `5 muster.distribution.args.${index}: ${what} overlaps with 10.86.0.0/16, the range of the mesh`,
     )
   })
 
-  it('moved away leave their old place to the mesh', () => {
+  it('can be moved so that the mesh can use k3s’ default range', () => {
     const args = '    args: ["--cluster-cidr=10.52.0.0/16", "--service-cidr=10.53.0.0/16"]'
     expect(read([withVpn('10.42.0.0/16', args)]).settings.cluster.vpnCidr).toBe('10.42.0.0/16')
   })
 
-  it('may be what they like where there is no mesh', () => {
+  it('may overlap the mesh CIDR if the mesh is disabled', () => {
     const text = `muster: {token: ${TOKEN}, vpn: {mode: none}, distribution: {args: ["--cluster-cidr=10.86.0.0/16"]}}`
     expect(read([files.write('none.yaml', text)]).settings.cluster.vpnMode).toBe('none')
   })
 
-  it('must be ranges, and two', () => {
+  it('must be valid and must not overlap each other', () => {
     expect(faultsIn('args: ["--cluster-cidr=many"]')).toEqual([
       '4 muster.distribution.args.0: --cluster-cidr must be a prefix such as 10.52.0.0/16, not "many"',
     ])
@@ -322,7 +322,7 @@ describe('the ranges of pods and services', () => {
     ])
   })
 
-  it('of Kairos’ block are told at its line', () => {
+  it('in Kairos’ k3s block are reported with their line if they overlap the mesh', () => {
     const text = `#cloud-config\nmuster: {token: ${TOKEN}}\nk3s:\n  args: ["--cluster-cidr 10.86.0.0/17"]\n`
     expect(errorsOf([files.write('cloud.yaml', text)]).map(short)).toEqual([
       '4 k3s.args: 10.86.0.0/17 for pods overlaps with 10.86.0.0/16, the range of the mesh',
@@ -330,8 +330,8 @@ describe('the ranges of pods and services', () => {
   })
 })
 
-describe('an argument in a YAML block', () => {
-  it('is taken without the line end that YAML puts behind it, and refused with one within', () => {
+describe('a k3s argument in a YAML block scalar', () => {
+  it('loses its trailing newline, and is rejected with an embedded newline', () => {
     const folded = ['args:', '      - >', '        --kubelet-arg=max-pods=200']
     expect(k3sOf(...folded)?.server.args).toEqual(['--kubelet-arg=max-pods=200'])
     expect(faultsIn('args: ["--debug\\nExecStop=/bin/false"]')).toEqual([
@@ -340,7 +340,7 @@ describe('an argument in a YAML block', () => {
   })
 })
 
-describe('a checksum', () => {
+describe('a download checksum', () => {
   const LIST = `${HASH}  k3s\n${OTHER} *dist/k3s-airgap-images-amd64.tar.zst\n`
   const sha = (checksum: string, url = URL_K3S): string | undefined =>
     k3sOf(
@@ -348,15 +348,15 @@ describe('a checksum', () => {
       `download: {amd64: {url: "${url}", checksum: ${JSON.stringify(checksum)}}}`,
     )?.artefacts[0]?.sha256
 
-  it('may be the hash, the release’s lines, or a file with them beside the configuration', () => {
+  it('can be a hash, the text of a checksum list, or the relative path of a checksum file', () => {
     files.write('sha256sum-amd64.txt', LIST)
     expect([sha(HASH.toUpperCase()), sha(LIST), sha('sha256sum-amd64.txt')]).toEqual([HASH, HASH, HASH])
-    // As GitHub shows it beside a release's files.
+    // GitHub's release page shows checksums in this format.
     expect(sha(`sha256:${HASH}`)).toBe(HASH)
     expect(sha(LIST, 'https://get.example/a/k3s-airgap-images-amd64.tar.zst?x=1')).toBe(OTHER)
   })
 
-  it('of a binary without a URL is that of the release’s name', () => {
+  it('is looked up by the release’s file name if there is no URL', () => {
     const list = JSON.stringify(`${HASH}  k3s\n${OTHER}  k3s-arm64\n`)
     const settings = k3sOf(
       'version: v1.33.10+k3s1',
@@ -394,24 +394,24 @@ describe('a checksum', () => {
       `{url: "ftp://get.example/k3s", checksum: ${HASH}}`,
       '5 muster.distribution.download.amd64.url: must begin with https:// or http://',
     ],
-  ])('%s is refused', (amd64, fault) => {
+  ])('that is missing or invalid is rejected: %s', (amd64, fault) => {
     expect(faultsIn('version: v1.33.10+k3s1', `download: {amd64: ${amd64}}`)).toEqual([fault])
   })
 
-  it('without a release is refused: no rollout could go by it', () => {
+  it('is rejected without distribution.version', () => {
     expect(faultsIn(`download: {amd64: {url: "${URL_K3S}", checksum: ${HASH}}}`)).toEqual([
       '4 muster.distribution.download: this key specifies a download of k3s, but muster.distribution.version is not set',
     ])
   })
 
-  it('belongs to an archive whose name every member can keep, also where its maker has a + in it', () => {
+  it('is stored under a sanitised archive name if the URL’s file name contains a +', () => {
     const url = 'https://get.example/k0s-airgap-bundle-v1.36.1+k0s.0-linux-amd64.tar'
     expect(k3sOf(`images: [{url: "${url}", checksum: ${HASH}}]`)?.images).toEqual([
       { name: 'k0s-airgap-bundle-v1.36.1-k0s.0-linux-amd64.tar', url, sha256: HASH },
     ])
   })
 
-  it('is there for every archive, and each has a name of its own', () => {
+  it('is required for every image archive, and archive names must be unique', () => {
     expect(faultsIn('images: [{url: "https://get.example/i.tar"}]')).toEqual([
       '4 muster.distribution.images.0: this download has no checksum, which muster needs to verify the file',
     ])
@@ -424,10 +424,10 @@ describe('a checksum', () => {
   })
 })
 
-describe('a datastore that is somewhere else', () => {
+describe('the URL of an external datastore', () => {
   const ADDRESS = `postgres://k3s:${PASSWORD}@db.example/k3s`
 
-  it('is a secret: in no print, no settings and no message', () => {
+  it('never appears in printed configuration, cluster settings or errors', () => {
     const config = withKeys(`external_db: ${ADDRESS}`)
     expect(config.k3s.externalDb?.reveal()).toBe(ADDRESS)
     expect(printableConfig(config) + JSON.stringify(config)).not.toContain(PASSWORD)
@@ -436,14 +436,14 @@ describe('a datastore that is somewhere else', () => {
     expect(JSON.stringify(fault)).not.toContain(PASSWORD)
   })
 
-  it('may stand in a file of its own, and several of etcd may be one', () => {
+  it('can come from a file, and can list several etcd endpoints', () => {
     files.write('database', `# the datastore\n${ADDRESS}\n`)
     expect(withKeys('external_db_file: database').k3s.externalDb?.reveal()).toBe(ADDRESS)
     expect(k3sOf('external_db_file: database')?.external).toBe(true)
     expect(k3sOf('external_db: "https://a:2379,https://b:2379"')?.external).toBe(true)
   })
 
-  it('that every user of the machine can read is warned of', () => {
+  it('gets a warning in a world-readable file', () => {
     const warned = (config: NodeConfig): string[] => config.warnings.map(({ code }) => code)
     files.write('database', ADDRESS, 0o644)
     expect(warned(withKeys('external_db_file: database'))).toEqual(['config.secret-readable'])
@@ -462,11 +462,11 @@ describe('a datastore that is somewhere else', () => {
       /^5 .*external_db_file: this key names a file with the database URL, but a URL is also set in/,
     ],
     [['external_db_file: missing'], /missing does not exist$/],
-  ])('%j is refused', (lines, fault) => {
+  ])('is rejected for %j', (lines, fault) => {
     expect(faultsIn(...lines)).toEqual([expect.stringMatching(fault)])
   })
 
-  it('in a file that holds none is refused without repeating it', () => {
+  it('is not echoed in the error if its file has invalid content', () => {
     files.write('wrong', PASSWORD)
     const [fault] = errorsOf([write('external_db_file: wrong')])
     expect(fault?.message).toMatch(/^must begin with/)

@@ -15,7 +15,7 @@ function write(text: string): string {
 
 const readText = (text: string): NodeConfig => read([write(text)])
 
-/** A cloud-config with this key, in `p2p:` or another block. */
+/** Builds a cloud-config with this key, in `p2p:` or another block. */
 function withKey(key: string, value: string): string {
   const [block = '', ...path] = key.split('.')
   const nested = path.reduceRight((inner, name) => `{${name}: ${inner}}`, value)
@@ -25,7 +25,7 @@ function withKey(key: string, value: string): string {
   return `p2p: ${nested.slice(0, -1)}${own}}\n${KIND}`
 }
 
-/** Compared with a cloud-config that has only the token. */
+/** Returns the settings that differ from those of a cloud-config with only the token. */
 function effect(key: string, value: string): Readonly<Record<string, unknown>> {
   const flat = ({ settings, discovery, k3s, names }: NodeConfig): Record<string, unknown> => {
     const { network, expect: machines, serverPreference, cluster } = settings
@@ -60,7 +60,7 @@ const PLAIN = plainKubernetes().server
 const IGNORED = { warns: 'config.ignored' }
 const SOME = { enabled: 'true', env: '{A: b}', args: '[--x]', replace_env: 'true', replace_args: 'true' }
 
-/** Every entry of the table, and what its values become. */
+/** Every entry of the translation table, with a value and the resulting settings. */
 const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Record<string, unknown>>])[] = [
   ['p2p.network_token', tokenFor(5), { network: 'shop-12', expect: 5 }],
   ['p2p.network_id', 'prod', { network: 'prod' }],
@@ -123,7 +123,7 @@ const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Re
     { server: { ...PLAIN, args: ['--kubelet-arg=max-pods=200', '--node-label', 'gpu=true'] } },
   ],
   ['k3s.args', '[]', {}],
-  // The placeholders of Kairos' own reference.
+  // These are the placeholders from Kairos' configuration reference.
   ['k3s.args', `['--node-label ""', '--data-dir ""']`, {}],
   [
     'k3s.args',
@@ -154,12 +154,12 @@ const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Re
   ['kubevip.image', 'example.org/kube-vip', {}],
 ]
 
-describe('the table of Kairos’ keys', () => {
-  it.each(CASES)('%s: %s', (key, value, what) => {
+describe('the translation of Kairos keys', () => {
+  it.each(CASES)('produces the expected settings for %s: %s', (key, value, what) => {
     expect(effect(key, value)).toEqual(what)
   })
 
-  it('has no entry that is not tested', () => {
+  it('has a test case for every key', () => {
     expect([...new Set(CASES.map(([key]) => key))].sort()).toEqual(KAIROS_TABLE.map(({ key }) => key).sort())
   })
 
@@ -184,14 +184,14 @@ describe('the table of Kairos’ keys', () => {
       '{K3S_DATASTORE_ENDPOINT: db}',
       'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)',
     ],
-  ])('%s: %s is an error', (key, value, message) => {
+  ])('rejects %s: %s', (key, value, message) => {
     const [fault] = errorsOf([write(withKey(key, value))])
     expect(fault).toMatchObject({ key, message, line: key.startsWith('p2p') ? 2 : 3 })
   })
 })
 
-describe('p2p', () => {
-  it('without ha means one server, and without minimum_nodes two machines, as in Kairos', () => {
+describe('Kairos’ p2p block', () => {
+  it('defaults to one server and two machines, as in Kairos', () => {
     const { settings, warnings } = readText(`p2p: {network_token: ${EDGEVPN}}\n${KIND}`)
     expect(settings).toMatchObject({ network: 'kairos', expect: 2, cluster: { servers: 1 } })
     expect(warnings.map(({ code }) => code)).toEqual(['config.edgevpn-token', 'config.minimum-nodes'])
@@ -204,7 +204,7 @@ describe('p2p', () => {
     expect(settings.cluster.servers).toBe(1)
   })
 
-  it('is overruled by muster in what that names, and in nothing else', () => {
+  it('is overridden only by the keys that the muster block sets', () => {
     const { settings, discovery } = readText(
       [
         `p2p: {network_token: ${EDGEVPN}, network_id: prod, minimum_nodes: 3, role: master, disable_dht: true, vpn: {create: false}}`,
@@ -220,18 +220,18 @@ describe('p2p', () => {
     expect(discovery.dht).toBe(true)
   })
 
-  it('alone is a configuration: what runs is k3s', () => {
+  it('is a complete configuration on its own, and selects k3s', () => {
     const { settings } = readText(`p2p: {network_token: ${EDGEVPN}}`)
     expect(settings.cluster).toMatchObject({ distribution: 'k3s', k3s: plainKubernetes() })
   })
 
-  it('without a token is no configuration', () => {
+  it('is rejected without a token', () => {
     expect(errorsOf([write(`p2p: {minimum_nodes: 3}\n${KIND}`)]).map(short)).toEqual([
       '- muster.token: is missing: there is no network token, and no token_file',
     ])
   })
 
-  it('that contradicts a token of muster in it is refused, for either may be meant', () => {
+  it('is rejected if it contradicts the size or network of its muster token', () => {
     const text = (line: string): string => write(`p2p:\n  network_token: ${TOKEN}\n  ${line}\n${KIND}`)
     expect(errorsOf([text('minimum_nodes: 5')])[0]).toMatchObject({
       line: 4,
@@ -248,7 +248,7 @@ describe('p2p', () => {
     expect(read([text('network_id: shop-12')]).settings.network).toBe('shop-12')
   })
 
-  it('keys that Kairos does not know are named, as it does not look at them either', () => {
+  it('gets a warning with a suggestion for an unknown key', () => {
     const { warnings } = readText(`p2p: {network_token: ${EDGEVPN}, minimum_nods: 3}\n${KIND}`)
     expect(warnings).toContainEqual(
       expect.objectContaining({
@@ -279,7 +279,7 @@ describe('p2p', () => {
     })
   })
 
-  it('of the official example of a highly available cluster makes three servers of three machines', () => {
+  it('from the official HA example gives three servers on three machines', () => {
     const { settings } = readText(
       `p2p: {network_token: ${EDGEVPN}, minimum_nodes: 2, auto: {ha: {enable: true, master_nodes: 2}}}`,
     )
@@ -287,10 +287,10 @@ describe('p2p', () => {
   })
 })
 
-describe('the words that Kairos has today', () => {
+describe('current Kairos key names', () => {
   const p2p = (rest: string): NodeConfig => readText(`p2p: {network_token: ${EDGEVPN}, ${rest}}`)
 
-  it('mean what the older ones mean', () => {
+  it('are equivalent to their older spellings', () => {
     const off = p2p('minimum_nodes: 3, auto: {ha: {enabled: false, master_nodes: 2}}')
     expect(off.settings.cluster.servers).toBe(1)
     expect(p2p('minimum_nodes: 5, auto: {ha: {enabled: true}}').settings.cluster.servers).toBe('auto')
@@ -298,7 +298,7 @@ describe('the words that Kairos has today', () => {
     expect(disabled.settings.cluster).not.toHaveProperty('address')
   })
 
-  it('start the distribution that Kairos would', () => {
+  it('select the same distribution as Kairos would', () => {
     const kindOf = (...blocks: readonly string[]): string =>
       readText([`p2p: {network_token: ${EDGEVPN}}`, ...blocks].join('\n')).settings.cluster.distribution
     const on = (block: string): string => `${block}: {enabled: true}`
@@ -308,24 +308,24 @@ describe('the words that Kairos has today', () => {
     expect(kindOf(on('k0s'), 'k3s: {enabled: false}')).toBe('k0s')
   })
 
-  it('that lead over the internet there are no warning where the file names an address for that', () => {
+  it('for internet discovery cause no warning if peers are configured', () => {
     const { warnings } = readText(
       `p2p: {network_token: ${EDGEVPN}, dht_enabled: true}\nmuster: {discovery: {peers: [192.0.2.1]}}`,
     )
     expect(warnings.map(({ code }) => code)).not.toContain('config.one-lan')
   })
 
-  it('are looked for a level higher, too, as in one of its own examples', () => {
+  it('are suggested if a key is one level too high, as in a Kairos example', () => {
     expect(p2p('ha: {master_nodes: 2}').warnings).toContainEqual(
       expect.objectContaining({ hint: 'did you mean p2p.auto.ha?' }),
     )
   })
 })
 
-describe('k3s-agent and kubevip', () => {
+describe('Kairos’ Kubernetes blocks', () => {
   const p2p = `p2p: {network_token: ${EDGEVPN}}`
 
-  it('of agents count where enabled is true, as in Kairos', () => {
+  it('apply k3s-agent if it is enabled', () => {
     const { settings } = readText(
       `${p2p}\nk3s-agent: {enabled: true, args: [--x], env: {A: b}, replace_args: true, replace_env: true}`,
     )
@@ -335,13 +335,13 @@ describe('k3s-agent and kubevip', () => {
     })
   })
 
-  it('are not even looked at otherwise', () => {
+  it('ignore k3s-agent with a warning if it is not enabled', () => {
     const { settings, warnings } = readText(`${p2p}\nk3s-agent: {env: {K3S_NODE_NAME: foo}, args: --x}`)
     expect(settings.cluster.k3s).toEqual(plainKubernetes())
     expect(warnings.filter(({ code }) => code === 'config.ignored')).toHaveLength(2)
   })
 
-  it('of a virtual address mean the shared one, which needs no kube-vip', () => {
+  it('translate kubevip.eip to the shared address, unless kube-vip is requested explicitly', () => {
     const kubevip = 'kubevip: {eip: 192.0.2.1, static_pod: true, interface: eth0}'
     const { cluster } = readText(`${p2p}\n${kubevip}`).settings
     expect(cluster).toMatchObject({ address: '192.0.2.1', k3s: { kubevip: null } })
@@ -352,7 +352,7 @@ describe('k3s-agent and kubevip', () => {
     expect(asked.settings.cluster).not.toHaveProperty('address')
   })
 
-  it('are overruled by muster, key by key', () => {
+  it('are overridden by the muster block, key by key', () => {
     const { settings, k3s } = readText(
       [
         `p2p: {network_token: ${EDGEVPN}, role: worker, auto: {ha: {external_db: "postgres://theirs"}}}`,
@@ -370,7 +370,7 @@ describe('k3s-agent and kubevip', () => {
     expect(k3s.externalDb?.reveal()).toBe('postgres://ours')
   })
 
-  it('mean nothing where muster says that something else is to run', () => {
+  it('are ignored, except for the virtual IP, if distribution.kind is etcd', () => {
     const { settings, warnings } = readText(
       `${p2p}\nk3s: {args: [--x]}\nkubevip: {eip: 192.0.2.1, enable: true}\nmuster: {distribution: {kind: etcd}}`,
     )
@@ -381,7 +381,7 @@ describe('k3s-agent and kubevip', () => {
     for (const message of ignored) expect(message).toContain('because distribution.kind is etcd')
   })
 
-  it('k0s asked for takes the place of k3s, unless muster says otherwise', () => {
+  it('select k0s if it is enabled, unless the muster block sets a distribution', () => {
     const asked = readText(`${p2p}\nk0s: {enabled: true}\nk3s: {args: [--x]}`)
     expect(asked.settings.cluster).toMatchObject({ distribution: 'k0s', k3s: { server: { args: [] } } })
     expect(asked.warnings.map(({ message }) => message).join()).toContain('because distribution.kind is k0s')
@@ -389,12 +389,12 @@ describe('k3s-agent and kubevip', () => {
   })
 })
 
-describe('a token of EdgeVPN', () => {
+describe('an EdgeVPN token', () => {
   const idOf = (yaml: string, id = 'prod'): string =>
     readText(`p2p: {network_token: ${Buffer.from(yaml).toString('base64')}, network_id: ${id}}\n${KIND}`)
       .settings.networkId
 
-  it('makes one network of every machine that has it, however its YAML is written', () => {
+  it('gives the same network ID if only non-secret fields differ', () => {
     const flow = EDGEVPN_YAML.replaceAll('9223372036854775807', '360').replace(
       'max_message_size: 20971520\n',
       '',
@@ -403,24 +403,24 @@ describe('a token of EdgeVPN', () => {
   })
 
   it.each(['key: a', 'key: A', 'room: ', 'rendezvous: ', 'mdns: '])(
-    'makes another network where %s differs',
+    'gives a different network ID if %s differs',
     (part) => {
       expect(EDGEVPN_YAML).toContain(part)
       expect(idOf(EDGEVPN_YAML.replace(part, `${part}x`))).not.toBe(idOf(EDGEVPN_YAML))
     },
   )
 
-  it('makes another network for every network_id, also for those that become one label', () => {
+  it('gives a different network ID for each network_id, even if they normalise to the same label', () => {
     expect(new Set(['prod-1', 'prod_1', 'Prod.1', 'test'].map((id) => idOf(EDGEVPN_YAML, id))).size).toBe(4)
   })
 
-  it('may have static rendezvous and no one-time keys', () => {
+  it('is accepted with a static rendezvous and no one-time keys', () => {
     expect(idOf('room: aaaaaaaaaaaaaaaaaaaaaaaa\nrendezvous: bbbbbbbbbbbbbbbbbbbb\n')).toMatch(
       /^[0-9a-f]{64}$/,
     )
   })
 
-  it('that can be guessed is warned of', () => {
+  it('gets a warning if it is guessable', () => {
     const weak = Buffer.from(
       '{otp: {dht: {interval: 360, key: a, length: 43}}, room: r, rendezvous: z}',
     ).toString('base64')
@@ -434,7 +434,7 @@ describe('a token of EdgeVPN', () => {
     }
   })
 
-  it('is not every text in base64', () => {
+  it('is rejected if it is arbitrary base64 text', () => {
     for (const text of ['{}', 'hello', 'room: a', '[1, 2]', ': :']) {
       const token = Buffer.from(text).toString('base64')
       expect(() => readText(`p2p: {network_token: "${token}"}\n${KIND}`)).toThrow(ConfigError)

@@ -17,20 +17,20 @@ const refusal = (file: string): string =>
     .map(({ key, message, hint }) => `${key}: ${message}; ${hint}`)
     .join('\n')
 
-describe('a duration', () => {
+describe('a duration in the configuration', () => {
   it.for([
     ['1h30m', 5_400_000],
     ['1.5H', 5_400_000],
     ['30min', 1_800_000],
     ['1d', 86_400_000],
     ['Never', 0],
-  ] as const)('may be %s', ([text, ms]) => {
+  ] as const)('can be written as %s', ([text, ms]) => {
     expect(configOf(`replace_after: ${text}`).settings.cluster.replaceAfterMs).toBe(ms)
   })
 })
 
-describe('the shared address', () => {
-  it('may have its prefix, but is no whole network', () => {
+describe('the configured shared address', () => {
+  it('may have a prefix length, but must not be a network address', () => {
     expect(configOf('address: 192.168.1.10/24').settings.cluster.address).toBe('192.168.1.10')
     expect(refusal(write('address: 192.168.1.0/24'))).toContain('without /24')
   })
@@ -39,12 +39,12 @@ describe('the shared address', () => {
     ['address: 10.43.0.9', '10.43.0.0/16, which k3s uses for services'],
     ['address: 10.52.0.9, distribution: {args: [--cluster-cidr=10.52.0.0/16]}', '10.52.0.0/16'],
     ['address: 10.96.0.9, distribution: {kind: k0s}', '10.96.0.0/12'],
-  ] as const)('is not in a range of Kubernetes: %s', ([keys, range]) => {
+  ] as const)('is rejected inside a Kubernetes address range: %s', ([keys, range]) => {
     expect(refusal(write(keys))).toContain(`muster.address: this address is in ${range}`)
     expect(read([write(keys)], { mayBeMember: true }).newcomerErrors).toHaveLength(1)
   })
 
-  it('has a warning with IPv6, where no app answers', () => {
+  it('gets a warning if it is IPv6, which apps do not listen on', () => {
     const codes = (more: string) =>
       configOf(`address: "2001:db8::10"${more}`).warnings.map(({ code }) => code)
     expect(codes('')).toContain('config.address-ipv6')
@@ -52,7 +52,7 @@ describe('the shared address', () => {
   })
 })
 
-describe('user data of cloud-init', () => {
+describe('cloud-init user data', () => {
   const JINJA = '## template: jinja\n#cloud-config\n'
   it.for([
     [
@@ -66,11 +66,11 @@ describe('user data of cloud-init', () => {
       '#cloud-config\nwrite_files:\n  - {path: /etc/muster/muster.yaml, content: "muster: {}"}\n',
     ],
     ['gzip', gzipSync(BLOCK)],
-  ] as const)('that muster cannot read is named: %s', ([cause, text]) => {
+  ] as const)('in an unsupported format is rejected with the cause: %s', ([cause, text]) => {
     expect(refusal(files.write('user-data', text))).toContain(cause)
   })
 
-  it('has a warning for a placeholder that would reach k3s as it is', () => {
+  it('gets a warning for a template placeholder that would reach k3s unexpanded', () => {
     const text = `${JINJA}${BLOCK}  distribution: {args: ["--node-label=zone={{ v1.zone }}"]}\n`
     expect(read([files.write('user-data', text)]).warnings).toMatchObject([
       { code: 'config.template', message: expect.stringContaining(':5: muster.distribution.args.0') },
@@ -78,7 +78,7 @@ describe('user data of cloud-init', () => {
   })
 })
 
-describe('a word of `muster config`', () => {
+describe('a value passed to `muster config`', () => {
   const edited = (...edits: SettingEdit[]) => {
     const manifests = ['shop', 'till'].map((name) => `{name: ${name}, checksum: ${'a'.repeat(64)}}`)
     return applyEdits(configOf(`distribution: {manifests: [${manifests}]}`).settings.cluster, edits).settings
@@ -96,11 +96,11 @@ describe('a word of `muster config`', () => {
     '~',
     '1.0',
     '',
-  ])('is the value itself where the key wants a text: %j', (value) => {
+  ])('is taken literally for a string key: %j', (value) => {
     expect(edited({ kind: 'set', key: 'distribution.env.X', value }).k3s?.server.env).toEqual({ X: value })
   })
 
-  it('is one argument, whatever YAML would make of it', () => {
+  it('is added as one literal argument, even if it contains YAML syntax', () => {
     const value = '--node-label=note: #1'
     expect(edited({ kind: 'add', key: 'distribution.args', value }).k3s?.server.args).toEqual([value])
   })
@@ -109,30 +109,33 @@ describe('a word of `muster config`', () => {
     ['max_nodes', '1.000', 'must be a whole number'],
     ['distribution.env.X', 'x'.repeat(3_000), 'muster.distribution.env.X: has more than 2048 characters'],
     ['distribution.args', '--disable=traefik', 'muster config add distribution.args'],
-  ] as const)('for %s is refused with key and cause', ([key, value, message]) => {
+  ] as const)('that is invalid for %s is rejected with the key and the cause', ([key, value, message]) => {
     expect(() => edited({ kind: 'set', key, value })).toThrow(message)
   })
 
-  it.for(['shop', 'apps/shop.yaml', '{file: shop.yaml}'])('removes a manifest as %s', (value) => {
-    expect(edited({ kind: 'remove', key: 'distribution.manifests', value }).k3s?.manifests).toMatchObject([
-      { name: 'till' },
-    ])
-  })
+  it.for(['shop', 'apps/shop.yaml', '{file: shop.yaml}'])(
+    'can identify the manifest to remove as %s',
+    (value) => {
+      expect(edited({ kind: 'remove', key: 'distribution.manifests', value }).k3s?.manifests).toMatchObject([
+        { name: 'till' },
+      ])
+    },
+  )
 
-  it('names the manifests that there are, and adds one by its file', () => {
+  it('can add a manifest by file name, and an unknown name lists the existing manifests', () => {
     const key = 'distribution.manifests'
     expect(() => edited({ kind: 'remove', key, value: 'shoe' })).toThrow('it contains shop, till')
     expect(edited({ kind: 'add', key, value: files.write('app.yaml', SHOP) }).k3s?.manifests).toHaveLength(3)
   })
 })
 
-it('a manifest in /etc/muster may be larger than a configuration', () => {
+it('a manifest in /etc/muster is exempt from the size limit for configuration files', () => {
   files.write('etc/muster/muster.yaml', `${BLOCK}  distribution: {manifests: [argo.yaml]}\n`)
   files.write('etc/muster/argo.yaml', `${SHOP}#${'x'.repeat(1_100_000)}\n`)
   expect(read([], { root: files.directory }).manifests).toHaveLength(1)
 })
 
-it('a cloud-config for a disk image names the manifests beside it where the machines will have them', () => {
+it('relative manifest paths in a disk image’s cloud-config are rewritten to their paths on the machines', () => {
   files.write('app.yaml', SHOP)
   const list = (...entries: string[]): string =>
     `#cloud-config\n${BLOCK}  distribution:\n    manifests:\n${entries.map((entry) => `      - ${entry}\n`).join('')}  servers: 3\n`
@@ -162,7 +165,7 @@ describe('Docker’s config.json as a password file', () => {
     'keychain.example': {},
   }
 
-  it('gives the password of that registry, or a warning', () => {
+  it('provides the password of the matching registry, or a warning if it has none', () => {
     expect(loginOf('docker.io', { auths })).toEqual(['hub'])
     expect(loginOf('reg.example:5000', { auths })).toEqual(['hunter:2'])
     expect(loginOf('keychain.example', { auths })).toEqual([
@@ -171,12 +174,12 @@ describe('Docker’s config.json as a password file', () => {
     ])
   })
 
-  it('is not any JSON: some registries take a key in JSON as the password', () => {
+  it('is distinguished from other JSON, which is used as the password itself', () => {
     expect(loginOf('reg.example', { type: 'service_account' })).toEqual(['{"type":"service_account"}'])
   })
 })
 
-describe('an EdgeVPN token that a mail program encoded', () => {
+describe('an EdgeVPN token with e-mail line wrapping', () => {
   const configWith = (token: string) => {
     files.write('token', token)
     return read([files.write('mailed.yaml', 'muster: {token_file: token, expect: 3}')])
@@ -186,7 +189,7 @@ describe('an EdgeVPN token that a mail program encoded', () => {
   const tokenOf = (length: number): string =>
     btoa(EDGEVPN_YAML.replace('room: ', `room: ${'x'.repeat(length)}`))
 
-  it('is the same network, wherever its lines end', () => {
+  it('gives the same network ID wherever its lines break', () => {
     for (let length = 0; length < 57; length += 4) {
       const { networkId } = configWith(tokenOf(length)).settings
       for (const gap of ['\n', ' '])
@@ -194,7 +197,7 @@ describe('an EdgeVPN token that a mail program encoded', () => {
     }
   })
 
-  it('stays the network of a member whose cluster was founded with a part of it', () => {
+  it('keeps the network ID of a cluster that was formed with the truncated token', () => {
     const lines = mailed(tokenOf(0), '\n').split('=\n')
     const founded = configWith(lines[0] ?? '').settings.networkId
     expect(asBootstrapped(configWith(lines.join('= ')), founded).settings.networkId).toBe(founded)

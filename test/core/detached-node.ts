@@ -3,7 +3,7 @@ import type { Step } from '../../src/core/base/step.ts'
 import type { Effect } from '../../src/core/events.ts'
 import type { Actor } from './harness.ts'
 
-/** A copy of a machine, off the stage. Only the functions that a test calls run on it. */
+/** Copies a node out of the test cluster. Only the functions that the test calls run on the copy. */
 export function copyOf(original: Actor, from: Millis) {
   const actor = { ...original, state: structuredClone(original.state) }
   const effects: Effect[] = []

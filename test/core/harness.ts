@@ -1,6 +1,6 @@
 /**
- * A handful of real cores on a stage. All hear at once what one says, unless the test drops it; time passes
- * only when the test lets it; a machine that is off keeps its disk.
+ * An in-memory test cluster of real cores. Messages arrive immediately unless the test drops them, and time advances
+ * only when the test says so. A machine keeps its disk while it is off.
  */
 import { type Keys, randomBytes, sha256, symbolicKeymaker } from '../../sim/engine/crypto.ts'
 import { CLUSTER, NO_DATASTORE } from '../../sim/engine/defaults.ts'
@@ -25,20 +25,20 @@ export interface Actor {
   readonly id: NodeId
   readonly settings: Settings
   readonly claim: Claim
-  /** Of a machine that is off: its last one. */
+  /** For a machine that is off, this is its last state. */
   state: NodeState
-  /** Change it only while the machine is off. */
+  /** The core implementation. Replace it only while the machine is off. */
   core: Core
   isOn: boolean
-  /** What a power cut leaves. */
+  /** The state that survives a power cut. */
   disk: Durable | null
   downtime: SavedDowntime | null
   bootstrapLevels: BootstrapLevels
-  /** Everything that it ever sent. */
+  /** All messages that the node has sent. */
   readonly said: { readonly to: NodeId; readonly message: Message }[]
-  /** All effects but messages. */
+  /** All effects except messages. */
   readonly effects: Effect[]
-  /** What its driver was last told. */
+  /** The last desired state that was sent to the distribution driver. */
   order: DistributionOrder | null
 }
 
@@ -50,34 +50,34 @@ export interface Casting {
   readonly settings?: (index: number) => Partial<Settings>
   readonly claim?: (index: number) => Partial<Claim>
   readonly ephemeral?: (index: number) => string | null
-  /** Asked at each start. */
+  /** Called each time a node starts. */
   readonly standIn?: (index: number) => StandIn | null
   readonly distribution?: (index: number) => DistributionFacts
-  /** Boot ID at the n-th power-on; by default unknown. */
+  /** Returns the boot ID for the n-th power-on. By default, the boot ID is unknown. */
   readonly boot?: (index: number, boots: number) => string
   readonly core?: (index: number) => Core
-  /** Not switched on yet. */
+  /** Selects the machines that are initially off. */
   readonly off?: (index: number) => boolean
 }
 
 export interface Cast {
   readonly actors: readonly Actor[]
   now: Millis
-  /** Messages for which it is true get lost. */
+  /** A message is dropped if this returns true. */
   drop: (from: Actor, to: Actor, message: Message) => boolean
-  /** What Kubernetes says of the apps that lack replicas; `silent`: the host never answers. */
+  /** The apps that Kubernetes reports as lacking replicas. With `silent`, the host never responds. */
   shortApps: readonly string[] | null | 'silent'
   rebuilding: readonly string[]
   actor(index: number): Actor
   tell(actor: Actor, event: Event): void
-  /** `from` need not exist. */
+  /** Delivers a message to a node. The sender need not exist. */
   hear(actor: Actor, from: NodeId, message: Message): void
   pass(ms: number): void
-  /** A test that waits for ever fails. */
+  /** Advances time until the condition holds, and throws on timeout. */
   until(isTrue: () => boolean): void
   switchOff(actor: Actor): void
   switchOn(actor: Actor): void
-  /** Restarts the daemon alone. */
+  /** Restarts the daemon without rebooting the machine. */
   restart(actor: Actor): void
   isolate(actor: Actor): void
   rejoin(actor: Actor): void
@@ -279,7 +279,7 @@ export async function cast(casting: Casting): Promise<Cast> {
       cluster: { ...CLUSTER, ...casting.cluster },
       ...casting.settings?.(i),
     }
-    // Made when it is switched on. Until then nothing looks at it.
+    // The state is a placeholder until the machine is switched on.
     const actor: Actor = {
       name,
       keys,
@@ -319,7 +319,7 @@ function unborn(keys: Keys, settings: Settings, claim: Claim): NodeState {
   }).state
 }
 
-/** Every running node has the genesis, and follows one leader. */
+/** Returns a cluster in which every running node has the genesis and follows the same leader. */
 export async function formed(casting: Casting): Promise<Cast> {
   const stage = await cast(casting)
   stage.until(() => isFormed(stage))
@@ -337,7 +337,7 @@ export const leaderOf = ({ actors }: Cast): Actor => {
   return leader
 }
 
-/** Voters that do not lead. */
+/** Returns the voters other than the leader. */
 export const followersOf = (stage: Cast): Actor[] => {
   const voters = leaderOf(stage).state.durable.certified?.plan.voters ?? []
   const leader = leaderOf(stage)
@@ -350,7 +350,7 @@ export const planIn = (actor: Actor) => {
   return certified
 }
 
-/** Changes the last plan that the machine knows. */
+/** Modifies the node's latest plan directly, bypassing consensus. */
 export function amend(actor: Actor, changes: Partial<Plan>): void {
   const certified = planIn(actor)
   const plan = { ...certified.plan, ...changes }

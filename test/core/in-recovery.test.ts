@@ -27,7 +27,7 @@ async function withStandIn(code: StandIn['code'], count = 3) {
   const mend = (): void => {
     stage.switchOff(machine)
     slots.clear()
-    // Recovery had only a copy.
+    // The recovery system changed only a copy of the state.
     if (code === 'boot.recovery') machine.disk = disk
     stage.switchOn(machine)
     stage.pass(60_000)
@@ -46,18 +46,18 @@ function eventsOn(stage: Cast, actor: Actor): string[] {
   return events.map(({ event, message }) => `${event}: ${message}`)
 }
 
-describe('one event', async () => {
+describe('for a machine in the recovery system', async () => {
   const { stage, machine, other } = await withStandIn('boot.recovery')
   const leader = leaderOf(stage)
   const heartbeat = sent(leader, 'lead').at(-1) ?? expect.fail('it leads')
 
-  test('is never read in recovery, and only there does a connection make it report', () => {
+  test('incoming messages are ignored, and a new connection triggers a recovery report', () => {
     const steps = [machine, other].map((actor) => copyOf(actor, stage.now).step())
     expect(steps.map((step) => isAboutRecovery(step, leader.id, heartbeat))).toEqual([true, false])
     expect(steps.map(announceRecovery)).toEqual([true, false])
   })
 
-  test('from a machine’s own system ends its recovery at once, but no other problem of it', () => {
+  test('a message from its normal OS clears the recovery state on peers, but no other problem', () => {
     const { state, step } = copyOf(other, stage.now)
     const trouble = {
       kind: 'trouble',
@@ -71,7 +71,7 @@ describe('one event', async () => {
     expect(state.sharedProblems.others.has(machine.id)).toBe(true)
   })
 
-  test('in recovery may be logged, and publishes nothing', () => {
+  test('log effects are kept and DHT publications are dropped', () => {
     const effects = ['log', 'publish'].map(
       (kind) => leader.effects.find((each) => each.kind === kind) ?? expect.fail(`no ${kind}`),
     )
@@ -79,7 +79,7 @@ describe('one event', async () => {
   })
 })
 
-test('the cluster shows a machine in recovery as such, and not as silent, until it is back', async () => {
+test('a machine in the recovery system is shown as in recovery rather than unreachable, until it is repaired', async () => {
   const { stage, machine, other, mend } = await withStandIn('boot.recovery')
   expect(eventsOn(stage, other)).toEqual([`problem.appeared: ${machine.claim.name} says: it fell`])
   for (const member of [leaderOf(stage), other]) {
@@ -92,7 +92,7 @@ test('the cluster shows a machine in recovery as such, and not as silent, until 
   for (const member of stage.actors) expect(codesOn(stage, member)).toEqual([])
 })
 
-test('a machine in recovery that goes off is silent', async () => {
+test('a machine in the recovery system is reported as unreachable once it powers off', async () => {
   const { stage, machine, other } = await withStandIn('boot.recovery')
   stage.pass(20_000)
   stage.switchOff(machine)
@@ -100,7 +100,7 @@ test('a machine in recovery that goes off is silent', async () => {
   expect(codesOn(stage, other)).toEqual([`node.silent.${machine.claim.name}`])
 })
 
-test('a server in recovery never votes, even if the cluster needs it and a lab allows a state in memory', async () => {
+test('a server in the recovery system never votes, even if the quorum needs it and ephemeral state is allowed', async () => {
   const { stage, machine, other } = await withStandIn('boot.recovery')
   stage.switchOff(leaderOf(stage))
   stage.pass(120_000)
@@ -108,14 +108,14 @@ test('a server in recovery never votes, even if the cluster needs it and a lab a
   expect(new Set(machine.said.map(({ message }) => message.kind))).toEqual(new Set(['trouble']))
 })
 
-test('a server in recovery is replaced as a silent one is', async () => {
+test('a server in the recovery system is replaced like an unreachable server', async () => {
   const { stage, machine } = await withStandIn('boot.recovery', 4)
   stage.pass(180_000)
   const { voters } = planIn(leaderOf(stage)).plan
   expect([voters.length, voters.includes(machine.id)]).toEqual([3, false])
 })
 
-test('a machine that runs passive takes part, and all can see why it does', async () => {
+test('a machine that booted its passive slot stays an active member, and every node reports the fallback', async () => {
   const { stage, machine, other, mend } = await withStandIn('boot.passive')
   expect(eventsOn(stage, machine)).toEqual([`problem.appeared: ${machine.claim.name}: it fell`])
   expect(statusIn(stage, machine).self.stage).toBe('ready')

@@ -6,7 +6,7 @@ import { agentsOf, orderOf, running, serversOf } from './k3s-harness.ts'
 
 const K0S = { distribution: 'k0s', k3s: { ...plainKubernetes(), version: 'v1.36.1+k0s.0' } } as const
 
-test('machines of k0s are ordered as those of k3s are', async () => {
+test('k0s servers and agents get the same roles, actions and secrets as with k3s', async () => {
   const stage = await running({ count: 5, cluster: K0S })
   const [server] = serversOf(stage)
   const [agent] = agentsOf(stage)
@@ -18,7 +18,7 @@ test('machines of k0s are ordered as those of k3s are', async () => {
   expect(orderOf(agent).agentSecret).toEqual(orderOf(server).agentSecret)
 })
 
-test('a release of k3s is none of k0s, and the other way round', async () => {
+test('a k0s cluster rejects a k3s version, and a k0s version that skips a minor release', async () => {
   const { plan } = planIn((await running({ count: 3, cluster: K0S })).actor(0))
   const errorOf = (version: string): string | null =>
     kubernetesChangeError(plan, { settings: { ...plainKubernetes(), version }, acceptDowntime: false })

@@ -1,4 +1,4 @@
-/** A stage on which k3s does at once what it is ordered, unless a test holds it up. */
+/** A test cluster whose fake k3s reaches its desired state immediately, unless a test delays it. */
 import { NO_DATASTORE } from '../../sim/engine/defaults.ts'
 import type { KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
@@ -15,7 +15,7 @@ export const orderOf = (actor: Actor): K3sOrder => {
   return order
 }
 
-/** Of a driver that did all of its order. */
+/** Returns the observed state of a driver that has fully reached its desired state. */
 export function factsOf(
   stage: Cast,
   actor: Actor,
@@ -55,7 +55,7 @@ export function factsOf(
   }
 }
 
-/** Carries out all last orders; `except` changes the facts. */
+/** Applies every node's latest desired state. `except` overrides the observed state. */
 export function work(
   stage: Cast,
   except: (actor: Actor) => Partial<DistributionFacts> | null = () => ({}),
@@ -97,7 +97,7 @@ export const serversOf = (stage: Cast): Actor[] =>
 export const agentsOf = (stage: Cast): Actor[] =>
   stage.actors.filter((actor) => actor.isOn && !serversOf(stage).includes(actor))
 
-/** As a person at a server's socket. */
+/** Changes the Kubernetes settings as an operator would, through a server's socket. */
 export function configure(stage: Cast, k3s: Partial<KubernetesSettings>, acceptDowntime = false): void {
   const [server] = serversOf(stage).filter(({ isOn }) => isOn)
   const settings = server === undefined ? null : planIn(server).plan.settings.k3s

@@ -10,8 +10,8 @@ import { agentsOf, CLUSTER_ID, factsOf, orderOf, running, serversOf, work, workU
 const action = (actor: Actor): string => (actor.order?.kind === 'k3s' ? actor.order.action : 'none')
 const K3S = { distribution: 'k3s', k3s: plainKubernetes() } as const
 
-describe('servers of k3s', () => {
-  test('are not named before their binary is there, and one that lacks it holds nobody up', async () => {
+describe('k3s servers', () => {
+  test('do not initialise or join before their binary is downloaded, and do not block other servers meanwhile', async () => {
     const stage = await formed({ count: 3, cluster: K3S })
     work(stage, () => ({ prepared: null }))
     stage.pass(60_000)
@@ -26,7 +26,7 @@ describe('servers of k3s', () => {
     expect(planIn(stage.actor(0)).plan.datastore.members).not.toContain(slow?.id)
   })
 
-  test('initialise once, join one by one, and record the CA', async () => {
+  test('initialise the datastore once, join one at a time, and record the CA', async () => {
     const stage = await running({ count: 5 })
     const { datastore, history } = planIn(stage.actor(0)).plan
     expect(datastore.clusterId).toBe(CLUSTER_ID)
@@ -36,9 +36,9 @@ describe('servers of k3s', () => {
     expect(causes.filter((cause) => cause === 'joined')).toHaveLength(2)
   })
 
-  describe('whose join meets what does not pass by itself', () => {
+  describe('whose join fails with a permanent error', () => {
     const FAULT: HostProblem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' }
-    /** The first server works, a second one cannot join. */
+    /** The first server is healthy, and a second server cannot join. */
     const stuck = async (others: (actor: Actor, holder: Actor) => Partial<DistributionFacts>) => {
       const stage = await formed({ count: 3, cluster: K3S })
       let holder: Actor | undefined
@@ -55,7 +55,7 @@ describe('servers of k3s', () => {
       return { stage, began, except, isOver, holder: () => holder }
     }
 
-    test('give their turn to the next one after a minute', async () => {
+    test('pass the disruption lock to the next server after a minute', async () => {
       const { stage, began, except, isOver, holder } = await stuck(() => ({}))
       workUntil(stage, isOver, except)
       expect(planIn(stage.actor(0)).plan.datastore.aborted).toEqual([holder()?.id])
@@ -66,7 +66,7 @@ describe('servers of k3s', () => {
       workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 3)
     })
 
-    test('have a whole minute in each of their turns', async () => {
+    test('get a full minute for each attempt', async () => {
       const { stage, except } = await stuck((actor) =>
         action(actor) === 'join' ? { healthy: false, problems: [FAULT] } : {},
       )
@@ -84,19 +84,19 @@ describe('servers of k3s', () => {
         },
         except,
       )
-      // The first began before it was looked at.
+      // The first attempt began before the measurement.
       for (const ms of lasted.slice(1)) expect(ms).toBeGreaterThan(UPGRADE_ERROR_MS - 1_000)
       for (const ms of lasted) expect(ms).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
     })
 
-    test('keep it where nobody else could use it, for as long as they may take', async () => {
+    test('keep the disruption lock until the deadline if no other server is ready to join', async () => {
       const { stage, began, except, isOver } = await stuck(() => ({ prepared: null }))
       workUntil(stage, isOver, except)
       expect(stage.now - began).toBeGreaterThan(K3S_DEADLINE_MS - 1_000)
     })
   })
 
-  test('do not call the datastore lost while it elects a leader, and never name their own member', async () => {
+  test('do not report datastore-lost during an etcd election, and never list themselves as unresponsive', async () => {
     const stage = await running({ count: 3 })
     const server = stage.actor(0)
     stage.pass(5_000)
@@ -110,7 +110,7 @@ describe('servers of k3s', () => {
     expect(lost()?.message).not.toContain(statusIn(stage, server).self.name)
   })
 
-  test('that boot first after a shutdown show no error, and know that the datastore was formed', async () => {
+  test('report no errors while they wait for the other servers after a cluster shutdown', async () => {
     const stage = await running({ count: 3 })
     const server = stage.actor(0)
     for (const actor of stage.actors) stage.switchOff(actor)
@@ -129,7 +129,7 @@ describe('servers of k3s', () => {
     expect(errors()).toEqual(['leader.none', 'datastore-lost'])
   })
 
-  test('see the others late while they join, and do not call the datastore lost', async () => {
+  test('do not report datastore-lost while they join and cannot see the other members yet', async () => {
     const stage = await formed({ count: 3, cluster: K3S })
     const late = (actor: Actor): Partial<DistributionFacts> => {
       const { members } = planIn(stage.actor(0)).plan
@@ -145,7 +145,7 @@ describe('servers of k3s', () => {
     expect(statusIn(stage, found).problems.map(({ code }) => code)).not.toContain('datastore-lost')
   })
 
-  test('know all servers from the start, each other by address, and the secret that agents have not', async () => {
+  test('are given all server names, their peers’ addresses and the server secret', async () => {
     const stage = await running({ count: 5 })
     const names = planIn(stage.actor(0))
       .plan.members.filter(({ role }) => role === 'server')
@@ -161,13 +161,13 @@ describe('servers of k3s', () => {
     }
   })
 
-  test('with a datastore elsewhere initialise once too', async () => {
+  test('all join and run with an external datastore', async () => {
     const stage = await running({ count: 3 }, { external: true })
     expect(planIn(stage.actor(0)).plan.datastore.members).toHaveLength(3)
     for (const server of serversOf(stage)) expect(orderOf(server).settings.external).toBe(true)
   })
 
-  test('are ready only with API and Node, not with a datastore alone', async () => {
+  test('are ready only when the API server and Node are ready, not just the datastore', async () => {
     const stage = await running({ count: 3 })
     const [server] = serversOf(stage)
     if (server === undefined) throw new Error('no server')
@@ -177,8 +177,8 @@ describe('servers of k3s', () => {
   })
 })
 
-describe('agents of k3s', () => {
-  test('run when the datastore is recorded and they have their secret, which is the same for all', async () => {
+describe('k3s agents', () => {
+  test('start once the datastore is initialised and they have the shared agent secret', async () => {
     const stage = await formed({ count: 5, cluster: K3S })
     stage.pass(3_000)
     for (const agent of agentsOf(stage)) {
@@ -194,7 +194,7 @@ describe('agents of k3s', () => {
     }
   })
 
-  test('keep their secret through a restart, sealed, and ask nobody again', async () => {
+  test('store their secret encrypted, and do not request it again after a restart', async () => {
     const stage = await running({ count: 4 })
     const [agent] = agentsOf(stage)
     if (agent === undefined) throw new Error('no agent')
@@ -210,7 +210,7 @@ describe('agents of k3s', () => {
     expect(sent(agent, 'secret.ask')).toHaveLength(asked)
   })
 
-  test('get it from another server where the first does not answer', async () => {
+  test('get their secret from another server if the first does not respond', async () => {
     const stage = await formed({ count: 4, off: (i) => i === 3, expect: 3, cluster: K3S })
     const silent = serversOf(stage)[0]
     stage.drop = (from, _to, message) => from === silent && message.kind === 'secret'
@@ -220,7 +220,7 @@ describe('agents of k3s', () => {
     expect(logged(newcomer, 'secret.received')).toHaveLength(1)
   })
 
-  test('that no plan has get nothing, whoever they ask', async () => {
+  test('are refused the secret by every server if they are not members', async () => {
     const stage = await running({ count: 4, expect: 3, off: (i) => i === 3 })
     const stranger = stage.actor(3)
     const { era } = planIn(stage.actor(0)).plan
@@ -231,7 +231,7 @@ describe('agents of k3s', () => {
     }
   })
 
-  test('believe no secret of who is no server, nor one that is sealed to another', async () => {
+  test('reject a secret that comes from a non-server or is encrypted for another node', async () => {
     const stage = await formed({ count: 4, cluster: K3S, settings: () => ({}) })
     stage.until(() => agentsOf(stage).every(({ state }) => state.durable.agentSecret !== null))
     const [agent] = agentsOf(stage)
@@ -252,7 +252,7 @@ describe('agents of k3s', () => {
     expect(logged(agent, 'message.refused')).toHaveLength(before + 2)
   })
 
-  test('that take another’s name leave nothing under their first, nor begin before the other is gone', async () => {
+  test('that inherit a name wait until the old Node is gone, and have their temporary Node deleted', async () => {
     const stage = await running({ count: 5 })
     const [old, heir] = agentsOf(stage)
     const leader = leaderOf(stage)
@@ -274,7 +274,7 @@ describe('agents of k3s', () => {
     expect(orderOf(leader).gone).toEqual([firstName])
   })
 
-  test('that reach no server say so', async () => {
+  test('report distribution.no-server if they cannot reach any server', async () => {
     const stage = await running({ count: 4 })
     const [agent] = agentsOf(stage)
     if (agent === undefined) throw new Error('no agent')

@@ -1,4 +1,4 @@
-/** A crowd has 32 members or more. */
+/** A large cluster has 32 or more members. */
 import { describe, expect, test } from 'vitest'
 import { ADMIT_PAUSE_MS, LARGE_CLUSTER_FROM } from '../../src/core/base/timing.ts'
 import type { MessageOf } from '../../src/core/protocol.ts'
@@ -16,8 +16,8 @@ const leader = leaderOf(stage)
 const late = stage.actors.slice(LARGE_CLUSTER_FROM)
 const agent = stage.actors.find(({ id, isOn }) => isOn && !planIn(leader).plan.voters.includes(id)) ?? leader
 
-describe('a crowd', () => {
-  test('takes newcomers in together, and tells its agents only that', () => {
+describe('a large cluster', () => {
+  test('admits new nodes in batches, and sends agents a patch instead of the whole plan', () => {
     const { index } = planIn(leader)
     for (const actor of late) {
       stage.switchOn(actor)
@@ -31,20 +31,20 @@ describe('a crowd', () => {
     const { voters } = planIn(leader).plan
     const patched = leader.said.filter(({ message }) => message.kind === 'plan.patch')
     expect(patched.filter(({ to }) => voters.includes(to))).toEqual([])
-    // A node without a plan gets all of it.
+    // A node without a plan receives the whole plan.
     const { era } = planIn(leader).plan
     stage.hear(leader, agent.id, { kind: 'plan.pull', era, index: 0 })
     expect(leader.said.at(-1)).toMatchObject({ to: agent.id, message: { kind: 'plan.share' } })
   })
 
-  test('believes of a change only what continues the plan that it has', () => {
+  test('has agents apply a plan patch only if it builds on their current plan', () => {
     const patch = sent(leader, 'plan.patch').at(-1)
     if (patch === undefined) throw new Error('nothing changed')
     const { certified } = agent.state.durable
     const former = agent.state.formerPlans.find(({ index }) => index === patch.patch.baseIndex)
     if (former === undefined) throw new Error('the plan before is forgotten')
     stage.drop = () => true
-    /** What the agent does with the change, by the plan that it has. */
+    /** Delivers the patch to an agent that has the plan `own`, and returns the agent's reaction. */
     const hears = (changes: Partial<MessageOf<'plan.patch'>>, own = former) => {
       agent.state.durable = { ...agent.state.durable, certified: own }
       const before = sent(agent, 'plan.pull').length
@@ -56,14 +56,14 @@ describe('a crowd', () => {
     const elsewhere = { ...patch.patch, rest: { ...patch.patch.rest, era: former.base } }
     expect(hears({ patch: elsewhere })).toEqual({ index, asked: null })
     expect(logged(agent, 'message.refused')).toEqual([])
-    // Too late: the agent has what it leads to.
+    // The agent already has the resulting plan.
     if (certified === null) throw new Error('no plan')
     expect(hears({}, certified)).toEqual({ index: certified.index, asked: null })
     expect(hears({}, { ...former, index: index - 1, plan: { ...former.plan, acts: 7 } })).toEqual({
       index: index - 1,
       asked: index - 1,
     })
-    // Another plan at the same index: only the whole one helps.
+    // With a different plan at the same index, the agent must request the whole plan.
     expect(hears({}, { ...former, plan: { ...former.plan, acts: 7 } })).toEqual({ index, asked: 0 })
     expect(hears({})).toEqual({ index: patch.certified.index, asked: null })
     agent.state.durable = { ...agent.state.durable, certified }

@@ -1,4 +1,4 @@
-/** The format level, with the real cores of earlier releases beside this one. */
+/** Tests format levels by running the real cores of earlier releases alongside this one. */
 import { describe, expect, test } from 'vitest'
 import * as z from 'zod'
 import { LEVEL_15_RELEASE, RELEASE_BEFORE } from '../../lab/machines/released.ts'
@@ -56,7 +56,7 @@ function install(stage: Cast, actors: readonly Actor[], core: Core = PRESENT): v
 }
 
 describe('a new cluster', () => {
-  test('begins at the new level in its first entry, and 0.2.0 reads its genesis', async () => {
+  test('sets the current format level in its first log entry, and has a genesis that 0.2.0 can parse', async () => {
     const stage = await running({ count: 3, cluster: HIDDEN })
     expect(planOf(stage)).toMatchObject({ level: LEVEL, settings: HIDDEN })
     expect(sent(leaderOf(stage), 'offer')[0]?.causes.map(({ what }) => what.kind)).toEqual(['level', 'lead'])
@@ -64,7 +64,7 @@ describe('a new cluster', () => {
     expect(OLDEST.messageSchema.safeParse({ kind: 'genesis.share', certified }).success).toBe(true)
   })
 
-  test('shows itself to an older machine, tells both sides why it stays out, and admits it once updated', async () => {
+  test('refuses a machine with an older muster, explains why on both sides, and admits it after an update', async () => {
     const stage = await formed({
       count: 2,
       expect: 1,
@@ -88,7 +88,7 @@ describe('a new cluster', () => {
 describe('after a power cut between the genesis and the first entry', () => {
   const BACKUPS = { volumeBackupsMs: 3_600_000 }
 
-  /** Cuts the power of three founders. The last one stays off. */
+  /** Cuts the power of the three initial members. The last one stays off. */
   async function cutPower(cores: readonly Core[], { losesLevels = false } = {}): Promise<Cast> {
     const stage = await cast({
       count: 3,
@@ -111,14 +111,14 @@ describe('after a power cut between the genesis and the first entry', () => {
   }
 
   test.each(['present', 'previous'] as const)(
-    'the cluster gets its level and volume backups while a founder of the %s release is still off',
+    'the cluster gets its format level and volume backup settings while a member with the %s release is still off',
     async (release) => {
       const stage = await cutPower([PRESENT, PRESENT, coreOf(release)])
       expect(planOf(stage)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
     },
   )
 
-  test('the first entry waits for a founder of unknown level, also across a change of leader', async () => {
+  test('the first entry waits for a member whose format level is unknown, even across a leader change', async () => {
     const stage = await cutPower([], { losesLevels: true })
     stage.pass(30_000)
     expect(planIn(leaderOf(stage)).index).toBe(0)
@@ -127,17 +127,20 @@ describe('after a power cut between the genesis and the first entry', () => {
   })
 
   test.each([
-    ['the missing founder runs 0.2.0', [PRESENT, PRESENT, OLDEST], false],
-    ['the level of the missing founder stays unknown', [], true],
-    ['0.3.0 left it there', [PREVIOUS, PREVIOUS, PREVIOUS], false],
-  ])('the cluster keeps level 15 until a person raises it, if %s', async (_, cores, losesLevels) => {
-    const stage = await cutPower(cores, { losesLevels })
-    stage.pass(90_000)
-    expect(logged(leaderOf(stage), 'level.founders-unknown')).toHaveLength(losesLevels ? 1 : 0)
-    install(stage, stage.actors.toReversed())
-    expect(levelOf(planOf(stage))).toBe(15)
-    expect(give(stage, RAISE)).toBe('ok')
-  })
+    ['the missing member runs 0.2.0', [PRESENT, PRESENT, OLDEST], false],
+    ['the level of the missing member stays unknown', [], true],
+    ['0.3.0 left it at that level', [PREVIOUS, PREVIOUS, PREVIOUS], false],
+  ])(
+    'the cluster stays at format level 15 until an operator raises it, if %s',
+    async (_, cores, losesLevels) => {
+      const stage = await cutPower(cores, { losesLevels })
+      stage.pass(90_000)
+      expect(logged(leaderOf(stage), 'level.founders-unknown')).toHaveLength(losesLevels ? 1 : 0)
+      install(stage, stage.actors.toReversed())
+      expect(levelOf(planOf(stage))).toBe(15)
+      expect(give(stage, RAISE)).toBe('ok')
+    },
+  )
 })
 
 test.each([
@@ -162,8 +165,8 @@ test.each([
   },
 )
 
-describe('a cluster of 0.2.0', () => {
-  test('keeps its level and can go back, until all are updated and up, and a person raises it', async () => {
+describe('a cluster formed by 0.2.0', () => {
+  test('keeps its format level and allows downgrades until all machines are updated and an operator raises the level', async () => {
     const stage = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : PRESENT) })
     const [first, old] = [stage.actor(0), stage.actor(2)]
     expect(give(stage, RAISE, null, first)).toBe('muster on host-2 is too old for format level 16')
@@ -180,7 +183,7 @@ describe('a cluster of 0.2.0', () => {
     expect(planIn(old).plan).toMatchObject({ level: LEVEL, raisedFrom: 15 })
   })
 
-  test('moves each fact into its field, also in the middle of a rollout, and no order changes', async () => {
+  test('migrates its settings to their new fields when the format level is raised mid-rollout, without changing any desired state', async () => {
     const stage = await running({ count: 3, cluster: HIDDEN, core: () => OLDEST })
     install(stage, followersOf(stage))
     const { k3s } = planOf(stage).settings
@@ -203,7 +206,7 @@ describe('a cluster of 0.2.0', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'gets the same slower heartbeat of %s from both releases',
+    'gets the same raised etcd heartbeat interval for %s from both releases',
     async (distribution) => {
       const k3s = distribution === 'k3s' ? plainKubernetes() : null
       const stage = await cast({
@@ -227,7 +230,7 @@ describe('a cluster of 0.2.0', () => {
     },
   )
 
-  test('tells a leader of the other release that its datastore is damaged', async () => {
+  test('reports a damaged datastore to the leader across releases, in both directions', async () => {
     for (const isLeaderOld of [true, false]) {
       const stage = await running({ count: 3, core: () => OLDEST })
       if (!isLeaderOld) install(stage, stage.actors)
@@ -241,7 +244,7 @@ describe('a cluster of 0.2.0', () => {
   })
 })
 
-test('with A/B slots, the level waits for an image’s rollout, and no rollback leads below it', async () => {
+test('the format level cannot be raised during an OS rollout, and an OS rollback cannot go below it', async () => {
   const stage = await slotted({ count: 3, core: () => OLDEST })
   install(stage, stage.actors)
   const tellSlots = (fallback: number): void => {
@@ -269,7 +272,7 @@ test('with A/B slots, the level waits for an image’s rollout, and no rollback 
   expect(give(stage, back)).toBe('ok')
 })
 
-describe('the mark of a factory reset', () => {
+describe('the marker of a factory reset', () => {
   const MARK = '0123abcd'
   function outliveHistory(stage: Cast): void {
     for (let i = 0; i < HISTORY_MAX; i++)
@@ -278,32 +281,38 @@ describe('the mark of a factory reset', () => {
       )
   }
 
-  test.each([agentsOf, followersOf])('outlives the history (%#)', async (which) => {
-    const stage = await formed({ count: 4 })
-    stage.pass(10_000)
-    const [{ id } = stage.actor(0)] = which(stage)
-    expect(give(stage, { verb: 'remove', node: id, reset: MARK })).toBe('ok')
-    stage.pass(10_000)
-    outliveHistory(stage)
-    expect(resetMarkOf(planOf(stage), id)).toBe(MARK)
-  })
+  test.each([agentsOf, followersOf])(
+    'is kept after its history entry has been dropped (%#)',
+    async (which) => {
+      const stage = await formed({ count: 4 })
+      stage.pass(10_000)
+      const [{ id } = stage.actor(0)] = which(stage)
+      expect(give(stage, { verb: 'remove', node: id, reset: MARK })).toBe('ok')
+      stage.pass(10_000)
+      outliveHistory(stage)
+      expect(resetMarkOf(planOf(stage), id)).toBe(MARK)
+    },
+  )
 
   test.each([
     [true, MARK],
     [false, MARK_FORGOTTEN],
-  ])('of 0.2.0, raised %s, is then %s', async (isRaised, mark) => {
-    const stage = await formed({ count: 4, core: () => OLDEST })
-    const [{ id } = stage.actor(0)] = agentsOf(stage)
-    give(stage, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
-    install(stage, stage.actors)
-    expect(resetMarkOf(planOf(stage), id)).toBe(MARK)
-    if (isRaised) give(stage, RAISE)
-    outliveHistory(stage)
-    expect(resetMarkOf(planOf(stage), id)).toBe(mark)
-  })
+  ])(
+    'written by 0.2.0 (format level raised: %s) is %s after its history entry has been dropped',
+    async (isRaised, mark) => {
+      const stage = await formed({ count: 4, core: () => OLDEST })
+      const [{ id } = stage.actor(0)] = agentsOf(stage)
+      give(stage, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
+      install(stage, stage.actors)
+      expect(resetMarkOf(planOf(stage), id)).toBe(MARK)
+      if (isRaised) give(stage, RAISE)
+      outliveHistory(stage)
+      expect(resetMarkOf(planOf(stage), id)).toBe(mark)
+    },
+  )
 })
 
-test('a message loses unknown keys, unless they are in something signed', async () => {
+test('message decoding drops unknown keys, but rejects them inside signed data', async () => {
   const stage = await formed({ count: 3 })
   stage.pass(3_000)
   const [follower = stage.actor(0)] = followersOf(stage)
@@ -316,7 +325,7 @@ test('a message loses unknown keys, unless they are in something signed', async 
   )
 })
 
-/** All keys and variants below a schema, named as in the table. */
+/** Lists all keys and variants of a schema, named as in the table of format levels. */
 function pathsOf(schema: unknown, path: string): string[] {
   if (typeof schema !== 'object' || schema === null) return []
   const { properties = {}, items, anyOf = [], oneOf = [] } = schema as z.core.JSONSchema.BaseSchema
@@ -348,7 +357,7 @@ test('the simulator and the lab use the same earlier releases', () => {
 test.each([
   // These two raise the level, so they are valid below it.
   ['oldest', ['cause.level', 'command.raise']],
-  // It drops unknown keys of unsigned messages, so these need no higher level.
+  // That release drops unknown keys of unsigned messages, so these keys need no higher level.
   [
     'previous',
     [
@@ -364,7 +373,7 @@ test.each([
     ],
   ],
 ] as const)(
-  'the table names all that the %s release does not know, and nothing else',
+  'the table of format levels lists exactly the fields that the %s release does not know',
   (release, unlisted) => {
     const earlier = coreOf(release)
     const known = ({ messageSchema: message, durableSchema: state }: Core): string[] =>
@@ -381,7 +390,7 @@ test.each([
   },
 )
 
-test('archives of images reach the agents’ plans without a rollout, and stay through a change of settings', async () => {
+test('image archives reach the agents’ plans without a rollout, and survive a settings change', async () => {
   const stage = await running({ count: 4 })
   const add = { sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }
   for (const app of ['shop', 'till', 'shop'])

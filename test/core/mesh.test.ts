@@ -10,7 +10,7 @@ async function order(): Promise<MeshOrder> {
   return made
 }
 
-test('a member that begins anew makes another order for the others', async () => {
+test('a member’s restart updates its session in the other members’ mesh configuration', async () => {
   const stage = await formed({ count: 3 })
   const [a, b] = [stage.actor(0), stage.actor(1)]
   const sessionOfB = () => meshOrder(a.state)?.peers.find(({ id }) => id === b.id)?.session
@@ -21,8 +21,8 @@ test('a member that begins anew makes another order for the others', async () =>
   expect(sessionOfB()).toBe(b.state.session)
 })
 
-describe('the names of machines', () => {
-  test('are those of all members, this node too, in the domain of the network', async () => {
+describe('mesh DNS names', () => {
+  test('cover all members, including this node, in the network’s domain', async () => {
     const { peers, network, name, address, ...rest } = await order()
     const all = [{ name, address }, ...peers]
     const names = meshNames({ peers, network, name, address, ...rest })
@@ -31,13 +31,13 @@ describe('the names of machines', () => {
       expect(names).toContainEqual({ name: `${member.name}.${network}.muster`, address: member.address })
   })
 
-  test('are none without a mesh, and none on a node that has left', async () => {
+  test('are empty without a mesh, and on a node that has left', async () => {
     const made = await order()
     expect(meshNames({ ...made, mode: 'none' })).toEqual([])
     expect(meshNames({ ...made, name: null, peers: [] })).toEqual([])
   })
 
-  test('make another order where one changes', async () => {
+  test('change the mesh configuration when a peer is renamed', async () => {
     const made = await order()
     const peers = made.peers.map((peer) => ({ ...peer, name: `${peer.name}-2` }))
     expect(meshOrderText({ ...made, peers })).not.toBe(meshOrderText(made))

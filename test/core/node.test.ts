@@ -10,7 +10,7 @@ import { start, step } from '../../src/core/node.ts'
 import { stageOf } from '../../src/core/rollouts/node-stage.ts'
 import { type Actor, type Cast, cast, formed, sent, statusIn } from './harness.ts'
 
-/** A machine's disk, for whichever machine it starts in. */
+/** Builds the start-up input from a node's disk, independent of the hardware. */
 const startOf = ({ id, settings, claim, disk: durable }: Actor): NodeStart => ({
   id,
   settings,
@@ -32,7 +32,7 @@ function startElsewhere(stage: Cast, actor: Actor, name: string | null) {
 }
 
 describe('a node', () => {
-  test('goes through its stages in order', async () => {
+  test('passes through discovery and bootstrap to ready, in that order', async () => {
     const stage = await cast({ count: 3, off: () => true })
     const seen: string[] = []
     const look = (): void => {
@@ -53,7 +53,7 @@ describe('a node', () => {
     expect(seen).toEqual(['discovering', 'founding', 'ready'])
   })
 
-  test('writes before it says anything that depends on it', async () => {
+  test('has persisted all of its durable state once the cluster has formed', async () => {
     const stage = await formed({ count: 3 })
     for (const actor of stage.actors) {
       expect(actor.disk).toEqual(actor.state.durable)
@@ -61,7 +61,7 @@ describe('a node', () => {
     }
   })
 
-  test('is itself after a restart: same plan, address and genesis, no second founding', async () => {
+  test('keeps its ID, address and cluster after a restart', async () => {
     const stage = await formed({ count: 3 })
     const [a] = stage.actors
     if (a === undefined) throw new Error()
@@ -73,7 +73,7 @@ describe('a node', () => {
     expect(statusIn(stage, a).cluster.id).toBe(before.cluster.id)
   })
 
-  test('of a cluster that lost power as a whole is back without a founding', async () => {
+  test('becomes ready without a new bootstrap after a cluster-wide power cut', async () => {
     const stage = await formed({ count: 3 })
     const before = stage.actors.map(({ state }) => state.genesisId)
     for (const actor of stage.actors) stage.switchOff(actor)
@@ -86,7 +86,7 @@ describe('a node', () => {
     for (const actor of stage.actors) expect(statusIn(stage, actor).self.stage).toBe('ready')
   })
 
-  test('meshes on without a peer that never answers, after its patience', async () => {
+  test('stops waiting for an unresponsive mesh peer after a timeout, and later reports mesh.unreachable', async () => {
     const stage = await formed({ count: 3 })
     const [a, b] = stage.actors
     if (a === undefined || b === undefined) throw new Error()
@@ -107,8 +107,8 @@ describe('a node', () => {
   })
 })
 
-describe('a node whose state does not last', () => {
-  test('neither founds, promises nor joins; it reports', async () => {
+describe('a node with an ephemeral state directory', () => {
+  test('neither bootstraps nor joins a cluster, and reports the problem', async () => {
     const stage = await cast({ count: 3, expect: 3, ephemeral: (i) => (i === 2 ? 'a live system' : null) })
     stage.pass(60_000)
     const [a, , c] = stage.actors
@@ -127,7 +127,7 @@ describe('a node whose state does not last', () => {
     expect(joined.actor(3).state.genesisId).toBeNull()
   })
 
-  test('takes part where a lab allows it', async () => {
+  test('takes part in bootstrap if ephemeral state is explicitly allowed', async () => {
     const stage = await cast({
       count: 3,
       ephemeral: () => 'tmpfs',
@@ -139,8 +139,8 @@ describe('a node whose state does not last', () => {
   })
 })
 
-describe('a disk in another machine', () => {
-  test('is a question for a person; `adopt` answers it', async () => {
+describe('a disk moved to another machine', () => {
+  test('blocks the node until an operator runs `adopt`', async () => {
     const stage = await formed({ count: 3 })
     const a = stage.actor(0)
     stage.isolate(a)
@@ -155,7 +155,7 @@ describe('a disk in another machine', () => {
     expect(a.state.replication.role).not.toBe('idle')
   })
 
-  test('that brought the machine ID along is known by the parts around it, until `adopt`', async () => {
+  test('is detected by hardware IDs even if the machine ID moved with it, until `adopt`', async () => {
     const stage = await formed({ count: 1 })
     const a = stage.actor(0)
     const signsOf = (part: string): HardwareIds => ({ ...NO_HARDWARE_IDS, board: digest(part.repeat(64)) })
@@ -164,14 +164,14 @@ describe('a disk in another machine', () => {
       const more = { signs: signsOf('b'), knownSigns, fingerprint }
       return start(a.keys.crypto, stage.now, { ...startOf(a), ...more })
     }
-    // Before the founding, and at level 15, they are kept beside the state.
+    // Before bootstrap, and at format level 15, the hardware IDs are stored outside the state file.
     const fresh = start(a.keys.crypto, stage.now, { ...startOf(a), durable: null, signs: signsOf('b') })
     expect(fresh.effects).toContainEqual({ kind: 'signs', signs: signsOf('b') })
     expect(fresh.state.durable).not.toHaveProperty('hardware')
     expect(startWith(null).state.durable.hardware).toEqual(signsOf('b'))
     const moved = startWith(signsOf('a')).state
     expect(moved.blocked?.code).toBe('state.other-machine')
-    // From now on the state itself tells.
+    // From now on, the state file contains the hardware IDs.
     a.disk = moved.durable
     const { state } = startWith(null)
     expect(state.blocked?.code).toBe('state.other-machine')
@@ -180,7 +180,7 @@ describe('a disk in another machine', () => {
     expect(state.blocked).toBeNull()
   })
 
-  test('is not noticed where a machine has no ID, and status says that', async () => {
+  test('goes undetected without a machine ID, and the status warns about that', async () => {
     const stage = await formed({ count: 3 })
     const a = stage.actor(0)
     a.state = startElsewhere(stage, a, null)
@@ -188,7 +188,7 @@ describe('a disk in another machine', () => {
     expect(statusIn(stage, a).problems.map(({ code }) => code)).toContain('state.no-fingerprint')
   })
 
-  test('`adopt` changes nothing else: a clone stays a clone', async () => {
+  test('stays blocked after `adopt` if it is a clone', async () => {
     const stage = await formed({ count: 3 })
     const a = stage.actor(0)
     a.state.blocked = { code: 'node.cloned', message: '', hint: '' }
@@ -197,8 +197,8 @@ describe('a disk in another machine', () => {
   })
 })
 
-describe('a damaged state', () => {
-  test('never promises or votes again, for nobody knows what it promised', async () => {
+describe('a node with a damaged state file', () => {
+  test('is blocked from bootstrap, because its earlier promises are unknown', async () => {
     const stage = await cast({ count: 1, expect: 9 })
     const a = stage.actor(0)
     const first = start(a.keys.crypto, millis(0), {

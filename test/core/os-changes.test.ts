@@ -12,7 +12,7 @@ import { withoutNode } from '../../src/core/plan/rollout.ts'
 import { type Actor, leaderOf, planIn } from './harness.ts'
 import { slotted, slottedK3s, steered, target } from './os-harness.ts'
 
-/** With an upgrade under way. */
+/** Returns a plan with an OS upgrade in progress. */
 async function scene(policy: Partial<RolloutPolicy> = {}) {
   const stage = await slotted({ count: 5 })
   const { plan } = planIn(stage.actor(0))
@@ -36,8 +36,8 @@ const must = (plan: Plan | null): Plan => {
   return plan
 }
 
-describe('what every voter computes', () => {
-  test('who begins the same again halfway still knows which Kubernetes ran before, not that of the half', async () => {
+describe('in the plan of an OS rollout', () => {
+  test('restarting a half-finished upgrade keeps the original previous Kubernetes version', async () => {
     const { plan } = await scene()
     const begin = (on: Plan, digest: string, before: string): Plan => ({
       ...on,
@@ -51,7 +51,7 @@ describe('what every voter computes', () => {
     expect(begin({ ...half, os: back }, 'good-1', 'v1.29').os?.before).toBe('v1.29')
   })
 
-  test('who goes back is through with anything but what is given up, also with an image that nobody knows', async () => {
+  test('a rollback succeeds with any image except the rejected one, including an unknown image', async () => {
     const { begun, apply, first } = await scene()
     const back = steered(begun, 'rollback', {})
     if (typeof back === 'string') throw new Error(back)
@@ -63,11 +63,11 @@ describe('what every voter computes', () => {
     }
     expect(land('good-1')).toBeNull()
     for (const digest of [null, 'good-0']) expect(land(digest)).toMatchObject({ os: { moved: [first.id] } })
-    // Asked for once more, it takes the same image back, and not what the machines went back to.
+    // A second rollback rejects the same image, not the image that the machines returned to.
     expect(steered({ ...begun, os: back }, 'rollback', {})).toMatchObject({ number: 3, target: back.target })
   })
 
-  test('one server holds the act, and nobody else gets one', async () => {
+  test('only one server at a time gets the disruption lock, and never the current leader', async () => {
     const { begun, apply, first, second, leader } = await scene()
     const held = must(apply(begun, { kind: 'reboot', node: first.id }))
     expect(held.act).toMatchObject({ kind: 'reboot', node: first.id })
@@ -76,7 +76,7 @@ describe('what every voter computes', () => {
     expect(apply(begun, { kind: 'reboot', node: leader.id }, first.id)).not.toBeNull()
   })
 
-  test('only the target’s digest is a success, only with the holder’s signature, only for this attempt', async () => {
+  test('a successful reboot needs the target digest, the lock holder’s signature and the current lock number', async () => {
     const { begun, apply, first, second, stage } = await scene()
     const held = must(apply(begun, { kind: 'reboot', node: first.id }))
     const said = { node: first.id, attempt: held.acts, number: 1, digest: 'good-1', fault: null }
@@ -94,7 +94,7 @@ describe('what every voter computes', () => {
     expect(apply(held, { kind: 'landed', landing: forged })).toBeNull()
   })
 
-  test('an act is given back only by its holder, and only this attempt of this kind', async () => {
+  test('only the holder can release the disruption lock, with the matching number and kind', async () => {
     const { begun, apply, first, second } = await scene()
     const held = must(apply(begun, { kind: 'reboot', node: first.id }))
     const said = { act: 'reboot', node: first.id, attempt: held.acts } as const
@@ -110,7 +110,7 @@ describe('what every voter computes', () => {
     expect(giveBack({}, second)).toBeNull()
   })
 
-  test('who comes after everyone was a canary just follows', async () => {
+  test('a machine that joins after all others were upgraded as canaries is upgraded without a pause', async () => {
     const { plan, begun, apply, agent, leader } = await scene({ canary: 4 })
     const others = plan.members.filter(({ id }) => id !== agent.id)
     let next: Plan = { ...begun, members: others }
@@ -121,14 +121,14 @@ describe('what every voter computes', () => {
     ).not.toBeNull()
   })
 
-  test('a server may be a canary, while no agent is one', async () => {
+  test('a server can be the canary unless an agent already is', async () => {
     const { begun, apply, first, agent } = await scene({ canary: 1 })
     expect(apply(begun, { kind: 'reboot', node: first.id })).not.toBeNull()
     const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(turned, { kind: 'reboot', node: first.id })).toBeNull()
   })
 
-  test('nobody gets a turn in a halted, paused or aborted rollout', async () => {
+  test('no machine starts its step while the rollout is halted, paused or aborted', async () => {
     const { begun, apply, first, agent } = await scene()
     for (const state of ['halted', 'paused', 'aborted'] as const) {
       const stopped: Plan = { ...begun, os: begun.os === null ? null : { ...begun.os, state } }
@@ -137,7 +137,7 @@ describe('what every voter computes', () => {
     }
   })
 
-  test('nobody gets a turn while new settings of the distribution go round', async () => {
+  test('no machine starts its step while Kubernetes settings are being rolled out', async () => {
     const stage = await slottedK3s(5)
     const { plan } = planIn(leaderOf(stage))
     const [agent] = plan.members.filter(({ role }) => role === 'agent')
@@ -152,7 +152,7 @@ describe('what every voter computes', () => {
     expect(turn({ ...plan, os, ...changeKubernetes(plan, change) })).toBeNull()
   })
 
-  test('no more agents than allowed, and no server among them', async () => {
+  test('concurrent steps are limited to maxUnavailable agents, and exclude servers', async () => {
     const { begun, apply, first, agent, other } = await scene()
     const one = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()
@@ -162,7 +162,7 @@ describe('what every voter computes', () => {
     expect(two.apply(both, { kind: 'os-turn', node: two.other.id })).not.toBeNull()
   })
 
-  test('a person’s word that it goes on, or is given up, takes the reason away', async () => {
+  test('resuming or aborting clears the reason for the halt', async () => {
     const { begun, apply, agent } = await scene()
     const { os } = begun
     if (os === null) throw new Error('no rollout')
@@ -174,7 +174,7 @@ describe('what every voter computes', () => {
       expect(steered(halted, to, {})).toMatchObject({ reason: null })
   })
 
-  test('other limits count from then on, and begin nothing anew', async () => {
+  test('changed limits apply immediately without restarting the rollout', async () => {
     const { begun, apply, agent, other } = await scene()
     const one = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()
@@ -190,7 +190,7 @@ describe('what every voter computes', () => {
     expect(steered({ ...one, os: { ...os, state: 'aborted' } }, 'limit', {})).toMatch(/start a new one/)
   })
 
-  test('who left is in none of its lists', async () => {
+  test('a removed node is dropped from the rollout’s lists', async () => {
     const { begun, apply, agent, other } = await scene()
     const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     const failed = { kind: 'os-failed', node: agent.id, attempt: turned.acts, reason: 'died' } as const
@@ -201,7 +201,7 @@ describe('what every voter computes', () => {
     expect(withoutNode(after, agent.id).os).toEqual({ ...os, failed: [] })
   })
 
-  test('an agent that is about to reboot becomes no server', async () => {
+  test('an agent that is about to reboot cannot be promoted', async () => {
     const { begun, apply, agent } = await scene()
     const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     const sealed = { node: agent.id, sealed: new Uint8Array(8) }
@@ -210,7 +210,7 @@ describe('what every voter computes', () => {
     expect(apply({ ...any, os: null }, { kind: 'promote', sealed })).not.toBeNull()
   })
 
-  test('an agent’s failure is of its own attempt, and halts', async () => {
+  test('an agent’s failure halts the rollout only if it matches the current attempt', async () => {
     const { begun, apply, agent } = await scene()
     const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     const failed = { kind: 'os-failed', node: agent.id, attempt: turned.acts, reason: 'died' } as const
@@ -218,7 +218,7 @@ describe('what every voter computes', () => {
     expect(apply(turned, { ...failed, attempt: turned.acts + 1 })).toBeNull()
   })
 
-  test('an upgrade begins only while nobody is on the way, and with distinct images', async () => {
+  test('a new upgrade is refused while a machine is mid-step, or if two images have the same digest', async () => {
     const { begun, apply, first, given, plan } = await scene()
     expect(upgradeError(plan, given)).toBeNull()
     expect(upgradeError(must(apply(begun, { kind: 'reboot', node: first.id })), given)).toMatch(

@@ -23,8 +23,8 @@ function back(stage: SlotStage, actor: Actor): void {
   if (facts !== undefined) stage.tell(actor, { kind: 'os', facts })
 }
 
-describe('an agent that stays down in its turn', () => {
-  test('halts the rollout, and keeps nobody from anything once a person has ended its turn', async () => {
+describe('an agent that stays down during its OS rollout step', () => {
+  test('halts the rollout, and blocks nothing once an operator has ended its step', async () => {
     const stage = await slotted({ count: 5 })
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => (osIn(stage)?.under.length ?? 0) > 0)
@@ -51,8 +51,8 @@ describe('an agent that stays down in its turn', () => {
   })
 })
 
-describe('a machine that falls back while a person holds the rollout up', () => {
-  test('halts it, and whoever resumes has been told', async () => {
+describe('a machine that falls back while the OS rollout is paused', () => {
+  test('halts the rollout and reports the reason', async () => {
     const stage = await slotted({ count: 5 })
     stage.bad.set('panics-1', 'it died')
     upgrade(stage, leaderOf(stage), 'panics-1')
@@ -69,8 +69,8 @@ describe('a machine that falls back while a person holds the rollout up', () => 
   })
 })
 
-describe.for(['pause', 'abort'] as const)('an agent that is lost after a person’s %s', (to) => {
-  test('is named, and how to end its turn: it keeps all else from beginning', async () => {
+describe.for(['pause', 'abort'] as const)('an agent that is lost mid-step after a rollout %s', (to) => {
+  test('is reported on every machine with a hint to run `muster lock break`', async () => {
     const stage = await slotted({ count: 5 })
     upgrade(stage, leaderOf(stage), 'good-1', { canary: 1 })
     stage.workUntil(() => stage.boots.length === 1)
@@ -85,8 +85,8 @@ describe.for(['pause', 'abort'] as const)('an agent that is lost after a person�
   })
 })
 
-describe('an agent that its new image cuts off from all others', () => {
-  test('boots what it ran before once its time is over, and says why', async () => {
+describe('an agent that its new OS image isolates from the cluster', () => {
+  test('falls back after the deadline, and reports the reason', async () => {
     const stage = await slotted({ count: 5 })
     upgrade(stage, leaderOf(stage), 'good-1', { canary: 1 })
     stage.workUntil(() => stage.boots.length === 1)
@@ -103,7 +103,7 @@ describe('an agent that its new image cuts off from all others', () => {
   })
 })
 
-/** A person ended its turn while it is sick with the new image. */
+/** An operator has ended the rollout step of a machine that is unhealthy in its trial boot. */
 async function endedOnTrial(role: 'server' | 'agent') {
   const stage = await slotted({ count: 5 })
   upgrade(stage, leaderOf(stage), 'sick-1', { canary: role === 'agent' ? 1 : 0 })
@@ -119,8 +119,8 @@ async function endedOnTrial(role: 'server' | 'agent') {
   return { stage, sick, slot }
 }
 
-describe.for(['server', 'agent'] as const)('one %s that an image on trial makes sick', (role) => {
-  test('goes back with all others, once a person has ended its turn', async () => {
+describe.for(['server', 'agent'] as const)('a machine (%s) that is unhealthy in a trial boot', (role) => {
+  test('is rolled back with the other machines after an operator has ended its rollout step', async () => {
     const { stage, sick, slot } = await endedOnTrial(role)
     expect(steer(stage, 'rollback')).toBe('ok')
     stage.workUntil(() => stage.boots.length === 2)
@@ -131,8 +131,8 @@ describe.for(['server', 'agent'] as const)('one %s that an image on trial makes 
   })
 })
 
-describe('a machine on trial whose turn a person ended, and that never becomes well', () => {
-  test('has another turn once the rollout is resumed, and halts it when its time is over', async () => {
+describe('a machine that stays unhealthy in a trial boot after an operator ended its rollout step', () => {
+  test('gets a new step on resume, and halts the rollout at the deadline', async () => {
     const { stage, sick, slot } = await endedOnTrial('server')
     expect(steer(stage, 'resume')).toBe('ok')
     stage.workUntil(() => slot.facts.booted.digest === OLD)
@@ -144,7 +144,7 @@ describe('a machine on trial whose turn a person ended, and that never becomes w
     ])
   })
 
-  test('gets the next image, for which it gives that one up', async () => {
+  test('falls back and then installs the image of the next upgrade', async () => {
     const { stage, sick, slot } = await endedOnTrial('server')
     expect(upgrade(stage, leaderOf(stage), 'good-2')).toBe('ok')
     stage.workUntil(() => slot.facts.booted.digest === OLD)
@@ -155,8 +155,8 @@ describe('a machine on trial whose turn a person ended, and that never becomes w
   })
 })
 
-describe('a server that never booted the image, and is not well', () => {
-  test('keeps no agent from going back, nor is one said to wait for it', async () => {
+describe('an unhealthy server that never booted the new image', () => {
+  test('does not block the rollback of agents, and is not shown as blocking it', async () => {
     const stage = await slotted({ count: 5 })
     upgrade(stage, leaderOf(stage), 'good-1', { canary: 2 })
     stage.workUntil(() => osIn(stage)?.state === 'paused')
@@ -177,8 +177,8 @@ describe('a server that never booted the image, and is not well', () => {
   })
 })
 
-describe('a server that falls back, and is as sick as it was before', () => {
-  test('halts the rollout soon, and for what the image did', async () => {
+describe('a server that falls back and still fails a check that failed before the upgrade', () => {
+  test('halts the rollout promptly, with the image’s failure as the reason', async () => {
     const stage = await slotted({ count: 5 })
     for (const [actor, slot] of stage.slots) {
       slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
@@ -196,22 +196,25 @@ describe('a server that falls back, and is as sick as it was before', () => {
   })
 })
 
-describe.for(['server', 'agent'] as const)('one %s that never stays with an image', (role) => {
-  test('is tried last once a person resumes, and keeps no other of its kind from it', async () => {
-    const stage = await slotted({ count: 9, cluster: { servers: 5 } })
-    const { members } = planIn(leaderOf(stage)).plan
-    const kind = members.filter((member) => member.role === role && member.id !== leaderOf(stage).id)
-    stage.stays.set(actorOf(stage, kind[0]?.id), 'no driver')
-    upgrade(stage, leaderOf(stage), 'good-1')
-    stage.workUntil(() => osIn(stage)?.state === 'halted')
-    expect(steer(stage, 'resume')).toBe('ok')
-    stage.workUntil(() => osIn(stage)?.state === 'halted')
-    expect(kind.filter(({ id }) => osIn(stage)?.moved.includes(id) !== true)).toEqual([kind[0]])
-  })
-})
+describe.for(['server', 'agent'] as const)(
+  'a machine (%s) that always falls back from the new image',
+  (role) => {
+    test('is retried last after a resume, so that the other machines of its role are upgraded', async () => {
+      const stage = await slotted({ count: 9, cluster: { servers: 5 } })
+      const { members } = planIn(leaderOf(stage)).plan
+      const kind = members.filter((member) => member.role === role && member.id !== leaderOf(stage).id)
+      stage.stays.set(actorOf(stage, kind[0]?.id), 'no driver')
+      upgrade(stage, leaderOf(stage), 'good-1')
+      stage.workUntil(() => osIn(stage)?.state === 'halted')
+      expect(steer(stage, 'resume')).toBe('ok')
+      stage.workUntil(() => osIn(stage)?.state === 'halted')
+      expect(kind.filter(({ id }) => osIn(stage)?.moved.includes(id) !== true)).toEqual([kind[0]])
+    })
+  },
+)
 
-describe('a canary that was lost, and came back healthy after the halt', () => {
-  test('is looked at by whoever resumes: the others follow', async () => {
+describe('a lost canary that returns healthy after the rollout halted', () => {
+  test('lets the other machines upgrade after a single resume', async () => {
     const stage = await slotted({ count: 5 })
     upgrade(stage, leaderOf(stage), 'good-1', { canary: 1 })
     stage.workUntil(() => stage.boots.length === 1)
@@ -226,8 +229,8 @@ describe('a canary that was lost, and came back healthy after the halt', () => {
   })
 })
 
-describe('the last machine, which was lost and came back healthy after the halt', () => {
-  test('ends the rollout: nobody is left for whom a person would decide', async () => {
+describe('the last machine of a halted OS rollout', () => {
+  test('completes the rollout without a resume when it returns healthy', async () => {
     const stage = await slotted({ count: 5 })
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => stage.boots.length === 5)
@@ -241,8 +244,8 @@ describe('the last machine, which was lost and came back healthy after the halt'
   })
 })
 
-describe('the last machine, which was lost and is taken out of the cluster after the halt', () => {
-  test('ends the rollout, too', async () => {
+describe('removing the lost last machine of a halted OS rollout', () => {
+  test('completes the rollout', async () => {
     const stage = await slotted({ count: 5 })
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => stage.boots.length === 5)
@@ -255,8 +258,8 @@ describe('the last machine, which was lost and is taken out of the cluster after
   })
 })
 
-describe('a server without slots', () => {
-  test('is not counted among those who are left', async () => {
+describe('a server without A/B slots', () => {
+  test('is not counted among the nodes that are left to upgrade', async () => {
     const stage = await slotted({ count: 5 })
     const [without] = followersOf(stage)
     if (without === undefined) throw new Error('too few servers')
@@ -269,7 +272,7 @@ describe('a server without slots', () => {
     ])
   })
 
-  test('is none that an agent is said to wait for', async () => {
+  test('is not shown as blocking an agent’s upgrade', async () => {
     const stage = await slotted({ count: 5 })
     const [without] = followersOf(stage)
     if (without === undefined) throw new Error('too few servers')
@@ -283,8 +286,8 @@ describe('a server without slots', () => {
   })
 })
 
-describe('agents that reboot several at once', () => {
-  test('let a person’s command go before the next of them', async () => {
+describe('agents that upgrade in parallel', () => {
+  test('let a waiting guarded command run before the next agent starts', async () => {
     const stage = await slotted({ count: 9, cluster: { servers: 3 } })
     upgrade(stage, leaderOf(stage), 'good-1', { maxUnavailable: 2 })
     stage.workUntil(() => osIn(stage)?.under.length === 2)
@@ -295,7 +298,7 @@ describe('agents that reboot several at once', () => {
     expect(osIn(stage)?.moved.length).toBeLessThan(9)
   })
 
-  test('are said to wait for that command on every machine', async () => {
+  test('are shown on every machine as waiting for a queued guarded command', async () => {
     const stage = await slotted({ count: 9, cluster: { servers: 3 } })
     upgrade(stage, leaderOf(stage), 'good-1', { maxUnavailable: 2 })
     stage.workUntil(() => osIn(stage)?.under.length === 2)
@@ -314,8 +317,8 @@ describe('agents that reboot several at once', () => {
   })
 })
 
-describe('an agent whose turn lasts', () => {
-  test('keeps no other from taking a dead server’s place', async () => {
+describe('an agent with a long-running rollout step', () => {
+  test('does not block another agent from replacing a dead server', async () => {
     const stage = await slotted({ count: 5, cluster: { replaceAfterMs: 60_000, promote: 'any' } })
     const voters = () => planIn(leaderOf(stage)).plan.voters
     upgrade(stage, leaderOf(stage), 'good-1')
@@ -330,8 +333,8 @@ describe('an agent whose turn lasts', () => {
   })
 })
 
-describe.for(['server', 'agent'] as const)('one %s that is lost in its turn', (role) => {
-  test('has its whole time again after a resume, however long the rollout was halted', async () => {
+describe.for(['server', 'agent'] as const)('a machine (%s) that is lost during its rollout step', (role) => {
+  test('gets its full deadline again after a resume, however long the rollout was halted', async () => {
     const stage = await slotted({ count: 5 })
     upgrade(stage, leaderOf(stage), 'good-1')
     const turn = () => (role === 'server' ? planIn(leaderOf(stage)).plan.act : osIn(stage)?.under[0])
@@ -352,7 +355,7 @@ describe.for(['server', 'agent'] as const)('one %s that is lost in its turn', (r
 })
 
 describe('a rollout that is left with too few servers', () => {
-  test('says so, and goes on once a person accepts the downtime', async () => {
+  test('reports that, and continues once an operator accepts downtime', async () => {
     const stage = await slotted({ count: 3 })
     upgrade(stage, leaderOf(stage), 'good-1', { canary: 1 })
     stage.workUntil(() => osIn(stage)?.state === 'paused')
@@ -367,13 +370,13 @@ describe('a rollout that is left with too few servers', () => {
     expect(waiting?.detail).toMatch(/with 2 servers .* \(`muster rollout limit --accept-downtime`\)$/)
     const limits = { acceptDowntime: true }
     expect(command(stage, leaderOf(stage), { verb: 'rollout', to: 'limit', limits })).toBe('ok')
-    // Nobody leads while one of two is down.
+    // There is no leader while one of two servers is down.
     stage.workUntil(() => planIn(leader).plan.os?.moved.length === 2)
   })
 })
 
-describe('while new settings of k3s are under way', () => {
-  test('a person steers the rollout of the operating system by naming it, and no other', async () => {
+describe('during a rollout of k3s settings', () => {
+  test('a rollout command affects the OS rollout only if it selects that rollout explicitly', async () => {
     const stage = await slottedK3s(3)
     const server = leaderOf(stage)
     upgrade(stage, server, 'good-1')

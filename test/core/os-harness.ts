@@ -1,4 +1,4 @@
-/** A stage whose machines boot from slots, and whose hosts do at once what they are ordered. */
+/** A test cluster whose machines have fake A/B slots and carry out OS actions immediately. */
 
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
@@ -26,22 +26,22 @@ export const target = (digest: string): OsRelease => ({
 interface Slots {
   facts: OsFacts
   armed: { readonly attempt: number; readonly digest: string } | null
-  /** What boots without an armed trial. */
+  /** The image that boots if no trial boot is armed. */
   next: OsFacts['booted']
-  /** What did before the last one was confirmed. */
+  /** The default image before the last confirmation. */
   former: OsFacts['booted']
   done: string
 }
 
 export interface SlotStage extends Cast {
   readonly slots: ReadonlyMap<Actor, Slots>
-  /** Images that do not stay, and why. */
+  /** Images that fail their trial boot, with the reason. */
   readonly bad: Map<string, string>
-  /** Machines whose pods do not leave, and why. */
+  /** Machines that cannot be drained, with the reason. */
   readonly stays: Map<Actor, string>
   /** Machines that ignore an order to reboot. */
   readonly deaf: Set<Actor>
-  /** They cannot arm a trial, and why: they try again and again. */
+  /** Machines that keep failing to arm a trial boot, with the reason. */
   readonly failing: Map<Actor, string>
   /** All hosts carry out their last orders. */
   work(): void
@@ -71,7 +71,7 @@ const FACTS: OsFacts = {
 export const osOrderOf = (actor: Actor): OsOrder | null =>
   actor.effects.findLast((effect) => effect.kind === 'os')?.order ?? null
 
-/** @param first digest that they run; null where their slots do not know it */
+/** Forms a cluster with A/B slots. `first` is the digest of the running image, or null if it is unknown. */
 export async function slotted(casting: Casting, first: string | null = OLD): Promise<SlotStage> {
   const stage = await formed({ ...casting, claim: (i) => ({ name: `host-${i}`, ...casting.claim?.(i) }) })
   stage.until(() =>
@@ -219,7 +219,7 @@ export async function slotted(casting: Casting, first: string | null = OLD): Pro
   return slotStage
 }
 
-/** @returns ok, or why it was refused */
+/** Runs a command, and returns 'ok' or the reason for the refusal. */
 export function command(stage: Cast, server: Actor, given: Parameters<typeof asEvent>[1]): string {
   const { ok, message } = answerTo(stage, server, given)
   return ok ? 'ok' : message
@@ -256,7 +256,7 @@ export const upgrade = (
     policy: { ...DEFAULT_POLICY, ...policy },
   })
 
-/** With k3s, whose version comes with the image unless one is given. */
+/** Forms a k3s cluster with A/B slots. If `version` is null, the OS image determines the k3s version. */
 export async function slottedK3s(
   count: number,
   version: string | null = 'v1.30.0+k3s1',
@@ -272,7 +272,7 @@ export async function slottedK3s(
   return stage
 }
 
-/** @param except as for {@link workK3s} */
+/** Runs the fake OS and k3s until the condition holds. For `except`, see {@link workK3s}. */
 export function go(stage: SlotStage, isTrue: () => boolean, except?: Parameters<typeof workK3s>[1]): void {
   for (let i = 0; !isTrue(); i++) {
     if (i > 2_000) throw new Error('waited in vain')
@@ -282,7 +282,7 @@ export function go(stage: SlotStage, isTrue: () => boolean, except?: Parameters<
   }
 }
 
-/** The rollout after a person's command, or why it is refused. */
+/** Returns the rollout after an operator's command, or the reason for the refusal. */
 export function steered(
   plan: Plan,
   to: SteeringCommand,

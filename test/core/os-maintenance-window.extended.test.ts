@@ -6,7 +6,7 @@ import { osOrderOf, type SlotStage, slotted, upgrade } from './os-harness.ts'
 const planOf = (stage: SlotStage) => planIn(leaderOf(stage)).plan
 const WINDOW = '02:00-05:00'
 
-/** By every machine's own clock. */
+/** Opens or closes the maintenance window on every machine. */
 function become(stage: SlotStage, isOpen: boolean): void {
   for (const [actor, slot] of stage.slots) {
     slot.facts = { ...slot.facts, isOpen }
@@ -22,7 +22,7 @@ function holderOf(stage: SlotStage, role: 'server' | 'agent'): Actor | undefined
 
 async function inTurn(role: 'server' | 'agent', step: 'drain' | 'reboot', window: string | null = WINDOW) {
   const stage = await slotted({ count: 5 })
-  // Ordered, but not carried out.
+  // The action has been requested, but not carried out.
   const isDue = (): boolean => {
     const holder = holderOf(stage, role)
     return holder !== undefined && osOrderOf(holder)?.step.kind === step
@@ -38,61 +38,64 @@ async function inTurn(role: 'server' | 'agent', step: 'drain' | 'reboot', window
   return { stage, holder, boots: stage.boots.length }
 }
 
-describe.for(['server', 'agent'] as const)('a window that closes in the turn of one %s', (role) => {
-  test('keeps the machine up and in work, and the turn comes again when it opens', async () => {
-    const { stage, holder, boots } = await inTurn(role, 'drain')
-    become(stage, false)
-    stage.pass(1_000)
-    expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
-    expect(holderOf(stage, role)).toBe(holder)
-    const shown = statusIn(stage, holder).rollout?.nodes.find(({ state }) => state === 'changing')
-    expect(shown?.detail).toBe('missed its maintenance window, 02:00-05:00, and postpones its rollout step')
-    stage.workUntil(() => holderOf(stage, role) === undefined)
-    expect(planOf(stage)).toMatchObject({ os: { state: 'running', failed: [] } })
-    expect(planOf(stage).history.at(-1)?.cause).toBe('declined')
-    for (let i = 0; i < 60; i++) {
-      stage.work()
+describe.for(['server', 'agent'] as const)(
+  'a maintenance window that closes during a rollout step (%s)',
+  (role) => {
+    test('keeps the machine in service, and the step is retried when the window opens', async () => {
+      const { stage, holder, boots } = await inTurn(role, 'drain')
+      become(stage, false)
+      stage.pass(1_000)
+      expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
+      expect(holderOf(stage, role)).toBe(holder)
+      const shown = statusIn(stage, holder).rollout?.nodes.find(({ state }) => state === 'changing')
+      expect(shown?.detail).toBe('missed its maintenance window, 02:00-05:00, and postpones its rollout step')
+      stage.workUntil(() => holderOf(stage, role) === undefined)
+      expect(planOf(stage)).toMatchObject({ os: { state: 'running', failed: [] } })
+      expect(planOf(stage).history.at(-1)?.cause).toBe('declined')
+      for (let i = 0; i < 60; i++) {
+        stage.work()
+        stage.pass(5_000)
+      }
+      expect(stage.boots).toHaveLength(boots)
+      become(stage, true)
+      stage.workUntil(() => planOf(stage).os?.moved.length === 5)
+      expect(stage.boots).toHaveLength(5)
+    })
+
+    test('cancels the step even if the machine is already drained', async () => {
+      const { stage, holder, boots } = await inTurn(role, 'drain')
+      become(stage, false)
+      const slot = stage.slots.get(holder)
+      const { attempt } = planOf(stage).act ?? planOf(stage).os?.under[0] ?? {}
+      if (slot === undefined || attempt === undefined) throw new Error('nobody has a turn')
+      stage.tell(holder, { kind: 'os', facts: { ...slot.facts, isOpen: false, drained: attempt } })
+      stage.pass(1_000)
+      expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
+      expect(stage.boots).toHaveLength(boots)
+    })
+
+    test('does not stop a reboot that was already requested, unless the machine fails to go down', async () => {
+      const { stage, holder } = await inTurn(role, 'reboot')
+      become(stage, false)
       stage.pass(5_000)
-    }
-    expect(stage.boots).toHaveLength(boots)
-    become(stage, true)
-    stage.workUntil(() => planOf(stage).os?.moved.length === 5)
-    expect(stage.boots).toHaveLength(5)
-  })
+      expect(osOrderOf(holder)?.step.kind).toBe('reboot')
+      stage.pass(DECLINE_MS)
+      expect(osOrderOf(holder)?.step.kind).toBe('stage')
+      // The step is held until the trial boot is disarmed.
+      stage.pass(DECLINE_MS + 10_000)
+      expect(holderOf(stage, role)).toBe(holder)
+      stage.work()
+      stage.pass(DECLINE_MS + 10_000)
+      expect(holderOf(stage, role)).toBeUndefined()
+    })
 
-  test('undoes what was begun where the machine is empty already', async () => {
-    const { stage, holder, boots } = await inTurn(role, 'drain')
-    become(stage, false)
-    const slot = stage.slots.get(holder)
-    const { attempt } = planOf(stage).act ?? planOf(stage).os?.under[0] ?? {}
-    if (slot === undefined || attempt === undefined) throw new Error('nobody has a turn')
-    stage.tell(holder, { kind: 'os', facts: { ...slot.facts, isOpen: false, drained: attempt } })
-    stage.pass(1_000)
-    expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
-    expect(stage.boots).toHaveLength(boots)
-  })
-
-  test('holds nobody who was told to reboot already, but for one who does not go down', async () => {
-    const { stage, holder } = await inTurn(role, 'reboot')
-    become(stage, false)
-    stage.pass(5_000)
-    expect(osOrderOf(holder)?.step.kind).toBe('reboot')
-    stage.pass(DECLINE_MS)
-    expect(osOrderOf(holder)?.step.kind).toBe('stage')
-    // The turn is kept until nothing is armed any more.
-    stage.pass(DECLINE_MS + 10_000)
-    expect(holderOf(stage, role)).toBe(holder)
-    stage.work()
-    stage.pass(DECLINE_MS + 10_000)
-    expect(holderOf(stage, role)).toBeUndefined()
-  })
-
-  test('is none where there are no hours: a host that begins anew in the turn goes on', async () => {
-    const { stage, holder } = await inTurn(role, 'reboot', null)
-    become(stage, false)
-    stage.pass(1_000)
-    expect(osOrderOf(holder)?.step.kind).toBe('reboot')
-    stage.pass(3 * DECLINE_MS)
-    expect(holderOf(stage, role)).toBe(holder)
-  })
-})
+    test('has no effect if the rollout is not restricted to a window', async () => {
+      const { stage, holder } = await inTurn(role, 'reboot', null)
+      become(stage, false)
+      stage.pass(1_000)
+      expect(osOrderOf(holder)?.step.kind).toBe('reboot')
+      stage.pass(3 * DECLINE_MS)
+      expect(holderOf(stage, role)).toBe(holder)
+    })
+  },
+)

@@ -20,7 +20,7 @@ let heard: Message[] = []
 let plan: CertifiedPlan
 let record: SignedRecord
 
-/** What a founding, a leader's death and a newcomer make nodes say. */
+/** Collects the messages of a bootstrap, a leader crash and a join. */
 beforeAll(async () => {
   const stage = await formed({ count: 5, expect: 4, cluster: { distribution: 'etcd' }, off: (i) => i === 4 })
   stage.switchOn(stage.actor(4))
@@ -35,7 +35,7 @@ beforeAll(async () => {
   record = signed
 })
 
-/** @returns null if the bytes are refused as they should be */
+/** Decodes a message, and returns null on a ProtocolError. */
 function read(bytes: Uint8Array): Message | null {
   try {
     return decodeMessage(bytes)
@@ -45,14 +45,14 @@ function read(bytes: Uint8Array): Message | null {
   }
 }
 
-describe('a message', () => {
-  test('is the same after it was encoded and decoded, for every kind', () => {
+describe('decoding a peer message', () => {
+  test('returns the original for every message kind', () => {
     const kinds = new Map(heard.map((message) => [message.kind, message]))
     expect(kinds.size).toBeGreaterThan(20)
     for (const message of heard) expect(decodeMessage(encodeMessage(message))).toEqual(message)
   })
 
-  test('of any bytes is a message or a ProtocolError', () => {
+  test('throws only ProtocolError for arbitrary bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 400 }), (bytes) => {
         read(bytes)
@@ -61,7 +61,7 @@ describe('a message', () => {
     )
   })
 
-  test('of any well-formed value is a message or a ProtocolError', () => {
+  test('throws only ProtocolError for arbitrary well-formed values', () => {
     const anything = fc.anything({
       withNullPrototype: false,
       maxDepth: 3,
@@ -82,7 +82,7 @@ describe('a message', () => {
     )
   })
 
-  test('with any byte changed is another message or a ProtocolError', () => {
+  test('throws only ProtocolError if any one byte is changed', () => {
     fc.assert(
       fc.property(fc.nat(), fc.nat(), fc.integer({ min: 1, max: 255 }), (which, at, by) => {
         const message = heard[which % heard.length]
@@ -96,7 +96,7 @@ describe('a message', () => {
     )
   })
 
-  test('cut short is a ProtocolError', () => {
+  test('throws ProtocolError if the message is truncated', () => {
     fc.assert(
       fc.property(fc.nat(), fc.nat(), (which, at) => {
         const message = heard[which % heard.length]
@@ -108,7 +108,7 @@ describe('a message', () => {
     )
   })
 
-  test('with a field more is read without it; with a field less or a field of another type is a ProtocolError', () => {
+  test('drops an unknown field, and rejects a missing or mistyped field', () => {
     for (const message of heard.slice(0, 500)) {
       const fields: Record<string, unknown> = { ...message }
       expect(read(encode({ ...fields, more: 1 }))).toEqual(message)
@@ -120,17 +120,17 @@ describe('a message', () => {
     }
   })
 
-  test('with a term or an index that no election reaches is a ProtocolError', () => {
+  test('rejects a log index that is out of range or not an integer', () => {
     const pull = (index: number): Uint8Array => encode({ kind: 'plan.pull', era: 'a'.repeat(64), index })
     expect(read(pull(MAX_TERM))).not.toBeNull()
     for (const index of [MAX_TERM + 1, 2 ** 53, -1, 0.5]) expect(read(pull(index))).toBeNull()
   })
 
-  test('that is too large is refused before it is decoded', () => {
+  test('rejects an oversized message before parsing it', () => {
     expect(() => decodeMessage(new Uint8Array(MESSAGE_BYTES_MAX + 1))).toThrow(/too large/)
   })
 
-  test('is decoded into plain data: no key of the prototype gets through', () => {
+  test('prevents prototype pollution', () => {
     const bytes = encode(JSON.parse('{"kind":"genesis.pull","__proto__":{"polluted":true}}'))
     expect(read(bytes)).toStrictEqual({ kind: 'genesis.pull' })
     expect(read(bytes)).not.toHaveProperty('polluted')
@@ -138,15 +138,15 @@ describe('a message', () => {
   })
 })
 
-describe('the bounds', () => {
+describe('the message size limits', () => {
   const hash = (n: number): Digest => digest(n.toString(16).padStart(64, '0'))
   const idOf = (n: number) => nodeId(`12D3KooW${n.toString().padStart(44, 'x')}`)
 
-  test('let the largest records message through', () => {
+  test('allow the largest records message', () => {
     expect(RECORDS_PER_MESSAGE * RECORD_BYTES_MAX).toBeLessThan(MESSAGE_BYTES_MAX)
   })
 
-  test('let the largest inventory through', () => {
+  test('allow the largest inventory', () => {
     const seqs = Array.from({ length: RECORDS_MAX }, (_, i): [ReturnType<typeof idOf>, number] => [
       idOf(i),
       MAX_TERM,
@@ -156,7 +156,7 @@ describe('the bounds', () => {
     expect(read(bytes)).not.toBeNull()
   })
 
-  test('let a plan with as many members as may ever be through', () => {
+  test('allow a plan with the maximum number of members', () => {
     const { maxNodes } = planSettingsMost()
     const [member] = plan.plan.members
     if (member === undefined) throw new Error('no member')
@@ -172,7 +172,7 @@ describe('the bounds', () => {
     expect(read(bytes)).not.toBeNull()
   })
 
-  /** The schema's maximum, found by asking it. */
+  /** Finds the schema's maximum by probing it. */
   function planSettingsMost(): { maxNodes: number } {
     const fits = (maxNodes: number): boolean =>
       messageSchema.safeParse({
@@ -184,7 +184,7 @@ describe('the bounds', () => {
     return { maxNodes: most }
   }
 
-  test('refuse one record, cause, signature or member too many', () => {
+  test('reject lists that exceed their maximum length by one', () => {
     const records = (count: number): Message => ({
       kind: 'records',
       records: Array.from({ length: count }, () => record),

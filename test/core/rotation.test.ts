@@ -25,8 +25,8 @@ const first = (actors: readonly Actor[]): Actor => {
   return actor
 }
 
-describe('a rotation', () => {
-  test('brings new secrets to one server after the other, and to agents last', async () => {
+describe('a token rotation', () => {
+  test('rolls out new secrets to one server at a time, and to agents last', async () => {
     const stage = await running({ count: 5 })
     const before = orderOf(first(serversOf(stage)))
     expect(rotate(stage)).toMatchObject({ ok: true, message: expect.stringContaining('new token') })
@@ -57,7 +57,7 @@ describe('a rotation', () => {
     }
   })
 
-  test('gives every member what the network’s new token is made of, once, and the revoked nothing', async () => {
+  test('gives the new network secret to every member once, and not to revoked nodes', async () => {
     const stage = await running({ count: 5 })
     const gone = first(agentsOf(stage))
     give(stage, { verb: 'revoke', node: gone.id })
@@ -76,7 +76,7 @@ describe('a rotation', () => {
   })
 
   test.each(['moved to another machine', 'started before an agent has the new secret'])(
-    'is known to the host of a node that was %s',
+    'is reported to the host at start-up on a node that was %s',
     async (how) => {
       const stage = await running({ count: 4 })
       const agent = first(agentsOf(stage))
@@ -89,14 +89,14 @@ describe('a rotation', () => {
       if (isMoved && agent.disk !== null) agent.disk = { ...agent.disk, fingerprint: digest('f'.repeat(64)) }
       stage.switchOn(agent)
       expect(agent.state.blocked?.code).toBe(isMoved ? 'state.other-machine' : undefined)
-      // The first thing that it hears, before the network opens.
+      // The host is told before the network starts.
       const [told] = agent.effects.filter((effect) => effect.kind === 'network-secret')
       expect(told).toMatchObject({ generation: 1 })
       expect(told?.secret === null).toBe(!isMoved)
     },
   )
 
-  test('stops no agent while it has only the secret of before', async () => {
+  test('does not stop an agent that still has the old secret', async () => {
     const stage = await running({ count: 4 })
     const agent = first(agentsOf(stage))
     const { agentSecret } = orderOf(agent)
@@ -107,7 +107,7 @@ describe('a rotation', () => {
     expect(orderOf(agent)).toMatchObject({ action: 'run', agentSecret })
   })
 
-  test('waits for nothing else that is on its way, and nothing else begins meanwhile', async () => {
+  test('blocks a second rotation and settings changes while it is in progress', async () => {
     const stage = await running({ count: 3 })
     expect(rotate(stage).ok).toBe(true)
     stage.pass(2_000)
@@ -121,7 +121,7 @@ describe('a rotation', () => {
     expect(refused).toMatchObject({ ok: false, message: expect.stringContaining('being rotated') })
   })
 
-  test('with one server needs a person who accepts that its API is down for a moment', async () => {
+  test('requires --accept-downtime with one server', async () => {
     const stage = await running({ count: 1 })
     expect(rotate(stage)).toMatchObject({ ok: false, hint: expect.stringContaining('--accept-downtime') })
     expect(rotate(stage, true).ok).toBe(true)
@@ -130,7 +130,7 @@ describe('a rotation', () => {
     expect(statusIn(stage, stage.actor(0)).self.stage).toBe('ready')
   })
 
-  test('is refused where a k3s keeps the token that it was made with, and nothing begins', async () => {
+  test('is refused if the k3s version cannot rotate tokens', async () => {
     const stage = await running({ count: 3 }, { version: 'v1.21.3+k3s1' })
     expect(rotate(stage)).toMatchObject({
       ok: false,
@@ -140,7 +140,7 @@ describe('a rotation', () => {
     expect(planIn(stage.actor(0)).plan.rollout).toBeNull()
   })
 
-  test('opens the doors again that a revocation closed', async () => {
+  test('allows open admission again after a revocation', async () => {
     const stage = await running({ count: 5 })
     const gone = first(agentsOf(stage))
     expect(give(stage, { verb: 'revoke', node: gone.id }).ok).toBe(true)
@@ -152,12 +152,12 @@ describe('a rotation', () => {
     expect(rotate(stage).ok).toBe(true)
     stage.pass(1_000)
     expect(give(stage, open).ok).toBe(true)
-    // Nor does a revoked node get the new secret.
+    // The revoked node does not get the new secret.
     stage.pass(10_000)
     expect(gone.state.durable.agentSecret?.generation).toBe(0)
   })
 
-  test('is told of where a server was revoked, which may have copied more than tokens', async () => {
+  test('does not clear secrets.exposed after a server was revoked, because the server had more than tokens', async () => {
     const stage = await running({ count: 5 })
     const said = () =>
       statusIn(stage, stage.actor(0)).problems.find(({ code }) => code === 'secrets.exposed')?.message
@@ -170,12 +170,12 @@ describe('a rotation', () => {
     workUntil(stage, () => planIn(stage.actor(0)).plan.act === null)
     expect(rotate(stage, true).ok).toBe(true)
     workUntil(stage, () => said()?.includes('all tokens have been rotated since') === true)
-    // The plan knows the cluster by its CA.
+    // The CA cannot be rotated, because it identifies the cluster in the plan.
     const { problems } = statusIn(stage, stage.actor(0))
     expect(problems.find(({ code }) => code === 'secrets.exposed')?.hint).not.toContain('rotate-ca')
   })
 
-  test('of a bare datastore leaves the authority of its certificates', async () => {
+  test('keeps the certificate authority of a plain etcd cluster', async () => {
     const stage = await formed({ count: 3, cluster: { distribution: 'etcd' } })
     const secretOf = (actor: Actor): unknown => (actor.order?.kind === 'etcd' ? actor.order.secret : null)
     stage.until(() => stage.actors.every((actor) => secretOf(actor) !== null))

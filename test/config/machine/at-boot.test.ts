@@ -40,8 +40,8 @@ function boot(text: string | null, address = '52:54:00:00:00:02', isKnown = fals
 const textOf = (name: string): string => readFileSync(files.path(name), 'utf8')
 const written = (name: string) => parse(textOf(name), { version: '1.1' })
 
-describe('the network of a machine', () => {
-  it('is its own entry, with a last default route for k3s', () => {
+describe('a machine’s netplan configuration', () => {
+  it('contains only its own entry, plus a fallback default route for k3s', () => {
     expect(boot(THREE_MACHINES)).toEqual([])
     expect(written(NETPLAN).network.ethernets).toEqual({
       two: {
@@ -56,7 +56,7 @@ describe('the network of a machine', () => {
     })
   })
 
-  it('has a bond and the VLAN on it, also when one of the bond’s cards is broken', () => {
+  it('keeps a bond and its VLAN even if one of the bond’s interfaces is missing', () => {
     boot(BOND_AND_WIFI, '52:54:00:00:01:01')
     const { network } = written(NETPLAN)
     expect(Object.keys(network)).toEqual(['version', 'ethernets', 'bonds', 'vlans'])
@@ -66,7 +66,7 @@ describe('the network of a machine', () => {
     })
   })
 
-  it('has nothing of another machine’s bond, and names its Wi-Fi card as netplan needs it', () => {
+  it('omits another machine’s bond, and identifies Wi-Fi by interface name', () => {
     boot(BOND_AND_WIFI)
     const wlp2s0 = {
       'access-points': { Shop: { password: 'correct horse' } },
@@ -77,36 +77,36 @@ describe('the network of a machine', () => {
     expect(written(NETPLAN).network).toEqual({ version: 2, wifis: { wlp2s0 } })
   })
 
-  it('is left to DHCP if no entry matches', () => {
+  it('is not written if no entry matches, which leaves DHCP in effect', () => {
     boot(BOND_AND_WIFI, '52:54:00:00:00:09')
     expect(() => textOf(NETPLAN)).toThrow('ENOENT')
   })
 })
 
-describe('the name of a machine', () => {
+describe('a machine’s host name', () => {
   it.each([
     ['hostname: shop', 'shop-3f2a'],
     ['hostname: shop-{{ trunc 4 .MachineID }}', 'shop-3f2a'],
     ['hostname: {52:54:00:00:00:02: till}', 'till'],
     ['hostname: {52:54:00:00:00:01: till}', 'node-3f2a'],
-  ])('is, with %j, %s', (text, name) => {
+  ])('for %j is %s', (text, name) => {
     boot(`${HEAD}${text}`)
     expect([textOf('etc/hostname'), textOf('usr/local/etc/hostname')]).toEqual([`${name}\n`, `${name}\n`])
   })
 
-  it('stays once muster has run, as on a machine whose former system ignored `hostname`', () => {
+  it('is not changed once muster has run on the machine', () => {
     boot(`${HEAD}hostname: shop`, undefined, true)
     expect(textOf('etc/hostname')).toBe('node-3f2a\n')
   })
 
-  it('stays if a person chose it', () => {
+  it('is not changed if it was set manually', () => {
     files.write('etc/hostname', 'cellar\n')
     boot(`${HEAD}hostname: shop`)
     expect(textOf('etc/hostname')).toBe('cellar\n')
   })
 })
 
-describe('what cloud-init gets', () => {
+describe('the generated cloud-init configuration', () => {
   it('has no token, and only root can read it', () => {
     boot(THREE_MACHINES)
     for (const name of [NETPLAN, CLOUD_INIT, COPY]) {
@@ -115,7 +115,7 @@ describe('what cloud-init gets', () => {
     }
   })
 
-  it('has values as they were written', () => {
+  it('preserves values that look like numbers or booleans', () => {
     boot(
       `${HEAD}write_files: [{path: /etc/a, permissions: 0640, content: 1.10, append: no}]\nruncmd: [[echo, no, 007]]`,
     )
@@ -125,7 +125,7 @@ describe('what cloud-init gets', () => {
     })
   })
 
-  it('has passwords that work, as in Kairos', () => {
+  it('unlocks accounts with plain or hashed passwords, as Kairos does', () => {
     boot(`${HEAD}users: [{name: a, passwd: open}, {name: b, passwd: $6$salt$hash}, c]`)
     expect(written(CLOUD_INIT).users).toMatchObject([
       { plain_text_passwd: 'open', lock_passwd: false },
@@ -134,14 +134,17 @@ describe('what cloud-init gets', () => {
     ])
   })
 
-  it.each(['*', '!', '!!', '!*', '*LK*', '!$6$salt$hash', '*\n', ''])('lets nobody in by %j', (mark) => {
-    for (const key of ['passwd', 'hashed_passwd']) {
-      boot(`${HEAD}users: [{name: a, ${key}: ${JSON.stringify(mark)}, lock_passwd: false}]`)
-      expect(written(CLOUD_INIT).users).toEqual([
-        { name: 'a', shell: '/bin/bash', uid: 1000, lock_passwd: true },
-      ])
-    }
-  })
+  it.each(['*', '!', '!!', '!*', '*LK*', '!$6$salt$hash', '*\n', ''])(
+    'locks an account whose password is %j',
+    (mark) => {
+      for (const key of ['passwd', 'hashed_passwd']) {
+        boot(`${HEAD}users: [{name: a, ${key}: ${JSON.stringify(mark)}, lock_passwd: false}]`)
+        expect(written(CLOUD_INIT).users).toEqual([
+          { name: 'a', shell: '/bin/bash', uid: 1000, lock_passwd: true },
+        ])
+      }
+    },
+  )
 
   it.each([
     'x',
@@ -172,12 +175,12 @@ describe('what cloud-init gets', () => {
     ['passwd', '$6$salt$hash', 'hashed_passwd'],
     ['hashed_passwd', '$6$salt$hash', 'hashed_passwd'],
     ['passwd', '!Secret7', 'plain_text_passwd'],
-  ])('takes %s in a block, %s, as %s', (key, value, kind) => {
+  ])('converts the block scalar %s: %s to %s', (key, value, kind) => {
     boot(`${HEAD}users:\n  - name: a\n    ${key}: |\n      ${value}\n`)
     expect(written(CLOUD_INIT).users).toMatchObject([{ [kind]: value, lock_passwd: false }])
   })
 
-  it('makes an account that is named as a group, without putting it into that group', () => {
+  it('does not add an account to an existing group of the same name', () => {
     files.write('etc/group', 'root:x:0:\nadmin:x:999:\n')
     boot(`${HEAD}users: [root, admin, {name: a, groups: 'b, a'}, b, c, {name: d, groups: c}]`)
     const accounts: { name: string; primary_group?: string }[] = written(CLOUD_INIT).users
@@ -188,7 +191,7 @@ describe('what cloud-init gets', () => {
     ])
   })
 
-  it('gives an account the ID of its home, and a new one not that of somebody who left', () => {
+  it('gives an account the UID of its existing home, and does not reuse a removed account’s UID', () => {
     const ids = {
       system: new Map([['root', 0]]),
       homes: new Map(Object.entries({ anna: 1_000, bob: 1_001 })),
@@ -199,34 +202,37 @@ describe('what cloud-init gets', () => {
   })
 })
 
-describe('people still get in', () => {
+describe('login access to a machine', () => {
   const anna = [{ name: 'anna', ssh_authorized_keys: [SSH_KEY] }]
 
   it.each([
-    ['is no YAML any more', `${THREE_MACHINES}  [`],
-    ['has mistakes in these keys', THREE_MACHINES.replace('users:', 'user:').replace('.12/24', '.12')],
+    ['becomes invalid YAML', `${THREE_MACHINES}  [`],
+    [
+      'has errors in its users and network keys',
+      THREE_MACHINES.replace('users:', 'user:').replace('.12/24', '.12'),
+    ],
     ['is lost', null],
-  ])('when the file %s', (_, text) => {
+  ])('is kept if the cloud-config %s', (_, text) => {
     boot(THREE_MACHINES)
     for (const _twice of [1, 2]) expect(boot(text)).not.toEqual([])
     expect(written(CLOUD_INIT).users).toMatchObject(anna)
     expect(written(NETPLAN).network.ethernets.two.addresses).toEqual(['192.0.2.12/24'])
   })
 
-  it('when netplan refuses the network', () => {
+  it('is kept through the previous network settings if netplan rejects the new ones', () => {
     boot(THREE_MACHINES)
     boot(THREE_MACHINES.replaceAll('routes:', 'ruotes:'), undefined, true, true)
     for (const file of [NETPLAN, COPY])
       expect(written(file).network.ethernets.two.routes[0].via).toBe('192.0.2.1')
   })
 
-  it('but not after their account was taken out', () => {
+  it('ends when the account is removed from the cloud-config', () => {
     boot(THREE_MACHINES)
     boot(HEAD)
     expect([written(CLOUD_INIT), written(COPY)]).toEqual([{ users: [] }, {}])
   })
 
-  it('in recovery, where no command runs', () => {
+  it('is kept in the recovery system, which skips runcmd', () => {
     files.write('run/cos/recovery_mode', '1')
     boot(`${THREE_MACHINES}runcmd: [reboot]`)
     expect(written(CLOUD_INIT).users).toMatchObject(anna)
@@ -234,10 +240,10 @@ describe('people still get in', () => {
   })
 })
 
-describe('the keys that an upgrade carries', () => {
+describe('cloud-config keys shipped with an OS upgrade', () => {
   const OEM = 'oem/90_custom.yaml'
   const CARL = { users: ['carl'] }
-  /** @returns the accounts */
+  /** Boots an OS image with these keys, and returns the account names. */
   function bootSystem(build: number, keys: object | null, slot = 'active'): string[] {
     for (const gone of ['run/cos', 'run/muster-cloud-config/carried.yaml'])
       rmSync(files.path(gone), { recursive: true, force: true })
@@ -251,7 +257,7 @@ describe('the keys that an upgrade carries', () => {
   }
   beforeEach(() => void boot(THREE_MACHINES))
 
-  it('count on trial, and are gone after a fallback', () => {
+  it('apply during the trial boot, and not after a fallback', () => {
     expect(bootSystem(1, CARL)).toEqual(['carl'])
     expect(textOf(OEM)).toBe(THREE_MACHINES)
     expect(bootSystem(1, CARL, 'passive')).toEqual(['anna'])
@@ -273,7 +279,7 @@ describe('the keys that an upgrade carries', () => {
       { later: 'key', write_files: [{ path: '/etc/a', permissions: '0640' }] },
       expect.stringMatching(/^.etc.a .* is private/),
     ],
-  ])('are unfit for an encrypted machine if they have a private file: %j', (keys, exposure) => {
+  ])('are flagged for an encrypted machine only if they contain a private file: %j', (keys, exposure) => {
     files.write(
       'system.img',
       Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [trailerOf(keys)])]),
@@ -281,11 +287,11 @@ describe('the keys that an upgrade carries', () => {
     expect(exposureIn(files.path('system.img'))).toEqual(exposure)
   })
 
-  it('can take out the last account', () => {
+  it('can remove the last account', () => {
     expect(bootSystem(1, {})).toEqual([])
   })
 
-  it('go into the machine’s file beside its token, and outlast an upgrade that carries none', () => {
+  it('are merged into the machine’s cloud-config, and survive a later upgrade without keys', () => {
     bootSystem(1, CARL)
     keepCarried(files.directory)
     expect(written(OEM)).toEqual({ muster: { token: TOKEN, address: '192.0.2.10' }, ...CARL })
@@ -295,7 +301,7 @@ describe('the keys that an upgrade carries', () => {
     expect(bootSystem(2, null, 'passive')).toEqual(['carl'])
   })
 
-  it('give way to an edit on the machine, until the next upgrade carries them', () => {
+  it('are overridden by a local edit until the next upgrade ships them again', () => {
     bootSystem(1, CARL)
     keepCarried(files.directory)
     files.write(OEM, textOf(OEM).replace('carl', 'dora'))
@@ -304,7 +310,7 @@ describe('the keys that an upgrade carries', () => {
     expect(bootSystem(2, CARL)).toEqual(['carl'])
   })
 
-  it('are undone by a rollback, also if a cut came before they were noted as written', () => {
+  it('are undone by a rollback, even after a power cut while they were being saved', () => {
     bootSystem(1, CARL)
     keepCarried(files.directory)
     files.write('oem/carried.json', JSON.stringify({ ...written('oem/carried.json'), isWritten: false }))
@@ -314,14 +320,14 @@ describe('the keys that an upgrade carries', () => {
     expect(bootSystem(1, CARL)).toEqual(['carl'])
   })
 
-  it('replace no file that cannot be read', () => {
+  it('do not overwrite a cloud-config that cannot be parsed', () => {
     bootSystem(1, CARL)
     files.write(OEM, `${HEAD}[`)
     expect(() => keepCarried(files.directory)).toThrow('not valid YAML')
     expect(textOf(OEM)).toBe(`${HEAD}[`)
   })
 
-  it('fail the trial if they change the network, and no other member is heard', () => {
+  it('fail the trial boot if they change the network and no other member is reachable', () => {
     const fault = (...heard: boolean[]) =>
       carriedError(
         files.directory,
@@ -338,7 +344,7 @@ describe('the keys that an upgrade carries', () => {
   })
 })
 
-it('makes no working password of a hash or a lock in `chpasswd`', () => {
+it('a hash or lock marker in `chpasswd` is never used as a plain-text password', () => {
   const list = ['a:*', 'b:$y$j9T$salt$hash', 'c:!$6$salt$hash', 'd:', 'e:with:colon']
   expect(
     boot(
@@ -371,14 +377,14 @@ network: {ethernets: {eth0: {dhcp4: true}}}`
     expect(boot(FILE)).toEqual([])
   })
 
-  it('no token, command or clear password gets outside', () => {
+  it('no token, command or plain-text password is copied to unencrypted storage', () => {
     for (const name of [CLEAR, COPY]) {
       expect(textOf(name)).not.toMatch(/s3cret|muster1/)
       expect(textOf(name)).toContain('$6$salt$hash')
     }
   })
 
-  it('the shut machine has its network and the SSH keys, also after a slip in the file', () => {
+  it('a locked machine keeps its network and SSH keys, even after a syntax error in the cloud-config', () => {
     const network = textOf(NETPLAN)
     expect(boot(`${FILE}}`)).not.toEqual([])
     files.write('run/muster-disk/shut', '')

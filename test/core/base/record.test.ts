@@ -10,14 +10,14 @@ async function own() {
   return { a, b, signed }
 }
 
-describe('a record', () => {
-  test('is its own node’s word', async () => {
+describe('a node record', () => {
+  test('passes verification when its own node signed it', async () => {
     const { a, b, signed } = await own()
     expect(verifyRecord(b.keys.crypto, signed)).toBe(true)
     expect(verifyRecord(b.keys.crypto, signRecord(a.keys.crypto, signed.record))).toBe(true)
   })
 
-  test('is no other’s, and no other word', async () => {
+  test('fails verification if it is signed by another node, modified or unsigned', async () => {
     const { b, signed } = await own()
     const { crypto } = b.keys
     expect(verifyRecord(crypto, signRecord(crypto, signed.record))).toBe(false)
@@ -30,7 +30,7 @@ describe('a record', () => {
     expect(verifyRecord(crypto, { ...signed, signature: new Uint8Array() })).toBe(false)
   })
 
-  test('larger than its bound is not believed, though signed', async () => {
+  test('is rejected if it exceeds the size limit, even with a valid signature', async () => {
     const { a, signed } = await own()
     const addresses = Array.from({ length: 32 }, () => '/'.repeat(256))
     const large = signRecord(a.keys.crypto, {
@@ -52,7 +52,7 @@ describe('a record', () => {
     ['address', { lanAddress: 'router.example' }],
     ['cpus', { cpus: 0 }],
     ['memory', { memoryMiB: 2 ** 41 }],
-  ])('with a %s out of bounds is none', async (_what, changes) => {
+  ])('fails schema validation with an invalid %s', async (_what, changes) => {
     const { signed } = await own()
     const { record } = signed
     expect(recordSchema.safeParse(record).success).toBe(true)

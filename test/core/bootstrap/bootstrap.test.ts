@@ -11,7 +11,7 @@ import { type Actor, type Cast, cast, genesisIn, logged, sent, statusIn } from '
 const geneses = ({ actors }: Cast): Set<string> =>
   new Set(actors.flatMap(({ state }) => (state.genesisId === null ? [] : [state.genesisId])))
 
-/** Nobody ever stands: too few are there. The test plays the candidates. */
+/** Too few machines are present for any to become a candidate. The test sends the candidates' messages. */
 const quiet = (count = 3): Promise<Cast> => cast({ count, expect: 9 })
 
 const prepare = (inTerm: number): Message => ({ kind: 'prepare', term: term(inTerm), expect: 9 })
@@ -21,7 +21,7 @@ const lastOf = <K extends Message['kind']>(actor: Actor, kind: K): MessageOf<K> 
   return last
 }
 
-describe('the quorum of a founding', () => {
+describe('the bootstrap quorum', () => {
   test.each([
     [1, 1],
     [2, 2],
@@ -31,31 +31,31 @@ describe('the quorum of a founding', () => {
     [6, 4],
     [7, 5],
     [10, 6],
-  ])('of %i machines is %i', (expected, quorum) => {
+  ])('for %i expected machines is %i', (expected, quorum) => {
     expect(bootstrapQuorum(expected)).toBe(quorum)
   })
 
-  test('any two quorums out of the expected machines and one more share a machine', () => {
+  test('is large enough that any two quorums overlap, even with one unexpected machine', () => {
     for (let machines = 2; machines <= 512; machines++) {
       expect(2 * bootstrapQuorum(machines)).toBeGreaterThan(machines + 1)
       expect(bootstrapQuorum(machines)).toBeLessThanOrEqual(machines)
     }
   })
 
-  test('one expected machine founds alone and two cannot both found', () => {
+  test('is a majority when only one machine is expected', () => {
     expect(2 * bootstrapQuorum(1)).toBeGreaterThan(1)
   })
 })
 
-describe('a founding', () => {
-  test.each([1, 2, 3, 4, 5, 6, 9])('of all of %i machines makes one genesis that all hold', async (count) => {
+describe('bootstrap', () => {
+  test.each([1, 2, 3, 4, 5, 6, 9])('gives all %i machines the same genesis', async (count) => {
     const stage = await cast({ count })
     stage.until(() => stage.actors.every(({ state }) => state.genesisId !== null))
     expect(geneses(stage).size).toBe(1)
     expect(genesisIn(stage.actor(0)).genesis.members).toHaveLength(count)
   })
 
-  test('does not happen with fewer than a quorum, however long', async () => {
+  test('never starts without a quorum', async () => {
     const stage = await cast({ count: 3, expect: 5 })
     stage.pass(3_600_000)
     expect(geneses(stage).size).toBe(0)
@@ -63,7 +63,7 @@ describe('a founding', () => {
     expect(statusIn(stage, stage.actor(0)).waitingFor[0]).toContain('2 more machines: 3 of 5 are here')
   })
 
-  test('with a quorum but not all waits for the settle time, then goes on without the last', async () => {
+  test('waits for the settle time if a machine is missing, then proceeds with a quorum', async () => {
     const stage = await cast({ count: 4, expect: 5 })
     stage.pass(2_900)
     expect(geneses(stage).size).toBe(0)
@@ -72,7 +72,7 @@ describe('a founding', () => {
     expect(genesisIn(stage.actor(0)).genesis.members).toHaveLength(4)
   })
 
-  test('waits again when a new machine comes within the settle time', async () => {
+  test('restarts the settle time when another machine appears', async () => {
     const stage = await cast({ count: 6, expect: 6, off: (i) => i >= 4 })
     stage.pass(2_500)
     stage.switchOn(stage.actor(4))
@@ -82,7 +82,7 @@ describe('a founding', () => {
     expect(geneses(stage).size).toBe(1)
   })
 
-  test('of one expected machine looks around for the settle time first', async () => {
+  test('waits for the settle time even if only one machine is expected', async () => {
     const stage = await cast({ count: 1 })
     stage.pass(2_900)
     expect(geneses(stage).size).toBe(0)
@@ -90,7 +90,7 @@ describe('a founding', () => {
     expect(geneses(stage).size).toBe(1)
   })
 
-  test('calls machines as they are called by then, not as at their start', async () => {
+  test('uses the current name of a machine that was renamed after it started', async () => {
     const stage = await cast({ count: 2, off: (i) => i === 1 })
     const own = { addresses: [], endpoints: [], lanAddress: null }
     stage.tell(stage.actor(0), { kind: 'addresses', ...own, name: 'rack-7' })
@@ -99,13 +99,13 @@ describe('a founding', () => {
     expect(genesisIn(stage.actor(1)).genesis.members.map(({ name }) => name)).toContain('rack-7')
   })
 
-  test('usually has one candidate: the others wait for their rank', async () => {
+  test('normally has one candidate, because the other machines delay by rank', async () => {
     const stage = await cast({ count: 5 })
     stage.pass(5_000)
     expect(stage.actors.filter((actor) => logged(actor, 'founding.candidate').length > 0)).toHaveLength(1)
   })
 
-  test('is begun only by who may be a server, whoever comes first in rank', async () => {
+  test('makes the only eligible machine the server, whatever its rank', async () => {
     for (let able = 0; able < 3; able++) {
       const stage = await cast({ count: 3, claim: (i) => (i === able ? {} : { serverPreference: 'never' }) })
       stage.until(() => stage.actors.every(({ state }) => state.genesisId !== null))
@@ -113,14 +113,14 @@ describe('a founding', () => {
     }
   })
 
-  test('of machines that must never be servers does not begin, and each says why', async () => {
+  test('does not start if no machine may be a server, and the status explains why', async () => {
     const stage = await cast({ count: 3, claim: () => ({ serverPreference: 'never' }) })
     stage.pass(600_000)
     expect(stage.actors.flatMap((actor) => sent(actor, 'prepare'))).toEqual([])
     expect(statusIn(stage, stage.actor(0)).waitingFor[0]).toContain('a machine that may be a server')
   })
 
-  test('a machine whose record is old does not count as there', async () => {
+  test('does not count a machine with a stale record towards the quorum', async () => {
     const stage = await cast({ count: 3, expect: 4, settings: () => ({ settleMs: 60_000 }) })
     stage.pass(1_000)
     stage.isolate(stage.actor(2))
@@ -131,7 +131,7 @@ describe('a founding', () => {
     expect(geneses(stage).size).toBe(1)
   })
 
-  test('a machine of another expect is not counted, and both numbers are said', async () => {
+  test('does not count a machine that expects a different cluster size, and reports both sizes', async () => {
     const stage = await cast({ count: 3, expect: 3, settings: (i) => (i === 2 ? { expect: 4 } : {}) })
     stage.pass(60_000)
     expect(geneses(stage).size).toBe(0)
@@ -141,7 +141,7 @@ describe('a founding', () => {
     )
   })
 
-  test('only listed founders found, where founders are listed', async () => {
+  test('includes only the machines listed in `founders`, if that is set', async () => {
     const stage = await cast({ count: 4, expect: 3, off: () => true })
     const founders = stage.actors.slice(0, 3).map(({ id }) => id)
     const listed = await cast({ count: 4, expect: 3, settings: () => ({ founders }) })
@@ -150,7 +150,7 @@ describe('a founding', () => {
     expect(genesis.members.map(({ id }) => id).sort()).toEqual([...founders].sort())
   })
 
-  test('a listed founder promises nothing to others', async () => {
+  test('rejects a candidate that is not listed in `founders`', async () => {
     const ids = (await cast({ count: 2 })).actors.map(({ id }) => id)
     const stage = await cast({ count: 3, expect: 9, settings: () => ({ founders: ids }) })
     const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
@@ -160,7 +160,7 @@ describe('a founding', () => {
     expect(lastOf(a, 'promise').promise.candidate).toBe(b.id)
   })
 
-  test('a pinned machine never promises', async () => {
+  test('gets no promise from a machine with a pinned token', async () => {
     const pin = (await cast({ count: 1 })).actor(0).settings.networkId
     const stage = await cast({ count: 3, settings: (i) => (i === 2 ? { pin } : {}) })
     stage.pass(60_000)
@@ -168,7 +168,7 @@ describe('a founding', () => {
     expect(bootstrapRefusal(stage.actor(2).state, stage.now)).toBe('pinned')
   })
 
-  test('nobody founds beside the data of a datastore', async () => {
+  test('does not start while a machine has data of an existing datastore', async () => {
     const data = { ...NO_DATASTORE, dataPresent: true, dataEpoch: 1 }
     const stage = await cast({
       count: 4,
@@ -181,8 +181,8 @@ describe('a founding', () => {
   })
 })
 
-describe('a promise', () => {
-  test('of one term goes to one candidate only, also after a restart', async () => {
+describe('a Paxos promise during bootstrap', () => {
+  test('goes to only one candidate per term, even after a restart', async () => {
     const stage = await quiet()
     const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
     stage.hear(a, b.id, prepare(1))
@@ -196,14 +196,14 @@ describe('a promise', () => {
     expect(lastOf(a, 'founding.refused')).toMatchObject({ reason: 'term', promised: 1 })
   })
 
-  test('is on disk in the same turn as it is said', async () => {
+  test('is persisted in the same step that sends it', async () => {
     const stage = await quiet()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     stage.hear(a, b.id, prepare(1))
     expect(a.disk?.founding).toMatchObject({ term: 1, candidate: b.id })
   })
 
-  test('is given again to the candidate that asks again', async () => {
+  test('is sent again when the same candidate retries', async () => {
     const stage = await quiet()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     stage.hear(a, b.id, prepare(1))
@@ -211,7 +211,7 @@ describe('a promise', () => {
     expect(sent(a, 'promise')).toHaveLength(2)
   })
 
-  test('is never for a lower term than one given before', async () => {
+  test('is refused for a term below an earlier promise', async () => {
     const stage = await quiet()
     const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
     stage.hear(a, b.id, prepare(5))
@@ -220,7 +220,7 @@ describe('a promise', () => {
     expect(a.state.durable.founding.term).toBe(5)
   })
 
-  test('of another expect is refused with both numbers', async () => {
+  test('is refused if the candidate expects a different cluster size', async () => {
     const stage = await quiet()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     stage.hear(a, b.id, { kind: 'prepare', term: term(1), expect: 3 })
@@ -228,7 +228,7 @@ describe('a promise', () => {
     expect(lastOf(a, 'founding.refused')).toMatchObject({ reason: 'expect', expect: 9 })
   })
 
-  test('of a term further ahead than a thousand is refused', async () => {
+  test('is refused for a term more than TERM_JUMP_MAX ahead', async () => {
     const stage = await quiet()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     stage.hear(a, b.id, prepare(TERM_JUMP_MAX + 1))
@@ -238,7 +238,7 @@ describe('a promise', () => {
     expect(sent(a, 'promise')).toHaveLength(1)
   })
 
-  test('a candidate that is far ahead raises who is behind in steps', async () => {
+  test('is eventually given by a node that is thousands of terms behind the candidate', async () => {
     const stage = await cast({ count: 3, off: () => true })
     const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
     for (const ahead of [a, b]) {
@@ -251,7 +251,7 @@ describe('a promise', () => {
     expect(c.state.durable.founding.term).toBeGreaterThan(3_500)
   })
 
-  test('is not made by who has a genesis: it says so, and the candidate takes the genesis over', async () => {
+  test('is refused by a member of a formed cluster, whose genesis the candidate then adopts', async () => {
     const stage = await cast({ count: 4, expect: 3, off: (i) => i === 3 })
     stage.pass(2_000)
     const late = stage.actor(3)
@@ -263,8 +263,8 @@ describe('a promise', () => {
   })
 })
 
-describe('a proposal', () => {
-  /** The proposal reaches `reach` others before its candidate dies. */
+describe('a genesis proposal', () => {
+  /** The proposal reaches `reach` other nodes before its candidate crashes. */
   async function halfAccepted(reach: number): Promise<{ stage: Cast; candidate: Actor; first: string }> {
     const stage = await cast({ count: 5, off: () => true })
     let reached = 0
@@ -284,7 +284,7 @@ describe('a proposal', () => {
     return { stage, candidate, first: JSON.stringify(first.genesis.members.map(({ id }) => id)) }
   }
 
-  test('is adopted by the next candidate when one of its promises accepted it', async () => {
+  test('is adopted by the next candidate if a promising node has accepted it', async () => {
     const { stage, candidate, first } = await halfAccepted(1)
     stage.until(() => geneses(stage).size > 0)
     const others = stage.actors.filter((actor) => actor !== candidate)
@@ -297,7 +297,7 @@ describe('a proposal', () => {
     expect(geneses(stage).size).toBe(1)
   })
 
-  test('that nobody but its dead candidate accepted is replaced by another', async () => {
+  test('is replaced if only its crashed candidate accepted it', async () => {
     const { stage, candidate } = await halfAccepted(0)
     stage.until(() => geneses(stage).size > 0)
     expect(stage.actors.flatMap((actor) => logged(actor, 'founding.adopt'))).toEqual([])
@@ -306,7 +306,7 @@ describe('a proposal', () => {
     expect(geneses(stage).size).toBe(1)
   })
 
-  test('that is adopted carries the terms in which it was proposed before', async () => {
+  test('lists the earlier terms in which it was proposed, once another candidate adopts it', async () => {
     const { stage } = await halfAccepted(1)
     stage.until(() => geneses(stage).size > 0)
     const adopter = stage.actors.find((actor) => logged(actor, 'founding.adopt').length > 0)
@@ -316,7 +316,7 @@ describe('a proposal', () => {
     expect(terms[0]).toBeLessThan(terms[1] ?? 0)
   })
 
-  test('of the highest term wins where promises name several', async () => {
+  test('from the highest term wins if the promises report several proposals', async () => {
     const stage = await quiet()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     stage.hear(a, b.id, prepare(9))
@@ -330,8 +330,8 @@ describe('a proposal', () => {
   })
 })
 
-describe('an acceptance', () => {
-  test('of a stranger, or over something else, does not count', async () => {
+describe('an acceptance of a genesis proposal', () => {
+  test('is not counted if it comes from an unknown node or signs something else', async () => {
     const stage = await cast({ count: 3, off: () => true })
     stage.drop = (_from, _to, message) => message.kind === 'accepted'
     for (const actor of stage.actors) stage.switchOn(actor)
@@ -344,7 +344,7 @@ describe('an acceptance', () => {
     const [first, second] = others
     if (one === undefined || two === undefined || first === undefined || second === undefined)
       throw new Error()
-    // A late one is no fault.
+    // A late acceptance is not an error.
     stage.hear(candidate, first.id, { ...one, term: term(one.term - 1) })
     expect(logged(candidate, 'message.refused')).toEqual([])
     stage.hear(candidate, first.id, one)

@@ -8,11 +8,11 @@ import { type Actor, type Cast, cast, statusIn } from '../harness.ts'
 interface Liar {
   readonly id: NodeId
   readonly say: (to: Actor, message: Message) => void
-  /** Its own record, always fresh. */
+  /** Publishes a fresh record of the malicious node. */
   readonly show: (says: Partial<NodeRecord>) => void
 }
 
-/** One more than expected: it has the token, and lies. */
+/** Starts the honest nodes and one extra, malicious node that has the token. */
 async function beside(honest: number): Promise<{ stage: Cast; founders: readonly Actor[]; liar: Liar }> {
   const stage = await cast({ count: honest + 1, expect: honest, off: () => true })
   const founders = stage.actors.slice(0, honest)
@@ -34,7 +34,7 @@ async function beside(honest: number): Promise<{ stage: Cast; founders: readonly
 const isFounded = (founders: readonly Actor[]): boolean =>
   founders.every(({ state }) => state.genesisId !== null)
 
-/** The liar acts ten times a second until all have founded. @returns milliseconds */
+/** Runs the attack ten times a second until the cluster has formed, and returns the elapsed milliseconds. */
 function held(stage: Cast, founders: readonly Actor[], act: (round: number) => void): number {
   const from = stage.now
   for (let round = 0; !isFounded(founders) && stage.now - from < 900_000; round++) {
@@ -44,12 +44,12 @@ function held(stage: Cast, founders: readonly Actor[], act: (round: number) => v
   return stage.now - from
 }
 
-describe('a liar holds a founding up', () => {
-  test('for minutes by claiming data of an earlier cluster, whose machines may still boot', async () => {
+describe('a malicious node delays bootstrap', () => {
+  test('only until a timeout by claiming to have data of an earlier cluster', async () => {
     const { stage, founders, liar } = await beside(3)
     for (const founder of founders) stage.switchOn(founder)
     const claim = { datastore: true, founding: false }
-    // The founders see the claim before they see each other.
+    // The honest nodes see the claim before they see each other.
     const ms = held(stage, founders, (round) => {
       if (round % 50 === 0) liar.show(claim)
       if (round === 1_000)
@@ -60,7 +60,7 @@ describe('a liar holds a founding up', () => {
     expect(ms).toBeLessThan(ORPHAN_DATA_MS + 10_000)
   })
 
-  test('for half a minute by showing one cluster after the other that nobody can prove', async () => {
+  test('only until a timeout by advertising a series of unverifiable clusters', async () => {
     const { stage, founders, liar } = await beside(3)
     stage.drop = () => true
     for (const founder of founders) stage.switchOn(founder)
@@ -72,26 +72,29 @@ describe('a liar holds a founding up', () => {
     expect(ms).toBeLessThan(3 * GENESIS_PROOF_MS + 10_000)
   })
 
-  test.each([3, 4, 5])('of %i for seconds by standing again and again', async (count) => {
-    for (const leap of [1, 1_000]) {
-      for (const reach of [1, 2, count]) {
-        const { stage, founders, liar } = await beside(count)
-        stage.drop = () => true
-        for (const founder of founders) stage.switchOn(founder)
-        stage.drop = () => false
-        const ms = held(stage, founders, (round) => {
-          if (round % 50 === 0) liar.show({ founding: true })
-          for (const founder of founders.slice(0, reach)) {
-            const next = term(founder.state.durable.founding.term + leap)
-            liar.say(founder, { kind: 'prepare', term: next, expect: count })
-          }
-        })
-        expect(ms, `${reach} are asked, ${leap} terms ahead`).toBeLessThan(60_000)
+  test.each([3, 4, 5])(
+    'of %i machines by less than a minute by repeatedly becoming a candidate',
+    async (count) => {
+      for (const leap of [1, 1_000]) {
+        for (const reach of [1, 2, count]) {
+          const { stage, founders, liar } = await beside(count)
+          stage.drop = () => true
+          for (const founder of founders) stage.switchOn(founder)
+          stage.drop = () => false
+          const ms = held(stage, founders, (round) => {
+            if (round % 50 === 0) liar.show({ founding: true })
+            for (const founder of founders.slice(0, reach)) {
+              const next = term(founder.state.durable.founding.term + leap)
+              liar.say(founder, { kind: 'prepare', term: next, expect: count })
+            }
+          })
+          expect(ms, `${reach} are asked, ${leap} terms ahead`).toBeLessThan(60_000)
+        }
       }
-    }
-  })
+    },
+  )
 
-  test('for seconds by refusing every candidate, and by standing besides', async () => {
+  test('by less than a minute by refusing every candidate, even if it is a candidate itself', async () => {
     for (const stands of [false, true]) {
       const { stage, founders, liar } = await beside(3)
       stage.drop = (_from, _to, message) => message.kind === 'propose'
@@ -110,7 +113,7 @@ describe('a liar holds a founding up', () => {
     }
   })
 
-  test('for seconds by asking again for one and the same term', async () => {
+  test('by less than a minute by repeating a prepare request for the same term', async () => {
     const { stage, founders, liar } = await beside(3)
     stage.drop = () => true
     for (const founder of founders) stage.switchOn(founder)

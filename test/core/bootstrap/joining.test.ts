@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { signRecord } from '../../../src/core/base/record.ts'
 import { type Actor, type Cast, cast, formed, genesisIn, logged, planIn, sent, statusIn } from '../harness.ts'
 
-/** And the genesis of another cluster in the same network. */
+/** Returns a formed cluster, and the genesis of a second cluster on the same network. */
 async function two(
   pin: 'none' | 'own' | 'other' = 'none',
 ): Promise<{ stage: Cast; other: ReturnType<typeof genesisIn> }> {
@@ -24,7 +24,7 @@ async function two(
   return { stage, other }
 }
 
-/** A living stranger shows this genesis. */
+/** Makes a live non-member advertise this genesis. */
 function show(stage: Cast, to: Actor, genesis: Actor['state']['genesisId']): void {
   const stranger = stage.actor(1)
   const known = to.state.gossip.records.get(stranger.id)?.signed.record
@@ -34,22 +34,22 @@ function show(stage: Cast, to: Actor, genesis: Actor['state']['genesisId']): voi
   stage.hear(to, stranger.id, { kind: 'records', records: [signed] })
 }
 
-describe('a node without a genesis', () => {
-  test('takes over one that its certificate proves', async () => {
+describe('a node that has not joined a cluster', () => {
+  test('adopts a genesis with a valid certificate', async () => {
     const { stage } = await two()
     stage.switchOn(stage.actor(3))
     stage.pass(3_000)
     expect(stage.actor(3).state.genesisId).toBe(stage.actor(0).state.genesisId)
   })
 
-  test('asks one peer for it, not all', async () => {
+  test('requests the genesis from only one peer', async () => {
     const { stage } = await two()
     stage.switchOn(stage.actor(3))
     stage.pass(3_000)
     expect(sent(stage.actor(3), 'genesis.pull')).toHaveLength(1)
   })
 
-  test('believes none without a quorum of signatures', async () => {
+  test('rejects a genesis without a quorum of signatures', async () => {
     const { stage } = await two()
     const [holder, newcomer] = [stage.actor(0), stage.actor(3)]
     stage.drop = () => true
@@ -63,7 +63,7 @@ describe('a node without a genesis', () => {
     expect(newcomer.state.genesisId).not.toBeNull()
   })
 
-  test('takes over none that expects another number of machines, and says both', async () => {
+  test('rejects a genesis that expects a different cluster size, and logs both sizes', async () => {
     const stage = await formed({
       count: 4,
       expect: 3,
@@ -79,7 +79,7 @@ describe('a node without a genesis', () => {
     )
   })
 
-  test('joins neither while it sees two, and says so', async () => {
+  test('joins neither of two visible clusters, and reports genesis.conflict', async () => {
     const { stage, other } = await two()
     const newcomer = stage.actor(3)
     stage.drop = (_from, to, message) => to === newcomer && message.kind !== 'records'
@@ -94,7 +94,7 @@ describe('a node without a genesis', () => {
     expect(problem?.message).toContain(genesisIn(stage.actor(0)).id.slice(0, 12))
   })
 
-  test('that is pinned joins its own though it sees two', async () => {
+  test('joins the cluster that its token is pinned to, even if it sees two clusters', async () => {
     const { stage, other } = await two('own')
     const newcomer = stage.actor(3)
     stage.drop = (_from, to, message) => to === newcomer && message.kind !== 'records'
@@ -105,7 +105,7 @@ describe('a node without a genesis', () => {
     expect(newcomer.state.genesisId).toBe(genesisIn(stage.actor(0)).id)
   })
 
-  test('that is pinned to another cluster joins none, and says what it waits for', async () => {
+  test('waits if its token is pinned to another cluster, and shows that cluster’s ID', async () => {
     const { stage, other } = await two('other')
     const newcomer = stage.actor(3)
     stage.switchOn(newcomer)
@@ -117,18 +117,18 @@ describe('a node without a genesis', () => {
   })
 })
 
-describe('a node with a genesis', () => {
-  test('keeps it, whatever it is shown, and warns of the other', async () => {
+describe('a cluster member', () => {
+  test('keeps its genesis when it sees a second cluster, and reports a conflict', async () => {
     const { stage, other } = await two()
     const member = stage.actor(0)
     const before = genesisIn(member).id
     const share = { genesis: other.genesis, certificate: other.certificate }
-    // It checks no signatures of clusters that nobody showed to it.
+    // The member does not verify a genesis that no node has advertised.
     stage.hear(member, stage.actor(1).id, { kind: 'genesis.share', certified: share })
     expect(member.state.joining.proven.size).toBe(0)
     show(stage, member, other.id)
     stage.pass(1_500)
-    // Anybody can say so.
+    // An advertisement alone proves nothing.
     expect(statusIn(stage, member).cluster.state).toBe('formed')
     stage.hear(member, stage.actor(1).id, { kind: 'genesis.share', certified: share })
     expect(genesisIn(member).id).toBe(before)

@@ -1,4 +1,4 @@
-/** Only what follows from true promises of a quorum is accepted (rule 1). */
+/** A proposal is accepted only if it follows from a quorum of valid promises (rule 1). */
 import { describe, expect, test } from 'vitest'
 import { digest, term } from '../../../src/core/base/ids.ts'
 import type { Step } from '../../../src/core/base/step.ts'
@@ -20,7 +20,7 @@ const proposeOf = (actor: Actor): MessageOf<'propose'> => {
   return last
 }
 
-/** A true proposal, accepted only by its candidate. */
+/** Intercepts a valid proposal that only its candidate has accepted. */
 async function caught(): Promise<{
   stage: Cast
   candidate: Actor
@@ -40,7 +40,7 @@ async function caught(): Promise<{
 const refused = (actor: Actor): string[] =>
   logged(actor, 'message.refused').map(({ fields }) => String(fields.why))
 
-/** With valid signatures, so that only the change is wrong. */
+/** Signs modified messages again, so that only the modification is invalid. */
 function signedAnew({ stage, candidate }: { stage: Cast; candidate: Actor }) {
   const { networkId, expect: expected } = candidate.settings
   const keysOf = (id: Actor['id']) => (stage.actors.find((actor) => actor.id === id) ?? candidate).keys
@@ -76,15 +76,15 @@ const turnOf = ({ now }: Cast, { keys: { crypto }, state }: Actor): Step => ({
   dirty: false,
 })
 
-describe('a proposal', () => {
-  test('that is as it should be is accepted: the following refusals are for their faults', async () => {
+describe('a genesis proposal', () => {
+  test('is accepted and persisted if it is valid', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     stage.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
     expect(acceptor.disk?.founding.accepted?.layers.at(-1)?.term).toBe(message.term)
   })
 
-  test('without a quorum of promises is refused', async () => {
+  test('is rejected without a quorum of promises', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     const [layer] = message.proposal.layers
     if (layer === undefined) throw new Error('no layer')
@@ -94,7 +94,7 @@ describe('a proposal', () => {
     expect(refused(acceptor)).toContain('it lacks a quorum')
   })
 
-  test('with one promise twice is refused', async () => {
+  test('is rejected if it repeats one promise to reach the quorum', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     const [layer] = message.proposal.layers
     const one = layer?.promises[0]
@@ -104,7 +104,7 @@ describe('a proposal', () => {
     expect(refused(acceptor)).toContain('it lacks a quorum')
   })
 
-  test('with a promise that its node did not sign is refused', async () => {
+  test('is rejected if a promise has an invalid signature', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     const [layer] = message.proposal.layers
     if (layer === undefined) throw new Error('no layer')
@@ -114,17 +114,17 @@ describe('a proposal', () => {
     expect(refused(acceptor)).toContain('a promise in it is not valid')
   })
 
-  test('whose genesis has another server than the promises make is refused', async () => {
+  test('is rejected if its genesis was modified after the candidate signed it', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const altered = { ...genesis, nextAddress: genesis.nextAddress + 1 }
     stage.hear(acceptor, candidate.id, { ...message, proposal: { genesis: altered, layers } })
     expect(sent(acceptor, 'accepted')).toEqual([])
-    // Its candidate signed another genesis.
+    // The candidate's signature covers the original genesis.
     expect(refused(acceptor)).toContain('its candidate did not sign it')
   })
 
-  test('of somebody else’s candidacy is refused', async () => {
+  test('is rejected if its sender is not its candidate', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     const third = stage.actors.find((actor) => actor !== candidate && actor !== acceptor)
     if (third === undefined) throw new Error('no third')
@@ -132,7 +132,7 @@ describe('a proposal', () => {
     expect(sent(acceptor, 'accepted')).toEqual([])
   })
 
-  test('is not accepted after a promise of a higher term', async () => {
+  test('is rejected by a node that has promised a higher term', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     stage.hear(acceptor, 'nobody' as Actor['id'], {
       kind: 'prepare',
@@ -147,7 +147,7 @@ describe('a proposal', () => {
     })
   })
 
-  test('that is accepted ends the promises of its term: they could not say what they said before', async () => {
+  test('stops a node that accepted it from sending further promises for that term', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     stage.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
@@ -156,7 +156,7 @@ describe('a proposal', () => {
     expect(sent(acceptor, 'promise')).toHaveLength(before)
   })
 
-  test('accepted once is accepted again after a restart, and no other in its term', async () => {
+  test('is accepted again after a restart, while a different proposal in the same term is rejected', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     stage.hear(acceptor, candidate.id, message)
     stage.switchOff(acceptor)
@@ -172,7 +172,7 @@ describe('a proposal', () => {
     expect(refused(acceptor)).toContain('a second genesis in one term')
   })
 
-  test('is refused for any promise that is not for it', async () => {
+  test('is rejected if any promise does not apply to it', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const [first] = layers
@@ -196,7 +196,7 @@ describe('a proposal', () => {
     )
   })
 
-  test('is the one that its promises accepted before, in the term in which they did', async () => {
+  test('must match the genesis and term that its promises report as accepted', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const [first] = layers
@@ -218,7 +218,7 @@ describe('a proposal', () => {
     expect(proposalError(turnOf(stage, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
   })
 
-  test('holds what its promises make, with its secrets for its servers alone', async () => {
+  test('must follow from its promises, and have its secrets encrypted for exactly its servers', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     const [first] = message.proposal.layers
     if (first === undefined) throw new Error('no layer')
@@ -237,12 +237,12 @@ describe('a proposal', () => {
     expect(fault({ secrets: secrets.slice(1) })).toBe('its secrets are not sealed to its servers')
   })
 
-  test('of this term and this candidate is heard, and none while another cluster is in sight', async () => {
+  test('is rejected if the term or sender does not match, or if the node cannot take part in bootstrap', async () => {
     const { stage, candidate, acceptor, message } = await caught()
     const later = { ...message, term: term(message.term + 1) }
     stage.hear(acceptor, candidate.id, later)
     expect(refused(acceptor)).toEqual(['it is not this candidate’s for this term'])
-    // Another candidate hands it on to a machine that promised nobody this term.
+    // Another candidate forwards the proposal to a machine that has made no promise for this term.
     const third = stage.actors.find((actor) => actor !== candidate && actor !== acceptor)
     if (third === undefined) throw new Error('no third')
     const { durable } = acceptor.state
@@ -258,8 +258,8 @@ describe('a proposal', () => {
   })
 })
 
-describe('a promise', () => {
-  test('counts for the candidate only where its node said it, for this term, with proof of what it accepted', async () => {
+describe('a Paxos promise during bootstrap', () => {
+  test('counts only if its node signed it for this term, with proof of any accepted genesis', async () => {
     const stage = await cast({ count: 3, off: () => true })
     stage.drop = (_from, _to, { kind }) => kind === 'promise'
     for (const actor of stage.actors) stage.switchOn(actor)
@@ -283,7 +283,7 @@ describe('a promise', () => {
     expect(counts(node, said)).toBe(true)
   })
 
-  test('that names an accepted genesis comes with the proposal that justifies it', async () => {
+  test('that reports an accepted genesis must include a valid proposal for that genesis', async () => {
     const { stage, acceptor, message } = await caught()
     const { proposal } = message
     const turn = turnOf(stage, acceptor)

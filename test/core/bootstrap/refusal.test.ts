@@ -12,9 +12,9 @@ async function three(count = 3): Promise<Cast> {
   return stage
 }
 
-describe('a founding', () => {
+describe('bootstrap with failed preflight checks', () => {
   test.each(['k3s.range-overlap', 'k0s.range-overlap', 'mesh.range-overlap', 'datastore.port-taken'])(
-    'waits for the machine that finds %s, names it everywhere, and goes on once it is mended',
+    'waits while a machine reports %s, shows that machine on all nodes, and continues after the fix',
     async (code) => {
       const stage = await three()
       find(stage, stage.actor(1), code, 'disk.small')
@@ -25,7 +25,7 @@ describe('a founding', () => {
         const { waitingFor, problems } = statusIn(stage, actor)
         const isHere = actor === stage.actor(1)
         expect(waitingFor[0]).toContain(`an operator to fix what keeps ${isHere ? 'this machine' : 'host-1'}`)
-        // On the machine itself the problem says it.
+        // The affected machine shows the preflight problem itself.
         const hint = problems.find((problem) => problem.code === 'founding.held')?.hint
         expect(hint?.includes('muster status')).toBe(isHere ? undefined : true)
         expect(problems.map((problem) => problem.code)).not.toContain('founding.machines-missing')
@@ -36,7 +36,7 @@ describe('a founding', () => {
     },
   )
 
-  test('waits for nothing that is mended as well afterwards', async () => {
+  test('does not wait for problems that can be fixed after the cluster has formed', async () => {
     const stage = await three()
     for (const actor of stage.actors) find(stage, actor, 'disk.small', 'mesh.no-wg', 'mesh.port-taken')
     stage.drop = () => false
@@ -44,7 +44,7 @@ describe('a founding', () => {
     expect(foundedIn(stage)).toBe(3)
   })
 
-  test('goes on without one of five, who then joins', async () => {
+  test('proceeds without the one affected machine of five, which joins afterwards', async () => {
     const stage = await three(5)
     find(stage, stage.actor(1), 'k3s.range-overlap')
     stage.drop = () => false

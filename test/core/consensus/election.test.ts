@@ -47,7 +47,7 @@ const lead = (to: Actor, inTerm: number): Message => ({
 const answers = (actor: Actor): MessageOf<'poll.answer'>[] => sent(actor, 'poll.answer')
 const isGranted = (actor: Actor): boolean => answers(actor).at(-1)?.granted === true
 
-/** Nobody has noticed yet that the leader is gone. */
+/** Returns a cluster whose leader is down, before any follower has noticed. */
 async function orphans(): Promise<{ stage: Cast; voter: Actor; other: Actor; former: Actor }> {
   const stage = await formed({ count: 3 })
   const former = leaderOf(stage)
@@ -58,8 +58,8 @@ async function orphans(): Promise<{ stage: Cast; voter: Actor; other: Actor; for
   return { stage, voter, other, former }
 }
 
-describe('a voter', () => {
-  test('gives one vote in a term', async () => {
+describe('in leader elections, a node', () => {
+  test('grants only one vote per term', async () => {
     const { stage, voter, other, former } = await orphans()
     stage.hear(voter, other.id, poll(voter))
     expect(isGranted(voter)).toBe(true)
@@ -68,7 +68,7 @@ describe('a voter', () => {
     expect(isGranted(voter)).toBe(false)
   })
 
-  test('that restarts does not vote again in its term', async () => {
+  test('does not vote for a second candidate in the same term after a restart', async () => {
     const { stage, voter, other, former } = await orphans()
     stage.hear(voter, other.id, poll(voter))
     const inTerm = voter.state.durable.voting.term
@@ -83,13 +83,13 @@ describe('a voter', () => {
     expect(isGranted(voter)).toBe(true)
   })
 
-  test('has its vote on disk in the turn that says it', async () => {
+  test('persists its vote in the same step that sends it', async () => {
     const { stage, voter, other } = await orphans()
     stage.hear(voter, other.id, poll(voter))
     expect(voter.disk?.voting).toMatchObject({ term: voter.state.durable.voting.term, vote: other.id })
   })
 
-  test('votes for nobody who knows less', async () => {
+  test('does not vote for a candidate whose log is behind its own', async () => {
     const { stage, voter, other } = await orphans()
     const { index, term: inTerm } = planIn(voter)
     stage.hear(voter, other.id, poll(voter, { lastIndex: index - 1 }))
@@ -98,7 +98,7 @@ describe('a voter', () => {
     expect(isGranted(voter)).toBe(false)
   })
 
-  test('votes in no term below its own', async () => {
+  test('does not vote in a term below its own', async () => {
     const { stage, voter, other, former } = await orphans()
     stage.hear(voter, other.id, poll(voter, { term: term(9) }))
     stage.hear(voter, former.id, poll(voter, { term: term(8) }))
@@ -106,7 +106,7 @@ describe('a voter', () => {
     expect(answers(voter).at(-1)?.term).toBe(9)
   })
 
-  test('votes for no node that is no voter', async () => {
+  test('rejects a vote request from a non-voter', async () => {
     const stage = await formed({ count: 4 })
     const agent = stage.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
     const [voter] = followersOf(stage)
@@ -120,7 +120,7 @@ describe('a voter', () => {
     })
   })
 
-  test('elects no other while it hears its leader', async () => {
+  test('refuses to vote while it receives heartbeats from its leader', async () => {
     const stage = await formed({ count: 3 })
     const [voter, other] = followersOf(stage)
     if (voter === undefined || other === undefined) throw new Error('no followers')
@@ -130,7 +130,7 @@ describe('a voter', () => {
     expect(voter.state.durable.voting.term).toBe(inTerm)
   })
 
-  test('goes a thousand terms further at once, no more, and votes in none of them', async () => {
+  test('advances by at most TERM_JUMP_MAX terms per request, and does not vote in that case', async () => {
     const { stage, voter, other } = await orphans()
     const { term: inTerm } = voter.state.durable.voting
     const before = answers(voter).length
@@ -139,7 +139,7 @@ describe('a voter', () => {
     expect(voter.disk?.voting).toMatchObject({ term: inTerm + TERM_JUMP_MAX, vote: null })
   })
 
-  test('that slept through more elections than that follows again, step by step', async () => {
+  test('catches up with a leader that is several times TERM_JUMP_MAX terms ahead', async () => {
     const stage = await formed({ count: 3 })
     const [sleeper] = followersOf(stage)
     if (sleeper === undefined) throw new Error('nobody follows')
@@ -168,7 +168,7 @@ describe('a voter', () => {
     expect(sleeper.state.replication.leaderTerm).toBeGreaterThan(before + 5 * TERM_JUMP_MAX)
   })
 
-  test('that is asked whether it would vote changes nothing on its disk', async () => {
+  test('grants a pre-vote without changing its durable state', async () => {
     const { stage, voter, other } = await orphans()
     const before = voter.state.durable.voting
     stage.hear(voter, other.id, poll(voter, { pre: true }))
@@ -176,13 +176,13 @@ describe('a voter', () => {
     expect(voter.state.durable.voting).toEqual(before)
   })
 
-  test('would vote in no term that it has reached already', async () => {
+  test('refuses a pre-vote for a term that it has already reached', async () => {
     const { stage, voter, other } = await orphans()
     stage.hear(voter, other.id, poll(voter, { pre: true, term: voter.state.durable.voting.term }))
     expect(isGranted(voter)).toBe(false)
   })
 
-  test('may have become one without hearing of it: so an agent answers, unless it may not vote', async () => {
+  test('responds even as an agent, since it may have been promoted, unless it is barred from voting', async () => {
     const stage = await formed({ count: 4 })
     const { voters } = planIn(stage.actor(0)).plan
     const agent = stage.actors.find(({ id }) => !voters.includes(id))
@@ -194,7 +194,7 @@ describe('a voter', () => {
       return answers(agent).length > before
     }
     expect(doesAnswer()).toBe(true)
-    // It waits to hear what an earlier run of it said.
+    // The node is still checking whether its disk is stale.
     agent.state.recall.until = millis(stage.now + 1_000)
     expect(doesAnswer()).toBe(false)
     agent.state.recall.until = null
@@ -202,7 +202,7 @@ describe('a voter', () => {
     expect(doesAnswer()).toBe(false)
   })
 
-  test('stands for election unless it is being taken out', async () => {
+  test('becomes a candidate unless it is being removed', async () => {
     for (const isLeaving of [true, false]) {
       const { stage, voter } = await orphans()
       const act = { kind: 'remove', node: voter.id, attempt: 1, why: 'demoted', successor: null } as const
@@ -213,7 +213,7 @@ describe('a voter', () => {
     }
   })
 
-  test('that was cut off comes back without a higher term', async () => {
+  test('returns from a partition without raising its term or deposing the leader', async () => {
     const stage = await formed({ count: 3 })
     const [lonely] = followersOf(stage)
     const leader = leaderOf(stage)
@@ -227,7 +227,7 @@ describe('a voter', () => {
     expect(leaderOf(stage)).toBe(leader)
   })
 
-  test('follows no second leader of one term', async () => {
+  test('rejects a second leader in the same term', async () => {
     const stage = await formed({ count: 3 })
     const [voter, other] = followersOf(stage)
     const leader = leaderOf(stage)
@@ -237,7 +237,7 @@ describe('a voter', () => {
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('a second leader in one term')
   })
 
-  test('follows nobody who does not vote', async () => {
+  test('rejects a leader that is not a voter', async () => {
     const stage = await formed({ count: 4 })
     const agent = stage.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
     const [voter] = followersOf(stage)
@@ -248,19 +248,19 @@ describe('a voter', () => {
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('not a voter')
   })
 
-  test('enters the term of the leader that it follows, a far one step by step', async () => {
+  test('adopts its leader’s term, advancing by at most TERM_JUMP_MAX at a time', async () => {
     const { stage, voter, other } = await orphans()
     const { term: before } = voter.state.durable.voting
     stage.hear(voter, other.id, lead(voter, before + 1))
     expect(voter.state.replication.leader).toBe(other.id)
     expect(voter.disk?.voting).toMatchObject({ term: before + 1, vote: null })
     stage.hear(voter, other.id, lead(voter, before + 5 * TERM_JUMP_MAX))
-    // Nobody leads that term yet.
+    // The intermediate term has no leader.
     expect(voter.state.replication).toMatchObject({ leader: null, leaderTerm: before + 1 })
     expect(voter.disk?.voting.term).toBe(before + 1 + TERM_JUMP_MAX)
   })
 
-  test('believes that its leader resigns from that leader alone, and not that of an earlier term', async () => {
+  test('accepts a resignation only from its leader and for the current term', async () => {
     const stage = await formed({ count: 3 })
     const leader = leaderOf(stage)
     const [voter, other] = followersOf(stage)
@@ -276,7 +276,7 @@ describe('a voter', () => {
     expect(hasLeaderAfter(leader, leaderTerm)).toBe(false)
   })
 
-  test('stands no later because its connection to the leader breaks', async () => {
+  test('does not postpone its election timeout when the connection to the leader breaks', async () => {
     const stage = await formed({ count: 3 })
     const [voter] = followersOf(stage)
     if (voter === undefined) throw new Error('no follower')
@@ -286,7 +286,7 @@ describe('a voter', () => {
     expect(voter.state.replication.electionAt).toBe(soon)
   })
 
-  test('that learns of a later term from its plan follows the leader of it at its first word', async () => {
+  test('that learns of a later term from the plan follows the new leader at its first message', async () => {
     const stage = await formed({ count: 4 })
     const agent = stage.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
     const former = leaderOf(stage)
@@ -299,7 +299,7 @@ describe('a voter', () => {
     )
     const certified = next?.state.durable.certified
     if (next === undefined || certified == null) throw new Error('no other leader')
-    // As in the second after the election.
+    // This is the agent's state just after the election.
     Object.assign(agent.state.replication, { leader: former.id })
     agent.state.replication.heardLeader = stage.now
     stage.hear(agent, next.id, { kind: 'plan.share', certified })
@@ -315,7 +315,7 @@ describe('a voter', () => {
     expect(agent.state.replication.leader).toBe(next.id)
   })
 
-  test('tells an overtaken leader the term that overtook it', async () => {
+  test('replies to a deposed leader with the newer term', async () => {
     const { stage, voter, other, former } = await orphans()
     stage.hear(voter, other.id, poll(voter, { term: term(7) }))
     stage.hear(voter, former.id, lead(voter, 1))
@@ -327,8 +327,8 @@ describe('a voter', () => {
   })
 })
 
-describe('a candidate', () => {
-  test('counts no vote that its voter did not sign', async () => {
+describe('an election candidate', () => {
+  test('does not count a vote with an invalid signature', async () => {
     const stage = await formed({ count: 3 })
     const former = leaderOf(stage)
     const [candidate, voter] = followersOf(stage)
@@ -349,7 +349,7 @@ describe('a candidate', () => {
     expect(stands.state.replication.role).toBe('leader')
   })
 
-  test('counts no word that it would be elected in an earlier term', async () => {
+  test('does not count a pre-vote for an earlier term', async () => {
     const { stage, voter, other } = await orphans()
     stage.drop = () => true
     stage.until(() => voter.state.replication.role === 'pre-candidate')
@@ -368,14 +368,14 @@ describe('a candidate', () => {
     expect(voter.state.replication.role).toBe('candidate')
   })
 
-  test('without a majority never leads, however long it stands', async () => {
+  test('never becomes leader without a majority', async () => {
     const stage = await formed({ count: 3 })
     for (const voter of followersOf(stage)) stage.switchOff(voter)
     stage.pass(600_000)
     expect(() => leaderOf(stage)).toThrow('nobody leads')
   })
 
-  test('that is restarted within its term asks anew in a higher one', async () => {
+  test('that restarts mid-election causes a new election in a higher term', async () => {
     const stage = await formed({ count: 3 })
     const former = leaderOf(stage)
     stage.switchOff(former)
@@ -393,7 +393,7 @@ describe('a candidate', () => {
 })
 
 describe('a leader', () => {
-  test('that is gone is replaced by one of the others within two election times', async () => {
+  test('that goes down is replaced within two election timeouts', async () => {
     const stage = await formed({ count: 3 })
     const former = leaderOf(stage)
     stage.switchOff(former)
@@ -401,7 +401,7 @@ describe('a leader', () => {
     expect(leaderOf(stage)).not.toBe(former)
   })
 
-  test('that hears no majority steps down', async () => {
+  test('steps down when it cannot reach a majority', async () => {
     const stage = await formed({ count: 3 })
     const leader = leaderOf(stage)
     stage.isolate(leader)
@@ -410,7 +410,7 @@ describe('a leader', () => {
     expect(logged(leader, 'leader.stepped-down').at(-1)?.fields.why).toBe('no majority answers')
   })
 
-  test('hears a majority as long as one of two others answers', async () => {
+  test('stays leader while one of its two followers responds', async () => {
     const stage = await formed({ count: 3 })
     const [voter] = followersOf(stage)
     const leader = leaderOf(stage)
@@ -420,7 +420,7 @@ describe('a leader', () => {
     expect(leaderOf(stage)).toBe(leader)
   })
 
-  test('that stood still hears what has come before it takes the others for silent', async () => {
+  test('that was frozen processes queued messages before it concludes that the quorum is lost', async () => {
     const stage = await formed({ count: 3 })
     const leader = leaderOf(stage)
     const [voter] = followersOf(stage)
@@ -437,7 +437,7 @@ describe('a leader', () => {
     expect(state.replication.role).toBe('follower')
   })
 
-  test('steps down when an answer names a higher term', async () => {
+  test('steps down when a reply has a higher term', async () => {
     const stage = await formed({ count: 3 })
     const leader = leaderOf(stage)
     const [voter] = followersOf(stage)
@@ -454,7 +454,7 @@ describe('a leader', () => {
     expect(leader.state.durable.voting).toMatchObject({ term: 5, vote: null })
   })
 
-  test('steps down for no higher term that a stranger names', async () => {
+  test('ignores a higher term from a non-member', async () => {
     const stage = await formed({ count: 3 })
     const leader = leaderOf(stage)
     const { term: before } = leader.state.durable.voting
@@ -470,7 +470,7 @@ describe('a leader', () => {
     expect(leaderOf(stage)).toBe(leader)
   })
 
-  test('steps down for a question of a person', async () => {
+  test('steps down when it is blocked as a cloned node', async () => {
     const stage = await formed({ count: 3 })
     const leader = leaderOf(stage)
     leader.state.blocked = { code: 'node.cloned', message: '', hint: '' }
@@ -479,7 +479,7 @@ describe('a leader', () => {
     expect(leader.state.replication.role).toBe('idle')
   })
 
-  test('of the only voter leads with its own vote', async () => {
+  test('is elected by its own vote in a single-server cluster', async () => {
     const stage = await formed({ count: 1 })
     expect(leaderOf(stage).state.durable.certified?.index).toBe(1)
   })

@@ -14,7 +14,7 @@ import { amend, followersOf, formed, leaderOf, planIn, sent, statusIn } from '..
 
 const TIMES = 8
 
-/** By its plan there are a thousand members; the others are off. */
+/** Returns a cluster whose plan lists `members` members, of which only four are running. */
 async function large(members = TIMES * FULL_RATE_HEARTBEATS_MAX) {
   const stage = await formed({ count: 4, cluster: { servers: 3 } })
   stage.pass(30_000)
@@ -40,7 +40,7 @@ async function large(members = TIMES * FULL_RATE_HEARTBEATS_MAX) {
   return { stage, leader, agent, beatsIn, isAlive }
 }
 
-test('agents of a crowd that are late for some seconds are no news, and those of a few are', async () => {
+test('an agent whose heartbeats are a few seconds late counts as alive in a large cluster, but not in a small one', async () => {
   const aliveAfter = async (members: number): Promise<boolean> => {
     const { stage, agent, isAlive } = await large(members)
     stage.drop = (from) => from === agent
@@ -52,7 +52,7 @@ test('agents of a crowd that are late for some seconds are no news, and those of
 })
 
 describe('a leader', () => {
-  test('leads on where one heartbeat is lost', async () => {
+  test('keeps its term when a single heartbeat is lost', async () => {
     const stage = await formed({ count: 3 })
     stage.pass(30_000)
     const leader = leaderOf(stage)
@@ -67,7 +67,7 @@ describe('a leader', () => {
     expect(stage.actors.map(({ state }) => state.durable.voting.term)).toEqual([term, term, term])
   })
 
-  test('counts on a voter whose answer to one heartbeat is lost, and the next one late', async () => {
+  test('counts a voter as responsive after one lost and one late heartbeat reply, but no longer', async () => {
     const stage = await formed({ count: 3 })
     const { state } = leaderOf(stage)
     const [voter] = followersOf(stage)
@@ -84,7 +84,7 @@ describe('a leader', () => {
 })
 
 describe('an agent of a large cluster', () => {
-  test('says seldom that all is as it was, and counts as alive all the time', async () => {
+  test('sends fewer heartbeats while nothing changes, and still counts as alive', async () => {
     const { leader, agent, beatsIn, isAlive } = await large()
     beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
     let [beats, alive] = [0, 0]
@@ -97,14 +97,14 @@ describe('an agent of a large cluster', () => {
     expect(alive).toBe(10)
   })
 
-  test('tells news as soon as in a small one', async () => {
+  test('reports a state change immediately', async () => {
     const { stage, leader, agent, beatsIn } = await large()
     beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
     stage.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
     expect(leader.state.heartbeats.facts.get(agent.id)?.mesh).toBe(false)
   })
 
-  test('is missed at once where its connection breaks, and where it hangs after two beats', async () => {
+  test('becomes unreachable soon after its connection breaks, or after two missed heartbeats if it hangs', async () => {
     const { stage, agent, beatsIn, isAlive } = await large()
     beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
     stage.drop = (from) => from === agent
@@ -119,7 +119,7 @@ describe('an agent of a large cluster', () => {
     expect(isAlive()).toBe(false)
   })
 
-  test('misses its leader as soon as any other, where the connection breaks', async () => {
+  test('detects the loss of its leader without extra delay when the connection breaks', async () => {
     const { stage, leader, agent, beatsIn } = await large()
     beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
     stage.drop = () => true

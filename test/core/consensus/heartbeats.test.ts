@@ -29,7 +29,7 @@ async function beside() {
   return { stage, leader, server, other, agent, leaderTerm, answer }
 }
 
-test('a voter that starts again in the same leadership learns the whole picture, not only what changed since', async () => {
+test('a voter that restarts under the same leader receives the state of all nodes, not only the changes', async () => {
   const stage = await formed({ count: 5 })
   stage.until(() => stage.actors.every((actor) => planIn(actor).plan.members.length === 5))
   stage.pass(30_000)
@@ -44,7 +44,7 @@ test('a voter that starts again in the same leadership learns the whole picture,
   expect(statusIn(stage, voter).nodes.map(({ stage: at }) => at)).toEqual(Array(5).fill('ready'))
 })
 
-test('of the picture only what changed travels', async () => {
+test('leader heartbeats include only the nodes whose state changed', async () => {
   const stage = await formed({ count: 5, cluster: { servers: 3 } })
   stage.pass(30_000)
   const [gone, ...others] = stage.actors.filter((actor) => actor !== leaderOf(stage))
@@ -59,7 +59,7 @@ test('of the picture only what changed travels', async () => {
   for (const nodes of views) expect(nodes.map(({ id }) => id)).toEqual([gone.id])
 })
 
-test('what a machine said before it waits for a person is neither acted upon nor shown', async () => {
+test('the last reported state of a node is neither used nor shown once the node is blocked', async () => {
   const stage = await formed({ count: 3 })
   stage.pass(30_000)
   const [leader, [blocked, other]] = [leaderOf(stage), followersOf(stage)]
@@ -76,7 +76,7 @@ test('what a machine said before it waits for a person is neither acted upon nor
   expect(shown).toMatchObject({ alive: true, stage: 'blocked' })
 })
 
-test('a picture that comes late does not take a newer one back', async () => {
+test('a delayed heartbeat does not overwrite a newer view of the cluster', async () => {
   const stage = await formed({ count: 5, cluster: { servers: 3 } })
   stage.pass(30_000)
   const leader = leaderOf(stage)
@@ -98,7 +98,7 @@ test('a picture that comes late does not take a newer one back', async () => {
   expect(isSeen()).toBe(true)
 })
 
-test('a leader hears no beat of a stranger', async () => {
+test('the leader ignores heartbeats from non-members', async () => {
   const { stage, leader, agent, leaderTerm } = await beside()
   const isAnswered = (from: Actor['id']): boolean => {
     const before = leader.said.length
@@ -110,7 +110,7 @@ test('a leader hears no beat of a stranger', async () => {
   expect(isAnswered(nodeId('stranger'))).toBe(false)
 })
 
-test('who has no leader asks the one that a server names, if that votes and the word is not old', async () => {
+test('a leaderless agent follows a server’s redirect only if it names a voter and the term is current', async () => {
   const { stage, server, other, agent, leaderTerm, answer } = await beside()
   const turnsTo = (of: Actor, named: Actor['id'], inTerm = leaderTerm): boolean => {
     const before = of.said.length
@@ -128,7 +128,7 @@ test('who has no leader asks the one that a server names, if that votes and the 
   expect(turnsTo(other, leaderOf(stage).id)).toBe(false)
 })
 
-test('a leader of a new term is told at once how its agents are, and one of an old term is not believed', async () => {
+test('an agent reports its state immediately to the leader of a new term, and ignores the leader of an old term', async () => {
   const { stage, leader, agent, leaderTerm, answer } = await beside()
   const tells = (inTerm: number): boolean => {
     const before = sent(agent, 'beat').length
@@ -155,7 +155,7 @@ async function calm() {
   return { stage, leader, agent, isAlive }
 }
 
-test('an agent without news beats every four seconds, and shows as silent after six', async () => {
+test('an idle agent sends a heartbeat every four seconds, and is unreachable after six seconds without one', async () => {
   const { stage, agent, isAlive } = await calm()
   const before = sent(agent, 'beat').length
   stage.pass(40_000)
@@ -167,7 +167,7 @@ test('an agent without news beats every four seconds, and shows as silent after 
   expect(stage.now - lost).toBeLessThanOrEqual(CONNECTED_TIMEOUT_MS)
 })
 
-test('a leader that is elected while others wait to be heard begins a picture of its own at once', async () => {
+test('a new leader sends its own view of the cluster immediately, even with messages still queued', async () => {
   const stage = await formed({ count: 3 })
   const leader = leaderOf(stage)
   const { keys, state } = leader
@@ -184,7 +184,7 @@ test('a leader that is elected while others wait to be heard begins a picture of
   expect(state.heartbeats.view.term).toBe(state.replication.leaderTerm)
 })
 
-test('an agent whose connection breaks for a moment is not taken for silent', async () => {
+test('an agent is not marked unreachable by a brief disconnection', async () => {
   const { stage, leader, agent, isAlive } = await calm()
   stage.drop = (from) => from === agent
   stage.pass(3_900)
@@ -196,7 +196,7 @@ test('an agent whose connection breaks for a moment is not taken for silent', as
   expect(isAlive()).toBe(false)
 })
 
-test('an agent that loses power is silent, stays so when its connection ends, and keeps the stage that it told', async () => {
+test('an agent that loses power stays unreachable after its connection closes, and keeps its last reported stage', async () => {
   const stage = await formed({ count: 4, cluster: { servers: 3 } })
   stage.pass(30_000)
   const leader = leaderOf(stage)
@@ -204,7 +204,7 @@ test('an agent that loses power is silent, stays so when its connection ends, an
   const agent = stage.actors.find(({ id }) => !voters.includes(id))
   if (agent === undefined) throw new Error('no agent')
   const shown = () => statusIn(stage, leader).nodes.find(({ id }) => id === agent.id)
-  // Its kernel is silent, too, so the connection stands for a while.
+  // The kernel sends nothing either, so the connection stays open for a while.
   stage.drop = (from, to) => from === agent || to === agent
   stage.until(() => shown()?.alive === false)
   stage.pass(10_000)
@@ -214,7 +214,7 @@ test('an agent that loses power is silent, stays so when its connection ends, an
     stage.pass(500)
   }
   expect(shown()?.lastSeenMs).toBeGreaterThan(15_000)
-  // It wakes up, and talks before it sends facts.
+  // The agent reconnects before it reports its state.
   stage.tell(leader, { kind: 'connected', peer: agent.id })
   stage.pass(2_000)
   expect(shown()).toMatchObject({ alive: true, stage: 'discovering' })

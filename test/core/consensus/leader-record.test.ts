@@ -24,14 +24,14 @@ async function published() {
   return { stage, leader, record, genesis, id, holds }
 }
 
-describe('a leader record', () => {
-  test('is believed for the votes of a majority', async () => {
+describe('a leader record in the DHT', () => {
+  test('is valid with the votes of a majority', async () => {
     const { record, holds } = await published()
     expect(holds(record)).toBe(true)
     expect(record.votes.length).toBeGreaterThanOrEqual(2)
   })
 
-  test('of another leader, term or cluster is not', async () => {
+  test('is invalid if its leader, term or cluster is changed', async () => {
     const { record, holds, stage, leader, genesis } = await published()
     const other = stage.actors.find((actor) => actor !== leader)
     expect(holds({ ...record, leader: other?.id ?? nodeId('x') })).toBe(false)
@@ -39,7 +39,7 @@ describe('a leader record', () => {
     expect(holds({ ...record, era: genesis.networkId })).toBe(false)
   })
 
-  test('with the votes of a minority, of one voter twice, or of strangers is not', async () => {
+  test('is invalid with votes from a minority, duplicate votes or votes from non-members', async () => {
     const { record, holds } = await published()
     const [vote] = record.votes
     if (vote === undefined) throw new Error('no vote')
@@ -59,7 +59,7 @@ describe('a leader record', () => {
     expect(holds({ ...record, votes: [vote], chain: [invented] })).toBe(false)
   })
 
-  test('that is forged is refused by whoever finds it; a true one is dialled', async () => {
+  test('makes a node dial the leader, unless the record is forged', async () => {
     const { stage, record, leader } = await published()
     const finder = stage.actors.find((actor) => actor !== leader)
     if (finder === undefined) throw new Error()
@@ -74,7 +74,7 @@ describe('a leader record', () => {
     expect(finder.state.replication.leaderTerm).toBe(record.term)
   })
 
-  test('is believed after the voters changed, and its leader does not dial itself', async () => {
+  test('is valid after a voter change, and does not make the leader dial itself', async () => {
     const cluster = { servers: 3, promote: 'any' } as const
     const stage = await formed({ count: 3, expect: 1, cluster, off: (i) => i > 0 })
     const first = leaderOf(stage)
@@ -96,21 +96,21 @@ describe('a leader record', () => {
     expect(dials()).toBe(before)
   })
 
-  test('survives its encoding; other bytes are none', async () => {
+  test('survives encoding and decoding, while invalid bytes decode to null', async () => {
     const { record } = await published()
     expect(decodeLeaderRecord(encodeLeaderRecord(record))).toEqual(record)
     expect(decodeLeaderRecord(new Uint8Array([1, 2, 3]))).toBeNull()
     expect(decodeLeaderRecord(new Uint8Array(65 * 1024))).toBeNull()
   })
 
-  test('of the highest term is the newest; unreadable ones lose', async () => {
+  test('with the highest term is preferred over older and unreadable records', async () => {
     const { record } = await published()
     const values = [3, 9, 5].map((n) => encodeLeaderRecord({ ...record, term: term(n) }))
     expect(newestLeaderRecord([new Uint8Array([7]), ...values])).toBe(2)
     expect(newestLeaderRecord([new Uint8Array([7])])).toBe(0)
   })
 
-  test('is stored under its own cluster’s key only, and with true votes where the genesis is known', async () => {
+  test('is stored only under its cluster’s key, and needs valid votes if the genesis is known', async () => {
     const { record, leader, genesis, id } = await published()
     const { crypto } = leader.keys
     const fault = (known: boolean, key: string, value: Uint8Array) =>
@@ -120,7 +120,7 @@ describe('a leader record', () => {
     expect(fault(true, leaderRecordKey(id), value)).toBeNull()
     expect(fault(true, leaderRecordKey(id), forged)).toBe('votes do not prove the leader')
     expect(fault(false, leaderRecordKey(id), forged)).toBeNull()
-    // A node of another era cannot verify it, but keeps it for others.
+    // A node of another cluster generation cannot verify the record, but stores it for other nodes.
     const elsewhere = { ...genesisRoot(crypto, genesis, id), id: genesis.networkId }
     expect(leaderRecordError(crypto, elsewhere, leaderRecordKey(id), forged)).toBeNull()
     expect(fault(true, leaderRecordKey(genesis.networkId), value)).toBe(

@@ -4,7 +4,7 @@ import type { Cause } from '../../../src/core/plan/causes.ts'
 import { type CertifiedPlan, planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import { type Actor, type Cast, formed, logged, planIn, sent, statusIn } from '../harness.ts'
 
-/** Really certified, by servers whose keys the test lends. */
+/** Builds a validly certified plan by signing it with the servers' keys. */
 function certify(stage: Cast, base: CertifiedPlan, changes: Partial<CertifiedPlan>): CertifiedPlan {
   const next = { ...base, ...changes }
   const { voters } = base.plan
@@ -37,7 +37,7 @@ async function agentBeside(): Promise<{ stage: Cast; agent: Actor; server: Actor
 }
 
 describe('a certified plan', () => {
-  test('that is newer is acted on, from whomever it comes', async () => {
+  test('is adopted and persisted if it is newer, whoever sends it', async () => {
     const { stage, agent } = await agentBeside()
     const base = planIn(agent)
     const next = certify(stage, base, { index: base.index + 5, plan: { ...base.plan, acts: 1 } })
@@ -46,7 +46,7 @@ describe('a certified plan', () => {
     expect(agent.disk?.certified?.index).toBe(base.index + 5)
   })
 
-  test('that is older is never gone back to, also after a restart', async () => {
+  test('is ignored if it is older than the current plan, even after a restart', async () => {
     const { stage, agent, server } = await agentBeside()
     const base = planIn(agent)
     const older = certify(stage, base, { index: base.index, plan: { ...base.plan, acts: 1 } })
@@ -62,7 +62,7 @@ describe('a certified plan', () => {
     expect(agent.state.blocked).toBeNull()
   })
 
-  test('that is forged changes nothing and is refused', async () => {
+  test('is rejected if it is forged', async () => {
     const { stage, agent, server } = await agentBeside()
     const base = planIn(agent)
     const forged = { ...base, index: base.index + 5, plan: { ...base.plan, acts: 9 } }
@@ -71,7 +71,7 @@ describe('a certified plan', () => {
     expect(logged(agent, 'message.refused').at(-1)?.fields.what).toBe('plan')
   })
 
-  test('that makes an agent a voter has it ask first what an earlier run of it may have signed', async () => {
+  test('that promotes an agent makes the agent check for a stale disk before it votes', async () => {
     const { stage, agent, server } = await agentBeside()
     stage.drop = () => true
     const base = planIn(agent)
@@ -87,7 +87,7 @@ describe('a certified plan', () => {
     expect(agent.state.replication.role).not.toBe('idle')
   })
 
-  test('beside another one at its index is a conflict that only a person ends', async () => {
+  test('that differs from the local plan at the same index blocks the node with plan.conflict', async () => {
     const { stage, agent, server } = await agentBeside()
     const base = planIn(agent)
     const twin = certify(stage, base, { plan: { ...base.plan, acts: 7 } })
@@ -97,7 +97,7 @@ describe('a certified plan', () => {
     expect(statusIn(stage, agent).cluster.state).toBe('conflict')
   })
 
-  test('shows its term to a voter: nobody acts in an older one any more', async () => {
+  test('with a higher term moves a voter to that term', async () => {
     const { stage, agent, server } = await agentBeside()
     const base = planIn(server)
     const next = certify(stage, base, {
@@ -105,7 +105,7 @@ describe('a certified plan', () => {
       term: (base.term + 3) as CertifiedPlan['term'],
       plan: { ...base.plan, acts: 1 },
     })
-    // By others' signatures alone: its own would show a restored disk.
+    // Omit the server's own signature, which would indicate a stale disk.
     const others = { ...next, signatures: next.signatures.filter(({ node }) => node !== server.id) }
     stage.hear(server, agent.id, { kind: 'plan.share', certified: others })
     expect(server.state.blocked).toBeNull()
@@ -113,7 +113,7 @@ describe('a certified plan', () => {
     expect(server.state.replication.leadership).toBeNull()
   })
 
-  test('is sent to who asks and has less, and to nobody else', async () => {
+  test('is sent on request only to a node with an older plan', async () => {
     const { stage, agent, server } = await agentBeside()
     const { index, plan } = planIn(server)
     const before = sent(server, 'plan.share').length
@@ -124,7 +124,7 @@ describe('a certified plan', () => {
     expect(sent(server, 'plan.share')).toHaveLength(before + 1)
   })
 
-  test('comes to a node that slept through it, by gossip', async () => {
+  test('reaches a node by gossip after a partition heals', async () => {
     const stage = await formed({ count: 5, expect: 4, off: (i) => i === 4 })
     const sleeper = stage.actor(0)
     stage.isolate(sleeper)
@@ -138,8 +138,8 @@ describe('a certified plan', () => {
   })
 })
 
-describe('an entry that was signed', () => {
-  test('and does not continue a newer certified plan is a conflict', async () => {
+describe('a signed log entry', () => {
+  test('that contradicts a newer certified plan blocks the node with plan.conflict', async () => {
     const { stage, agent, server } = await agentBeside()
     const base = planIn(server)
     const cause: Cause = { what: { kind: 'lead' }, by: server.id, term: base.term, index: 1, at: 0 }

@@ -20,7 +20,7 @@ import {
   statusIn,
 } from '../harness.ts'
 
-/** One server's disk is put back to before its latest signatures and votes. */
+/** Returns a copy of one server's disk from before its latest signatures and votes. */
 async function backup(): Promise<{ stage: Cast; voter: Actor; copy: Durable }> {
   const stage = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster: { distribution: 'etcd' } })
   stage.pass(2_000)
@@ -44,7 +44,7 @@ const pollIn = (voter: Actor, at: number): Message => ({
 })
 
 describe('a server whose disk was restored from an old copy', () => {
-  test('finds its own signature in a newer plan, says so, and votes no more', async () => {
+  test('reports state.restored and stops voting when it finds its own signature in a newer plan', async () => {
     const { stage, voter, copy } = await backup()
     stage.switchOff(voter)
     voter.disk = copy
@@ -65,7 +65,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(sent(voter, 'poll.answer')).toHaveLength(votes)
   })
 
-  test('is shown the newest of its words by others, whatever they hear last', async () => {
+  test('can learn its newest signature from peers, which never replace it with an older one', async () => {
     const { stage, voter } = await backup()
     const [other] = followersOf(stage)
     const known = other?.state.recall.entries.get(voter.id)
@@ -77,7 +77,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(other.state.recall.entries.has(other.id)).toBe(false)
   })
 
-  test('still tells others what they signed: most of them may have been put back, too', async () => {
+  test('still tells peers what they signed, because their disks may be stale too', async () => {
     const { stage, voter, copy } = await backup()
     const newest = planIn(voter)
     const other = newest.signatures.find(({ node }) => node !== voter.id)?.node
@@ -92,7 +92,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(planIn(voter).index).toBe(copy.certified?.index)
   })
 
-  test('is still stopped after another restart', async () => {
+  test('stays blocked after another restart', async () => {
     const { stage, voter, copy } = await backup()
     stage.switchOff(voter)
     voter.disk = copy
@@ -104,7 +104,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(voter.state.replication.role).toBe('idle')
   })
 
-  test('has its datastore stopped', async () => {
+  test('stops its datastore', async () => {
     const { stage, voter, copy } = await backup()
     stage.switchOff(voter)
     voter.disk = copy
@@ -113,7 +113,7 @@ describe('a server whose disk was restored from an old copy', () => {
     expect(voter.order).toMatchObject({ kind: 'etcd', action: 'stop' })
   })
 
-  test('finds its own vote in a leader record', async () => {
+  test('reports state.restored when it finds its own forgotten vote in a leader record', async () => {
     const stage = await formed({ count: 3 })
     const voter = followersOf(stage)[0]
     if (voter === undefined) throw new Error('no follower')
@@ -137,8 +137,8 @@ describe('a server whose disk was restored from an old copy', () => {
   })
 })
 
-describe('a starting voter', () => {
-  test('gives no word until everyone has told what it holds', async () => {
+describe('the stale-disk check at a voter’s start', () => {
+  test('prevents voting until all peers have responded', async () => {
     const stage = await formed({ count: 3, cluster: { distribution: 'etcd' } })
     const [voter, other] = followersOf(stage)
     if (voter === undefined || other === undefined) throw new Error('no followers')
@@ -160,20 +160,20 @@ describe('a starting voter', () => {
     expect(voter.order).not.toBeNull()
   })
 
-  test('signs nothing of a former leader before it has heard whom it elected since', async () => {
+  test('prevents signing a deposed leader’s entry before the peers have responded', async () => {
     const stage = await formed({ count: 4, expect: 3, off: (i) => i === 3 })
     stage.pass(5_000)
     const former = leaderOf(stage)
     const [voter, next] = followersOf(stage)
     if (voter === undefined || next === undefined) throw new Error('no followers')
     const copy = voter.disk
-    // The leader offers an entry that nobody hears.
+    // The leader proposes an entry that reaches no follower.
     stage.drop = (from, to) => from === former || (to === former && from !== stage.actor(3))
     stage.switchOn(stage.actor(3))
     stage.until(() => sent(former, 'offer').some(({ index }) => index > planIn(voter).index))
     const offer = sent(former, 'offer').at(-1)
     if (offer === undefined) throw new Error('nothing is offered')
-    // The voter elects another one, and so may sign nothing in the former term.
+    // The voter elects a new leader, and so must not sign anything in the old term.
     stage.until(() => next.state.replication.role === 'leader' || voter.state.replication.role === 'leader')
     expect(voter.state.durable.voting.term).toBeGreaterThan(offer.term)
     stage.switchOff(voter)
@@ -182,11 +182,11 @@ describe('a starting voter', () => {
     stage.switchOn(voter)
     const signed = sent(voter, 'signed').length
     stage.hear(voter, former.id, offer)
-    // With the former leader's own signature it would certify what the new leader does not have.
+    // Together with the old leader's signature, a signature would commit an entry that the new leader lacks.
     expect(sent(voter, 'signed')).toHaveLength(signed)
   })
 
-  test('is permitted by silence', async () => {
+  test('passes after a timeout if no peer responds', async () => {
     const stage = await formed({ count: 3 })
     const voter = leaderOf(stage)
     for (const actor of stage.actors) stage.switchOff(actor)
@@ -197,14 +197,14 @@ describe('a starting voter', () => {
     expect(voter.state.replication.role).not.toBe('idle')
   })
 
-  test('is shown the signature that it forgot by the leader who has not used it yet', async () => {
+  test('detects a forgotten signature on an uncommitted entry that the leader holds', async () => {
     const stage = await formed({ count: 6, expect: 5, off: (i) => i >= 5, cluster: { servers: 5 } })
     stage.pass(2_000)
     const leader = leaderOf(stage)
     const [voter, ...others] = followersOf(stage)
     if (voter === undefined) throw new Error('no followers')
     const copy = voter.disk
-    // Only one of five voters hears the offer: nothing is certified.
+    // Only one follower receives the entry, so it is not committed.
     stage.drop = (from, to, message) => from === leader && others.includes(to) && message.kind === 'offer'
     stage.switchOn(stage.actor(5))
     stage.until(() => voter.state.durable.voting.accepted !== null)
@@ -216,7 +216,7 @@ describe('a starting voter', () => {
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
-  test('is shown the vote that it forgot by whom it elected', async () => {
+  test('detects a forgotten vote that the elected leader holds', async () => {
     const stage = await formed({ count: 3 })
     const [voter, other] = followersOf(stage)
     if (voter === undefined || other === undefined) throw new Error('no followers')
@@ -232,7 +232,7 @@ describe('a starting voter', () => {
     expect(elector.state.blocked?.code).toBe('state.restored')
   })
 
-  test('has forgotten a vote also where it knows the term, and not where it knows the vote', async () => {
+  test('detects a forgotten vote in the current term, and accepts a vote that is on disk', async () => {
     const stage = await formed({ count: 3 })
     const [voter, other] = followersOf(stage)
     if (voter === undefined || other === undefined) throw new Error('no followers')
@@ -252,7 +252,7 @@ describe('a starting voter', () => {
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
-  test('is shown its latest vote, whatever others hear last', async () => {
+  test('can rely on peers keeping the voter’s highest-term vote, in any arrival order', async () => {
     const stage = await formed({ count: 3 })
     const [voter, other] = followersOf(stage)
     if (voter === undefined || other === undefined) throw new Error('no followers')
@@ -262,7 +262,7 @@ describe('a starting voter', () => {
     expect(other.state.recall.votes.get(voter.id)?.term).toBe(7)
   })
 
-  test('believes no signature that is not its own', async () => {
+  test('ignores signatures that the voter did not make', async () => {
     const stage = await formed({ count: 3 })
     const [voter, other] = followersOf(stage)
     if (voter === undefined || other === undefined) throw new Error('no followers')
@@ -279,8 +279,8 @@ describe('a starting voter', () => {
   })
 })
 
-describe('a server whose disk kept its word', () => {
-  test('is never taken for restored, however often it restarts', async () => {
+describe('a server with an up-to-date disk', () => {
+  test('never reports a stale disk, however often it restarts', async () => {
     const { stage, voter } = await backup()
     for (let i = 0; i < 5; i++) {
       stage.switchOff(voter)
@@ -291,12 +291,12 @@ describe('a server whose disk kept its word', () => {
     }
   })
 
-  test('is shown its signature of what it signed last, and knows it', async () => {
+  test('does not report a stale disk when it sees its signature on its last accepted entry', async () => {
     const stage = await formed({ count: 5, expect: 3, off: (i) => i >= 3 })
     stage.pass(2_000)
     const [voter, other] = followersOf(stage)
     if (voter === undefined || other === undefined) throw new Error('no followers')
-    // It signs, is needed for the certificate, and never hears of it.
+    // The voter's signature commits the entry, but the voter never receives the certificate.
     stage.switchOff(other)
     stage.drop = (_from, to, message) =>
       to === voter && (message.kind === 'certify' || message.kind === 'plan.share')
@@ -309,7 +309,7 @@ describe('a server whose disk kept its word', () => {
     expect(voter.state.blocked).toBeNull()
   })
 
-  test('believes no plan and no vote with somebody else’s signature in its name', async () => {
+  test('does not report a stale disk for a plan or vote with a forged signature in its name', async () => {
     const { stage, voter, copy } = await backup()
     const other = stage.actors.find((actor) => actor !== voter)
     if (other === undefined) throw new Error('alone')
@@ -321,7 +321,7 @@ describe('a server whose disk kept its word', () => {
     const certified = planIn(other)
     const { plan, base } = certified
     const { era, voters } = plan
-    // Both are proven by the others: the forged signature is one too many.
+    // The other voters' signatures make both valid without the forged signature.
     const signedBy = (said: Statement) =>
       stage.actors
         .filter(({ id }) => voters.includes(id))

@@ -35,7 +35,7 @@ const offerOf = (leader: Actor): MessageOf<'offer'> => {
   return offer
 }
 
-/** With the change of the plan that follows from it. */
+/** Builds an AppendEntries message with these causes and the resulting plan. */
 function offerWith(leader: Actor, whats: readonly Cause['what'][], ahead = 1): MessageOf<'offer'> {
   const { index: baseIndex, plan: before } = planIn(leader)
   const { crypto } = leader.keys
@@ -78,8 +78,8 @@ async function three(): Promise<{ stage: Cast; leader: Actor; voter: Actor; othe
   return { stage, leader, voter, other }
 }
 
-describe('an entry', () => {
-  test('is certified once a majority signed it, and everyone comes to act on it', async () => {
+describe('a log entry', () => {
+  test('is committed once a majority has signed it, and reaches every node', async () => {
     const { stage, leader, voter } = await three()
     const before = planIn(leader).index
     proposeInitialise(stage, leader, voter)
@@ -90,7 +90,7 @@ describe('an entry', () => {
     }
   })
 
-  test('that only its leader signed is acted on by nobody', async () => {
+  test('is not committed if only the leader has signed it', async () => {
     const { stage, leader, voter } = await three()
     stage.drop = (from, to) => from === leader || to === leader
     const before = planIn(leader).index
@@ -100,7 +100,7 @@ describe('an entry', () => {
     expect(leader.state.durable.voting.accepted?.plan.act?.node).toBe(voter.id)
   })
 
-  test('is on the voter’s disk in the turn that signs it', async () => {
+  test('is persisted by a voter in the same step that signs it', async () => {
     const { stage, leader, voter } = await three()
     stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
     proposeInitialise(stage, leader, voter)
@@ -110,7 +110,7 @@ describe('an entry', () => {
     expect(voter.disk?.voting.accepted).toMatchObject({ term: offer.term, index: offer.index })
   })
 
-  test('is signed only where its plan follows from base and causes', async () => {
+  test('is signed only if its plan follows from its base plan and causes', async () => {
     const { stage, leader, voter, other } = await three()
     stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
     proposeInitialise(stage, leader, voter)
@@ -130,7 +130,7 @@ describe('an entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('of another plan at a signed position is refused, also after a restart', async () => {
+  test('is rejected if the voter signed a different plan at that position, even after a restart', async () => {
     const { stage, leader, voter, other } = await three()
     stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
     proposeInitialise(stage, leader, voter)
@@ -159,7 +159,7 @@ describe('an entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('is signed by no voter that has moved to a higher term', async () => {
+  test('is not signed by a voter that has moved to a higher term', async () => {
     const { stage, leader, voter, other } = await three()
     stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
     proposeInitialise(stage, leader, voter)
@@ -177,7 +177,7 @@ describe('an entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count)
   })
 
-  test('at an index that has a certified plan is signed by nobody', async () => {
+  test('is not signed at an index that is already committed', async () => {
     const { stage, leader, voter, other } = await three()
     const count = sent(voter, 'signed').length
     const what = { kind: 'initialise', node: other.id } as const
@@ -188,7 +188,7 @@ describe('an entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('that leaves an agent an agent is not signed by it', async () => {
+  test('is not signed by an agent that it does not promote', async () => {
     const stage = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
     stage.pass(2_000)
     const leader = leaderOf(stage)
@@ -199,7 +199,7 @@ describe('an entry', () => {
     expect(agent.state.durable.voting.accepted).toBeNull()
   })
 
-  test('that makes an agent a voter is signed by it only after it entered the term', async () => {
+  test('that promotes an agent makes the agent persist the entry’s term when it signs', async () => {
     const stage = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
     stage.pass(2_000)
     const leader = leaderOf(stage)
@@ -214,7 +214,7 @@ describe('an entry', () => {
     expect(agent.disk?.voting).toMatchObject({ term: later.term, accepted: { term: later.term } })
   })
 
-  test('is signed at no earlier position once it was signed at a later one', async () => {
+  test('is not signed at an index below one that the voter has already signed', async () => {
     const { stage, leader, voter, other } = await three()
     const count = sent(voter, 'signed').length
     stage.drop = (_from, _to, message) => message.kind === 'signed'
@@ -225,7 +225,7 @@ describe('an entry', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('is taken for certified only with a majority’s signatures over it', async () => {
+  test('counts as committed only with a majority’s signatures on that exact entry', async () => {
     const { stage, leader, voter } = await three()
     stage.drop = (_from, _to, message) => message.kind !== 'offer'
     proposeInitialise(stage, leader, voter)
@@ -243,7 +243,7 @@ describe('an entry', () => {
     }
     stage.hear(voter, leader.id, certify)
     expect(logged(voter, 'message.refused').at(-1)?.fields.what).toBe('certify')
-    // For another entry than the one that it signed, it needs the whole plan.
+    // If the certificate is for an entry that the voter did not sign, the voter requests the whole plan.
     const asked = (): number => sent(voter, 'plan.pull').length
     for (const [i, other] of [
       { index: offer.index + 1 },
@@ -258,7 +258,7 @@ describe('an entry', () => {
     expect(planIn(voter).index).toBe(index)
   })
 
-  test('is not harmed by signatures that come late, and they are no fault', async () => {
+  test('is unaffected by late signatures, which are not logged as errors', async () => {
     const { stage, leader, voter, other } = await three()
     stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
     proposeInitialise(stage, leader, voter)
@@ -273,7 +273,7 @@ describe('an entry', () => {
     expect(planIn(leader).index).toBe(index - 1)
   })
 
-  test('of a base that the voter lacks is asked for, not guessed', async () => {
+  test('whose base plan the voter lacks makes the voter request that plan', async () => {
     const { stage, leader, voter } = await three()
     stage.isolate(voter)
     proposeInitialise(stage, leader, voter)
@@ -284,7 +284,7 @@ describe('an entry', () => {
     expect(voter.said.at(-1)?.message).toMatchObject({ kind: 'plan.pull', index: planIn(voter).index })
   })
 
-  test('signed by somebody who is no voter, or over another entry, counts for nothing', async () => {
+  test('is not committed by a non-voter’s signature or by a signature on another entry', async () => {
     const stage = await formed({ count: 4, cluster: { distribution: 'none' } })
     stage.pass(2_000)
     const leader = leaderOf(stage)
@@ -313,7 +313,7 @@ describe('an entry', () => {
   })
 })
 
-describe('a change of the voters', () => {
+describe('a voter change', () => {
   const five = async () => {
     const stage = await formed({ count: 5, cluster: { distribution: 'none', servers: 5 } })
     stage.pass(2_000)
@@ -324,7 +324,7 @@ describe('a change of the voters', () => {
     return { stage, leader, voter, changes: [removal(one, acts + 1), removal(two, acts + 2)] as const }
   }
 
-  test('is signed once since the certified plan, and not twice', async () => {
+  test('is rejected if it is the second since the last committed plan', async () => {
     const { stage, leader, voter, changes } = await five()
     stage.drop = (_from, _to, message) => message.kind === 'signed'
     const count = sent(voter, 'signed').length
@@ -335,7 +335,7 @@ describe('a change of the voters', () => {
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
-  test('has an entry of its own, whatever else its leader has to propose', async () => {
+  test('gets its own log entry, so that two queued removals both commit', async () => {
     const { stage, leader, changes } = await five()
     for (const what of changes.flat()) ask(stage, leader, what)
     stage.pass(5_000)
@@ -343,8 +343,8 @@ describe('a change of the voters', () => {
   })
 })
 
-describe('what a leader has to propose', () => {
-  test('is dropped where it does not follow from the plan any more, or is not safe any more', async () => {
+describe('the leader’s queue of proposed changes', () => {
+  test('drops a change that has become invalid or unsafe', async () => {
     const { stage, leader, voter, other } = await three()
     const proposed = (what: Cause['what']): boolean => {
       const before = sent(leader, 'offer').length
@@ -354,7 +354,7 @@ describe('what a leader has to propose', () => {
     }
     const { acts } = planIn(leader).plan
     expect(proposed({ kind: 'stay', node: voter.id, attempt: acts })).toBe(false)
-    // Without the other one the leader would be alone.
+    // With the other follower unresponsive, the removal would leave the leader alone.
     const { acked } = leader.state.replication
     const heard = acked.get(other.id) ?? stage.now
     acked.delete(other.id)
@@ -363,7 +363,7 @@ describe('what a leader has to propose', () => {
     expect(proposed({ kind: 'remove', node: voter.id, why: 'dead' })).toBe(true)
   })
 
-  test('goes into several entries where one cannot hold it', async () => {
+  test('is split into several entries if it exceeds the limit of one entry', async () => {
     const { stage, leader } = await three()
     const { leadership } = leader.state.replication
     const before = sent(leader, 'offer').length
@@ -379,9 +379,9 @@ describe('what a leader has to propose', () => {
 })
 
 describe('a new leader', () => {
-  test('issues what it finds signed again, in its own term, before anything new (figure 8)', async () => {
+  test('first proposes an inherited uncommitted entry again in its own term (Raft, figure 8)', async () => {
     const { stage, leader, voter, other } = await three()
-    // The entry reaches one voter; its leader dies before anyone else knows of it.
+    // The entry reaches one voter, and the leader crashes before any other node learns of it.
     stage.drop = (_from, to, message) => message.kind === 'offer' && to === other
     proposeInitialise(stage, leader, voter)
     const offer = offerOf(leader)
@@ -400,7 +400,7 @@ describe('a new leader', () => {
     expect(planIn(voter)).toMatchObject({ term: offer.term + 1, index: offer.index + 1 })
     expect(planIn(voter).plan.act?.node).toBe(voter.id)
     expect(planIn(other).plan.act?.node).toBe(voter.id)
-    // The old leader finds its own change in the new one's plan.
+    // The old leader finds its own change in the new leader's plan.
     stage.switchOn(leader)
     stage.rejoin(leader)
     stage.pass(5_000)
@@ -408,7 +408,7 @@ describe('a new leader', () => {
     expect(leader.state.durable.voting.accepted).toBeNull()
   })
 
-  test('that nobody told of an uncertified entry replaces it', async () => {
+  test('overwrites an uncommitted entry that it never received', async () => {
     const { stage, leader, voter, other } = await three()
     stage.isolate(leader)
     proposeInitialise(stage, leader, voter)
@@ -422,7 +422,7 @@ describe('a new leader', () => {
     expect(planIn(leader).index).toBe(planIn(voter).index)
   })
 
-  test('that learns of a newer plan issues the rest of its entry again at once', async () => {
+  test('that learns of a newer committed plan immediately proposes its remaining changes again', async () => {
     const { stage, leader, voter, other } = await three()
     // `voter` signed the entry, and becomes leader without knowing that it is certified.
     stage.drop = (_from, to, message) =>

@@ -13,7 +13,7 @@ const holderOf = ({ actors }: Cast): Actor | undefined => {
 }
 const action = (actor: Actor): string => (actor.order?.kind === 'etcd' ? actor.order.action : 'none')
 
-/** A driver's word that its member works. */
+/** Reports from the driver that this node's datastore member is healthy. */
 function works(
   stage: Cast,
   actor: Actor,
@@ -47,7 +47,7 @@ async function begun(count = 3): Promise<{ stage: Cast; first: Actor }> {
   return { stage, first }
 }
 
-/** Everyone takes its turn, until all servers are members. */
+/** Completes each server's join until all servers are datastore members. */
 function completeAll(stage: Cast): Actor[] {
   const order: Actor[] = []
   stage.until(() => {
@@ -82,7 +82,7 @@ describe('the datastore', () => {
     }
   })
 
-  test('gives its secret to servers only', async () => {
+  test('secret is given only to servers', async () => {
     const { stage } = await begun(5)
     completeAll(stage)
     for (const actor of stage.actors) {
@@ -91,7 +91,7 @@ describe('the datastore', () => {
     }
   })
 
-  test('is not there where the distribution is none', async () => {
+  test('is not created with distribution `none`', async () => {
     const stage = await formed({ count: 3, cluster: { distribution: 'none' } })
     stage.pass(10_000)
     expect(planIn(stage.actor(0)).plan.act).toBeNull()
@@ -99,8 +99,8 @@ describe('the datastore', () => {
   })
 })
 
-describe('an initialiser', () => {
-  test('that dies before it is done loses its turn to another, in a new epoch', async () => {
+describe('the server that initialises the datastore', () => {
+  test('is replaced by another server, in a new epoch, if it crashes before finishing', async () => {
     const { stage, first } = await begun()
     stage.switchOff(first)
     stage.pass(2 * INITIALISE_DEADLINE_MS)
@@ -110,7 +110,7 @@ describe('an initialiser', () => {
     if (next !== undefined) expect(planIn(next).plan.datastore.epoch).toBeGreaterThan(1)
   })
 
-  test('that comes back too late is refused: its datastore is never the cluster’s', async () => {
+  test('has its datastore rejected if it returns after the deadline', async () => {
     const { stage, first } = await begun()
     stage.isolate(first)
     works(stage, first, 'ds-late')
@@ -127,7 +127,7 @@ describe('an initialiser', () => {
     expect(planIn(first).plan.datastore.clusterId).toBe('ds-2')
   })
 
-  test('that is seen at work gets twice the time', async () => {
+  test('gets twice the deadline while it is reachable', async () => {
     const { stage, first } = await begun()
     stage.pass(INITIALISE_DEADLINE_MS + 5_000)
     expect(holderOf(stage)).toBe(first)
@@ -135,9 +135,9 @@ describe('an initialiser', () => {
     expect(holderOf(stage)).not.toBe(first)
   })
 
-  test('that waits for a person does not, though it speaks', async () => {
+  test('gets no deadline extension if it is blocked, even though it sends messages', async () => {
     const { stage, first } = await begun()
-    // As on a disk that was put back: it votes no more, but still asks for plans.
+    // Simulate a stale disk: the node stops voting, but still requests plans.
     first.state.blocked = { code: 'state.restored', message: 'an old copy', hint: 'reset it' }
     const began = stage.now
     while (stage.now - began < 1.5 * INITIALISE_DEADLINE_MS) {
@@ -148,14 +148,14 @@ describe('an initialiser', () => {
     expect(holderOf(stage)).not.toBe(first)
   })
 
-  test('that is the only server ready keeps its turn, and nobody says otherwise', async () => {
+  test('keeps the disruption lock past the deadline if it is the only server', async () => {
     const stage = await formed({ count: 1, cluster: { distribution: 'etcd' } })
     stage.pass(5 * INITIALISE_DEADLINE_MS)
     expect(planIn(stage.actor(0)).plan.datastore.epoch).toBe(1)
     expect(logged(stage.actor(0), 'act.given-up')).toEqual([])
   })
 
-  test('restarted within its turn asks and goes on in its epoch', async () => {
+  test('continues in the same epoch after a restart', async () => {
     const { stage, first } = await begun()
     stage.switchOff(first)
     stage.pass(1_000)
@@ -166,8 +166,8 @@ describe('an initialiser', () => {
   })
 })
 
-describe('what a server is told', () => {
-  test('names no member that is being taken out, and lets nobody begin who only has another act', async () => {
+describe('a server’s desired datastore state', () => {
+  test('omits a member that is being removed, and says `join` only under a join lock', async () => {
     const { stage } = await begun()
     completeAll(stage)
     const [server, other, third] = stage.actors
@@ -194,8 +194,8 @@ describe('what a server is told', () => {
   })
 })
 
-describe('a server with data of a datastore on its disk', () => {
-  test('and a plan that records another as done is never told to initialise', async () => {
+describe('a server with existing datastore data', () => {
+  test('is never told to initialise again after all servers restart', async () => {
     const { stage } = await begun()
     completeAll(stage)
     for (const actor of stage.actors) {
@@ -208,7 +208,7 @@ describe('a server with data of a datastore on its disk', () => {
     expect(planIn(stage.actor(0)).plan.datastore.epoch).toBe(1)
   })
 
-  test('starts from what it knows, without a leader or a quorum, once silence has permitted it', async () => {
+  test('starts its datastore without a leader or quorum once the stale-disk check times out', async () => {
     const { stage } = await begun()
     completeAll(stage)
     for (const actor of stage.actors) stage.switchOff(actor)
@@ -222,7 +222,7 @@ describe('a server with data of a datastore on its disk', () => {
   })
 })
 
-describe('a joiner', () => {
+describe('a server that joins the datastore', () => {
   async function joining(): Promise<{ stage: Cast; first: Actor; joiner: Actor }> {
     const { stage, first } = await begun()
     works(stage, first)
@@ -232,13 +232,13 @@ describe('a joiner', () => {
     return { stage, first, joiner }
   }
 
-  test('is told the members that there are, and the datastore’s own name', async () => {
+  test('is given the current members and the datastore’s cluster ID', async () => {
     const { first, joiner } = await joining()
     expect(joiner.order).toMatchObject({ clusterId: 'ds-1', epoch: 1 })
     expect(joiner.order?.kind === 'etcd' ? joiner.order.members.map(({ id }) => id) : []).toEqual([first.id])
   })
 
-  test('is through only with the datastore that it was to join, and says so again where settings changed', async () => {
+  test('reports success only for the expected cluster ID, and reports again after a settings change', async () => {
     const { stage, joiner } = await joining()
     stage.drop = () => true
     const said = (): number => logged(joiner, 'act.done').length
@@ -254,7 +254,7 @@ describe('a joiner', () => {
     expect(said()).toBe(2)
   })
 
-  test('has its whole time, whatever act its leader saw when it led before', async () => {
+  test('gets the full deadline, even if the leader has a timer left from an earlier lock', async () => {
     const { stage, joiner } = await joining()
     const leader = leaderOf(stage)
     const at = millis(stage.now - 10 * JOIN_DEADLINE_MS)
@@ -263,7 +263,7 @@ describe('a joiner', () => {
     expect(planIn(leader).plan.act).toMatchObject({ kind: 'join', node: joiner.id })
   })
 
-  test('that dies is given up, queues last, and another joins', async () => {
+  test('loses the disruption lock to the next server if it crashes, and retries last', async () => {
     const { stage, joiner } = await joining()
     stage.switchOff(joiner)
     stage.pass(JOIN_DEADLINE_MS + 10_000)
@@ -277,7 +277,7 @@ describe('a joiner', () => {
     stage.until(() => action(joiner) === 'join')
   })
 
-  test('with an outcome that nobody would sign is given up all the same', async () => {
+  test('has its join aborted at the deadline if it reports an invalid result', async () => {
     const { stage, joiner } = await joining()
     const { act } = planIn(joiner).plan
     if (act === null) throw new Error('no act')
@@ -296,7 +296,7 @@ describe('a joiner', () => {
     expect(planIn(joiner).plan.datastore.members).not.toContain(joiner.id)
   })
 
-  /** Learners that this server's driver may clear away under this plan. */
+  /** Returns the etcd learners that this server's driver may remove under this plan. */
   function evictedBy(stage: Cast, actor: Actor, changes: Partial<Plan>): readonly string[] {
     const certified = planIn(actor)
     const plan = { ...certified.plan, ...changes }
@@ -309,7 +309,7 @@ describe('a joiner', () => {
     return order?.kind === 'etcd' ? order.evict : []
   }
 
-  test('that left is evicted by its name, unless another machine bears that now', async () => {
+  test('has its etcd learner evicted after it leaves, unless another machine now has its name', async () => {
     const { stage, first, joiner } = await joining()
     stage.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
@@ -329,7 +329,7 @@ describe('a joiner', () => {
     expect(evicted(left.name)).toEqual([])
   })
 
-  test('that tries again is no leftover of its first try', async () => {
+  test('does not have its etcd learner evicted while it retries the join', async () => {
     const { stage, first, joiner } = await joining()
     stage.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
@@ -340,7 +340,7 @@ describe('a joiner', () => {
     expect(evictedBy(stage, first, { act: turnOf(joiner.id) })).toEqual([])
   })
 
-  test('that the datastore counts already joins before those that never tried', async () => {
+  test('retries before the other servers if etcd already lists it as a member', async () => {
     const { stage, first, joiner } = await joining()
     const name = planIn(first).plan.members.find(({ id }) => id === joiner.id)?.name ?? ''
     const self = planIn(first).plan.members.find(({ id }) => id === first.id)?.name ?? ''

@@ -6,7 +6,7 @@ import { kubernetesSettingsSchema, plainKubernetes } from '../../../src/core/kub
 import { type Actor, type Cast, cast, formed, genesisIn, leaderOf, planIn, statusIn } from '../harness.ts'
 import { agentsOf, configure, orderOf, running, serversOf, work, workUntil } from '../k3s-harness.ts'
 
-/** As the hosts measure it. */
+/** Reports this latency between `far` and every other machine. */
 function apart(stage: Cast, far: Actor, ms: number | null): void {
   for (const actor of stage.actors) {
     const others = actor === far ? stage.actors.filter((other) => other !== far) : [far]
@@ -18,8 +18,8 @@ function apart(stage: Cast, far: Actor, ms: number | null): void {
 const heartbeat = (stage: Cast): number | null => heartbeatIn(planIn(leaderOf(stage)).plan.settings)
 const K0S = { distribution: 'k0s', k3s: plainKubernetes() } as const
 
-describe('servers that are far apart', () => {
-  test('begin their datastore with the pace that this needs', async () => {
+describe('with high latency between servers, the etcd heartbeat interval', () => {
+  test('is raised before the datastore is initialised', async () => {
     const stage = await formed({ count: 3, cluster: K0S })
     apart(stage, stage.actor(2), 180)
     workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 3)
@@ -28,7 +28,7 @@ describe('servers that are far apart', () => {
     expect(planIn(stage.actor(0)).plan.history.filter(({ cause }) => cause === 'upgrade')).toEqual([])
   })
 
-  test('get it one after the other once the datastore runs, and only when the latency lasts', async () => {
+  test('of a running cluster is raised by a rollout, and only if the latency persists', async () => {
     const stage = await running({ count: 3, cluster: K0S }, {})
     const [far = stage.actor(0)] = serversOf(stage)
     const past = (ms: number): void => {
@@ -51,17 +51,17 @@ describe('servers that are far apart', () => {
     expect(history.filter(({ cause }) => cause === 'upgraded')).toHaveLength(3)
     expect(statusIn(stage, stage.actor(0)).problems.map(({ code }) => code)).not.toContain('config.differs')
 
-    // A person's new settings leave the pace as it is …
+    // New settings from an operator keep the heartbeat interval.
     configure(stage, { version: null, rules: [], server: plainKubernetes().server, flannel: 'none' })
     expect(heartbeat(stage)).toBe(250)
     workUntil(stage, () => planIn(stage.actor(0)).plan.rollout?.state === 'done')
-    // … unless they name one.
+    // An explicit interval in the settings overrides it.
     const env = { ETCD_HEARTBEAT_INTERVAL: '120' }
     configure(stage, { server: { ...plainKubernetes().server, env } })
     expect(planIn(stage.actor(0)).plan.settings.k3s?.server.env).toEqual(env)
   })
 
-  test('of k3s keep their pace, which serves half a second', async () => {
+  test('of k3s stays unchanged at 400 ms of latency', async () => {
     const stage = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: plainKubernetes() } })
     apart(stage, stage.actor(2), 400)
     workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 3)
@@ -69,7 +69,7 @@ describe('servers that are far apart', () => {
   })
 })
 
-test('the pace gives way where people fill the settings to the brim', async () => {
+test('the automatic etcd heartbeat setting is dropped if the operator’s settings reach the size limit', async () => {
   const stage = await formed({ count: 3, cluster: K0S })
   apart(stage, stage.actor(2), 180)
   workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 3)
@@ -84,7 +84,7 @@ test('the pace gives way where people fill the settings to the brim', async () =
   expect(planIn(stage.actor(0)).plan.settings.k3s?.server.env).toEqual(filled(most).server.env)
 })
 
-test('machines that are far from each other are named before there are servers', async () => {
+test('high latency between machines is reported before bootstrap', async () => {
   const stage = await cast({ count: 3, expect: 5, cluster: K0S })
   stage.pass(3_000)
   apart(stage, stage.actor(2), 180)
@@ -94,7 +94,7 @@ test('machines that are far from each other are named before there are servers',
   expect(statusIn(stage, stage.actor(0)).problems.map(({ code }) => code)).not.toContain('founding.far')
 })
 
-test('a machine that is being measured promises nothing to a candidate yet, and then says that it is far', async () => {
+test('a machine delays its bootstrap promise while it measures latency, then asks not to be a server if it is distant', async () => {
   const stage = await cast({ count: 3, expect: 5, cluster: K0S })
   const [far, candidate] = [stage.actor(2), stage.actor(0)]
   const promises = () => {
@@ -108,7 +108,7 @@ test('a machine that is being measured promises nothing to a candidate yet, and 
   expect(promises()).toMatchObject([{ claim: { serverPreference: 'avoid' } }])
 })
 
-test('a far machine that found one of the others so far says that it is far, whatever it heard of the rest', async () => {
+test('a distant machine asks not to be a server even if it has measured the latency to only one peer', async () => {
   const stage = await cast({ count: 4, expect: 8, cluster: { ...K0S, servers: 3 } })
   const [found, far] = [stage.actor(0), stage.actor(3)]
   stage.pass(3_000)
@@ -119,7 +119,7 @@ test('a far machine that found one of the others so far says that it is far, wha
   expect(found.state.claim.serverPreference).toBe('neutral')
 })
 
-test('a machine that measures for longer than the candidate is a founder all the same', async () => {
+test('a machine that measures latency for longer than the bootstrap candidate is still an initial member', async () => {
   const stage = await cast({ count: 4, expect: 4, cluster: K0S })
   const slow = stage.actor(3)
   const others = stage.actors.filter((actor) => actor !== slow)
@@ -130,13 +130,13 @@ test('a machine that measures for longer than the candidate is a founder all the
   expect(genesisIn(stage.actor(0)).genesis.members).toHaveLength(4)
 })
 
-test('a machine far from the servers is named with its distance, and a person makes it a server all the same', async () => {
+test('a distant agent is reported with its latency, and an operator can still promote it', async () => {
   const stage = await running({ count: 4, cluster: { servers: 3 } })
   const [agent] = agentsOf(stage)
   if (agent === undefined) throw new Error('no agent')
   apart(stage, agent, 180)
   stage.pass(5_000)
-  // Every release chooses such machines last.
+  // Every release picks machines with this preference last.
   expect(agent.state.claim.serverPreference).toBe('avoid')
   const name = planIn(agent).plan.members.find(({ id }) => id === agent.id)?.name
   const leader = leaderOf(stage)

@@ -13,7 +13,7 @@ const shop = (digit: string) => ({ name: 'shop', url: null, sha256: digit.repeat
 const ordersOf = ({ effects }: Actor) =>
   effects.flatMap((each) => (each.kind === 'manifests' ? each.order : []))
 
-/** The version that this machine's k3s sees now, or null. */
+/** Returns the manifest version that this machine's k3s currently sees, or null. */
 function placed(stage: Cast, actor: Actor): string | null {
   const order = ordersOf(actor).at(-1)
   if (!actor.isOn || order?.until == null || stage.now >= order.until) return null
@@ -29,7 +29,7 @@ async function withShop(count: number): Promise<Cast> {
   return stage
 }
 
-/** No two versions are placed at any moment on the way. */
+/** Waits until the servers have this version, and checks that two versions are never exposed at once. */
 function untilAllHave(stage: Cast, version: string, servers = serversOf(stage)): void {
   stage.until(() => {
     const versions = stage.actors.flatMap((actor) => placed(stage, actor) ?? [])
@@ -50,7 +50,7 @@ function follower(stage: Cast): Actor {
   return first
 }
 
-describe('one server’s lease', async () => {
+describe('a server’s manifest lease', async () => {
   const stage = await withShop(3)
   const [leader, other] = [leaderOf(stage), follower(stage)]
   const { plan, index, term } = planIn(leader)
@@ -60,7 +60,7 @@ describe('one server’s lease', async () => {
     return {
       actor,
       state,
-      /** @returns the orders of that time */
+      /** Advances time, and returns the manifest orders issued meanwhile. */
       pass(ms: number, heartbeat?: { readonly term: Term }) {
         for (let left = ms; left > 0; left -= 100) {
           const { now } = step(100)
@@ -69,7 +69,7 @@ describe('one server’s lease', async () => {
         }
         return ordersOf({ ...actor, effects: effects.splice(0) })
       },
-      /** A plan that no other server has yet. */
+      /** Gives this server a plan that no other server has yet. */
       plan(manifests: Manifest[]): void {
         amend(actor, { settings: { ...plan.settings, k3s: { ...plainKubernetes(), manifests } } })
         Object.assign(planIn(actor), { index: index + 1 })
@@ -77,7 +77,7 @@ describe('one server’s lease', async () => {
     }
   }
 
-  test('is renewed once a second, and wakes the core at its end, but only with manifests', () => {
+  test('is renewed every second and sets an expiry timer, but only if there are manifests', () => {
     const own = server()
     own.pass(1_000)
     const orders = own.pass(5_000)
@@ -90,7 +90,7 @@ describe('one server’s lease', async () => {
   test.each([
     ['leads', leader],
     ['follows', other],
-  ])('runs out while it %s in a term without a certified entry', (_, actor) => {
+  ])('expires while the server %s in a term without a committed entry', (_, actor) => {
     const own = server(actor)
     own.pass(100, { term })
     const next = { term: (term + 1) as Term }
@@ -99,7 +99,7 @@ describe('one server’s lease', async () => {
     expect(own.pass(10_000, next)).toMatchObject([{ due: [], until: null }])
   })
 
-  test('keeps an app that is due while another is handed over, and while a new leader has heard nobody', () => {
+  test('keeps an existing manifest exposed while a new one waits for the other servers', () => {
     const own = server()
     own.plan([shop('1'), { ...shop('1'), name: 'till' }])
     own.state.heartbeats.indexes.clear()
@@ -109,10 +109,10 @@ describe('one server’s lease', async () => {
 
   test.each<[string, (actor: Actor) => unknown]>([
     ['is blocked', ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } })],
-    ['asks what it has signed', ({ state }) => Object.assign(state.recall, { until: stage.now })],
-    ['has an old copy of its disk', ({ state }) => Object.assign(state.durable, { restored: true })],
+    ['is checking for a stale disk', ({ state }) => Object.assign(state.recall, { until: stage.now })],
+    ['has a stale disk', ({ state }) => Object.assign(state.durable, { restored: true })],
     [
-      'has rolled back, and is to restore the datastore',
+      'has rolled back and must restore the datastore',
       (actor) =>
         Object.assign(planIn(actor).plan, {
           os: { restore: { node: actor.id, isBegun: false }, moved: [actor.id], under: [] },
@@ -131,7 +131,7 @@ describe('one server’s lease', async () => {
   })
 })
 
-describe('a new version', () => {
+describe('a new manifest version', () => {
   test.each([1, 3])('is on all of %i servers after three heartbeats, and stays there', async (count) => {
     const stage = await withShop(count)
     const begun = stage.now
@@ -144,7 +144,7 @@ describe('a new version', () => {
     }
   })
 
-  test('reaches the servers that a paused rollout has not reached', async () => {
+  test('reaches all servers even while a settings rollout is paused', async () => {
     const stage = await withShop(3)
     configure(stage, { registry: true })
     const command = { verb: 'rollout', to: 'pause' } as const
@@ -161,7 +161,7 @@ describe('a new version', () => {
     expect(orderOf(leaderOf(stage)).settings).toMatchObject({ registry: false, manifests: [shop('2')] })
   })
 
-  test('waits for the lease of a server that was cut off a moment before', async () => {
+  test('is not exposed until the lease of a partitioned server has expired', async () => {
     const stage = await withShop(3)
     const lost = follower(stage)
     stage.drop = (from, to) => from === lost || to === lost
@@ -175,13 +175,13 @@ describe('a new version', () => {
     untilAllHave(stage, '2')
   })
 
-  test('waits for a deposed leader, and for the server that still follows it', async () => {
+  test('is not exposed until the leases of a deposed leader and its follower have expired', async () => {
     const stage = await withShop(5)
     const deposed = leaderOf(stage)
     const minority = [deposed, follower(stage)]
     const majority = stage.actors.filter((actor) => !minority.includes(actor))
     stage.drop = (from, to) => minority.includes(from) !== minority.includes(to)
-    // A broken connection makes the others elect at once, while the leader still counts on them.
+    // A broken connection triggers an immediate election, while the old leader still assumes that it has a quorum.
     for (const actor of majority) stage.tell(actor, { kind: 'disconnected', peer: deposed.id })
     const successor = () => majority.find(({ state }) => state.replication.role === 'leader')
     stage.until(() => successor() !== undefined)
@@ -191,8 +191,8 @@ describe('a new version', () => {
   })
 })
 
-describe('a server that was off during an update', () => {
-  test('has no manifest while it is alone, and then only the new one', async () => {
+describe('a server that missed a manifest update', () => {
+  test('exposes no manifest while isolated, and only the new version after it reconnects', async () => {
     const stage = await withShop(3)
     const late = follower(stage)
     stage.switchOff(late)
@@ -207,7 +207,7 @@ describe('a server that was off during an update', () => {
     untilAllHave(stage, '2')
   })
 
-  test('has none while it hears the leader, but lacks its plan', async () => {
+  test('does not expose the old version while it receives heartbeats but lacks the leader’s plan', async () => {
     const stage = await withShop(3)
     const late = follower(stage)
     stage.drop = (_from, to, { kind }) => to === late && kind !== 'lead'
@@ -216,7 +216,7 @@ describe('a server that was off during an update', () => {
     expect(planIn(late).index).toBeLessThan(planIn(leaderOf(stage)).index)
   })
 
-  test('believes no heartbeats that waited in a connection', async () => {
+  test('does not renew its lease from delayed heartbeats', async () => {
     const stage = await withShop(3)
     const [leader, late] = [leaderOf(stage), follower(stage)]
     const old = sent(leader, 'lead').slice(-4)
@@ -231,7 +231,7 @@ describe('a server that was off during an update', () => {
   })
 })
 
-test('no server has a manifest, or deletes one, while the datastore is restored', async () => {
+test('every server withdraws its manifests while the datastore is restored', async () => {
   const stage = await withShop(3)
   const leader = leaderOf(stage)
   const command = { verb: 'restore', node: leader.id, backup: planIn(leader).plan.era } as const
@@ -250,7 +250,7 @@ describe('an agent', () => {
     return { stage, agent, leader, isServed }
   }
 
-  test('neither wants nor gets manifests, until it becomes a server', async () => {
+  test('neither requests nor receives manifests until it is promoted to server', async () => {
     const { stage, agent, leader, isServed } = await withAgent()
     expect(ordersOf(agent).filter(({ isWanted }) => isWanted)).toEqual([])
     expect(orderOf(agent).settings.manifests).toBeUndefined()

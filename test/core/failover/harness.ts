@@ -1,4 +1,4 @@
-/** A cluster of three servers and four agents, of which each test gets one machine's state for itself. */
+/** A cluster of three servers and four agents. Each test gets a private copy of one machine's state. */
 import { copyOf } from '../detached-node.ts'
 import { type Actor, followersOf, leaderOf } from '../harness.ts'
 import { agentsOf, running } from '../k3s-harness.ts'

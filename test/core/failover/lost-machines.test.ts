@@ -22,7 +22,7 @@ import { agent, agents, alone, leader, second, third } from './harness.ts'
 const { plan } = planIn(leader)
 const memberOf = ({ id }: Actor) => plan.members.find((each) => each.id === id) ?? expect.fail('no member')
 
-/** These machines fall silent now. All others are heard all the time, and the witnesses answer at once. */
+/** Makes these machines unreachable. All others keep sending heartbeats, and voters reply to probes immediately. */
 function without(...dead: Actor[]) {
   const own = alone(leader)
   const { state, step, effects } = own
@@ -44,7 +44,7 @@ function without(...dead: Actor[]) {
   const orders = () => effects.flatMap((each) => (each.kind === 'failover' ? each.order : []))
   return {
     ...{ ...own, unanswered, witnesses, rounds, answer, orders },
-    /** @returns how many machines Kubernetes is to give up then */
+    /** Advances time, and returns how many machines are to be marked as failed in Kubernetes. */
     after(ms: number, isBehind = false): number {
       for (let left = ms; left > 0; left -= 100) {
         const { now } = step(100)
@@ -65,7 +65,7 @@ function without(...dead: Actor[]) {
   }
 }
 
-test('while all are heard, the leader looks only every four seconds', () => {
+test('the leader checks for failed machines only every four seconds while all are reachable', () => {
   const own = without()
   own.after(60_000)
   const looks = new Set<number>()
@@ -76,8 +76,8 @@ test('while all are heard, the leader looks only every four seconds', () => {
   expect(looks.size).toBeLessThanOrEqual(3)
 })
 
-describe('a silent machine', () => {
-  test('is given up after the set time, by an order that is renewed twice a second until it is back', () => {
+describe('an unreachable machine', () => {
+  test('is marked as failed after failover_after, and the request is renewed twice a second until it returns', () => {
     const own = without(agent)
     own.after(19_900)
     expect(own.effects).toEqual([])
@@ -89,26 +89,26 @@ describe('a silent machine', () => {
     expect(own.effects.filter(({ kind }) => kind === 'log')).toMatchObject([{ event: 'failover.begun' }])
   })
 
-  test('makes the leader ask the voters every three seconds, and the agents once', () => {
+  test('makes the leader send probe requests to voters every three seconds, and to agents once', () => {
     const own = without(agent)
     own.after(27_000)
     expect([own.rounds.length, own.sentTo(agents[1].id).length]).toEqual([3, 1])
   })
 
-  test('is not judged while messages wait, or while it may still connect again', () => {
+  test('is not marked as failed while the leader has queued messages or a reconnect is pending', () => {
     expect(without(agent).after(30_000, true)).toBe(0)
     const own = without(agent)
     own.state.heartbeats.backBy.set(agent.id, millis(own.step().now + 30_000))
     expect([own.after(29_000), own.after(2_000)]).toEqual([0, 1])
   })
 
-  test('is left to Kubernetes after eight minutes', () => {
+  test('is left to Kubernetes’ own eviction after eight minutes', () => {
     const own = without(agent)
     own.silentFor(agent, FAILOVER_END_MS - 25_000)
     expect([own.after(24_000), own.after(2_000)]).toEqual([1, 0])
   })
 
-  test('has a minute if its path was relayed when it last spoke', () => {
+  test('is marked as failed only after a minute if its last connection was relayed', () => {
     const own = without()
     own.path('relayed')
     own.after(1_000)
@@ -117,7 +117,7 @@ describe('a silent machine', () => {
     expect([own.after(59_000), own.after(1_000)]).toEqual([0, 1])
   })
 
-  test('has no more time because its direct path ended with it', () => {
+  test('gets no extra time if its path changed to relayed only because it went down', () => {
     const own = without(agent)
     own.path('relayed')
     expect(own.after(20_000)).toBe(1)
@@ -126,8 +126,8 @@ describe('a silent machine', () => {
   })
 })
 
-describe('witnesses', () => {
-  /** The leader has missed the agent, and waits for a second voter. */
+describe('voters’ reports that a machine is unreachable', () => {
+  /** The agent is unreachable from the leader, which waits for a second voter to confirm that. */
   function asking() {
     const own = without(agent)
     own.witnesses.delete(second)
@@ -135,7 +135,7 @@ describe('witnesses', () => {
     return own
   }
 
-  test('are a majority with the leader, or count for nothing', () => {
+  test('trigger failover only if they form a majority that includes the leader', () => {
     const own = without(agent)
     own.witnesses.delete(leader)
     own.after(20_500)
@@ -143,7 +143,7 @@ describe('witnesses', () => {
     expect(own.after(500)).toBe(0)
   })
 
-  test('count only with an answer to this run’s last round', () => {
+  test('count only if they reply to the latest probe round of this leader process', () => {
     const own = asking()
     own.answer(second, { run: second.state.session })
     own.answer(second, { asked: own.step().now })
@@ -151,7 +151,7 @@ describe('witnesses', () => {
     expect(own.after(500)).toBe(0)
   })
 
-  test('count for two rounds, or until they reach the machine', () => {
+  test('expire after two probe rounds, or when the voter reaches the machine', () => {
     const own = asking()
     own.answer(second)
     expect([own.after(500), own.after(PROBE_VALID_MS)]).toEqual([1, 0])
@@ -161,7 +161,7 @@ describe('witnesses', () => {
     expect(own.after(100)).toBe(0)
   })
 
-  test('say nothing about a machine that became a suspect after they were asked', () => {
+  test('do not count for a machine that became suspect after the probe request', () => {
     const own = without(agent)
     own.after(1_000)
     own.unanswered.add(agents[1].id)
@@ -171,18 +171,18 @@ describe('witnesses', () => {
   })
 })
 
-describe('half of the machines must be heard', () => {
-  test('the leader among them', () => {
+describe('failover requires half of the machines to be reachable', () => {
+  test('and counts the leader as reachable', () => {
     expect([without(...agents.slice(1)).after(21_000), without(...agents).after(21_000)]).toEqual([3, 0])
   })
 
-  test('of those that have not been off for long', () => {
+  test('and ignores machines that have been down for a long time', () => {
     const own = without(...agents)
     own.silentFor(agent, FAILOVER_FORGET_MS)
     expect(own.after(21_000)).toBe(3)
   })
 
-  test('anew, if the suspect spoke while the leader was too busy to look', () => {
+  test('and checks this again if the suspect briefly returned while the leader was busy', () => {
     const own = without(agent)
     expect(own.after(21_000)).toBe(1)
     own.unanswered.clear()
@@ -193,7 +193,7 @@ describe('half of the machines must be heard', () => {
   })
 })
 
-test('a new leader counts its predecessor’s silence from before the election, and nobody else’s', () => {
+test('a new leader counts downtime from before the election only for the previous leader', () => {
   const own = without(third, agent)
   const { replication } = own.state
   const leadership = replication.leadership ?? expect.fail('it leads')
@@ -206,20 +206,20 @@ test('a new leader counts its predecessor’s silence from before the election, 
 })
 
 test.each<[string, (actor: Actor) => unknown]>([
-  ['leads no more', ({ state }) => Object.assign(state.replication, { leadership: null })],
+  ['has lost leadership', ({ state }) => Object.assign(state.replication, { leadership: null })],
   ['is blocked', ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } })],
   ['is shutting down', ({ state }) => Object.assign(state, { shutdown: 'going' })],
-  ['has it switched off', (actor) => amend(actor, { settings: { ...plan.settings, failoverAfterMs: 0 } })],
+  ['has failover disabled', (actor) => amend(actor, { settings: { ...plan.settings, failoverAfterMs: 0 } })],
   ['has no Kubernetes', (actor) => amend(actor, { settings: { ...plan.settings, k3s: null } })],
   ['has no plan', ({ state }) => Object.assign(state.durable, { certified: null })],
-])('a machine that %s takes its order back, and stops looking', (_, change) => {
+])('a leader that %s withdraws its failover request and stops checking', (_, change) => {
   const own = without(agent)
   expect([own.after(21_000), failoverDeadlines(own.state).length]).toEqual([1, 1])
   change(own.actor)
   expect([own.after(100), failoverDeadlines(own.state).length]).toEqual([0, 0])
 })
 
-test('a large cluster’s agents are not all asked, and a round names a limited number', () => {
+test('in a large cluster, a failover probe goes to only some agents and lists a bounded number of machines', () => {
   const own = without()
   const crowd = Array.from({ length: 100 }, (_, i) => ({ ...memberOf(agent), id: `crowd-${i}` as NodeId }))
   amend(own.actor, { members: [...plan.members, ...crowd] })
@@ -231,7 +231,7 @@ test.each([
   ['an agent', agent, third.claim.name],
   ['a server', second, null],
 ])(
-  'the order names the living servers, and a host name that %s shares only if no lease can be mistaken',
+  'a failover request lists the live servers, and includes a host name shared with %s only if no lease could be confused',
   (_, twin, hostName) => {
     const own = without(third)
     const { record } = own.state.gossip.records.get(twin.id)?.signed ?? expect.fail('no record')

@@ -29,7 +29,7 @@ function asked({
   }
 }
 
-test('a voter tries daemon and kubelet, and names the machines of which neither answered', () => {
+test('a voter probes both daemon and kubelet, and reports a machine as unreachable only if neither responds', () => {
   const nodes = [agent.id, agents[1].id]
   const own = asked({ nodes })
   expect(own.effects).toMatchObject([
@@ -42,25 +42,25 @@ test('a voter tries daemon and kubelet, and names the machines of which neither 
 })
 
 test.each([
-  ['it is asked about itself', { nodes: [second.id] }],
-  ['another than its leader asks', { from: third.id }],
+  ['it is the suspect itself', { nodes: [second.id] }],
+  ['the sender is not its leader', { from: third.id }],
   ['it is an agent', { who: agents[1] }],
-  ['it has no mesh', { before: loseMesh }],
-])('a machine shows that it lives, and is no witness, if %s', (_, how) => {
+  ['its mesh is down', { before: loseMesh }],
+])('a machine replies to a failover probe without a verdict if %s', (_, how) => {
   const own = asked(how)
   own.knocked()
   expect(own.answers()).toEqual([null])
 })
 
-describe('a machine says nothing', () => {
-  test('to a stranger, or without a plan', () => {
+describe('a machine does not reply to a failover probe', () => {
+  test('from a non-member, or if it has no plan', () => {
     const before = (state: NodeState): void => {
       state.durable = { ...state.durable, certified: null }
     }
     expect([...asked({ from: 'stranger' as NodeId }).effects, ...asked({ before }).effects]).toEqual([])
   })
 
-  test('if it lost its mesh while it knocked, stood still, or gets the result of an earlier round', () => {
+  test('if its mesh went down or it was frozen while probing, or if the result is from an earlier round', () => {
     const [meshless, frozen, overtaken] = [asked({}), asked({}), asked({})]
     loseMesh(meshless.state)
     meshless.knocked()

@@ -22,7 +22,7 @@ import {
 
 const ELSEWHERE = digest('e'.repeat(64))
 
-/** Null is the era of the genesis. */
+/** Makes a node advertise a cluster generation. Null means the first generation. */
 function show(stage: Cast, to: Actor, from: NodeId, era: Digest | null): void {
   const { genesisId: genesis } = to.state
   stage.hear(to, from, { kind: 'digest', records: '0'.repeat(16), genesis, plan: null, era, pull: false })
@@ -30,8 +30,8 @@ function show(stage: Cast, to: Actor, from: NodeId, era: Digest | null): void {
 
 const wait = (stage: Cast, ms: number): void => stage.pass(ms + 1_000)
 
-describe('another era that a member shows', () => {
-  test('is a problem while that member is there, and for a moment after', async () => {
+describe('a different cluster generation advertised by a member', () => {
+  test('is reported as era.conflict until shortly after that member disconnects', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     const isTold = (): boolean => problemsIn(stage, left).includes('era.conflict')
@@ -49,7 +49,7 @@ describe('another era that a member shows', () => {
     expect(isTold()).toBe(false)
   })
 
-  test('is asked for now and then, until it is known', async () => {
+  test('is requested periodically until it is received', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
@@ -66,7 +66,7 @@ describe('another era that a member shows', () => {
     expect(asked()).toBe(2)
   })
 
-  test('is no problem where it is the one before, and the member only has yet to follow', async () => {
+  test('is not a conflict during a grace period if it is the previous generation', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
@@ -78,8 +78,8 @@ describe('another era that a member shows', () => {
   })
 })
 
-describe('the way to an era', () => {
-  test('is told to who is on it, and heard again without a complaint', async () => {
+describe('the proof of a new cluster generation', () => {
+  test('is sent only to nodes in an ancestor generation, and a duplicate is not an error', async () => {
     const { stage, left } = await ruined()
     const before = left.state.genesisId
     expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
@@ -98,8 +98,8 @@ describe('the way to an era', () => {
   })
 })
 
-describe('an era that a survivor asks for', () => {
-  test('is nothing to a server that is to be left out', async () => {
+describe('a recovery proposal from another server', () => {
+  test('is ignored by a server that it excludes', async () => {
     const { stage, left, gone } = await ruined()
     const [other, third] = gone
     const start = startOf(left, { survivors: [other.id, third.id].sort() })
@@ -109,7 +109,7 @@ describe('an era that a survivor asks for', () => {
     expect(proposed(survey(stage, left)).kind).toBe('new')
   })
 
-  test('is remembered beside seven others, and makes place for a later one', async () => {
+  test('is forgotten once eight newer proposals have arrived', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     const ids = Array.from({ length: 9 }, (_, at) => {
@@ -127,10 +127,10 @@ describe('an era that a survivor asks for', () => {
   })
 })
 
-/** The first of three survivors has left its era; the others have not said so yet. */
+/** The first of three surviving servers has confirmed the recovery. The other two have not yet. */
 async function leaving() {
   const { stage, left, gone } = await ruined()
-  // They do not vote, but may go on in a new era.
+  // Servers with stale disks cannot vote, but may continue in a new generation.
   const words = gone.map((actor) => [actor, { blocked: 'state.restored' }] as const)
   const { id } = proposed(survey(stage, left, null, words))
   expect(recover(stage, left, id)).toBe(true)
@@ -141,8 +141,8 @@ async function leaving() {
   return { stage, left, gone, id, confirm }
 }
 
-describe('a server that has left its era', () => {
-  test('waits for the survivors that have not, and enters with the last of them', async () => {
+describe('a server that has confirmed a quorum recovery', () => {
+  test('enters the new cluster generation only when the last survivor confirms', async () => {
     const { stage, left, gone, id, confirm } = await leaving()
     const [other, third] = gone
     const waits = (): string | undefined =>
@@ -158,7 +158,7 @@ describe('a server that has left its era', () => {
     expect(left.state.blocked).toBeNull()
   })
 
-  test('tells those that are connected, now and then', async () => {
+  test('periodically resends its confirmation to connected peers', async () => {
     const { stage, left, gone } = await leaving()
     const [other] = gone
     stage.tell(left, { kind: 'connected', peer: other.id })
@@ -171,7 +171,7 @@ describe('a server that has left its era', () => {
     expect(told()).toEqual(before)
   })
 
-  test('takes part in nothing, before and after, where its disk was put into another machine', async () => {
+  test('stays blocked throughout if its disk was moved to another machine', async () => {
     const { stage, left, gone, id, confirm } = await leaving()
     const [other, third] = gone
     stage.switchOff(left)
@@ -185,8 +185,8 @@ describe('a server that has left its era', () => {
   })
 })
 
-describe('a new era', () => {
-  test('goes on with the agents’ secret, unless that is of a rotation which is lost', async () => {
+describe('a new cluster generation', () => {
+  test('keeps the agent secret, unless the secret comes from a rotation that was lost', async () => {
     for (const generation of [0, 1]) {
       const { stage, left } = await ruined()
       const { era } = planIn(left).plan
@@ -198,8 +198,8 @@ describe('a new era', () => {
   })
 })
 
-describe('an era that an operator signed', () => {
-  test('is not entered by a machine that must not take part, until that is mended', async () => {
+describe('a cluster generation signed by an operator', () => {
+  test('is not entered by a blocked machine until the block is cleared', async () => {
     const { id: operator } = (await cast({ count: 2, off: () => true })).actor(1)
     const { stage, left, gone } = await ruined({ cluster: { operators: [operator] } })
     const [other] = gone

@@ -7,7 +7,7 @@ import { planStatement, type VoterChange } from '../../../src/core/plan/plan.ts'
 import { type Actor, type Cast, cast, leaderOf, planIn } from '../harness.ts'
 import { answerTo, generationIn, problemsIn, proposed, settled, survey } from './lost-quorum.ts'
 
-/** Four machines, one of which replaced a server, after these voters. All is really signed. */
+/** Returns four machines, one of which replaced a server, with a validly signed history of these voter sets. */
 async function after(
   between: (voters: NodeId[]) => NodeId[][],
   operators: readonly NodeId[] = [],
@@ -19,7 +19,7 @@ async function after(
   const demoted = serversIn(stage).find((actor) => actor !== leaderOf(stage) && first.includes(actor.id))
   give(stage, { verb: 'demote', node: demoted?.id })
   stage.until(() => serversIn(stage).length === 3)
-  // It changes no voters itself: the chain is made up.
+  // This command changes no voters. The test fabricates the chain of voter changes.
   give(stage, { verb: 'config', settings: { replaceAfterMs: 9_000 }, acceptDowntime: false })
   const { plan, base, term } = planIn(leaderOf(stage))
   const chain: VoterChange[] = []
@@ -43,7 +43,7 @@ async function after(
   return stage
 }
 
-/** The voters were never twice the same. */
+/** Reaches the limit of voter changes, without repeating a voter set. */
 const full = (operators: readonly NodeId[] = []): Promise<Cast> =>
   after(
     (voters) => Array.from({ length: VOTER_CHANGES_MAX - 1 }, (_, i) => [...voters, nodeId(`another-${i}`)]),
@@ -59,7 +59,7 @@ const give = (stage: Cast, command: object) => {
 const serversIn = (stage: Cast): Actor[] =>
   stage.actors.filter(({ id }) => planIn(leaderOf(stage)).plan.voters.includes(id))
 
-test('a full era replaces no server, and all else goes on in it', async () => {
+test('a cluster at the limit of voter changes replaces no server, but accepts other changes', async () => {
   const stage = await full()
   const { voters, members } = planIn(leaderOf(stage)).plan
   const agent = members.find(({ role }) => role === 'agent')
@@ -79,7 +79,7 @@ test('a full era replaces no server, and all else goes on in it', async () => {
   expect(planIn(leader).plan.settings.admission).toBe('approve')
 })
 
-test('an era is not full where the same servers came and went', async () => {
+test('repeatedly removing and adding the same server does not exhaust the limit of voter changes', async () => {
   const stage = await after((voters) =>
     Array.from({ length: VOTER_CHANGES_MAX - 1 }, (_, i) => (i % 2 === 0 ? voters.slice(1) : voters)),
   )
@@ -89,13 +89,13 @@ test('an era is not full where the same servers came and went', async () => {
   give(stage, { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false })
   expect(planIn(leaderOf(stage)).chain).toHaveLength(2)
   expect(problemsIn(stage, leaderOf(stage))).not.toContain('era.full')
-  // It proves the plan to a node that knows only the first voters.
+  // The shortened chain proves the plan to a node that knows only the initial voters.
   stage.switchOn(sleeper)
   stage.until(() => planIn(sleeper).plan.settings.admission === 'approve')
   expect(planIn(sleeper).chain).toHaveLength(2)
 })
 
-test('its servers go on together in a new era, by a person’s word on each', async () => {
+test('at the limit of voter changes, confirming recovery on each server starts a new cluster generation', async () => {
   const stage = await full()
   const servers = serversIn(stage)
   const before = generationIn(leaderOf(stage))
@@ -114,7 +114,7 @@ test('its servers go on together in a new era, by a person’s word on each', as
   stage.until(() => planIn(leaderOf(stage)).chain.length > 0)
 })
 
-test('an operator’s word on the leader takes all machines into the new era', async () => {
+test('at the limit of voter changes, an operator-signed recovery on the leader moves all machines to a new generation', async () => {
   const operator = (await cast({ count: 1, off: () => true })).actor(0)
   const stage = await full([operator.id])
   const leader = leaderOf(stage)

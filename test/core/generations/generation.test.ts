@@ -30,8 +30,8 @@ import {
   survey,
 } from './lost-quorum.ts'
 
-describe('the first plan of an era', () => {
-  test('keeps who is left and all that they have, and lets those who are gone leave', async () => {
+describe('the first plan after a quorum recovery', () => {
+  test('keeps the surviving servers and their secrets, and removes the lost servers', async () => {
     const { left, gone } = await ruined()
     const { id, first } = begun(left, startOf(left))
     const before = planIn(left)
@@ -50,7 +50,7 @@ describe('the first plan of an era', () => {
     expect(first.plan.history.at(-1)).toMatchObject({ cause: 'recovered', by: { who: 'ann' } })
   })
 
-  test('takes no machine back whose datastore was to go back first, and does not', async () => {
+  test('aborts an OS rollback whose datastore restore had not started', async () => {
     const { left } = await ruined()
     const base = planIn(left)
     const os: OsRollout = {
@@ -62,19 +62,19 @@ describe('the first plan of an era', () => {
     expect(first.plan.os).toMatchObject({ state: 'aborted', restore: null })
   })
 
-  test('counts addresses from beyond all that may have been given', async () => {
+  test('skips all mesh addresses that may already have been assigned', async () => {
     const { left } = await ruined()
     const { plan } = planIn(left)
     const seen = plan.nextAddress + 7
     expect(begun(left, startOf(left, { nextAddress: seen })).first.plan.nextAddress).toBe(seen + 64)
     const small: Plan = { ...plan, settings: { ...plan.settings, vpnCidr: '10.86.0.0/24' } }
     expect(addressGap(small, 200)).toBe(27)
-    // Without a mesh they are no addresses, and none runs out.
+    // Without a mesh, the counter is not an address and cannot run out.
     expect(addressGap({ ...small, settings: { ...small.settings, vpnMode: 'none' } }, 200)).toBe(64)
     expect(rootOf(left.keys.crypto, startOf(left, { nextAddress: plan.nextAddress - 1 }))).toBeNull()
   })
 
-  test('has a name of its own: two sides that both recover are two eras', async () => {
+  test('has a unique generation ID, so that two partitions that both recover differ', async () => {
     const { left, gone } = await ruined()
     const [other] = gone
     const ids = [
@@ -85,7 +85,7 @@ describe('the first plan of an era', () => {
     expect(new Set([...ids, planIn(left).plan.era]).size).toBe(4)
   })
 
-  test('follows only with servers of the plan before, each once and in order', async () => {
+  test('requires the survivors to be a sorted, duplicate-free list of previous servers', async () => {
     const { stage, left } = await ruined()
     const all = stage.actors.map(({ id }) => id).sort()
     const holds = (survivors: NodeId[]): boolean =>
@@ -96,7 +96,7 @@ describe('the first plan of an era', () => {
     expect(holds(['stranger' as NodeId])).toBe(false)
   })
 
-  test('follows with no server that was revoked, or that is being taken out', async () => {
+  test('rejects a survivor that was revoked or is being removed', async () => {
     const { left, gone } = await ruined()
     const [{ id: other }] = gone
     const base = planIn(left)
@@ -106,13 +106,13 @@ describe('the first plan of an era', () => {
       return rootOf(left.keys.crypto, start) !== null
     }
     expect(goesOnWith({})).toBe(true)
-    // A revoked server is out at once, but votes until the others have taken it from the datastore.
+    // A revoked server loses its membership immediately, but stays a voter until it is removed from the datastore.
     expect(goesOnWith({ members: base.plan.members.filter(({ id }) => id !== other) })).toBe(false)
     const act = { kind: 'remove', node: other, attempt: 1, why: 'demoted', successor: null } as const
     expect(goesOnWith({ act })).toBe(false)
   })
 
-  test('keeps its agents, and an initialisation whose server is left', async () => {
+  test('keeps the agents, and keeps a datastore initialisation only if its server survived', async () => {
     const { left, gone } = await ruined()
     const [agent, lost] = gone
     const base = planIn(left)
@@ -129,7 +129,7 @@ describe('the first plan of an era', () => {
     expect(planAfter(lost.id).act).toBeNull()
   })
 
-  test('goes on with a datastore that has a quorum, and else with the data of one of the survivors', async () => {
+  test('keeps a datastore that still has a quorum, and otherwise rebuilds it from a survivor', async () => {
     const { stage, left, gone } = await ruined({ cluster: { distribution: 'etcd' } })
     const [b] = gone
     const base = planIn(left)
@@ -160,19 +160,19 @@ describe('the first plan of an era', () => {
       act: null,
       datastore: { epoch: 1, clusterId: 'd1', members: [left.id], remains: null },
     })
-    // Without a distribution there is nothing to go on from.
+    // Without a distribution, there is no datastore to rebuild.
     const bare = { ...base.plan.settings, distribution: 'none' as const }
     const datastore = { ...base.plan.datastore, clusterId: null, initialiser: left.id }
     const begin = { ...base, plan: { ...base.plan, settings: bare, datastore } }
     expect(rootOf(left.keys.crypto, startOf(left, { base: begin, sources: [left.id] }))).toBeNull()
-    // An external one needs none of the servers.
+    // An external datastore does not depend on any server.
     const settings = { ...base.plan.settings, k3s: { ...plainKubernetes(), external: true } }
     expect(keepsDatastore({ ...kept.base.plan, settings }, [])).toBe(true)
   })
 })
 
-describe('an era is proven', () => {
-  test('by all its survivors, and by no fewer', async () => {
+describe('a new cluster generation is valid', () => {
+  test('with confirmations from all survivors, but not from only some', async () => {
     const { stage, left, gone } = await ruined()
     const { crypto } = left.keys
     const survivors = stage.actors.map(({ id }) => id).sort()
@@ -188,7 +188,7 @@ describe('an era is proven', () => {
     expect(proofOf(crypto, id, confirmedBy(digest('0'.repeat(64)), start, left, ...gone))).toBeNull()
   })
 
-  test('by each survivor’s own signature, whatever else is said in its name', async () => {
+  test('only with each survivor’s own signature, and forged confirmations are dropped', async () => {
     const { left, gone } = await ruined()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
@@ -207,7 +207,7 @@ describe('an era is proven', () => {
     expect(combined([...swapped, theirs]).confirmations).toEqual([mine, theirs])
   })
 
-  test('by an operator of the plan before, and by nobody else’s signature', async () => {
+  test('with a signature from an operator key of the previous plan, but from no other key', async () => {
     const { stage, left, gone } = await ruined()
     const [person] = gone
     const base = planIn(left)
@@ -229,7 +229,7 @@ describe('an era is proven', () => {
     expect(stage.actors).toHaveLength(3)
   })
 
-  test('and follows only upon a plan that the era before certified', async () => {
+  test('only if it builds on a plan that the previous generation certified', async () => {
     const { left } = await ruined()
     const { crypto } = left.keys
     const { root } = left.state
@@ -242,8 +242,8 @@ describe('an era is proven', () => {
   })
 })
 
-describe('a survey', () => {
-  test('proposes nothing where a majority is there, and nothing on an agent', async () => {
+describe('a quorum recovery proposal', () => {
+  test('is refused while the cluster has a quorum, and on an agent', async () => {
     const stage = await settled({ count: 4 })
     const voters = planIn(stage.actor(0)).plan.voters
     for (const actor of stage.actors) {
@@ -254,7 +254,7 @@ describe('a survey', () => {
     }
   })
 
-  test('names who is left and who is dropped, and changes nothing', async () => {
+  test('lists the surviving and dropped servers without changing any state', async () => {
     const { stage, left } = await ruined()
     const before = left.disk
     const found = proposed(survey(stage, left))
@@ -264,10 +264,10 @@ describe('a survey', () => {
     expect(recover(stage, left, digest('0'.repeat(64)))).toBe(false)
   })
 
-  test('says what was signed and may have been made, or not', async () => {
+  test('warns about a signed change that may already have been committed', async () => {
     const stage = await settled({ count: 3 })
     const left = leaderOf(stage)
-    // Its followers die, too, before they can sign.
+    // The followers crash before they can sign.
     stage.drop = (from) => from === left
     stage.tell(left, {
       kind: 'command',
@@ -287,7 +287,7 @@ describe('a survey', () => {
     expect(proposed(survey(quiet.stage, quiet.left)).consequences.join()).not.toContain('signed a change')
   })
 
-  test('that is old is void as soon as somebody leads again', async () => {
+  test('can no longer be confirmed once the cluster has a leader again', async () => {
     const { stage, left, gone } = await ruined()
     const { id } = proposed(survey(stage, left))
     for (const actor of gone) stage.switchOn(actor)
@@ -297,8 +297,8 @@ describe('a survey', () => {
   })
 })
 
-describe('a new era', () => {
-  test('of one survivor leads, certifies and admits again', async () => {
+describe('a new cluster generation', () => {
+  test('with one surviving server elects a leader and persists across a restart', async () => {
     const { stage, left } = await ruined()
     const old = generationIn(left)
     expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
@@ -307,14 +307,14 @@ describe('a new era', () => {
     expect(generationIn(left)).not.toBe(old)
     expect(planIn(left).index).toBeGreaterThan(1)
     expect(statusIn(stage, left).cluster).toMatchObject({ era: generationIn(left), state: 'formed' })
-    // The disk knows it, also after a power cut.
+    // The new generation survives a power cut.
     stage.switchOff(left)
     stage.switchOn(left)
     stage.until(() => left.state.replication.leadership !== null)
     expect(left.state.root?.id).toBe(generationIn(left))
   })
 
-  test('of two begins when both have said so, and neither gives a word in the old one meanwhile', async () => {
+  test('with two survivors needs both confirmations, and a server that confirmed stops voting in the old generation', async () => {
     const stage = await settled({ count: 5, cluster: { servers: 5 } })
     const [a, b, ...gone] = stage.actors
     if (a === undefined || b === undefined) throw new Error('no five')
@@ -328,7 +328,7 @@ describe('a new era', () => {
     expect(waits?.message).toMatch(new RegExp(`and waits for ${b.claim.name} to confirm it too$`))
     stage.pass(3_000)
     expect(statusIn(stage, b).problems.map(({ code }) => code)).toContain('era.proposed')
-    // The others come back too late: a server that has left neither votes nor signs there.
+    // The other servers return too late: a server that has confirmed neither votes nor signs in the old generation.
     const said = a.said.length
     for (const actor of gone) stage.switchOn(actor)
     stage.pass(20_000)
@@ -339,14 +339,14 @@ describe('a new era', () => {
     expect(sent(a, 'poll.answer').filter(({ granted, era }) => granted && era === old).length).toBe(
       a.said.slice(0, said).filter(({ message }) => message.kind === 'poll.answer' && message.granted).length,
     )
-    // Four of five do without it, and need no new era.
+    // The other four of five servers have a quorum, and need no recovery.
     expect(b.state.replication.leader).not.toBeNull()
     expect(generationIn(b)).toBe(old)
     expect(recover(stage, b, id)).toBe(false)
     expect(a.state.durable.consent).not.toBeNull()
   })
 
-  test('is followed by nobody who holds the token only, and by no era’s own survivor alone', async () => {
+  test('is not followed on the strength of the token or of another server’s confirmation alone', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     stage.switchOn(other)
@@ -360,7 +360,7 @@ describe('a new era', () => {
     expect(other.state.durable.eras).toEqual([])
   })
 
-  test('that its survivors confirmed is followed by a member that comes back when a person says so there', async () => {
+  test('confirmed by its survivors is followed by a returning member once an operator confirms on that member', async () => {
     const { stage, left, gone } = await ruined()
     const [back] = gone
     const { id } = proposed(survey(stage, left))
@@ -369,7 +369,7 @@ describe('a new era', () => {
     stage.switchOn(back)
     stage.pass(5_000)
     expect(back.state.durable.eras).toEqual([])
-    // The new era goes on without this server, so `muster recover` would lead to the same advice.
+    // The new generation excludes this server, so `muster recover` would lead to the same advice.
     const conflict = statusIn(stage, back).problems.find(({ code }) => code === 'era.conflict')
     expect(conflict?.hint).toContain('`muster reset` here')
     expect(conflict?.hint).not.toContain('muster recover')
@@ -379,7 +379,7 @@ describe('a new era', () => {
     expect(statusIn(stage, back).problems.map(({ code }) => code)).toContain('node.removed')
   })
 
-  test('that an operator signed is followed by who comes back, and not by who knows of more', async () => {
+  test('signed by an operator is followed by a returning member, unless that member has a newer plan', async () => {
     const key = (await formed({ count: 3 })).actor(2)
     const { stage, left, gone } = await ruined({ cluster: { operators: [key.id] } })
     const [ahead, back] = gone

@@ -1,4 +1,4 @@
-/** Clusters whose quorum is lost for good: survey, confirmation, and made-up answers of other nodes. */
+/** Helpers for clusters that have permanently lost their quorum: surveys, confirmations and fake replies. */
 
 import type { Digest } from '../../../src/core/base/ids.ts'
 import {
@@ -19,7 +19,7 @@ export async function settled(casting: Casting): Promise<Cast> {
   return stage
 }
 
-/** The first one is left. */
+/** Returns a cluster in which only the first server survives. */
 export async function ruined(
   more: Partial<Casting> = {},
 ): Promise<{ stage: Cast; left: Actor; gone: [Actor, Actor] }> {
@@ -32,7 +32,7 @@ export async function ruined(
 
 type Word = MessageOf<'survey.word'>
 
-/** Of a healthy server that knows as much. */
+/** Builds the survey reply of a healthy server that has the same plan as this node. */
 export function wordTo(actor: Actor, changes: Partial<Word> = {}): Word {
   const { term, index, plan } = planIn(actor)
   const { era, nextAddress } = plan
@@ -40,7 +40,7 @@ export function wordTo(actor: Actor, changes: Partial<Word> = {}): Word {
   return { kind: 'survey.word', era, plan: { term, index }, nextAddress, ...nothing, ...changes }
 }
 
-/** @param words answers of nodes that are connected, but do not run */
+/** Runs a recovery survey, with fake replies from nodes that appear connected but are not running. */
 export function survey(
   stage: Cast,
   actor: Actor,
@@ -63,7 +63,7 @@ export const proposed = (found: RecoverySurvey): NonNullable<RecoverySurvey['pro
   return found.proposal
 }
 
-/** To a person who confirms an era. */
+/** Confirms a recovery as an operator, and returns the response. */
 export function answerTo(
   stage: Cast,
   actor: Actor,

@@ -20,12 +20,12 @@ async function scene(): Promise<Scene> {
   const leader = leaderOf(stage)
   const [voter, other] = followersOf(stage)
   if (voter === undefined || other === undefined) throw new Error('nobody follows')
-  // So that one message alone is looked at.
+  // Drop all traffic, so that only the injected message has an effect.
   stage.drop = () => true
   return { stage, leader, voter, other }
 }
 
-/** They matter in the receiver's own era, and must not from another. */
+/** Messages that have an effect in the receiver's own cluster generation, and must have none from another. */
 const WORDS: Readonly<
   Record<string, (scene: Scene, era: Digest) => readonly [from: Actor, to: Actor, message: Message]>
 > = {
@@ -69,7 +69,7 @@ const WORDS: Readonly<
   },
   recall: ({ voter, other }, era) => [other, voter, { kind: 'recall', era }],
   recalled: ({ voter, other }, era) => {
-    // It signed this in that era, and its disk has forgotten it.
+    // The voter signed this in that generation, but its disk has no record of it.
     const { crypto } = voter.keys
     const { voters } = planIn(voter).plan
     const at = { term: term(9), index: 99 }
@@ -79,17 +79,20 @@ const WORDS: Readonly<
   },
 }
 
-test.each(Object.entries(WORDS))('`%s` counts in its own era only', async (_kind, wordsOf) => {
-  const here = await scene()
-  const isMovedBy = (era: Digest): boolean => {
-    const [from, to, message] = wordsOf(here, era)
-    const seen = (): string =>
-      JSON.stringify([to.said.length, to.effects.length, to.state.durable, to.state.replication.leader])
-    here.stage.tell(to, { kind: 'timer' })
-    const before = seen()
-    here.stage.hear(to, from.id, message)
-    return seen() !== before
-  }
-  expect(isMovedBy(ELSEWHERE)).toBe(false)
-  expect(isMovedBy(planIn(here.voter).plan.era)).toBe(true)
-})
+test.each(Object.entries(WORDS))(
+  'a `%s` message has an effect only within its own cluster generation',
+  async (_kind, wordsOf) => {
+    const here = await scene()
+    const isMovedBy = (era: Digest): boolean => {
+      const [from, to, message] = wordsOf(here, era)
+      const seen = (): string =>
+        JSON.stringify([to.said.length, to.effects.length, to.state.durable, to.state.replication.leader])
+      here.stage.tell(to, { kind: 'timer' })
+      const before = seen()
+      here.stage.hear(to, from.id, message)
+      return seen() !== before
+    }
+    expect(isMovedBy(ELSEWHERE)).toBe(false)
+    expect(isMovedBy(planIn(here.voter).plan.era)).toBe(true)
+  },
+)

@@ -21,7 +21,7 @@ import {
 
 const ELSEWHERE = digest('e'.repeat(64))
 
-/** By the plan they are formed; the first one is left. */
+/** Returns an etcd cluster whose plan records a complete datastore. Only the first server survives. */
 async function ruinedEtcd() {
   const ruin = await ruined({ cluster: { distribution: 'etcd' } })
   const { stage, left } = ruin
@@ -39,7 +39,7 @@ async function ruinedEtcd() {
 
 const EXTERNAL = { distribution: 'k3s', k3s: { ...plainKubernetes(), external: true } } as const
 
-/** On its disk. It works, unless the test says otherwise. */
+/** Reports datastore data on this server's disk. The datastore is healthy by default. */
 function find(stage: Cast, actor: Actor, changes: Partial<DistributionFacts> = {}): void {
   const data = { dataPresent: true, dataBegun: true, dataEpoch: 1, dataGenesis: actor.state.genesisId }
   const members = [{ name: 'host-0', voter: true, healthy: true }]
@@ -47,15 +47,15 @@ function find(stage: Cast, actor: Actor, changes: Partial<DistributionFacts> = {
   stage.tell(actor, { kind: 'distribution', facts: { ...NO_DATASTORE, ...data, ...works, ...changes } })
 }
 
-describe('a survey', () => {
-  test('is answered within its own era only', async () => {
+describe('the survey of members before a quorum recovery', () => {
+  test('gets replies only within the same cluster generation', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     for (const era of [ELSEWHERE, planIn(left).plan.era]) stage.hear(left, other.id, { kind: 'survey', era })
     expect(sent(left, 'survey.word').map(({ era }) => era)).toEqual([planIn(left).plan.era])
   })
 
-  test('waits for every member that is connected, and for a newer plan that one of them knows', async () => {
+  test('waits for every connected member, and for any newer plan that a member has', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     const { term, index } = planIn(left)
@@ -64,7 +64,7 @@ describe('a survey', () => {
     const answers = () =>
       left.effects.flatMap((effect) => (effect.kind === 'surveyed' ? [effect.survey] : []))
     stage.tell(left, { kind: 'connected', peer: other.id })
-    // Nobody has asked yet.
+    // No survey has started yet.
     stage.hear(left, other.id, newer)
     expect(asked()).toBe(0)
     stage.tell(left, { kind: 'survey', request: 'first', from: null, who: 'ann', why: null })
@@ -82,7 +82,7 @@ describe('a survey', () => {
     )
   })
 
-  test('proposes nothing while a server is connected and does not answer, unless it is being taken out', async () => {
+  test('refuses recovery while a connected server does not reply, unless that server is being removed', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     const found = () => survey(stage, left, null, [[other, { era: ELSEWHERE }]])
@@ -93,7 +93,7 @@ describe('a survey', () => {
     expect(proposed(found()).dropped).toEqual(['host-1', 'host-2'])
   })
 
-  test('proposes nothing where enough servers answer that vote, or will in a moment', async () => {
+  test('refuses recovery if a quorum of servers can vote, or soon will', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     const found = (word: NonNullable<Parameters<typeof wordTo>[1]>) =>
@@ -106,7 +106,7 @@ describe('a survey', () => {
     expect(proposed(found({ blocked: 'node.cloned' })).survivors).toEqual(['host-0'])
   })
 
-  test('counts addresses from what servers say, and not from what others make up', async () => {
+  test('takes the next mesh address from servers’ replies, and ignores non-members', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     const { nextAddress } = planIn(left).plan
@@ -119,7 +119,7 @@ describe('a survey', () => {
     expect(nextAfter([{ id: nodeId('stranger') }, { nextAddress: 60_000 }], server)).toBe(nextAddress + 9)
   })
 
-  test('is blocked by no stranger and no agent that claims a newer plan and shows none, nor by a stranger’s leader', async () => {
+  test('ignores unproven claims of a newer plan from agents and non-members, and a leader named by a non-member', async () => {
     const { stage, left, gone } = await ruined()
     const [agent] = gone
     const { term, index, plan } = planIn(left)
@@ -145,7 +145,7 @@ describe('a survey', () => {
     )
   })
 
-  test('says why no era can begin here', async () => {
+  test('explains why recovery is impossible on this node', async () => {
     const { stage, left, datastore, settings } = await ruinedEtcd()
     const why = (): string | undefined => survey(stage, left).refused?.message
     expect(why()).toBe('no server that answers has datastore data on its disk')
@@ -168,8 +168,8 @@ describe('a survey', () => {
   })
 })
 
-describe('the datastore', () => {
-  test('goes on as it is only where it works, with the survivors alone', async () => {
+describe('in a quorum recovery, the datastore', () => {
+  test('is kept without a rebuild only if it is healthy and has only survivors as members', async () => {
     const { stage, left, datastore } = await ruinedEtcd()
     const alone = { members: [left.id] }
     const source = (facts: Partial<DistributionFacts>, changes: Partial<Plan['datastore']>) => {
@@ -185,7 +185,7 @@ describe('the datastore', () => {
     expect(source({}, {})).toBe('host-0')
   })
 
-  test('is recovered where it is lost, though the servers have a leader; but not one that they do not keep', async () => {
+  test('can be rebuilt even though muster has a leader, unless it is external', async () => {
     const { stage, left, gone, settings } = await ruinedEtcd()
     const [other] = gone
     const found = () => survey(stage, left, null, [[other, { leader: other.id }]])
@@ -195,7 +195,7 @@ describe('the datastore', () => {
     expect(found().refused?.message).toContain('host-1 is the leader')
   })
 
-  test('begins anew from the best data, or from that of whom a person names', async () => {
+  test('is rebuilt from the newest data, or from the server given with --from', async () => {
     const { stage, left, gone, datastore } = await ruinedEtcd()
     const [other] = gone
     find(stage, left, { healthy: false })
@@ -218,7 +218,7 @@ describe('the datastore', () => {
     )
   })
 
-  test('passes to the other servers that have it, the best first', async () => {
+  test('has the other servers as fallback sources, ordered by newest data', async () => {
     const { stage, left, gone } = await ruinedEtcd()
     const [second, third] = gone
     find(stage, left, { healthy: false, logIndex: 9 })
@@ -236,7 +236,7 @@ describe('the datastore', () => {
     expect(sources).toEqual([left.id, third.id, second.id])
   })
 
-  test('may be there though nobody saw it made, unless it is external', async () => {
+  test('causes a warning if its initialisation was never recorded, unless it is external', async () => {
     const { stage, left, datastore, settings } = await ruinedEtcd()
     const unknown = 'no datastore is known'
     datastore({ clusterId: null, made: 0, members: [], initialiser: left.id })
@@ -248,7 +248,7 @@ describe('the datastore', () => {
       expect(proposed(survey(stage, left)).source).toBeNull()
     }
     settings(EXTERNAL)
-    // Once known, it needs no server's data.
+    // A recorded external datastore needs no server's data.
     datastore()
     find(stage, left, NO_DATASTORE)
     const known = proposed(survey(stage, left))
@@ -259,8 +259,8 @@ describe('the datastore', () => {
   })
 })
 
-describe('what a person is shown', () => {
-  test('is what one server said to another person who asks at the same time', async () => {
+describe('the preview of a quorum recovery', () => {
+  test('shows the same replies to two operators who request it concurrently', async () => {
     const { stage, left, gone } = await ruined()
     const [other, third] = gone
     for (const { id } of gone) stage.tell(left, { kind: 'connected', peer: id })
@@ -277,7 +277,7 @@ describe('what a person is shown', () => {
     ])
   })
 
-  test('names who leaves, which no agent does, and nothing as lost that is known to be certified', async () => {
+  test('lists only lost servers as dropped, and does not warn about changes known to be committed', async () => {
     const { stage, left, gone } = await ruined()
     const [agent, lost] = gone
     const { term, index, plan } = planIn(left)
@@ -294,8 +294,8 @@ describe('what a person is shown', () => {
   })
 })
 
-describe('a person’s word', () => {
-  test('counts for the last eight proposals', async () => {
+describe('confirming a quorum recovery', () => {
+  test('works only for the last eight proposals', async () => {
     const { stage, left } = await ruined()
     const ids = Array.from({ length: 9 }, () => proposed(survey(stage, left)).id)
     const [first = ELSEWHERE, second = ELSEWHERE] = ids
@@ -303,7 +303,7 @@ describe('a person’s word', () => {
     expect(recover(stage, left, second)).toBe(true)
   })
 
-  test('counts no more once something has changed since the proposal', async () => {
+  test('is refused if the cluster has changed since the proposal', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     const { id } = proposed(survey(stage, left))

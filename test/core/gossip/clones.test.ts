@@ -9,7 +9,7 @@ const at = (host: string) => ({
   lanAddress: host,
 })
 
-/** Others last saw it at 10.0.0.1. */
+/** Restarts a server at this address. Its peers last saw it at 10.0.0.1. */
 async function startedAt(host: string): Promise<{ stage: Cast; server: Actor }> {
   const stage = await formed({ count: 3 })
   const [server] = followersOf(stage)
@@ -30,8 +30,8 @@ async function startedAt(host: string): Promise<{ stage: Cast; server: Actor }> 
   return { stage, server }
 }
 
-describe('a server that starts', () => {
-  test('elsewhere than it ran starts nothing before its place of before was dialled', async () => {
+describe('clone detection when a server starts', () => {
+  test('dials the previous address if the address changed, and blocks the server if a clone responds', async () => {
     const { stage, server } = await startedAt('10.0.0.2')
     stage.pass(1_500)
     expect(isRecalling(server.state)).toBe(true)
@@ -46,13 +46,13 @@ describe('a server that starts', () => {
     expect(server.state.replication.role).toBe('idle')
   })
 
-  test('elsewhere goes on soon where nobody answers there', async () => {
+  test('ends within seconds if nothing responds at the previous address', async () => {
     const { stage, server } = await startedAt('10.0.0.2')
     stage.pass(5_000)
     expect(isRecalling(server.state)).toBe(false)
   })
 
-  test('after a power cut waits for no earlier run, though every machine has a new address', async () => {
+  test('causes no delay after a cluster-wide power cut, even if every address changed', async () => {
     const stage = await formed({ count: 3 })
     const move = (net: number) => {
       for (const [i, actor] of stage.actors.entries()) stage.tell(actor, at(`10.0.${net}.${i}`))
@@ -65,7 +65,7 @@ describe('a server that starts', () => {
     expect(stage.actors.filter(({ state }) => isRecalling(state))).toEqual([])
   })
 
-  test('alone waits for nobody', async () => {
+  test('causes no delay in a single-node cluster', async () => {
     const stage = await formed({ count: 1 })
     const server = stage.actor(0)
     stage.tell(server, at('10.0.0.1'))
@@ -74,14 +74,14 @@ describe('a server that starts', () => {
     expect(isRecalling(server.state)).toBe(false)
   })
 
-  test('where it ran before waits for nothing more', async () => {
+  test('causes no delay if the address is unchanged', async () => {
     const { stage, server } = await startedAt('10.0.0.1')
     stage.pass(1_100)
     expect(isRecalling(server.state)).toBe(false)
   })
 })
 
-test('a disk whose original still answers is not taken in by `adopt`', async () => {
+test('`adopt` does not unblock a copied disk while the original machine still responds', async () => {
   const stage = await formed({ count: 3 })
   const { state } = stage.actor(0)
   state.blocked = { code: 'state.other-machine', message: '', hint: '' }

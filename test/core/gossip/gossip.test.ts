@@ -23,33 +23,33 @@ beforeAll(async () => {
   template = own
 })
 
-/** Of a node that does not run, with keys that the actor knows. */
+/** Signs a modified record with this node's keys. */
 function alter(actor: Actor, changes: Partial<NodeRecord>): SignedRecord {
   return signRecord(actor.keys.crypto, { ...template, id: actor.id, session: 'another', ...changes })
 }
 
 const records = (...list: readonly SignedRecord[]) => ({ kind: 'records' as const, records: [...list] })
 
-describe('records', () => {
-  test('reach everyone, also over one that both are connected with', async () => {
+describe('gossiped node records', () => {
+  test('reach every node', async () => {
     const stage = await cast({ count: 5, expect: 9 })
     stage.pass(5_000)
     for (const actor of stage.actors) expect(actor.state.gossip.records.size).toBe(5)
   })
 
-  test('that got lost are repaired by comparison', async () => {
+  test('are recovered by comparing digests after message loss', async () => {
     const stage = await cast({ count: 4, expect: 9, off: () => true })
     stage.drop = (_from, _to, message) => message.kind === 'records'
     for (const actor of stage.actors) stage.switchOn(actor)
     stage.pass(2_000)
     expect(stage.actor(0).state.gossip.records.size).toBe(1)
-    // Before anyone signs anew.
+    // The records are repaired before any node renews its own.
     stage.drop = () => false
     stage.pass(5_000)
     for (const actor of stage.actors) expect(actor.state.gossip.records.size).toBe(4)
   })
 
-  test('that are equal cost no more than their digest', async () => {
+  test('are not sent again while the digests match', async () => {
     const stage = await formed({ count: 4 })
     stage.pass(60_000)
     const before = stage.actors.map(
@@ -60,7 +60,7 @@ describe('records', () => {
     expect(after).toEqual(before)
   })
 
-  test('are replaced by newer ones only', async () => {
+  test('are replaced only by records with a higher sequence number', async () => {
     const stage = await cast({ count: 3, expect: 9 })
     const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
     const { session } = b.state
@@ -71,7 +71,7 @@ describe('records', () => {
     expect(recordOf(a.state, b.id)).toMatchObject({ seq: 5_000, expect: 9 })
   })
 
-  test('that their node did not sign, or of another network, are refused', async () => {
+  test('are rejected if they are forged or belong to another network', async () => {
     const stage = await cast({ count: 3, expect: 9 })
     const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
     const forged = signRecord(c.keys.crypto, { ...template, id: b.id, seq: 9_000 })
@@ -81,7 +81,7 @@ describe('records', () => {
     expect(logged(a, 'message.refused').map(({ fields }) => fields.from)).toEqual([c.id, c.id])
   })
 
-  test('of strangers are bounded; those of members are never evicted for them', async () => {
+  test('of non-members are limited in number, and never evict members’ records', async () => {
     const stage = await formed({ count: 3 })
     const a = leaderOf(stage)
     const list: SignedRecord[] = []
@@ -89,7 +89,7 @@ describe('records', () => {
       const keys = await keymaker(`sybil${i}`, randomFrom(7, `sybil ${i}`))
       list.push(signRecord(keys.crypto, { ...template, id: keys.id }))
     }
-    // This is about the bound, not signatures.
+    // Skip signature checks, because only the limit matters here.
     const { crypto } = a.keys
     const verify = crypto.verify
     crypto.verify = () => true
@@ -102,8 +102,8 @@ describe('records', () => {
   })
 })
 
-describe('in a crowd', () => {
-  /** With the records of a large cluster, and of nodes that look for one. */
+describe('gossip in a large cluster', () => {
+  /** Returns two nodes with the records of a large cluster, and the records of new nodes. */
   const crowded = async () => {
     const stage = await formed({ count: 2 })
     const strangers: SignedRecord[] = []
@@ -121,7 +121,7 @@ describe('in a crowd', () => {
     return { stage, a, b, newcomers: strangers.slice(LARGE_CLUSTER_FROM) }
   }
 
-  test('a member shows itself to all newcomers of one renewal’s time at once', async () => {
+  test('renews a member’s record once per interval, however many new nodes appear', async () => {
     const { stage, a, b, newcomers } = await crowded()
     stage.pass(3 * RECORD_RENEW_MS)
     const before = recordOf(a.state, a.id)?.seq ?? 0
@@ -131,7 +131,7 @@ describe('in a crowd', () => {
     expect(recordOf(a.state, a.id)?.seq).toBe(before + 2)
   })
 
-  test('one side of a new connection compares for both', async () => {
+  test('has only one side of a new connection start the digest comparison', async () => {
     const { stage, a, b } = await crowded()
     const compared = (actor: Actor): number => sent(actor, 'digest').filter(({ pull }) => pull).length
     const before = [a, b].map(compared)
@@ -142,7 +142,7 @@ describe('in a crowd', () => {
     expect(first === 1).toBe(a.id < b.id)
   })
 
-  test('asks for the parts of a book that differ, and for no other', async () => {
+  test('requests only the partitions of the record set whose digests differ', async () => {
     const { stage, a, b } = await crowded()
     stage.drop = () => true
     stage.pass(RECORDS_ASK_MS)
@@ -164,8 +164,8 @@ describe('in a crowd', () => {
   })
 })
 
-describe('among several', () => {
-  test('a newcomer asks one of them for all records, not each', async () => {
+describe('gossip with many peers', () => {
+  test('does not send a new node the full record set from every peer', async () => {
     const stage = await cast({ count: 12, expect: 20, off: (i) => i === 11 })
     stage.pass(5_000)
     const newcomer = stage.actor(11)
@@ -181,7 +181,7 @@ describe('among several', () => {
   })
 })
 
-describe('a sequence number', () => {
+describe('the sequence number of a node record', () => {
   test('is reserved on disk before it is signed', async () => {
     const stage = await cast({ count: 2, expect: 9 })
     stage.pass(120_000)
@@ -189,7 +189,7 @@ describe('a sequence number', () => {
     expect(recordOf(a.state, a.id)?.seq).toBeLessThanOrEqual(a.disk?.seq ?? -1)
   })
 
-  test('is not used again after a restart', async () => {
+  test('is not reused after a restart', async () => {
     const stage = await cast({ count: 2, expect: 9 })
     const a = stage.actor(0)
     const before = recordOf(a.state, a.id)?.seq ?? Number.POSITIVE_INFINITY
@@ -199,7 +199,7 @@ describe('a sequence number', () => {
     expect(recordOf(stage.actor(1).state, a.id)?.session).toBe(a.state.session)
   })
 
-  test('goes beyond what a peer remembers of an earlier run', async () => {
+  test('jumps past a higher number that a peer has from an earlier run', async () => {
     const stage = await cast({ count: 2, expect: 9 })
     const [a, b] = [stage.actor(0), stage.actor(1)]
     stage.hear(a, b.id, records(alter(a, { seq: 7 * RECORD_SEQ_BLOCK })))
@@ -209,13 +209,13 @@ describe('a sequence number', () => {
   })
 })
 
-describe('a clone', () => {
+describe('clone detection', () => {
   const outbid = (stage: Cast, of: Actor, session: string, by = 1): void => {
     const seq = (recordOf(of.state, of.id)?.seq ?? 0) + by
     stage.hear(of, stage.actor(1).id, records(alter(of, { seq, session })))
   }
 
-  test('is who goes on outbidding: both are blocked, and say so', async () => {
+  test('blocks a node with node.cloned when another process keeps publishing newer records with its identity', async () => {
     const stage = await cast({ count: 2, expect: 9 })
     const a = stage.actor(0)
     outbid(stage, a, 'copy')
@@ -226,7 +226,7 @@ describe('a clone', () => {
     expect(statusIn(stage, a).waitingFor[0]).toContain('an operator')
   })
 
-  test('is not an earlier run of one’s own, nor two of them', async () => {
+  test('does not mistake records from the node’s earlier runs for a clone', async () => {
     const stage = await cast({ count: 2, expect: 9 })
     const a = stage.actor(0)
     outbid(stage, a, 'monday')
@@ -234,7 +234,7 @@ describe('a clone', () => {
     expect(a.state.blocked).toBeNull()
   })
 
-  test('is not an old record that comes round again', async () => {
+  test('does not mistake a replayed old record for a clone', async () => {
     const stage = await cast({ count: 2, expect: 9 })
     const a = stage.actor(0)
     outbid(stage, a, 'monday', 5)
@@ -242,7 +242,7 @@ describe('a clone', () => {
     expect(a.state.blocked).toBeNull()
   })
 
-  test('whose key the host met elsewhere takes no part until the other one is gone', async () => {
+  test('blocks a node whose key is seen at another address, until the clone is gone', async () => {
     const stage = await formed({ count: 3 })
     const server = stage.actors.find(({ id, state }) => state.durable.certified?.plan.voters.includes(id))
     if (server === undefined) throw new Error('nobody serves')
@@ -258,7 +258,7 @@ describe('a clone', () => {
     expect(statusIn(stage, server).problems).toEqual([])
   })
 
-  test('is named by a third machine that hears both in turns, and each hears of the other', async () => {
+  test('lets a third machine report two alternating sessions of one identity, and notify the affected node', async () => {
     const stage = await formed({ count: 3 })
     const [a, b] = [stage.actor(0), stage.actor(1)]
     const { seq } = recordOf(a.state, a.id) ?? { seq: 0 }
@@ -267,7 +267,7 @@ describe('a clone', () => {
     const named = (): boolean => statusIn(stage, b).problems.some(({ code }) => code === 'node.cloned.host-0')
     stage.drop = () => true
     say(1_000, 'copy')
-    // An earlier run's last words may come late.
+    // The last record of an earlier run may arrive late.
     say(1, a.state.session)
     expect(named()).toBe(false)
     say(2, a.state.session)
@@ -276,7 +276,7 @@ describe('a clone', () => {
     expect(told).toMatchObject({ id: a.id, session: 'copy' })
   })
 
-  test('neither promises nor votes', async () => {
+  test('stops a cloned node from making bootstrap promises', async () => {
     const stage = await cast({ count: 3 })
     const a = stage.actor(0)
     const promises = sent(a, 'promise').length
@@ -287,8 +287,8 @@ describe('a clone', () => {
   })
 })
 
-describe('strangers that come and go', () => {
-  test('are not remembered for ever', async () => {
+describe('the table of recently seen peers', () => {
+  test('stays bounded as non-members connect and disconnect, and keeps all members', async () => {
     const stage = await formed({ count: 3 })
     const a = stage.actor(0)
     for (let i = 0; i < RECORDS_MAX + 50; i++) {

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { LEVEL } from '../../../src/core/base/levels.ts'
 import { type Actor, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
-/** To all others, one of them is of that release. */
+/** Makes one of three servers appear to the others to support this format level. */
 async function withOne(release: number) {
   const stage = await formed({ count: 3 })
   const one = stage.actors.find((actor) => actor !== leaderOf(stage))
@@ -13,13 +13,13 @@ async function withOne(release: number) {
     if (known !== undefined) known.signed.record.rules = release
   }
   for (const other of others) age(one, other)
-  // It would sign anew, with its true release.
+  // Otherwise the server would publish a new record with its real level.
   stage.drop = (_from, _to, { kind }) => kind === 'records'
   return { stage, one, others }
 }
 
-describe('a server of', () => {
-  test.each([0, 1])('this release %i is one of three, whose votes count', async (step) => {
+describe('a server whose format level differs from this release’s', () => {
+  test.each([0, 1])('by %i still counts towards the quorum', async (step) => {
     const { stage, one, others } = await withOne(LEVEL + step)
     const [a, b] = others
     if (a === undefined || b === undefined) throw new Error('there are three')
@@ -32,7 +32,7 @@ describe('a server of', () => {
     [-2, 'release.too-old', 'there'],
     [-1, 'release.below-level', 'there'],
     [2, 'release.too-new', 'here'],
-  ])('this release %i counts for nothing, and people are told', async (step, code, where) => {
+  ])('by %i does not count towards the quorum, and is reported as a problem', async (step, code, where) => {
     const { stage, one, others } = await withOne(LEVEL + step)
     const [a, b] = others
     if (a === undefined || b === undefined) throw new Error('there are three')
@@ -40,7 +40,7 @@ describe('a server of', () => {
     expect(statusIn(stage, a).problems).toContainEqual(
       expect.objectContaining({ code, hint: expect.stringContaining(`update muster ${where}`) }),
     )
-    // One of them alone has no majority, whatever that server votes.
+    // The remaining compatible server has no majority, however the incompatible server votes.
     stage.switchOff(a)
     const { index } = planIn(b)
     stage.pass(60_000)

@@ -29,7 +29,7 @@ import {
 
 type Answer = Extract<Effect, { kind: 'answer' }>
 
-/** Waits for the answer. */
+/** Sends the event and waits for the response. */
 function asked(stage: Cast, actor: Actor, event: Event): Answer {
   const count = actor.effects.length
   stage.tell(actor, event)
@@ -73,7 +73,7 @@ async function three(
   return { stage, leader: leaderOf(stage), a, b }
 }
 
-/** `a` holds the act. */
+/** Returns a cluster in which `a` holds the disruption lock and runs a command. */
 async function running(reboots = false): Promise<{ stage: Cast; leader: Actor; a: Actor; b: Actor }> {
   const scene = await three()
   expect(askFor(scene.stage, scene.a).ok).toBe(true)
@@ -82,8 +82,8 @@ async function running(reboots = false): Promise<{ stage: Cast; leader: Actor; a
   return scene
 }
 
-describe('a command under an act', () => {
-  test('begins with a majority’s permit, and gives the act back once its node was steadily healthy after it', async () => {
+describe('a guarded command (`muster run`)', () => {
+  test('starts with permits from a majority, and releases the disruption lock once its node has stayed healthy afterwards', async () => {
     const { stage, a } = await running()
     expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
     stage.pass(3_600_000)
@@ -96,7 +96,7 @@ describe('a command under an act', () => {
     expect(historyOf(a.state).at(-2)).toMatchObject({ text: expect.stringContaining('by kured: kernel') })
   })
 
-  test('holds it through its reboot, whatever else it did before, and until it is healthy after it', async () => {
+  test('that reboots holds the disruption lock until its node is back and healthy', async () => {
     const { stage, a } = await running(true)
     over(stage, a)
     stage.pass(600_000)
@@ -113,26 +113,26 @@ describe('a command under an act', () => {
     expect(causes(stage).at(-1)).toBe('ran')
   })
 
-  test('that was to reboot and failed is over', async () => {
+  test('releases the disruption lock if it was expected to reboot but failed', async () => {
     const { stage, a } = await running(true)
     over(stage, a, 1)
     stage.until(() => lockIn(stage) === null)
   })
 
-  test('is not over because another process ended', async () => {
+  test('keeps the disruption lock when an unrelated process exits', async () => {
     const { stage, a } = await running()
     stage.tell(a, { kind: 'errand.over', process: '8 8', code: 0 })
     stage.pass(3 * OS_STEADY_MS)
     expect(lockIn(stage)).toMatchObject({ kind: 'run', node: a.id })
   })
 
-  test('is on the disk as the next run reads it', async () => {
+  test('is persisted in a form that the next daemon start can parse', async () => {
     const { a } = await running(true)
     expect(a.disk?.errand).toMatchObject({ began: true, process: '7 7' })
     expect(durableSchema.parse(a.disk)).toEqual(a.disk)
   })
 
-  test('is not over because the daemon restarted: its host looks after the process again', async () => {
+  test('keeps the disruption lock across a daemon restart, and its process is watched again', async () => {
     const { stage, a } = await running()
     stage.switchOff(a)
     a.effects.length = 0
@@ -140,14 +140,14 @@ describe('a command under an act', () => {
     expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
     stage.pass(600_000)
     expect(lockIn(stage)).not.toBeNull()
-    // The answer may have been lost with the former daemon: the process still stands at its gate.
+    // The response may have been lost in the restart, so the process may still be waiting to start.
     expect(begin(stage, a)).toMatchObject({ ok: true })
     expect(begin(stage, a, { process: '8 8' })).toMatchObject({ ok: false, later: false })
     over(stage, a, null)
     stage.until(() => lockIn(stage) === null)
   })
 
-  test('does not begin while too few say that the others are well, and says who does not', async () => {
+  test('does not start without enough permits, and names the servers that have not granted one', async () => {
     const { stage, a, b, leader } = await three()
     expect(askFor(stage, a).ok).toBe(true)
     stage.until(() => planIn(a).plan.act !== null)
@@ -159,7 +159,7 @@ describe('a command under an act', () => {
     expect(begin(stage, a).ok).toBe(true)
   })
 
-  test('gives back what it never gets a permit for, because others may need it', async () => {
+  test('releases the disruption lock if it never gets enough permits', async () => {
     const { stage, a } = await three()
     expect(askFor(stage, a).ok).toBe(true)
     stage.until(() => planIn(a).plan.act !== null)
@@ -170,7 +170,7 @@ describe('a command under an act', () => {
     expect(causes(stage).at(-1)).toBe('returned')
   })
 
-  test('that nobody waits for any more leaves nothing held: at once when that is said, else after a while', async () => {
+  test('releases the disruption lock immediately when cancelled, and after a timeout when abandoned', async () => {
     const { stage, a } = await three()
     expect(askFor(stage, a).ok).toBe(true)
     stage.until(() => planIn(a).plan.act !== null)
@@ -186,7 +186,7 @@ describe('a command under an act', () => {
     expect(begin(stage, a)).toMatchObject({ ok: false })
   })
 
-  test('waits alone at its gate, for its own act, until nobody wants it or the act is gone', async () => {
+  test('allows one pending start request for its own lock, until it is cancelled or the lock is lost', async () => {
     const { stage, a, leader } = await three()
     expect(askFor(stage, a).ok).toBe(true)
     stage.until(() => planIn(a).plan.act !== null)
@@ -214,11 +214,11 @@ describe('a command under an act', () => {
     )
   })
 
-  test('that was given back never begins, also after a restart of the daemon', async () => {
+  test('never starts after releasing its disruption lock, even after a daemon restart', async () => {
     const { stage, a, leader } = await three()
     expect(askFor(stage, a).ok).toBe(true)
     stage.until(() => planIn(a).plan.act !== null)
-    // Its result does not reach the leader.
+    // The release does not reach the leader.
     stage.drop = (from, to) => from === a && to === leader
     stage.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
     stage.pass(500)
@@ -230,7 +230,7 @@ describe('a command under an act', () => {
     stage.until(() => lockIn(stage) === null)
   })
 
-  test('waits behind another, in the order of asking, with who holds what', async () => {
+  test('queues for the disruption lock in request order, and is told which node holds it', async () => {
     const { stage, a, b, leader } = await running()
     const held = askFor(stage, b)
     expect(held).toMatchObject({ ok: false, later: true })
@@ -247,8 +247,8 @@ describe('a command under an act', () => {
     expect(askFor(stage, b)).toMatchObject({ ok: true })
   })
 
-  test('of an agent, which an operator signs, is over when it is revoked', async () => {
-    // The stage's keys never change: this one is also the operator's.
+  test('on an agent releases the disruption lock when the agent is revoked', async () => {
+    // Test keys are deterministic, so this node's key can also serve as the operator key.
     const { id } = (await cast({ count: 1, off: () => true })).actor(0)
     const { stage, leader } = await three({ count: 4, cluster: { servers: 3, operators: [id] } })
     const { plan, index } = planIn(leader)
@@ -264,7 +264,7 @@ describe('a command under an act', () => {
     expect(lockIn(stage)).toBeNull()
   })
 
-  test('of the leader waits until it handed over', async () => {
+  test('on the leader waits until leadership has been transferred', async () => {
     const { stage, leader } = await three()
     const first = askFor(stage, leader)
     expect(first).toMatchObject({ ok: false, later: true })
@@ -276,7 +276,7 @@ describe('a command under an act', () => {
     expect(leaderOf(stage)).not.toBe(leader)
   })
 
-  test('is refused where a server is silent, until it is back', async () => {
+  test('is refused while another server is unreachable', async () => {
     const { stage, a, b } = await three()
     stage.switchOff(b)
     stage.pass(10_000)
@@ -287,7 +287,7 @@ describe('a command under an act', () => {
     expect(askFor(stage, a).ok).toBe(true)
   })
 
-  test.each([1, 2])('is refused for good by %i servers, unless the downtime is accepted', async (count) => {
+  test.each([1, 2])('is refused in a cluster with %i servers unless downtime is accepted', async (count) => {
     const stage = await formed({ count, cluster: { servers: count === 1 ? 1 : 3 } })
     stage.until(() => stage.actors.every((actor) => statusIn(stage, actor).self.stage === 'ready'))
     const holder = stage.actors.find((actor) => count === 1 || actor !== leaderOf(stage)) ?? leaderOf(stage)
@@ -303,7 +303,7 @@ describe('a command under an act', () => {
     stage.until(() => planIn(server).plan.act === null)
   })
 
-  test('runs where it is given, and an agent’s needs an operator', async () => {
+  test('cannot target another node, and needs an operator key on an agent', async () => {
     const { stage, a, b } = await three({ count: 5 })
     expect(askFor(stage, a, false, b)).toMatchObject({ ok: false, later: false })
     const agent = stage.actors.find(({ id }) => !planIn(a).plan.voters.includes(id))
@@ -311,7 +311,7 @@ describe('a command under an act', () => {
     expect(askFor(stage, agent).message).toMatch(/not run on a server/)
   })
 
-  test('of a person’s act ends by a person’s word, and by no time', async () => {
+  test('on a lost machine keeps the disruption lock without a timeout, until an operator breaks it', async () => {
     const { stage, a, leader } = await running()
     stage.switchOff(a)
     stage.pass(3 * 3_600_000)
@@ -321,7 +321,7 @@ describe('a command under an act', () => {
     stage.until(() => lockIn(stage) === null)
   })
 
-  test('waits until the servers are complete, and the datastore has them all', async () => {
+  test('waits while a server is being replaced or is joining the datastore', async () => {
     const { stage, a, b, leader } = await three()
     const { plan: bare } = planIn(leader)
     const { state, keys } = leader
@@ -342,13 +342,13 @@ describe('a command under an act', () => {
     }
     expect(errorOf(bare.voters)).toBeNull()
     expect(errorOf(bare.voters.filter((id) => id !== a.id))).toContain('is not a member of the datastore yet')
-    // Its join was given up a moment too early: it counts already.
+    // The server's join was aborted just after etcd had added it as a member.
     expect(errorOf(bare.voters.filter((id) => id !== b.id))).toBe('another server is joining the datastore')
     state.membership.droppedSince.set(b.id, stage.now)
     expect(errorOf(bare.voters)).toBe('a lost server is being replaced')
   })
 
-  test('asks in vain for no longer than a person waits', async () => {
+  test('gets a response to its start request within a bounded time if no permits arrive', async () => {
     const { stage, a } = await three()
     expect(askFor(stage, a).ok).toBe(true)
     stage.until(() => planIn(a).plan.act !== null)
@@ -359,8 +359,8 @@ describe('a command under an act', () => {
   })
 })
 
-describe('what was decided of a command', () => {
-  test('holds for its act alone, and for the boot in which it began', async () => {
+describe('the stored state of a guarded command', () => {
+  test('applies only to its own disruption lock, and to the boot in which the command started', async () => {
     const { a } = await running(true)
     const { plan } = planIn(a)
     const attempt = plan.act?.attempt ?? 0
@@ -370,13 +370,13 @@ describe('what was decided of a command', () => {
     expect(guardedCommandDecision(a.state, { ...plan, era: planIn(a).base }, attempt)).toBeNull()
     expect(isOver(a.state, begun)).toBe(false)
     expect(isOver(a.state, { ...begun, boot: 'another' })).toBe(true)
-    // The machine did not know its boot.
+    // The boot ID was unknown.
     expect(isOver(a.state, { ...begun, boot: null })).toBe(false)
   })
 })
 
-describe('a holder that is gone', () => {
-  test('is told of with what a person can do, and only while it is silent', async () => {
+describe('a lost holder of the disruption lock', () => {
+  test('is reported with a hint to break the lock, only while it is unreachable', async () => {
     const { stage, a, leader } = await running()
     const codes = (): string[] => statusIn(stage, leader).problems.map(({ code }) => code)
     stage.pass(HOLDER_UNREACHABLE_MS + 10_000)
@@ -393,8 +393,8 @@ describe('a holder that is gone', () => {
   })
 })
 
-describe('a reboot without an act', () => {
-  test('is one beside an act for which no machine goes down, or beside another’s', async () => {
+describe('an unannounced reboot', () => {
+  test('is detected unless the server itself held a disruption lock that allows downtime', async () => {
     const { stage, a, b } = await three()
     const isTold = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
       stage.drop = () => true
@@ -411,7 +411,7 @@ describe('a reboot without an act', () => {
     expect([isTold('join', a), isTold('reset', a), isTold('reboot', b)]).toEqual([true, true, true])
   })
 
-  test('of a server is in the history, once, and a restart of its daemon is not', async () => {
+  test('of a server is recorded once in the history, unlike a daemon restart', async () => {
     const { stage, a } = await three()
     stage.switchOff(a)
     stage.pass(5_000)
@@ -431,7 +431,7 @@ describe('a reboot without an act', () => {
     stage.until(() => causes(stage).filter((cause) => cause === 'unguarded').length === 2)
   })
 
-  test('of the leader is told to whoever leads next, and that of an agent is nobody’s business', async () => {
+  test('is recorded for the leader by its successor, and is not recorded for an agent', async () => {
     const { stage, leader } = await three({ count: 5 })
     stage.switchOff(leader)
     stage.pass(10_000)
@@ -447,8 +447,8 @@ describe('a reboot without an act', () => {
   })
 })
 
-describe('what every voter computes', () => {
-  test('only the holder’s own word on this very act ends it', async () => {
+describe('voters’ validation of a guarded command’s result', () => {
+  test('releases the disruption lock only with the holder’s signature for that exact lock', async () => {
     const { stage, a, b } = await running()
     const { plan, index } = planIn(a)
     const attempt = plan.act?.attempt ?? 0

@@ -19,7 +19,7 @@ const settingsOf = (distribution: ClusterSettings['distribution']): ClusterSetti
   k3s: distribution === 'k3s' || distribution === 'k0s' ? plainKubernetes() : null,
 })
 
-describe('the heartbeat', () => {
+describe('the etcd heartbeat interval', () => {
   test.each([
     ['k0s', 1, 100],
     ['k0s', 80, 100],
@@ -33,7 +33,7 @@ describe('the heartbeat', () => {
     expect(heartbeatFor(kind, longestMs, heartbeatsOf(kind)[0] ?? 0)).toBe(heartbeatMs)
   })
 
-  test('does not go back and forth with a latency between two steps', () => {
+  test('does not flap when the latency lies between two thresholds', () => {
     expect(heartbeatFor('k0s', 95, 250)).toBe(250)
     expect(heartbeatFor('k0s', 45, 250)).toBe(100)
     fc.assert(
@@ -47,22 +47,25 @@ describe('the heartbeat', () => {
   })
 })
 
-describe('a pace in the settings', () => {
-  test.each(['k3s', 'k0s', 'etcd'] as const)('of %s is read again, and people do not see it', (kind) => {
-    const plain = settingsOf(kind)
-    const paced = withHeartbeat(plain, 1_000)
-    expect(heartbeatIn(paced)).toBe(1_000)
-    expect(clusterSettingsSchema.safeParse(paced).success).toBe(true)
-    expect(withoutHeartbeat(paced)).toEqual(plain)
-    expect(heartbeatToStore(plain, heartbeatsOf(kind)[0] ?? null)).toBeUndefined()
-  })
+describe('the automatic etcd heartbeat interval', () => {
+  test.each(['k3s', 'k0s', 'etcd'] as const)(
+    'for %s can be stored in the settings, read back and hidden from users',
+    (kind) => {
+      const plain = settingsOf(kind)
+      const paced = withHeartbeat(plain, 1_000)
+      expect(heartbeatIn(paced)).toBe(1_000)
+      expect(clusterSettingsSchema.safeParse(paced).success).toBe(true)
+      expect(withoutHeartbeat(paced)).toEqual(plain)
+      expect(heartbeatToStore(plain, heartbeatsOf(kind)[0] ?? null)).toBeUndefined()
+    },
+  )
 
   test.each([
     { args: ['--etcd-arg=heartbeat-interval=300'] },
     { args: ['--etcd-arg', 'election-timeout=3000'] },
     { env: { ETCD_HEARTBEAT_INTERVAL: '300' } },
     { replaceArgs: true },
-  ])('gives way to a person’s %j', (said) => {
+  ])('is not stored if the operator has set %j', (said) => {
     const k3s = plainKubernetes()
     const settings = { ...settingsOf('k3s'), k3s: { ...k3s, server: { ...k3s.server, ...said } } }
     expect(heartbeatToStore(settings, 1_000)).toBeUndefined()

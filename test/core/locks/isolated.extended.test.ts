@@ -13,11 +13,11 @@ import { osOrderOf, type SlotStage, slotted, upgrade } from '../os-harness.ts'
 
 const DEADLINE_MS = 60_000
 
-/** What the machine sees of the others, besides its connections. */
+/** The machine's view of the mesh and the datastore. */
 interface Seen {
   readonly path?: 'direct' | 'none'
   readonly datastore?: Partial<DistributionFacts>
-  /** So many of the datastore's other members work. */
+  /** The number of other datastore members that are healthy. */
   readonly others?: number
 }
 
@@ -36,7 +36,7 @@ function sees(stage: SlotStage, actor: Actor, seen: Seen): void {
   stage.tell(actor, { kind: 'distribution', facts: { ...distribution, members, ...datastore } })
 }
 
-/** One of three has just booted an image on trial that cuts it off. */
+/** One of three servers has just started a trial boot of an image that breaks its network. */
 async function cutOff(seen: Seen = {}): Promise<{ stage: SlotStage; server: Actor }> {
   const stage = await slotted({ count: 3 })
   upgrade(stage, leaderOf(stage), 'good-1', { healthDeadlineMs: DEADLINE_MS })
@@ -55,8 +55,8 @@ async function cutOff(seen: Seen = {}): Promise<{ stage: SlotStage; server: Acto
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
-describe('a server whose image on trial cuts it off', () => {
-  test('goes back unasked once it had its time and nobody was there for a while, and says why', async () => {
+describe('a server that is isolated during a trial boot', () => {
+  test('falls back without permits after the health deadline and the isolation timeout, and gives the reason', async () => {
     const { stage, server } = await cutOff()
     stage.pass(ISOLATED_MS - 10_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
@@ -68,10 +68,10 @@ describe('a server whose image on trial cuts it off', () => {
   })
 
   test.each<[string, Seen]>([
-    ['the mesh still has a path, and its datastore does not answer', { path: 'direct' }],
+    ['the mesh still has a path and its datastore does not respond', { path: 'direct' }],
     ['its datastore has a leader', { path: 'direct', datastore: { healthy: false, voter: true } }],
-    ['its datastore needs it', { path: 'direct', datastore: { healthy: true }, others: 1 }],
-  ])('stays where %s, and tells a person how to go back at once', async (_, seen) => {
+    ['the datastore’s quorum depends on it', { path: 'direct', datastore: { healthy: true }, others: 1 }],
+  ])('does not fall back, and suggests a manual reboot, if %s', async (_, seen) => {
     const { stage, server } = await cutOff(seen)
     stage.pass(2 * ISOLATED_MS)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
@@ -79,13 +79,13 @@ describe('a server whose image on trial cuts it off', () => {
     expect(problems.find(({ code }) => code === 'os.kept-on-trial')?.hint).toContain('`reboot` here')
   })
 
-  test('goes back where its datastore does without it', async () => {
+  test('falls back if the datastore has a quorum without it', async () => {
     const { stage, server } = await cutOff({ path: 'direct', datastore: { healthy: true } })
     stage.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
-  test('goes back where it still reaches some others, who follow no leader that it hears', async () => {
+  test('falls back if it reaches some peers but no leader', async () => {
     const { stage, server } = await cutOff()
     const [other] = stage.actors.filter((actor) => actor !== server)
     if (other === undefined) throw new Error('nobody else')
@@ -97,7 +97,7 @@ describe('a server whose image on trial cuts it off', () => {
     })
   })
 
-  test('goes by its datastore’s own word where there is no mesh to ask', async () => {
+  test('falls back if its datastore reports no leader, whatever the mesh state', async () => {
     const { stage, server } = await cutOff({
       path: 'direct',
       datastore: { healthy: false, leaderless: true },
@@ -106,10 +106,10 @@ describe('a server whose image on trial cuts it off', () => {
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
-  test('counts anew once there was a leader', async () => {
+  test('restarts the isolation timeout after contact with a leader', async () => {
     const { stage, server } = await cutOff()
     stage.pass(ISOLATED_MS - 10_000)
-    // Only its permits to go back are lost.
+    // Drop only the permits that would let the server fall back.
     stage.drop = (_, to, { kind }) => to === server && kind === 'permit'
     stage.rejoin(server)
     stage.until(() => server.state.replication.leader !== null)
@@ -120,7 +120,7 @@ describe('a server whose image on trial cuts it off', () => {
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
-  test('waits for its datastore while that starts, and no longer', async () => {
+  test('tolerates a brief datastore restart, but restarts the isolation timeout after a long one', async () => {
     const says = (datastore: Partial<DistributionFacts>): Seen => ({ path: 'direct', datastore })
     const leaderless = says({ healthy: false, leaderless: true })
     const silent = says({ healthy: false })
@@ -141,7 +141,7 @@ describe('a server whose image on trial cuts it off', () => {
     expect(stepOf(late.server)).toEqual({ kind: 'wait' })
   })
 
-  test('knows nothing of the time in which its process was frozen', async () => {
+  test('does not count the time in which its process was frozen', async () => {
     const { stage, server } = await cutOff()
     stage.pass(10_000)
     const { leaderless } = server.state.os
@@ -152,7 +152,7 @@ describe('a server whose image on trial cuts it off', () => {
     expect(stepOf(server)).toEqual({ kind: 'wait' })
   })
 
-  test('permits nobody else to go down from then on, until it is clear that it did not go', async () => {
+  test('grants no permits after deciding to fall back, until a timeout shows that it has not rebooted', async () => {
     const { stage, server } = await cutOff()
     stage.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
@@ -161,7 +161,7 @@ describe('a server whose image on trial cuts it off', () => {
     expect(permitsAnother(stage, server)).toBe(true)
   })
 
-  test('keeps to that where its daemon starts again before the machine is down', async () => {
+  test('still grants no permits if its daemon restarts before the fallback reboot', async () => {
     const { stage, server } = await cutOff()
     stage.pass(2 * ISOLATED_MS)
     stage.restart(server)
@@ -175,7 +175,7 @@ describe('a server whose image on trial cuts it off', () => {
   })
 })
 
-/** Once the network heals, and the other one has the act. */
+/** Heals the network, gives another server the disruption lock, and checks whether `server` grants a permit. */
 function permitsAnother(stage: SlotStage, server: Actor): boolean {
   const other = stage.actors.find((actor) => actor !== server)
   if (other === undefined) throw new Error('nobody else')

@@ -7,7 +7,7 @@ import { type Actor, amend, type Cast, cast, leaderOf, logged, planIn, sent } fr
 import { agentsOf, factsOf, running, serversOf } from '../k3s-harness.ts'
 import { osOrderOf, slotted, upgrade } from '../os-harness.ts'
 
-/** One is to initialise. Permits get lost unless the test hands them over. */
+/** One server holds the lock to initialise the datastore. Permits are dropped unless the test delivers them. */
 async function asking(count = 3): Promise<{ stage: Cast; holder: Actor; voters: readonly [Actor, Actor] }> {
   const stage = await cast({
     count,
@@ -42,8 +42,8 @@ const permitBy = (
 }
 const orders = (holder: Actor): string => (holder.order?.kind === 'etcd' ? holder.order.action : 'none')
 
-describe('the holder of an act', () => {
-  test('does nothing before a majority permitted it', async () => {
+describe('the holder of the disruption lock', () => {
+  test('does not start before a majority has granted permits', async () => {
     const { stage, holder, voters } = await asking()
     expect(orders(holder)).toBe('stop')
     const permit = permitBy(stage, voters[0], holder)
@@ -52,7 +52,7 @@ describe('the holder of an act', () => {
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('believes no permit of another attempt, run, voter or act', async () => {
+  test('ignores a permit with the wrong lock number, session, voter or operation', async () => {
     const { stage, holder, voters } = await asking()
     const [voter, other] = voters
     const permit = permitBy(stage, voter, holder)
@@ -68,7 +68,7 @@ describe('the holder of an act', () => {
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('counts no permit of an earlier round: words of different times are no majority', async () => {
+  test('does not combine permits from different rounds into a majority', async () => {
     const { stage, holder, voters } = await asking(5)
     const [first, second] = voters
     const early = permitBy(stage, first, holder)
@@ -87,7 +87,7 @@ describe('the holder of an act', () => {
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('that was frozen counts no permit that waited for it meanwhile', async () => {
+  test('ignores a permit that was queued while the holder was frozen', async () => {
     const { stage, holder, voters } = await asking()
     const permit = permitBy(stage, voters[0], holder)
     if (permit === undefined) throw new Error('not permitted')
@@ -96,7 +96,7 @@ describe('the holder of an act', () => {
     expect(orders(holder)).toBe('stop')
   })
 
-  test('asks anew after a restart: a permit of an earlier run moves nothing', async () => {
+  test('ignores a permit from before its restart', async () => {
     const { stage, holder, voters } = await asking()
     const permit = permitBy(stage, voters[0], holder)
     if (permit === undefined) throw new Error('not permitted')
@@ -109,7 +109,7 @@ describe('the holder of an act', () => {
     expect(logged(holder, 'act.permitted')).toEqual([])
   })
 
-  test('asks anew at once when its act has another number, as when settings change in its turn', async () => {
+  test('requests new permits immediately when the lock number changes', async () => {
     const { stage, holder, voters } = await asking()
     const [voter] = voters
     const { act } = planIn(holder).plan
@@ -122,7 +122,7 @@ describe('the holder of an act', () => {
     expect(orders(holder)).toBe('initialise')
   })
 
-  test('reports its end only when its datastore is healthy, of this epoch and genesis', async () => {
+  test('reports success only when its datastore is healthy and has the right epoch and cluster ID', async () => {
     const { stage, holder, voters } = await asking()
     const permit = permitBy(stage, voters[0], holder)
     if (permit === undefined) throw new Error('not permitted')
@@ -168,7 +168,7 @@ describe('the holder of an act', () => {
 })
 
 describe('a voter', () => {
-  test('permits what its newest plan says and nothing else', async () => {
+  test('grants a permit only for the disruption lock in its latest plan', async () => {
     const { stage, holder, voters } = await asking()
     const [voter, other] = voters
     const ask = askOf(holder)
@@ -179,7 +179,7 @@ describe('a voter', () => {
     expect(permitBy(stage, voter, holder, ask)).toBeDefined()
   })
 
-  test('permits nothing that a plan which it signed takes away', async () => {
+  test('grants no permit for a disruption lock that an entry it has signed releases', async () => {
     const { stage, holder, voters } = await asking()
     const [voter] = voters
     const { certified } = voter.state.durable
@@ -200,7 +200,7 @@ describe('a voter', () => {
     expect(permitBy(stage, voter, holder)).toBeUndefined()
   })
 
-  test('lets no server go down that the others cannot spare, unless a person accepted that; and any agent', async () => {
+  test('permits the reboot of a server that the quorum needs only with accepted downtime, and of an agent always', async () => {
     const stage = await running({ count: 4, cluster: { servers: 3 } })
     const [holder, voter, third] = serversOf(stage)
     const [agent] = agentsOf(stage)
@@ -232,14 +232,14 @@ describe('a voter', () => {
     }
   })
 
-  test('that is blocked permits nothing', async () => {
+  test('grants no permits while it is blocked', async () => {
     const { stage, holder, voters } = await asking()
     voters[0].state.blocked = { code: 'node.cloned', message: '', hint: '' }
     expect(permitBy(stage, voters[0], holder)).toBeUndefined()
   })
 })
 
-test('a server that does not go down when it is told needs another word of the others before it is told again', async () => {
+test('a server that fails to reboot needs fresh permits before it tries again', async () => {
   const stage = await slotted({ count: 3 })
   upgrade(stage, leaderOf(stage), 'good-1')
   for (const actor of stage.actors) stage.deaf.add(actor)

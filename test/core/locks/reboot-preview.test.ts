@@ -6,7 +6,7 @@ import { type RolloutStrategy, waitsFor } from '../../../src/core/rollouts/rollo
 import { followersOf, leaderOf, planIn } from '../harness.ts'
 import { running, work } from '../k3s-harness.ts'
 
-/** A leader of three servers, and what it heard of the last one's datastore. */
+/** Returns the leader of three servers, with the given health reported for the last server's datastore. */
 async function leading(isLastWell: boolean) {
   const stage = await running({ count: 3 })
   stage.pass(5_000)
@@ -23,17 +23,17 @@ async function leading(isLastWell: boolean) {
   return { step, plan: planIn(leader).plan, goes: goes.id }
 }
 
-test('a server can be spared while the others are there, and their datastore works', async () => {
+test('a server may reboot while the other servers are reachable and their datastore is healthy', async () => {
   const { step, plan, goes } = await leading(true)
   expect(whyNotSpared(step, plan, goes)).toBeNull()
 })
 
-test('a voter whose own datastore fails does not count: it would permit nothing', async () => {
+test('a voter with an unhealthy datastore does not count towards the quorum for a reboot', async () => {
   const { step, plan, goes } = await leading(false)
   expect(whyNotSpared(step, plan, goes)).toEqual({ among: 'servers', well: 1, all: 3, unwell: ['host-1'] })
 })
 
-test('nor does it where the datastore is elsewhere, and has no quorum here', async () => {
+test('an unhealthy voter does not count towards the quorum for a reboot with an external datastore either', async () => {
   const { step, plan, goes } = await leading(false)
   const { k3s: settings } = plan.settings
   if (settings === null) throw new Error('no settings of k3s')
@@ -41,7 +41,7 @@ test('nor does it where the datastore is elsewhere, and has no quorum here', asy
   expect(whyNotSpared(step, elsewhere, goes)).toMatchObject({ among: 'servers', well: 1 })
 })
 
-test('no server has its turn while the datastore waits for the vote of one that the plan does not count', async () => {
+test('no server starts its rollout step while etcd has a voting member that the plan does not list yet', async () => {
   const { step, plan, goes } = await leading(true)
   const course: RolloutStrategy = {
     rollout: {

@@ -14,14 +14,14 @@ import {
   statusIn,
 } from '../harness.ts'
 
-/** Three, and machines of day two that are still off. */
+/** Returns a cluster of three, and extra machines that are still off. */
 const dayTwo = (cluster = {}, extra = 1): Promise<Cast> =>
   formed({ count: 3 + extra, expect: 3, off: (i) => i >= 3, cluster })
 
 const memberOf = (of: Actor, actor: Actor) => planIn(of).plan.members.find(({ id }) => id === actor.id)
 
-describe('a newcomer', () => {
-  test('becomes an agent, whatever it claims to be', async () => {
+describe('a node that joins an existing cluster', () => {
+  test('becomes an agent, even if it prefers to be a server', async () => {
     const stage = await formed({
       count: 4,
       expect: 3,
@@ -36,11 +36,11 @@ describe('a newcomer', () => {
     expect(statusIn(stage, newcomer).self).toMatchObject({ role: 'agent', stage: 'ready' })
   })
 
-  test('is admitted though it asks a server that does not lead', async () => {
+  test('is redirected to the leader if it asks a follower', async () => {
     const stage = await dayTwo()
     const newcomer = stage.actor(3)
     const leader = leaderOf(stage)
-    // It reaches only followers, until one of them names the leader.
+    // The new node reaches only followers, until one of them names the leader.
     stage.drop = (from, to, message) =>
       (from === leader && to === newcomer && message.kind === 'records') ||
       (message.kind === 'join' && to === leader && sent(newcomer, 'join').length < 2)
@@ -51,7 +51,7 @@ describe('a newcomer', () => {
     expect(answers.map(({ state, leader: named }) => [state, named])).toContainEqual(['elsewhere', leader.id])
   })
 
-  test('that comes five times over comes in one by one, each with an address of its own', async () => {
+  test('gets a unique address when five nodes join at once', async () => {
     const stage = await dayTwo({}, 5)
     for (const newcomer of stage.actors.slice(3)) stage.switchOn(newcomer)
     stage.pass(8_000)
@@ -60,7 +60,7 @@ describe('a newcomer', () => {
     expect(new Set(addresses).size).toBe(8)
   })
 
-  test('comes back as itself, with its address', async () => {
+  test('keeps its membership and address after a reboot', async () => {
     const stage = await dayTwo()
     const newcomer = stage.actor(3)
     stage.switchOn(newcomer)
@@ -74,7 +74,7 @@ describe('a newcomer', () => {
     expect(planIn(stage.actor(0)).plan.members).toHaveLength(4)
   })
 
-  test('waits for a person where a person decides, and says so', async () => {
+  test('waits for approval with `admission: approve`, and shows that in its status', async () => {
     const stage = await dayTwo({ admission: 'approve' })
     const newcomer = stage.actor(3)
     stage.switchOn(newcomer)
@@ -83,7 +83,7 @@ describe('a newcomer', () => {
     expect(statusIn(stage, newcomer).waitingFor[0]).toContain('an operator to approve this node')
   })
 
-  test('is not admitted where the plan is full', async () => {
+  test('is refused once max_nodes is reached', async () => {
     const stage = await dayTwo({ maxNodes: 3 })
     const newcomer = stage.actor(3)
     stage.switchOn(newcomer)
@@ -92,7 +92,7 @@ describe('a newcomer', () => {
     expect(sent(leaderOf(stage), 'join.answer').at(-1)?.state).toBe('full')
   })
 
-  test('cannot join in another’s name, nor with a record that it did not sign', async () => {
+  test('is rejected if it presents another node’s record or a forged record', async () => {
     const stage = await dayTwo({}, 2)
     const [newcomer, other] = [stage.actor(3), stage.actor(4)]
     const leader = leaderOf(stage)
@@ -100,7 +100,7 @@ describe('a newcomer', () => {
     if (own === undefined) throw new Error('no record')
     const { era } = planIn(leader).plan
     stage.hear(leader, other.id, { kind: 'join', era, record: own })
-    // Nor if it believes to be in another cluster.
+    // A request for another cluster is rejected too.
     stage.hear(leader, newcomer.id, { kind: 'join', era: planIn(leader).base, record: own })
     const forged = signRecord(other.keys.crypto, own.record)
     stage.hear(leader, newcomer.id, { kind: 'join', era, record: forged })
@@ -112,7 +112,7 @@ describe('a newcomer', () => {
     expect(planIn(leader).plan.members).toHaveLength(4)
   })
 
-  test('whose cluster cannot be reached looks for a server at what records say and in the DHT', async () => {
+  test('dials known addresses and queries the DHT when no server is reachable', async () => {
     const stage = await dayTwo()
     const newcomer = stage.actor(3)
     stage.tell(stage.actor(0), {
@@ -131,8 +131,8 @@ describe('a newcomer', () => {
   })
 })
 
-describe('an answer that names the leader', () => {
-  test('is followed by who waits, and from a server of its cluster only', async () => {
+describe('a join redirect to the leader', () => {
+  test('is followed by a waiting node only if it comes from a server of its cluster', async () => {
     const stage = await dayTwo({ admission: 'approve' }, 2)
     const [newcomer, stranger] = [stage.actor(3), stage.actor(4)]
     stage.switchOn(newcomer)
@@ -153,7 +153,7 @@ describe('an answer that names the leader', () => {
     expect(asked(server, { leader: stranger.id })).toBe(false)
   })
 
-  test('moves no member, nor a revoked server that it takes for the leader', async () => {
+  test('is ignored by a member, and by a revoked server that it names as leader', async () => {
     const stage = await formed({ count: 3 })
     const leader = leaderOf(stage)
     const [server, other] = followersOf(stage)
@@ -179,13 +179,13 @@ describe('an answer that names the leader', () => {
   })
 })
 
-describe('a leader that has more to do than it can remember', () => {
-  test('lets newcomers ask again later', async () => {
+describe('a leader with a full change queue', () => {
+  test('tells joining nodes to retry, without growing the queue', async () => {
     const stage = await dayTwo({}, 2)
     const leader = leaderOf(stage)
     const { leadership } = leader.state.replication
     if (leadership === null) throw new Error('it does not lead')
-    // Nothing is certified meanwhile.
+    // No entry is committed meanwhile.
     stage.drop = () => true
     const join = ({ id, keys, claim }: Actor): void => {
       const own = leader.state.gossip.records.get(leader.id)?.signed.record
@@ -202,8 +202,8 @@ describe('a leader that has more to do than it can remember', () => {
   })
 })
 
-describe('an address', () => {
-  test('of a machine that was reinstalled is not given again', async () => {
+describe('a node’s address', () => {
+  test('is not reused for a reinstalled machine', async () => {
     const stage = await dayTwo({}, 2)
     stage.switchOn(stage.actor(3))
     stage.pass(5_000)
@@ -214,7 +214,7 @@ describe('an address', () => {
     expect(memberOf(stage.actor(0), stage.actor(4))?.address).toBe('10.86.0.5')
   })
 
-  test('is the machine’s own on the local network where there is no mesh', async () => {
+  test('is its LAN address if the mesh is disabled', async () => {
     const stage = await dayTwo({ vpnMode: 'none' })
     stage.switchOn(stage.actor(3))
     stage.pass(5_000)

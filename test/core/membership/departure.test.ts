@@ -3,7 +3,7 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import { DISCOVERY_MS, REMOVED_NOTIFY_MS } from '../../../src/core/base/timing.ts'
 import { type Actor, amend, formed, leaderOf, planIn, sent } from '../harness.ts'
 
-test('a node that left hears why, and can still read the plan that says so', async () => {
+test('a removed node is told why it was removed, and can still fetch the proof', async () => {
   const stage = await formed({ count: 3 })
   const server = stage.actor(0)
   const id = nodeId('gone')
@@ -23,7 +23,7 @@ test('a node that left hears why, and can still read the plan that says so', asy
   expect(sent(server, 'genesis.share')).toHaveLength(shared + 1)
 })
 
-test('an agent that is reset asks to leave, and a server does not', async () => {
+test('on reset, an agent asks to leave the cluster and a server does not', async () => {
   const stage = await formed({ count: 4, cluster: { servers: 3 } })
   const leader = leaderOf(stage)
   const { voters } = planIn(leader).plan

@@ -6,7 +6,7 @@ import { type Actor, type Cast, followersOf, formed, isFormed, leaderOf, planIn 
 const MINUTE = 60_000
 const GRACE = 20 * MINUTE
 
-/** Servers and two spares. One server is off. */
+/** Returns a cluster with two spares, in which one server is off. */
 async function withOneLost(servers: 3 | 5): Promise<{ stage: Cast; lost: Actor }> {
   const cluster = { servers, promote: 'any', replaceAfterMs: GRACE } as const
   const stage = await formed({ count: servers + 2, cluster })
@@ -33,8 +33,8 @@ const off = (stage: Cast, actor: Actor, ms: number): void => {
   stage.until(() => isFormed(stage))
 }
 
-describe('the count of a lost server', () => {
-  test('goes on under another leader', async () => {
+describe('the downtime counter of a lost server', () => {
+  test('continues after a leader change', async () => {
     const { stage, lost } = await withOneLost(5)
     stage.pass(15 * MINUTE)
     stage.switchOff(leaderOf(stage))
@@ -43,7 +43,7 @@ describe('the count of a lost server', () => {
     expect(minutes).toBeLessThan(6)
   })
 
-  test('goes on when the daemons of all others begin anew, without the time in which nobody looked', async () => {
+  test('continues after all other daemons restart, excluding the time they were down', async () => {
     const { stage, lost } = await withOneLost(3)
     stage.pass(15 * MINUTE)
     for (const actor of stage.actors) if (actor.isOn) stage.switchOff(actor)
@@ -55,7 +55,7 @@ describe('the count of a lost server', () => {
     expect(minutes).toBeLessThan(5 + (2 * DOWNTIME_SAVE_MS) / MINUTE)
   })
 
-  test('begins anew where the server lived while its leader was off', async () => {
+  test('restarts if the server was up while the leader was off', async () => {
     const { stage, lost } = await withOneLost(3)
     stage.pass(19 * MINUTE)
     const leader = leaderOf(stage)
@@ -70,7 +70,7 @@ describe('the count of a lost server', () => {
     expect(minutes).toBeLessThan(21)
   })
 
-  test('begins anew on a server that was away for long', async () => {
+  test('restarts on an observing server that was itself off for a long time', async () => {
     const { stage, lost } = await withOneLost(3)
     stage.pass(15 * MINUTE)
     const leader = leaderOf(stage)
@@ -80,7 +80,7 @@ describe('the count of a lost server', () => {
   })
 })
 
-test('a server counts no time in which it stood still, or knew no leader', async () => {
+test('a server does not count a peer’s downtime while it is frozen or has no leader', async () => {
   const { stage, lost } = await withOneLost(3)
   stage.pass(5 * MINUTE)
   const leader = leaderOf(stage)

@@ -15,7 +15,7 @@ import { target } from '../os-harness.ts'
 const told = (stage: Cast, actor: Actor, changes: Partial<Plan>): string[] =>
   membershipProblems(actor.state, { ...planIn(actor).plan, ...changes }, stage.now).map(({ code }) => code)
 
-test('a machine waits for approval here only where it shows this cluster', async () => {
+test('a machine is listed as awaiting approval only if it advertises this cluster', async () => {
   const cluster = { admission: 'approve' } as const
   const stage = await formed({ count: 4, expect: 3, off: (index) => index === 3, cluster })
   const [server, newcomer] = [leaderOf(stage), stage.actor(3)]
@@ -28,7 +28,7 @@ test('a machine waits for approval here only where it shows this cluster', async
   expect(told(stage, server, {})).toEqual([])
 })
 
-/** One of three went off a moment ago; two agents may take its place. */
+/** One of three servers has just gone down, and two agents can replace it. */
 async function lostServer() {
   const stage = await formed({ count: 5, cluster: { servers: 3, promote: 'any' } })
   stage.pass(3_000)
@@ -41,7 +41,7 @@ async function lostServer() {
   return { stage, leader, lost }
 }
 
-test('a lost server that a person wants to replace is told of, though spares are there', async () => {
+test('a lost server is reported as server.not-replaced if automatic replacement is off, even with spares', async () => {
   const { stage, leader } = await lostServer()
   const { settings } = planIn(leader).plan
   expect(told(stage, leader, {})).toEqual([])
@@ -49,7 +49,7 @@ test('a lost server that a person wants to replace is told of, though spares are
   expect(told(stage, leader, { settings: never })).toEqual(['server.not-replaced'])
 })
 
-test('a lost server that is waited for longer than `replace_after` is told of', async () => {
+test('the status shows the longer wait when repeated failures delay a replacement beyond `replace_after`', async () => {
   const { stage, leader, lost } = await lostServer()
   const { history } = planIn(leader).plan
   const line = { index: 1, term: 1, node: lost.id, at: 0, by: null }
@@ -69,7 +69,7 @@ test('a lost server that is waited for longer than `replace_after` is told of', 
   expect(messageAfter(9)).toContain('72 hours')
 })
 
-test('two servers are told of where no third comes by itself', async () => {
+test('a two-server cluster gets a warning unless a spare can be promoted automatically', async () => {
   const stage = await formed({ count: 4, cluster: { servers: 3 } })
   stage.pass(3_000)
   const leader = leaderOf(stage)
@@ -81,7 +81,7 @@ test('two servers are told of where no third comes by itself', async () => {
   expect(told(stage, leader, { members: without(true) })).toEqual([])
 })
 
-test('a server that is alone is told of until two others can become servers', async () => {
+test('a single-server cluster gets a warning until two spares are available', async () => {
   const stage = await formed({ count: 4, cluster: { servers: 3 } })
   stage.pass(3_000)
   const leader = leaderOf(stage)
@@ -99,7 +99,7 @@ test('a server that is alone is told of until two others can become servers', as
   expect(told(stage, leader, { members: withSpares(2) })).toEqual([])
 })
 
-test('an agent that was told to reboot is missed by its own turn, and only while it is silent', async () => {
+test('an agent’s overdue reboot is timed from its own rollout step, and reported only while it is unreachable', async () => {
   const stage = await formed({ count: 5, cluster: { servers: 3 } })
   stage.pass(3_000)
   const leader = leaderOf(stage)
@@ -124,7 +124,7 @@ test('an agent that was told to reboot is missed by its own turn, and only while
   expect(told(stage, leader, { history, os })).toEqual(['act.ghost'])
 })
 
-test('an act began with its own node’s line of the history', async () => {
+test('the start time of a disruption lock comes from its holder’s history entry', async () => {
   const stage = await formed({ count: 3 })
   const { plan } = planIn(stage.actor(0))
   const [node = stage.actor(0).id, other = node] = plan.voters

@@ -5,7 +5,7 @@ import { historyOf } from '../../../src/core/status/report.ts'
 import { type Actor, type Cast, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
 function give(stage: Cast, command: Command): CommandAnswer {
-  // Each request has its own name.
+  // Advance time so that each request gets a unique ID.
   stage.pass(1)
   const leader = leaderOf(stage)
   const request = `r${stage.now}`
@@ -30,7 +30,7 @@ const rack = (more: { readonly admission?: 'approve' } = {}): Promise<Cast> =>
   })
 
 describe('a machine that was removed and reset', () => {
-  test('has its name back, and the history tells the two apart', async () => {
+  test('gets its old name back, and the history distinguishes the two identities', async () => {
     const stage = await rack()
     const [old, again] = [stage.actor(3), stage.actor(4)]
     stage.switchOn(old)
@@ -45,7 +45,7 @@ describe('a machine that was removed and reset', () => {
     expect(lines).toContain('rack-4 was admitted')
   })
 
-  test('is found by its own name before it has that back', async () => {
+  test('can be addressed by its host name before it has been renamed', async () => {
     const stage = await rack()
     const [old, again] = [stage.actor(3), stage.actor(4)]
     stage.switchOn(old)
@@ -59,7 +59,7 @@ describe('a machine that was removed and reset', () => {
     expect(planIn(stage.actor(0)).plan.departed.at(-1)?.id).toBe(again.id)
   })
 
-  test('is revoked under the name that it had, or the end of its ID that the history shows', async () => {
+  test('can be revoked by its old name, or by the ID suffix shown in the history', async () => {
     for (const wordOf of [() => 'rack-4', (id: string) => `…${id.slice(-6)}`]) {
       const stage = await rack()
       const old = stage.actor(3)
@@ -72,7 +72,7 @@ describe('a machine that was removed and reset', () => {
     }
   })
 
-  test('that nobody means exactly is suggested', async () => {
+  test('is not matched by a mistyped name, which gets suggestions instead', async () => {
     const stage = await rack()
     const answer = give(stage, { verb: 'revoke', node: 'host-9' })
     expect(answer).toMatchObject({ ok: false, message: 'no node is called host-9' })
@@ -81,7 +81,7 @@ describe('a machine that was removed and reset', () => {
 })
 
 describe('an agent that is reset', () => {
-  test('leaves the cluster by itself', async () => {
+  test('removes itself from the cluster', async () => {
     const stage = await rack()
     const agent = stage.actor(3)
     stage.switchOn(agent)
@@ -92,7 +92,7 @@ describe('an agent that is reset', () => {
     expect(historyOf(stage.actor(0).state).at(-1)?.text).toContain('muster reset on rack-4')
   })
 
-  test('does not where it may be a copy that has only just started', async () => {
+  test('does not remove itself just after starting, because it may be a clone', async () => {
     const stage = await rack()
     const agent = stage.actor(3)
     stage.switchOn(agent)
@@ -103,8 +103,8 @@ describe('an agent that is reset', () => {
   })
 })
 
-describe('what stops one machine', () => {
-  test('is told by every machine, and no more once it is over', async () => {
+describe('a problem that stops one machine', () => {
+  test('appears in every machine’s status until it is resolved', async () => {
     const stage = await rack()
     const [first] = stage.actors
     if (first === undefined) throw new Error('nobody')

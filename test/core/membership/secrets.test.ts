@@ -6,7 +6,7 @@ import { amend, type Casting, formed, leaderOf, logged, planIn, sent } from '../
 const K3S = { distribution: 'k3s', k3s: plainKubernetes(), servers: 3 } as const
 const ELSEWHERE = digest('e'.repeat(64))
 
-/** The machine has no secret, because what it is given gets lost. */
+/** Returns a cluster with an agent that has no secret, because the replies are dropped. */
 async function lacking(more: Partial<Casting> = {}) {
   const stage = await formed({ count: 4, cluster: K3S, ...more })
   const { voters, era } = planIn(leaderOf(stage)).plan
@@ -16,7 +16,7 @@ async function lacking(more: Partial<Casting> = {}) {
   return { stage, agent, server, other, era }
 }
 
-test('an agent takes its secret from a server alone, for its era and generation, sealed to itself', async () => {
+test('an agent accepts its secret only from a server, for the current generation, and encrypted for itself', async () => {
   const { stage, agent, server, other, era } = await lacking()
   stage.drop = () => true
   agent.state.durable = { ...agent.state.durable, agentSecret: null }
@@ -41,7 +41,7 @@ test('an agent takes its secret from a server alone, for its era and generation,
   expect(kept()?.sealed).toEqual(secret.sealed)
 })
 
-test('a server gives the agents’ secret to members of its era, and none but the newest', async () => {
+test('a server hands out only the current agent secret, and only to members of its cluster generation', async () => {
   const { stage, agent, server, era } = await lacking()
   const isGiven = (changes: object): boolean => {
     const before = sent(server, 'secret').length
@@ -55,7 +55,7 @@ test('a server gives the agents’ secret to members of its era, and none but th
   expect(isGiven({})).toBe(false)
 })
 
-test('a machine that waits for a person asks for no secret', async () => {
+test('a machine that awaits approval does not request the agent secret', async () => {
   const { stage, agent } = await lacking({
     expect: 3,
     off: (index) => index === 3,

@@ -56,7 +56,7 @@ async function threeAndTwo(cluster: object = {}): Promise<Cast> {
 }
 
 describe('a dead server', () => {
-  test('is taken out after its grace, and a spare takes its place', async () => {
+  test('is removed after the grace period, and replaced by a spare', async () => {
     const stage = await threeAndTwo()
     const dead = stage.actors.find((actor) => actor !== leaderOf(stage) && roleOf(stage, actor) === 'server')
     if (dead === undefined) throw new Error('no server')
@@ -68,7 +68,7 @@ describe('a dead server', () => {
     expect(plan.departed).toMatchObject([{ id: dead.id, why: 'dead' }])
     expect(plan.members.map(({ id }) => id)).not.toContain(dead.id)
     expect(chain.length).toBeGreaterThan(0)
-    // On again, it learns that, and is an agent.
+    // When the server returns, it learns of its removal and rejoins as an agent.
     stage.switchOn(dead)
     stage.until(() => roleOf(stage, dead) === 'agent')
     stage.until(() => statusOf(dead.state, stage.now).self.stage === 'ready')
@@ -78,7 +78,7 @@ describe('a dead server', () => {
     expect(back.members.find(({ id }) => id === dead.id)).toMatchObject({ name, address, mayServe: true })
   })
 
-  test('that is lost again and again is no spare any more', async () => {
+  test('stops being a spare after repeated failures', async () => {
     const stage = await threeAndTwo({ promote: 'founders' })
     const lost = stage.actors.find((actor) => actor !== leaderOf(stage) && roleOf(stage, actor) === 'server')
     if (lost === undefined) throw new Error('no server')
@@ -96,9 +96,9 @@ describe('a dead server', () => {
     }
   })
 
-  test('is followed by a spare that a person approved, before any other that may serve', async () => {
+  test('is replaced by an operator-approved spare in preference to other eligible agents', async () => {
     for (const chosen of [0, 1]) {
-      // Founders may serve anyway: these two came later.
+      // These two join later, because initial members are always eligible.
       const stage = await formed({
         count: 5,
         expect: 3,
@@ -122,7 +122,7 @@ describe('a dead server', () => {
     }
   })
 
-  test('is followed by nobody whose mesh is down', async () => {
+  test('cannot be replaced by an agent whose mesh is down', async () => {
     const stage = await threeAndTwo()
     const [agent] = agentsOf(stage)
     if (agent === undefined) throw new Error('no agent')
@@ -136,7 +136,7 @@ describe('a dead server', () => {
     })
   })
 
-  test('that comes and goes is not dead', async () => {
+  test('is not removed if it keeps returning within the grace period', async () => {
     const stage = await threeAndTwo()
     const [flapping] = stage.actors.filter(
       (actor) => actor !== leaderOf(stage) && roleOf(stage, actor) === 'server',
@@ -152,7 +152,7 @@ describe('a dead server', () => {
     expect(planIn(leaderOf(stage)).plan.departed).toEqual([])
   })
 
-  test('stays where a quorum is lost with it', async () => {
+  test('is not removed if the quorum is lost', async () => {
     const two = await threeAndTwo()
     const gone = two.actors.filter((actor) => actor !== leaderOf(two) && roleOf(two, actor) === 'server')
     const before = planIn(leaderOf(two)).index
@@ -163,8 +163,8 @@ describe('a dead server', () => {
   })
 })
 
-describe('the voters', () => {
-  test('grow from one to three through two, the newcomer signing first', async () => {
+describe('the voter set', () => {
+  test('grows from one to three, one server at a time, and the new voter signs its own promotion', async () => {
     const stage = await formed({
       count: 3,
       expect: 1,
@@ -182,7 +182,7 @@ describe('the voters', () => {
     expect(second.some(({ index }) => index === first?.index)).toBe(true)
   })
 
-  test('of one stay one where the second never signs, and the first goes on', async () => {
+  test('stays at one server, which remains leader, while the new voter does not sign', async () => {
     const stage = await formed({
       count: 3,
       expect: 1,
@@ -199,7 +199,7 @@ describe('the voters', () => {
     stage.until(() => serversOf(stage).length === 3)
   })
 
-  test('of one become two also where the second knows later terms, of an era before', async () => {
+  test('grows from one to two even if the new voter has a higher term from an earlier cluster generation', async () => {
     const stage = await formed({
       count: 2,
       expect: 1,
@@ -218,7 +218,7 @@ describe('the voters', () => {
     expect(leaderOf(stage).state.durable.voting.term).toBeGreaterThan(7)
   })
 
-  test('elect a leader with one that never heard of its promotion, when the leader that promoted it dies', async () => {
+  test('elects a new leader after a leader crash, even if a new voter missed its own promotion', async () => {
     const stage = await formed({ count: 4, cluster: { servers: 3 } })
     settle(stage)
     const [promoted] = agentsOf(stage)
@@ -246,7 +246,7 @@ describe('the voters', () => {
     expect(leaderOf(stage)).not.toBe(leader)
   })
 
-  test('that left cannot disturb, and a sleeper learns who they are now', async () => {
+  test('is not disrupted by a removed server, which catches up when it returns', async () => {
     const stage = await threeAndTwo()
     const [sleeper, dead] = stage.actors.filter(
       (actor) => actor !== leaderOf(stage) && roleOf(stage, actor) === 'server',
@@ -264,7 +264,7 @@ describe('the voters', () => {
     expect(roleOf(stage, sleeper)).toBe('agent')
   })
 
-  test('lose their leader by its own hand-over when it is to go', async () => {
+  test('drops a demoted leader after a leadership transfer', async () => {
     const stage = await threeAndTwo()
     const leader = leaderOf(stage)
     expect(givenTo(stage, { verb: 'demote', node: leader.id }).ok).toBe(true)
@@ -274,13 +274,13 @@ describe('the voters', () => {
     expect(planIn(leaderOf(stage)).plan.secrets.map(({ node }) => node)).not.toContain(leader.id)
   })
 
-  test('keep who was to go when others are lost before it went, and say meanwhile for whom it waits', async () => {
+  test('keeps a server whose demotion becomes unsafe because others fail, and the status shows what it waits for', async () => {
     const stage = await formed({ count: 5, cluster: { servers: 5 } })
     settle(stage)
     const leader = leaderOf(stage)
     const [demoted, ...others] = stage.actors.filter((actor) => actor !== leader)
     if (demoted === undefined) throw new Error('nobody follows')
-    // The others go while the entry that begins the act is on its way.
+    // The other servers go down while the entry that takes the disruption lock is in flight.
     stage.drop = (_from, _to, message) => message.kind === 'signed'
     stage.tell(leader, {
       kind: 'command',
@@ -308,7 +308,7 @@ describe('the voters', () => {
     stage.until(() => roleOf(stage, demoted) === 'agent')
   })
 
-  test('that a new leader has not heard yet are not counted as there', async () => {
+  test('is not reduced by a new leader on the strength of servers that it has not heard from', async () => {
     const stage = await formed({ count: 3, cluster: { servers: 3 } })
     settle(stage)
     const before = leaderOf(stage)
@@ -324,7 +324,7 @@ describe('the voters', () => {
     expect(answer.message).toContain('only 1 of 2 servers answer')
   })
 
-  test('never keep who was revoked, nor anybody under the number of another act', async () => {
+  test('does not keep a server by cancelling its removal if it was revoked or the lock number differs', async () => {
     const stage = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(stage))
     const [node] = plan.voters
@@ -340,7 +340,7 @@ describe('the voters', () => {
     expect(keepServer(act('demoted'), node, 2, next)).toBeNull()
   })
 
-  test('take a server that the datastore dropped out of it, too, where nobody removes it any more', async () => {
+  test('records that etcd dropped a server even if no removal is in progress', async () => {
     const stage = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(stage))
     const [node, other] = plan.voters
@@ -352,13 +352,13 @@ describe('the voters', () => {
       voters: plan.voters,
       datastore: { members: [other] },
     })
-    // The change is from an earlier state of the datastore, or another act is under way.
+    // The change refers to an earlier datastore state, or another disruption lock is held.
     expect(leaveDatastore(dropped, node, 3, next)).toBeNull()
     const act = { kind: 'join', node: other, attempt: 4 } as const
     expect(leaveDatastore({ ...dropped, act }, node, 4, next)).toBeNull()
   })
 
-  test('that are revoked count in a rollout for what they run, until the datastore has them no more', async () => {
+  test('keeps a revoked server’s rollout progress until the server has left the datastore', async () => {
     const stage = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(stage))
     const [member] = plan.members

@@ -1,6 +1,4 @@
-/**
- * The leader's picture and plan are made up. How servers really come and go is in server-replacement.test.ts.
- */
+/** These tests fabricate the leader's plan and view. server-replacement.test.ts covers complete replacements. */
 import { describe, expect, test } from 'vitest'
 import { millis, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { FACTS_REPEAT_MS, REMOVAL_UNSAFE_MS } from '../../../src/core/base/timing.ts'
@@ -15,7 +13,7 @@ import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
 import type { DatastoreView } from '../../../src/core/protocol.ts'
 import { amend, followersOf, formed, leaderOf, logged, planIn, sent } from '../harness.ts'
 
-/** As their leader sees them: all well. */
+/** Returns three servers that their leader sees as healthy. */
 async function scene() {
   const stage = await formed({ count: 3 })
   stage.pass(FACTS_REPEAT_MS)
@@ -35,7 +33,7 @@ async function scene() {
     ...changes,
   })
   state.heartbeats.view.datastore = view()
-  /** The leader looks after the servers as soon as this one says so. */
+  /** Reports this datastore state from the server, which makes the leader re-evaluate the servers. */
   const look = (said: DatastoreView): void => {
     const facts = state.heartbeats.facts.get(server.id)
     if (facts === undefined) throw new Error('the server has said nothing')
@@ -60,7 +58,7 @@ const gone = (changes: Partial<DepartedMember> = {}): DepartedMember => ({
 })
 
 describe('a server', () => {
-  test('is taken out only where the others and their datastore can do without it', async () => {
+  test('can be removed only if the voters and the datastore keep a quorum without it', async () => {
     const { stage, state, server, other, plan, members, nameOf, view } = await scene()
     const fault = (seen: Partial<DatastoreView>, changes: Partial<Plan> = {}): string | null => {
       state.heartbeats.view.datastore = view(seen)
@@ -75,7 +73,7 @@ describe('a server', () => {
     expect(fault({}, { voters: [server.id] })).toBe('it is the only server')
   })
 
-  test('is dead once it was silent for long, unless the datastore has it in health, or a person says never', async () => {
+  test('counts as dead after replace_after, unless etcd sees it as healthy or replacement is off', async () => {
     const { stage, state, server, plan, view } = await scene()
     const dead = (replaceAfterMs: number): readonly NodeId[] => {
       const settings = { ...plan.settings, replaceAfterMs }
@@ -89,7 +87,7 @@ describe('a server', () => {
     expect(dead(0)).toEqual([])
   })
 
-  test('is dead, too, once it has said for long that its data is damaged', async () => {
+  test('counts as dead after it has reported damaged data for replace_after', async () => {
     const { stage, state, server, plan, look, view } = await scene()
     const damaged = { version: null, healthy: false, members: [], damaged: true as const }
     look(damaged)
@@ -104,7 +102,7 @@ describe('a server', () => {
     expect(state.membership.damagedSince.size).toBe(0)
   })
 
-  test('is added to seven at most, and only where most of the greater number are there', async () => {
+  test('is added only up to a total of seven, and only if the larger voter set would have a quorum', async () => {
     const { stage, state, server, plan } = await scene()
     const fault = (changes: Partial<Plan>): string | null =>
       promotionError(state, { ...plan, ...changes }, stage.now)
@@ -116,7 +114,7 @@ describe('a server', () => {
     expect(fault({})).toBe('only 2 of 3 servers answer')
   })
 
-  test('leads next only where it suits what the leader hands over for', async () => {
+  test('is chosen for a leadership transfer only if it meets the transfer’s condition', async () => {
     const { stage, state, server, plan } = await scene()
     const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, stage.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
@@ -124,8 +122,8 @@ describe('a server', () => {
   })
 })
 
-describe('the next change of the servers', () => {
-  test('brings back whom the datastore dropped', async () => {
+describe('the next membership change', () => {
+  test('re-adds a server that etcd dropped', async () => {
     const { stage, leader, state, server, plan, nameOf } = await scene()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     state.membership.droppedSince.set(server.id, millis(stage.now - 2 * FACTS_REPEAT_MS))
@@ -135,7 +133,7 @@ describe('the next change of the servers', () => {
     expect(serversChange(step, known)).toBe('the servers to be complete again')
   })
 
-  test('gives a name back to an agent, and to no server', async () => {
+  test('restores the old name of an agent, but never of a server', async () => {
     const { stage, leader, state, server, plan, nameOf } = await scene()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, distribution: 'none' as const }
@@ -148,8 +146,8 @@ describe('the next change of the servers', () => {
   })
 })
 
-describe('what a leader sees of the servers', () => {
-  test('has it take out who was revoked before anything else, and only where the others can do without', async () => {
+describe('when it reconciles the servers, the leader', () => {
+  test('removes a revoked server first, provided that the quorum survives', async () => {
     const { stage, leader, state, server, other, plan, nameOf } = await scene()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const departed = [gone({ id: server.id, name: nameOf(server.id), why: 'revoked' })]
@@ -160,7 +158,7 @@ describe('what a leader sees of the servers', () => {
     expect(serversChange(step, revoked)).toBeNull()
   })
 
-  test('lets the place of a dead server wait for a member that is only just joining', async () => {
+  test('delays replacing a dead server while another member is still joining the datastore', async () => {
     const { stage, leader, state, server, other, plan, members, nameOf, view } = await scene()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, replaceAfterMs: 1_000, servers: 1 as const }
@@ -176,12 +174,12 @@ describe('what a leader sees of the servers', () => {
     expect(serversChange(step, { ...plan, settings })).toBe(`${nameOf(server.id)} to be removed`)
     state.heartbeats.view.datastore = view({ members: seen([other.id]) })
     expect(serversChange(step, { ...plan, settings })).toBe('the servers to be complete again')
-    // Other problems may last, and others go on meanwhile.
+    // Other problems may persist, so they must not block unrelated operations.
     state.heartbeats.view.datastore = view({ members: seen([]), healthy: false })
     expect(serversChange(step, { ...plan, settings })).toBeNull()
   })
 
-  test('gives nobody a name under which the one before is still known somewhere', async () => {
+  test('does not reassign a name while its previous owner is still registered under it', async () => {
     const { stage, leader, state, server, plan, members, view } = await scene()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const agents = plan.members.map((member) =>
@@ -215,7 +213,7 @@ describe('what a leader sees of the servers', () => {
     expect(isGiven({})).toBe(false)
   })
 
-  test('counts a server as dropped by the datastore only where it is there, and the datastore lists others', async () => {
+  test('counts a server as dropped by etcd only if it is reachable and missing from a non-empty member list', async () => {
     const { stage, leader, state, server, plan, members, nameOf, view } = await scene()
     amend(leader, { datastore: plan.datastore, settings: plan.settings })
     const facts = state.heartbeats.facts.get(server.id)
@@ -235,7 +233,7 @@ describe('what a leader sees of the servers', () => {
 })
 
 describe('a leader', () => {
-  test('lets a server stay that the others cannot do without, if it is well in all that it does', async () => {
+  test('cancels the removal of a server that the quorum needs, if that server is fully healthy', async () => {
     const { stage, leader, state, server, other, plan, members, nameOf, view, look } = await scene()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })
@@ -258,7 +256,7 @@ describe('a leader', () => {
     expect(stays({})).toBe(true)
   })
 
-  test('hands over to a member of the datastore where only such a one can take another out', async () => {
+  test('transfers leadership to a datastore member if only a member can remove a stale etcd member', async () => {
     const hands = async ({
       isNewEra = true,
       isListed = true,
@@ -280,7 +278,7 @@ describe('a leader', () => {
     expect(await hands({ isNameTaken: true })).toBe(false)
   })
 
-  test('that is not in the datastore takes no member out of it itself', async () => {
+  test('that is not a datastore member transfers leadership instead of removing a member', async () => {
     const { leader, server, other, plan, view, look } = await scene()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     const members = [server.id, other.id]
@@ -289,7 +287,7 @@ describe('a leader', () => {
     expect(sent(leader, 'resign').at(-1)?.successor).toBe(other.id)
   })
 
-  test('believes that a server is out of the datastore once the datastore had listed it', async () => {
+  test('records that a server left the datastore only if etcd had listed it before', async () => {
     const { stage, leader, state, server, plan, members, nameOf, view, look } = await scene()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })

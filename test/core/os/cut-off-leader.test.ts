@@ -1,4 +1,4 @@
-/** An image may cut off its machine together with the leader, which leads on for some seconds. */
+/** A new image may isolate its machine together with the leader, which stays leader for a few more seconds. */
 import { expect, test } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
 import { LEADER_QUORUM_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
@@ -6,7 +6,7 @@ import { osPhase } from '../../../src/core/os/os-phase.ts'
 import { leaderOf, planIn } from '../harness.ts'
 import { slotted, upgrade } from '../os-harness.ts'
 
-test('an image on trial is kept only on the word of a leader that a majority has answered since it booted', async () => {
+test('a trial boot is confirmed only after contact with a leader that has had a quorum since the boot', async () => {
   const stage = await slotted({ count: 3 })
   upgrade(stage, leaderOf(stage), 'good-1')
   const onTrial = () =>

@@ -1,4 +1,4 @@
-/** No power cut may boot an image whose turn ended before the reboot. */
+/** A power cut must not boot an image whose rollout step ended before the reboot. */
 import { expect, test } from 'vitest'
 import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { wantsGuardedCommandPermit } from '../../../src/core/guarded-commands/phase.ts'
@@ -15,7 +15,7 @@ const slotOf = (stage: SlotStage, actor: Actor) => {
 
 const factsOf = (stage: SlotStage, actor: Actor): OsFacts => slotOf(stage, actor).facts
 
-/** One of three is empty, has the image armed, and gets no permit to reboot. */
+/** One of three servers is drained and has armed the trial boot, but gets no permits to reboot. */
 async function armed(): Promise<{ stage: SlotStage; server: Actor }> {
   const stage = await slotted({ count: 3 })
   upgrade(stage, leaderOf(stage), 'good-1')
@@ -29,12 +29,12 @@ async function armed(): Promise<{ stage: SlotStage; server: Actor }> {
   return { stage, server }
 }
 
-test('a rollout that is given up: the image is disarmed, then the turn is given back, and nobody reboots', async () => {
+test('aborting an OS rollout disarms the trial boot, then releases the disruption lock, without a reboot', async () => {
   const { stage, server } = await armed()
   expect(command(stage, leaderOf(stage), { verb: 'rollout', to: 'abort', kind: 'os' })).toBe('ok')
   stage.pass(2 * DECLINE_MS)
   expect(osOrderOf(server)?.step).toEqual({ kind: 'rest' })
-  // Until its host has done that, others wait.
+  // The lock is held until the host has disarmed the trial boot.
   expect(planIn(leaderOf(stage)).plan.act?.node).toBe(server.id)
   stage.work()
   expect(factsOf(stage, server).armed).toBeNull()
@@ -42,7 +42,7 @@ test('a rollout that is given up: the image is disarmed, then the turn is given 
   expect(stage.boots).toEqual([])
 })
 
-test('a turn that a person ended: the image is disarmed before a command of that machine may begin', async () => {
+test('after `lock break`, a machine disarms its trial boot before it can start a guarded command', async () => {
   const { stage, server } = await armed()
   const attempt = planIn(server).plan.act?.attempt ?? 0
   expect(command(stage, leaderOf(stage), { verb: 'act-break', attempt })).toBe('ok')
@@ -58,7 +58,7 @@ test('a turn that a person ended: the image is disarmed before a command of that
   expect(isWanted()).toBe(true)
 })
 
-test('a machine that lost its power in between goes back, in its turn; without one it is only not booted again', async () => {
+test('a trial boot caused by a power cut falls back after an abort, but only with the disruption lock; otherwise the image is just rejected', async () => {
   const { stage, server } = await armed()
   const { os, act } = planIn(server).plan
   if (os === null) throw new Error('no rollout')
@@ -79,7 +79,7 @@ test('a machine that lost its power in between goes back, in its turn; without o
   expect(stepIn({ act: null })).toBe('disown')
 })
 
-test('a machine that is only not booted again goes down in its turn of the next rollout, however well it is', async () => {
+test('a machine that runs a rejected image falls back in its step of the next rollout, even if it is healthy', async () => {
   const stage = await slotted({ count: 3 })
   const server = stage.actors.find((actor) => actor !== leaderOf(stage))
   if (server === undefined) throw new Error('all lead')

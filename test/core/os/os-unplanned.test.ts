@@ -14,7 +14,7 @@ function tell(stage: SlotStage, server: Actor, changes: Partial<OsFacts>): void 
   stage.tell(server, { kind: 'os', facts: slot.facts })
 }
 
-describe('a server whose new image shows another machine than before', () => {
+describe('a server that is blocked because its new OS image changed the machine ID', () => {
   async function blocked(): Promise<{ stage: SlotStage; server: Actor }> {
     const stage = await slotted({ count: 3 })
     upgrade(stage, leaderOf(stage), 'good-1')
@@ -25,7 +25,7 @@ describe('a server whose new image shows another machine than before', () => {
     return { stage, server }
   }
 
-  test('goes back unasked once the image had its time, for nobody counts on it', async () => {
+  test('falls back without permits after the health deadline', async () => {
     const { stage, server } = await blocked()
     stage.pass(DEFAULT_POLICY.healthDeadlineMs - 60_000)
     expect(stepOf(server)?.kind).not.toBe('rollback')
@@ -36,7 +36,7 @@ describe('a server whose new image shows another machine than before', () => {
     })
   })
 
-  test('stays while its datastore runs, and where it is blocked for what it met since', async () => {
+  test('does not fall back while its datastore runs, or if it is blocked for another reason', async () => {
     const { stage, server } = await blocked()
     const { distribution } = server.state
     stage.tell(server, { kind: 'distribution', facts: { ...distribution, running: true } })
@@ -49,8 +49,8 @@ describe('a server whose new image shows another machine than before', () => {
   })
 })
 
-describe('in a cluster that had no rollout', () => {
-  test('an image on trial is kept once it is well, and named until then', async () => {
+describe('in a cluster without an OS rollout', () => {
+  test('a trial boot is reported as os.stray-trial, and confirmed once it is healthy', async () => {
     const stage = await slotted({ count: 3 })
     const server = stage.actor(1)
     tell(stage, server, { trial: 7, failedCheck: 'no' })
@@ -62,7 +62,7 @@ describe('in a cluster that had no rollout', () => {
     expect(stepOf(server)).toEqual({ kind: 'confirm', attempt: 7 })
   })
 
-  test('an armed image is taken back', async () => {
+  test('an armed trial boot is disarmed', async () => {
     const stage = await slotted({ count: 3 })
     const server = stage.actor(1)
     expect(osOrderOf(server)).toBeNull()

@@ -7,7 +7,7 @@ import { type SlotStage, slotted, upgrade } from '../os-harness.ts'
 
 const DEADLINE_MS = 60_000
 
-/** One of three has just booted an image on trial. */
+/** One of three servers has just started a trial boot. */
 async function onTrial(): Promise<{ stage: SlotStage; server: Actor }> {
   const stage = await slotted({ count: 3 })
   upgrade(stage, leaderOf(stage), 'good-1', { healthDeadlineMs: DEADLINE_MS })
@@ -22,7 +22,7 @@ async function onTrial(): Promise<{ stage: SlotStage; server: Actor }> {
   return { stage, server }
 }
 
-/** A datastore that answers, without the lost members. */
+/** Returns the state of a responsive datastore in which the `lost` members are down. */
 function seenBy(server: Actor, ...lost: readonly string[]): Partial<DistributionFacts> {
   const { members } = planIn(server).plan
   return {
@@ -31,7 +31,7 @@ function seenBy(server: Actor, ...lost: readonly string[]): Partial<Distribution
   }
 }
 
-/** @param ms for which its disk has refused */
+/** Returns the OS action after the server's disk has rejected writes for `ms`. */
 function orderedAfter(
   { stage, server }: { stage: SlotStage; server: Actor },
   ms: number,
@@ -44,8 +44,8 @@ function orderedAfter(
   return rollbackWhileDiskFull(step, since, [{ kind: 'distribution', facts }])?.step ?? null
 }
 
-describe('a server that cannot write', () => {
-  test('gives its trial up once that had its time, and nobody counts on the server any more', async () => {
+describe('a server whose disk rejects writes', () => {
+  test('falls back from a trial boot after the health deadline and the isolation timeout', async () => {
     const scene = await onTrial()
     expect(orderedAfter(scene, ISOLATED_MS - 1_000)).toBeNull()
     expect(orderedAfter(scene, ISOLATED_MS + DEADLINE_MS)).toMatchObject({
@@ -55,7 +55,7 @@ describe('a server that cannot write', () => {
     expect(scene.server.state.os.selfRollbackAt).not.toBeNull()
   })
 
-  test('leaves an image alone that still has time, and a machine that is on no trial', async () => {
+  test('does not fall back before the deadline, or outside a trial boot', async () => {
     const scene = await onTrial()
     scene.server.state.os.trialSince = (scene.stage.now + ISOLATED_MS) as typeof scene.stage.now
     expect(orderedAfter(scene, ISOLATED_MS + DEADLINE_MS - 1_000)).toBeNull()
@@ -64,7 +64,7 @@ describe('a server that cannot write', () => {
     expect(orderedAfter({ ...scene, server: other }, 10 * ISOLATED_MS)).toBeNull()
   })
 
-  test('stays while the datastore would lose its majority without it, and while that does not answer', async () => {
+  test('does not fall back while the datastore’s quorum needs it or the datastore does not respond', async () => {
     const scene = await onTrial()
     const { server } = scene
     const [lost] = planIn(server).plan.members.filter(({ id }) => id !== server.id)
@@ -74,7 +74,7 @@ describe('a server that cannot write', () => {
     expect(orderedAfter(scene, late)?.kind).toBe('rollback')
   })
 
-  test('goes back where its datastore has had no leader for as long, as one that the full disk ended', async () => {
+  test('falls back once its datastore has had no leader for the isolation timeout', async () => {
     const scene = await onTrial()
     const orders = Array.from({ length: 20 }, (_, i) =>
       orderedAfter(scene, DEADLINE_MS + i * 10_000, { healthy: false, leaderless: true }),
@@ -92,7 +92,7 @@ describe('a server that cannot write', () => {
     expect(orderedAfter(scene, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
   })
 
-  test('is told what comes next as soon as it can write again', async () => {
+  test('clears its cached OS action on fallback, so that the next action is sent once writes succeed', async () => {
     const scene = await onTrial()
     scene.server.state.lastOrders.os = 'the order of before'
     expect(orderedAfter(scene, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')

@@ -9,7 +9,7 @@ const BACKUP = digest('ba'.repeat(32))
 
 const datastoreIn = (stage: Cast): Plan['datastore'] => planIn(leaderOf(stage)).plan.datastore
 
-/** @returns the answer, or why it was refused */
+/** Runs a command, and returns 'ok' or the reason for the refusal. */
 function give(stage: Cast, at: Actor, command: object, except?: Parameters<typeof workUntil>[2]): string {
   const request = `r${at.effects.length}`
   const by = { who: 'a person', why: null, operator: null }
@@ -28,8 +28,8 @@ const restore = (stage: Cast, at: Actor, except?: Parameters<typeof workUntil>[2
 const isWhole = (stage: Cast): boolean =>
   planIn(leaderOf(stage)).plan.act === null && datastoreIn(stage).members.length === 3
 
-describe('a backup that becomes the datastore', () => {
-  test('is taken by one server, while the others keep out, and then join it', async () => {
+describe('a datastore restore', () => {
+  test('runs on one server while the others stop, and the others then rejoin', async () => {
     const stage = await running({ count: 4 })
     const before = datastoreIn(stage)
     const holder = stage.actors.find(({ id }) => id === before.members[1])
@@ -54,7 +54,7 @@ describe('a backup that becomes the datastore', () => {
     expect(statusIn(stage, holder).problems).toEqual([])
   })
 
-  test('is under way in every status until the last server has joined it', async () => {
+  test('is shown as in progress on every node until the last server has rejoined', async () => {
     const stage = await running({ count: 4 })
     const holder = leaderOf(stage)
     const { epoch } = datastoreIn(stage)
@@ -75,7 +75,7 @@ describe('a backup that becomes the datastore', () => {
     ])
   })
 
-  test.each(['server', 'agent'])('is under way until the last %s is ready', async (role) => {
+  test.each(['server', 'agent'])('is in progress until the last %s is ready', async (role) => {
     const stage = await running({ count: 4 })
     const holder = leaderOf(stage)
     const slow = stage.actors.find((actor) => actor !== holder && orderOf(actor).role === role)
@@ -90,7 +90,7 @@ describe('a backup that becomes the datastore', () => {
     expect(awaited()).toBeUndefined()
   })
 
-  test('is over without a server that is off', async () => {
+  test('completes without a server that is powered off', async () => {
     const stage = await running({ count: 3 })
     const holder = leaderOf(stage)
     const off = stage.actors.find((actor) => actor !== holder) ?? holder
@@ -101,7 +101,7 @@ describe('a backup that becomes the datastore', () => {
     expect(datastoreIn(stage).members).toHaveLength(2)
   })
 
-  test('is given up by a person who ends the act: another server goes on with its own data', async () => {
+  test('is abandoned when an operator breaks the lock, and another server rebuilds from its own data', async () => {
     const stage = await running({ count: 3 })
     const before = datastoreIn(stage)
     const holder = stage.actors.find(({ id }) => id === before.members[0])
@@ -120,7 +120,7 @@ describe('a backup that becomes the datastore', () => {
     expect(datastoreIn(stage).backup).toBeUndefined()
   })
 
-  test('takes the place of one that was given up, whose server may have nothing better to begin from', async () => {
+  test('can supersede an abandoned restore whose rebuild is stuck', async () => {
     const stage = await running({ count: 3 })
     const [holder, other] = stage.actors
     if (holder === undefined || other === undefined) throw new Error('nobody is there')
@@ -136,7 +136,7 @@ describe('a backup that becomes the datastore', () => {
     expect(datastoreIn(stage).members[0]).toBe(other.id)
   })
 
-  test('needs nothing of a machine that was lost in a power cut, and is in nobody’s memory', async () => {
+  test('is accepted after a power cut, even without the node record of a lost server', async () => {
     const stage = await running({ count: 3 })
     const [lost, ...left] = stage.actors
     if (lost === undefined) throw new Error('nobody is there')
@@ -151,7 +151,7 @@ describe('a backup that becomes the datastore', () => {
     expect(restore(stage, server)).toBe('ok')
   })
 
-  test('is refused on a machine without data of the datastore, and on one that nobody knows', async () => {
+  test('is refused for a node that is unknown or not a datastore member', async () => {
     const stage = await running({ count: 4 })
     const agent = stage.actors.find(({ id }) => !planIn(leaderOf(stage)).plan.voters.includes(id))
     const server = leaderOf(stage)
@@ -164,7 +164,7 @@ describe('a backup that becomes the datastore', () => {
   })
 })
 
-describe('the manifests of a backup', () => {
+describe('the manifests of a restored backup', () => {
   const shop = (sum: string): Manifest[] => [{ name: 'shop', url: null, sha256: sum.repeat(64) }]
   const [ONE, TWO] = [shop('1'), shop('2')]
   const manifestsIn = (actor: Actor): readonly Manifest[] => manifestsOf(planIn(actor).plan.settings.k3s)
@@ -179,7 +179,7 @@ describe('the manifests of a backup', () => {
     return give(stage, leaderOf(stage), { verb: 'act-break', attempt }, hangs)
   }
 
-  test('come with its data: no server sees the one without the other, and there is no rollout', async () => {
+  test('take effect atomically with its data, without a rollout', async () => {
     const stage = await withOne()
     const { epoch } = datastoreIn(stage)
     const seen = new Set<string>()
@@ -195,14 +195,14 @@ describe('the manifests of a backup', () => {
     expect(datastoreIn(stage)).not.toHaveProperty('hasBackupManifests')
   })
 
-  test('never meet the former data: a restore that is given up leaves none', async () => {
+  test('are removed if the restore is abandoned, so that they never apply to the old data', async () => {
     const stage = await withOne()
     expect(takeOver(stage, hangs)).toBe('ok')
     expect(giveUp(stage)).toBe('ok')
     expect(manifestsIn(leaderOf(stage))).toEqual([])
   })
 
-  test('stay when a restore is given up, if they were the cluster’s anyway', async () => {
+  test('are kept after an abandoned restore if the cluster already had the same manifests', async () => {
     const stage = await withOne()
     expect(takeOver(stage, hangs, ONE)).toBe('ok')
     expect(giveUp(stage)).toBe('ok')

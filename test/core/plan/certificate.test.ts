@@ -9,7 +9,7 @@ import {
 } from '../../../src/core/plan/plan.ts'
 import { type Actor, formed, genesisIn, planIn } from '../harness.ts'
 
-describe('a certificate', () => {
+describe('a plan certificate', () => {
   async function proven(): Promise<{
     actor: Actor
     certified: CertifiedPlan
@@ -26,25 +26,25 @@ describe('a certificate', () => {
   ): boolean =>
     verifyCertifiedPlan(actor.keys.crypto, genesisRoot(actor.keys.crypto, era.genesis, era.id), certified)
 
-  test('proves its plan to anyone who holds the genesis', async () => {
+  test('can be verified with only the genesis', async () => {
     const it = await proven()
     expect(holds(it, it.certified)).toBe(true)
   })
 
-  test('of a minority proves nothing', async () => {
+  test('is invalid with signatures from a minority', async () => {
     const it = await proven()
     expect(holds(it, { ...it.certified, signatures: it.certified.signatures.slice(0, 1) })).toBe(false)
     expect(holds(it, { ...it.certified, signatures: [] })).toBe(false)
   })
 
-  test('of one voter many times proves nothing', async () => {
+  test('is invalid with repeated signatures from one voter', async () => {
     const it = await proven()
     const [one] = it.certified.signatures
     if (one === undefined) throw new Error('no signature')
     expect(holds(it, { ...it.certified, signatures: [one, one, one] })).toBe(false)
   })
 
-  test('proves no other plan, position, base or era', async () => {
+  test('is invalid for a different plan, position, base or cluster generation', async () => {
     const it = await proven()
     const { certified } = it
     const plan: Plan = { ...certified.plan, nextAddress: certified.plan.nextAddress + 1 }
@@ -55,7 +55,7 @@ describe('a certificate', () => {
     expect(holds(it, { ...certified, plan: { ...certified.plan, era: certified.base } })).toBe(false)
   })
 
-  test('of plan 0 needs no signatures and allows no other content', async () => {
+  test('without signatures at index 0 is invalid for a plan other than the genesis', async () => {
     const stage = await formed({ count: 3 })
     const actor = stage.actor(0)
     const it = { actor, era: genesisIn(actor) }
@@ -63,7 +63,7 @@ describe('a certificate', () => {
     expect(holds(it, { ...planIn(actor), index: 0, signatures: [], plan })).toBe(false)
   })
 
-  test('of a change of voters needs a majority of the old and of the new', async () => {
+  test('for a voter change needs majorities of both the old and the new voters', async () => {
     const stage = await formed({ count: 5, cluster: { servers: 5 } })
     const ids = stage.actors.map(({ id }) => id).sort()
     const [a, b, c, d, e] = ids

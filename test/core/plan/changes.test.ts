@@ -10,7 +10,7 @@ import { formed, leaderOf, planIn } from '../harness.ts'
 const INDEX = 90
 let given = 0
 
-/** Three servers, an agent and a machine that waits. */
+/** Returns three servers, an agent, and a machine that has not been admitted. */
 async function scene() {
   const off = (index: number): boolean => index === 4
   const stage = await formed({ count: 5, expect: 4, cluster: { servers: 3, admission: 'approve' }, off })
@@ -60,7 +60,7 @@ async function scene() {
 }
 
 describe('replacing', () => {
-  test('a server by an agent lets the agent serve', async () => {
+  test('a server with an agent makes the agent eligible as a server', async () => {
     const { plan, agent, server, meant, obeyed } = await scene()
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
@@ -73,7 +73,7 @@ describe('replacing', () => {
     expect(next.act).toMatchObject({ kind: 'remove', node: server.id, why: 'replaced', successor: agent.id })
   })
 
-  test('a server by a machine that waits lets it in, with an address of its own', async () => {
+  test('a server with a pending machine admits that machine with a new address', async () => {
     const { plan, server, record, meant, obeyed } = await scene()
     const { id } = record.record
     const next = obeyed(plan, meant({ verb: 'replace', old: server.id, new: id }, [server.id, id], [record]))
@@ -81,7 +81,7 @@ describe('replacing', () => {
     expect(next.nextAddress).toBe(plan.nextAddress + 1)
   })
 
-  test('an agent by a machine that waits lets nobody serve', async () => {
+  test('an agent with a pending machine does not make that machine eligible as a server', async () => {
     const { plan, agent, record, meant, obeyed } = await scene()
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
@@ -95,17 +95,20 @@ describe('replacing', () => {
     expect(next.departed).toMatchObject([{ id: agent.id, why: 'replaced', successor: id }])
   })
 
-  test.each(['itself', 'by a server'] as const)('%s is refused', async (how) => {
-    const { plan, agent, server, meant, result } = await scene()
-    const by = how === 'itself' ? agent.id : server.id
-    expect(result(plan, meant({ verb: 'replace', old: agent.id, new: by }, [agent.id, by]))).toMatchObject({
-      refused: 'only an agent can replace another node',
-    })
-  })
+  test.each(['itself', 'by a server'] as const)(
+    'an agent is refused unless the replacement is a different agent (%s)',
+    async (how) => {
+      const { plan, agent, server, meant, result } = await scene()
+      const by = how === 'itself' ? agent.id : server.id
+      expect(result(plan, meant({ verb: 'replace', old: agent.id, new: by }, [agent.id, by]))).toMatchObject({
+        refused: 'only an agent can replace another node',
+      })
+    },
+  )
 })
 
-describe('a command', () => {
-  test('means the node whose name or ID it says, and no other that a leader may have put in', async () => {
+describe('a cluster command', () => {
+  test('is refused if the leader’s resolved target does not match the given name or ID', async () => {
     const { plan, agent, server, meant, result } = await scene()
     for (const word of [agent.name, agent.id.slice(0, 6)]) {
       expect(result(plan, meant({ verb: 'remove', node: word }, [agent.id]))).toHaveProperty('departed')
@@ -113,7 +116,7 @@ describe('a command', () => {
     }
   })
 
-  test('is carried out for as long as its window, and not before its time', async () => {
+  test('is accepted only within its window of log indexes', async () => {
     const { plan, agent, meant, result } = await scene()
     const remove = (index: number) => meant({ verb: 'remove', node: agent.id }, [agent.id], [], index)
     expect(result(plan, remove(INDEX))).toHaveProperty('departed')
@@ -122,7 +125,7 @@ describe('a command', () => {
     expect(result(plan, remove(INDEX + 1))).toHaveProperty('refused')
   })
 
-  test('is remembered for its window, and not carried out twice within it', async () => {
+  test('is deduplicated within its window of log indexes, and forgotten afterwards', async () => {
     const { plan, agent, meant, obeyed, result } = await scene()
     const approve = meant({ verb: 'approve', node: agent.id, as: 'server' }, [agent.id])
     const members = plan.members.map((member) =>
@@ -141,7 +144,7 @@ describe('a command', () => {
     expect(obeyed(once, later, late + 1).commands.map(({ index }) => index)).toEqual([late + 1])
   })
 
-  test('to approve who may serve already, or is in already, is refused', async () => {
+  test('that approves a node for a role it already has is refused', async () => {
     const { plan, agent, server, meant, result } = await scene()
     for (const [id, as] of [
       [server.id, 'server'],
@@ -153,7 +156,7 @@ describe('a command', () => {
 })
 
 describe('revoking', () => {
-  test('closes the door, and leaves all other settings as they were', async () => {
+  test('a node makes new nodes require approval, and changes no other setting', async () => {
     const { plan, agent, meant, obeyed } = await scene()
     const open: Plan = { ...plan, settings: { ...plan.settings, admission: 'open', maxNodes: 7 } }
     const next = obeyed(open, meant({ verb: 'revoke', node: agent.id }, [agent.id]))
@@ -166,7 +169,7 @@ describe('revoking', () => {
     ])
   })
 
-  test('a server that is being taken out goes on with that, as revoked', async () => {
+  test('a server that is being removed continues the removal as a revocation', async () => {
     const { plan, server, meant, obeyed } = await scene()
     const leaving = obeyed(plan, meant({ verb: 'remove', node: server.id }, [server.id]))
     const next = obeyed(leaving, meant({ verb: 'revoke', node: server.id }, [server.id]))
@@ -176,7 +179,7 @@ describe('revoking', () => {
     expect(next.departed).toMatchObject([{ id: server.id, why: 'revoked', server: true }])
   })
 
-  test('who left before keeps its name, address and successor, and stands there once', async () => {
+  test('a departed node updates its existing entry, and keeps its name, address and successor', async () => {
     const { plan, agent, server, meant, obeyed } = await scene()
     const successor = nodeId('successor')
     const gone = {

@@ -51,8 +51,8 @@ async function four(cluster: object = {}, off: (index: number) => boolean = () =
   return stage
 }
 
-describe('a command', () => {
-  test('has a reason without the token that was pasted into it, and with no character that turns the line', async () => {
+describe('a cluster command', () => {
+  test('has tokens and text-direction characters removed from its recorded reason', async () => {
     const stage = await four()
     const [server] = followersOf(stage)
     if (server === undefined) throw new Error('no server')
@@ -73,7 +73,7 @@ describe('a command', () => {
     expect(asOnDisk).not.toContain(token)
   })
 
-  test('given to any server reaches the leader, and history says who, where and why', async () => {
+  test('sent to a follower reaches the leader, and the history records who, where and why', async () => {
     const stage = await four()
     const [follower] = followersOf(stage)
     const agent = agentOf(stage)
@@ -89,11 +89,11 @@ describe('a command', () => {
     })
     expect(agent.state.blocked?.code).toBe('node.removed')
     expect(historyOf(follower.state)[0]?.text).toBe(`formed as ${follower.state.genesisId?.slice(0, 12)}`)
-    // The next run reads it from the disk.
+    // The next daemon start must be able to parse the stored state.
     expect(durableSchema.parse(follower.disk)).toEqual(follower.disk)
   })
 
-  test('on an agent is refused, and over the wire not believed', async () => {
+  test('from an agent is refused both locally and by the leader', async () => {
     const stage = await four()
     const agent = agentOf(stage)
     const leader = leaderOf(stage)
@@ -111,7 +111,7 @@ describe('a command', () => {
     expect(planIn(leader).index).toBe(index)
   })
 
-  test('without a leader is answered in bounded time: nothing was done', async () => {
+  test('fails within a bounded time if there is no leader, and states that nothing was done', async () => {
     const stage = await four()
     const [one, two] = followersOf(stage)
     if (one === undefined || two === undefined) throw new Error('no followers')
@@ -127,8 +127,8 @@ describe('a command', () => {
     expect(answer.message).toContain('nothing was done')
   })
 
-  test('signed by an operator is taken anywhere, once, for a while, and for this very command', async () => {
-    // The stage's keys never change: this one is also the operator's.
+  test('signed by an operator is accepted on any node, but only once, unmodified and before it expires', async () => {
+    // Test keys are deterministic, so this node's key can also serve as the operator key.
     const { id } = (await cast({ count: 4, off: () => true })).actor(0)
     const stage = await four({ operators: [id] })
     const { keys } = stage.actor(0)
@@ -153,7 +153,7 @@ describe('a command', () => {
     expect(line?.by).toMatchObject({ who: `operator …${keys.id.slice(-8)}`, where: agent.id })
   })
 
-  test('that is meant once is carried out once, whichever servers it is given on, and never long after', async () => {
+  test('with an idempotency key runs once across all servers, and is refused after the key expires', async () => {
     const stage = await four()
     const [one, two] = followersOf(stage)
     if (one === undefined || two === undefined) throw new Error('no followers')
@@ -162,7 +162,7 @@ describe('a command', () => {
     const close: Command = { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false }
     const open: Command = { ...close, settings: { admission: 'open' } }
     expect(give(stage, one, close, null, once)).toMatchObject({ ok: true })
-    // The server that got it dies before it sent it on; the leader, too.
+    // The command must also be deduplicated after a leader change.
     stage.switchOff(leaderOf(stage))
     stage.pass(10_000)
     stage.switchOn(stage.actors.find(({ isOn }) => !isOn) ?? one)
@@ -179,7 +179,7 @@ describe('a command', () => {
     expect(give(stage, two, open, null, once)).toMatchObject({ ok: false, later: false })
   })
 
-  test('for an unknown or ambiguous node says so', async () => {
+  test('for an unknown node reports that no node has that name', async () => {
     const stage = await four()
     expect(give(stage, leaderOf(stage), { verb: 'remove', node: 'nobody' }).message).toContain(
       'no node is called',
@@ -187,8 +187,8 @@ describe('a command', () => {
   })
 })
 
-describe('approval', () => {
-  test('lets a waiting newcomer in, and lets it serve where a person says so', async () => {
+describe('approving a pending node', () => {
+  test('as a server admits it as an agent that is eligible for promotion', async () => {
     const stage = await formed({
       count: 4,
       expect: 3,
@@ -207,8 +207,8 @@ describe('approval', () => {
   })
 })
 
-describe('revoking', () => {
-  test('puts a node out at once and for ever, and makes newcomers wait', async () => {
+describe('revoking or removing a node', () => {
+  test('by revocation excludes it permanently, and makes new nodes require approval', async () => {
     const stage = await formed({ count: 5, expect: 4, cluster: { servers: 3 }, off: (index) => index === 4 })
     stage.pass(5_000)
     const agent = agentOf(stage)
@@ -226,7 +226,7 @@ describe('revoking', () => {
     expect(planIn(leader).plan.members.map(({ id }) => id)).not.toContain(stage.actor(4).id)
   })
 
-  test('is refused as soon as the status shows another server as silent', async () => {
+  test('is refused for a server as soon as another server is unreachable', async () => {
     const stage = await four()
     const [silent, target] = followersOf(stage)
     if (silent === undefined || target === undefined) throw new Error('no followers')
@@ -236,7 +236,7 @@ describe('revoking', () => {
     expect(answer.message).toContain('cannot be taken out of service now')
   })
 
-  test('is refused where no quorum would be left', async () => {
+  test('is refused if no quorum would remain', async () => {
     const stage = await four()
     const [silent, target] = followersOf(stage)
     if (silent === undefined || target === undefined) throw new Error('no followers')
@@ -248,7 +248,7 @@ describe('revoking', () => {
     expect(sent(leaderOf(stage), 'resign')).toEqual([])
   })
 
-  test('a revocation of one of two servers waits for its demotion, so that a leader is left', async () => {
+  test('is refused for one of two servers until that server has been demoted', async () => {
     const stage = await formed({ count: 3 })
     const [third, second] = followersOf(stage)
     const orders = [
@@ -266,7 +266,7 @@ describe('revoking', () => {
   })
 })
 
-describe('replacing', () => {
+describe('replacing a node', () => {
   test('gives the reinstalled machine the old name, and never the old address', async () => {
     const stage = await formed({
       count: 5,
@@ -292,8 +292,8 @@ describe('replacing', () => {
   })
 })
 
-describe('settings', () => {
-  test('that cannot change are refused by name', async () => {
+describe('immutable cluster settings', () => {
+  test('cannot be changed, and the error names the setting', async () => {
     const stage = await four()
     const command: Command = { verb: 'config', settings: { vpnCidr: '10.99.0.0/16' }, acceptDowntime: false }
     expect(give(stage, leaderOf(stage), command).message).toBe(

@@ -1,4 +1,4 @@
-/** A plan with something in every part of it. */
+/** A plan fixture in which every section is populated. */
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { SignedRecord } from '../../../src/core/base/record.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
@@ -13,7 +13,7 @@ import { target } from '../os-harness.ts'
 
 export type Case = readonly [Plan, Cause['what']]
 
-/** Three servers, one of them the leader, and two agents; k3s works on all. */
+/** Three servers, including the leader, and two agents. k3s is healthy on all of them. */
 export interface PlanScene {
   readonly plan: Plan
   readonly leader: NodeId
@@ -25,9 +25,9 @@ export interface PlanScene {
   recordOf(id: NodeId): SignedRecord
   apply(given: Case): Plan | null
   datastore(changes: Partial<Plan['datastore']>): Plan
-  /** With a rollout of new settings. */
+  /** Returns the plan with a settings rollout. */
   settings(changes: Partial<SettingsRollout>): Plan
-  /** With a rollout of an image. */
+  /** Returns the plan with an OS rollout. */
   image(changes: Partial<OsRollout>): Plan
 }
 

@@ -13,12 +13,12 @@ async function made(count = 5) {
 }
 
 describe('a genesis', () => {
-  test('and its certificate prove each other, alone', async () => {
+  test('can be verified with only its certificate', async () => {
     const { genesis, certificate, id, holds } = await made()
     expect(holds({ genesis, certificate })).toBe(id)
   })
 
-  test('is not proven by fewer than a quorum, nor by one founder many times', async () => {
+  test('is invalid with fewer than a quorum of signatures, or with repeated signatures', async () => {
     const { genesis, certificate, holds } = await made()
     const [one] = certificate.acceptances
     if (one === undefined) throw new Error('no acceptance')
@@ -29,14 +29,14 @@ describe('a genesis', () => {
     expect(with_([one, one, one, one, one])).toBeNull()
   })
 
-  test('is not proven by acceptances of another term, or for another network or expect', async () => {
+  test('is invalid if the term, network or expected size differs from what was signed', async () => {
     const { genesis, certificate, holds, id } = await made()
     expect(holds({ genesis, certificate: { ...certificate, term: certificate.term + 1 } })).toBeNull()
     expect(holds({ genesis: { ...genesis, networkId: id }, certificate })).toBeNull()
     expect(holds({ genesis: { ...genesis, expect: 1 }, certificate })).toBeNull()
   })
 
-  test('has one name, whatever its term and certificate', async () => {
+  test('has an ID that depends only on its content', async () => {
     const { actor, genesis, id } = await made()
     expect(genesisIdOf(actor.keys.crypto, genesis)).toBe(id)
     expect(genesisIdOf(actor.keys.crypto, { ...genesis, nextAddress: genesis.nextAddress + 1 })).not.toBe(id)
@@ -57,7 +57,7 @@ describe('a genesis', () => {
     )
   })
 
-  test('gives every founder an address of its own and equal names an ending', async () => {
+  test('gives every member a unique address, and adds a suffix to duplicate names', async () => {
     const stage = await formed({ count: 6, claim: () => ({ name: 'node' }) })
     const { members, nextAddress } = genesisIn(stage.actor(0)).genesis
     expect(new Set(members.map(({ address }) => address)).size).toBe(6)
@@ -66,7 +66,7 @@ describe('a genesis', () => {
     expect(nextAddress).toBe(7)
   })
 
-  test('has as servers those that would rather be, then the larger machines', async () => {
+  test('selects servers by their preference before their size', async () => {
     const stage = await formed({
       count: 5,
       claim: (i) =>
@@ -77,7 +77,7 @@ describe('a genesis', () => {
     expect(voters).not.toContain(stage.actor(0).id)
   })
 
-  test('has no server among those that must never be one, and fewer servers rather than such', async () => {
+  test('has fewer servers rather than select a machine that must never be a server', async () => {
     const stage = await formed({
       count: 5,
       claim: (i) => (i < 3 ? { serverPreference: 'never', cpus: 64 } : {}),
@@ -87,7 +87,7 @@ describe('a genesis', () => {
     expect([stage.actor(3).id, stage.actor(4).id]).toContain(voters[0])
   })
 
-  test('has its servers’ secret sealed to each of them and to nobody else', async () => {
+  test('has the server secret encrypted for each server and no other node', async () => {
     const { stage, genesis } = await made()
     const context = `servers ${stage.actor(0).settings.networkId}`
     const opened = stage.actors.map(({ id, keys }) =>
@@ -100,12 +100,12 @@ describe('a genesis', () => {
     expect(genesis.secrets.map(({ node }) => node)).toEqual(genesis.voters)
   })
 
-  test('is plan 0 of whoever holds it', async () => {
+  test('provides the ID of the first cluster generation on every node', async () => {
     const { stage, id } = await made()
     for (const actor of stage.actors) expect(planIn(actor).plan.era).toBe(id)
   })
 
-  test('made on another day has another secret', async () => {
+  test('has a different ID when the same machines bootstrap on another day', async () => {
     const one = await made(3)
     const two = await cast({ count: 3, off: () => true })
     two.pass(86_400_000)

@@ -19,15 +19,15 @@ function give(stage: Cast, command: Command, at = leaderOf(stage), more = {}) {
   return at.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
 }
 
-describe('settings that differ in their manifests alone', () => {
-  test('need no downtime with one server, and begin no rollout', async () => {
+describe('settings that change only manifests', () => {
+  test('need no downtime with one server, and start no rollout', async () => {
     const stage = await running({ count: 1 }, WITH_SHOP)
     configure(stage, { manifests: [NEW_SHOP] })
     expect(manifestsIn(stage)).toEqual([NEW_SHOP])
     expect(planOf(stage)).toMatchObject({ rollout: null, act: null })
   })
 
-  test('leave a paused rollout as it is', async () => {
+  test('leave a paused rollout unchanged', async () => {
     const stage = await running({ count: 3 }, WITH_SHOP)
     configure(stage, { registry: true })
     give(stage, { verb: 'rollout', to: 'pause' })
@@ -51,14 +51,14 @@ describe('settings that differ in their manifests alone', () => {
   })
 })
 
-test('other settings beside a manifest still need downtime with one server, and nothing changes', async () => {
+test('a manifest change combined with other settings is refused entirely on a single server without accepted downtime', async () => {
   const stage = await running({ count: 1 }, WITH_SHOP)
   configure(stage, { manifests: [NEW_SHOP], registry: true })
   expect(manifestsIn(stage)).toEqual([SHOP])
 })
 
-describe('the command for one manifest', () => {
-  test('adds, replaces and removes it, and touches nothing else', async () => {
+describe('the command that sets one manifest', () => {
+  test('adds, replaces and removes the manifest without changing other settings', async () => {
     const stage = await running({ count: 1 }, WITH_SHOP)
     const { manifests: _, ...others } = planOf(stage).settings.k3s ?? { manifests: [] }
     expect(give(stage, set(BLOG))).toMatchObject({ ok: true })
@@ -70,7 +70,7 @@ describe('the command for one manifest', () => {
     expect(planOf(stage).history.at(-1)).toMatchObject({ cause: 'manifest', by: { why: 'removed blog' } })
   })
 
-  test('loses nothing when two people give it at once', async () => {
+  test('keeps both changes when two operators run it concurrently', async () => {
     const stage = await running({ count: 3 }, WITH_SHOP)
     stage.drop = (_from, _to, { kind }) => kind === 'offer'
     for (const [at, follower] of followersOf(stage).entries())
@@ -93,7 +93,7 @@ describe('the command for one manifest', () => {
     expect(manifestsIn(stage)).toEqual(manifests)
   })
 
-  test('waits for the end of a restore', async () => {
+  test('is deferred while a datastore restore is in progress', async () => {
     const stage = await running({ count: 1 }, WITH_SHOP)
     const server = leaderOf(stage)
     const { datastore } = planOf(stage)

@@ -7,12 +7,12 @@ import { uniqueName } from '../../../src/core/plan/node-names.ts'
 import { chooseServers, serverTarget } from '../../../src/core/plan/server-choice.ts'
 import { type Cast, cast } from '../harness.ts'
 
-describe('a name', () => {
-  test('is the wish where it is free', () => {
+describe('an assigned node name', () => {
+  test('is the requested name if that is free', () => {
     expect(uniqueName('shop', nodeId('12D3KooWabc'), new Set(['shop-1']))).toBe('shop')
   })
 
-  test('stays a DNS label where the wish is as long as one may be', () => {
+  test('stays within 63 characters when a suffix is added', () => {
     const wish = 'x'.repeat(63)
     const id = nodeId('12D3KooWabcdefgh')
     const first = uniqueName(wish, id, new Set([wish]))
@@ -24,7 +24,7 @@ describe('a name', () => {
     expect(uniqueName(wish, id, new Set([wish, ...allTails]))).toBe(`${'x'.repeat(50)}-2`)
   })
 
-  test('is unique and a DNS label, whatever is wished and taken', () => {
+  test('is always a unique, valid DNS label', () => {
     const label = fc.stringMatching(/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/)
     const id = fc.stringMatching(/^12D3KooW[1-9A-HJ-NP-Za-km-z]{20,44}$/)
     fc.assert(
@@ -41,8 +41,8 @@ describe('a name', () => {
   })
 })
 
-describe('an address', () => {
-  test('is the n-th of the prefix', () => {
+describe('mesh address allocation', () => {
+  test('returns the n-th address of the CIDR', () => {
     expect(meshAddress('10.86.0.0/16', 1)).toBe('10.86.0.1')
     expect(meshAddress('10.86.0.0/16', 256)).toBe('10.86.1.0')
     expect(meshAddress('192.168.255.0/24', 254)).toBe('192.168.255.254')
@@ -52,7 +52,7 @@ describe('an address', () => {
     ['10.86.0.0/16', 65_534],
     ['10.86.0.0/24', 254],
     ['10.0.0.0/8', 16_777_214],
-  ])('of %s is one of %i: without the network’s own and the broadcast address', (cidr, count) => {
+  ])('in %s has %i addresses, excluding the network and broadcast addresses', (cidr, count) => {
     expect(addressCapacity(cidr)).toBe(count)
   })
 })
@@ -67,7 +67,7 @@ describe('the number of servers', () => {
     ['auto', 100, 5],
     [3, 100, 3],
     [7, 100, 7],
-  ] as const)('%s of %i machines is %i', (target, nodes, count) => {
+  ] as const)('with the setting %s and %i machines is %i', (target, nodes, count) => {
     expect(serverTarget(target, nodes)).toBe(count)
   })
 
@@ -76,9 +76,12 @@ describe('the number of servers', () => {
     [5, 4, 3],
     [3, 2, 1],
     [7, 1, 1],
-  ] as const)('wished %i of %i founders is %i: never an even one', async (target, count, servers) => {
-    const stage: Cast = await cast({ count, expect: 9 })
-    const ranked = stage.actors.map(({ id, claim }) => ({ node: id, claim }))
-    expect(chooseServers(ranked, target)).toHaveLength(servers)
-  })
+  ] as const)(
+    'with %i requested and %i machines is rounded down to the odd number %i',
+    async (target, count, servers) => {
+      const stage: Cast = await cast({ count, expect: 9 })
+      const ranked = stage.actors.map(({ id, claim }) => ({ node: id, claim }))
+      expect(chooseServers(ranked, target)).toHaveLength(servers)
+    },
+  )
 })

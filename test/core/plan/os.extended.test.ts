@@ -32,8 +32,8 @@ async function five(): Promise<SlotStage> {
   return await slotted({ count: 5 })
 }
 
-describe('an upgrade of five machines', () => {
-  test('reaches every one of them: servers one by one, the leader last, then agents', async () => {
+describe('an OS upgrade of five machines', () => {
+  test('upgrades the servers one at a time with the leader last, and then the agents', async () => {
     const stage = await five()
     const first = leaderOf(stage)
     expect(upgrade(stage, first, 'good-1')).toBe('ok')
@@ -53,7 +53,7 @@ describe('an upgrade of five machines', () => {
     expect(statusIn(stage, stage.actor(4)).nodes.map(({ os }) => os.digest)).toEqual(Array(5).fill('good-1'))
   })
 
-  test('leaves out who runs the image already', async () => {
+  test('skips a machine that already runs the image', async () => {
     const stage = await five()
     const [agent] = agentsIn(stage)
     const slot = agent === undefined ? undefined : stage.slots.get(agent)
@@ -67,7 +67,7 @@ describe('an upgrade of five machines', () => {
     expect(stage.boots).not.toContain(agent)
   })
 
-  test('is not needed to learn of slots that cannot be read', async () => {
+  test('need not be running for unreadable slots to be reported as a problem', async () => {
     const stage = await five()
     const actor = stage.actor(0)
     const slot = stage.slots.get(actor)
@@ -77,7 +77,7 @@ describe('an upgrade of five machines', () => {
     expect(problems).toMatchObject([{ code: 'os.not-staged', message: 'the disk is not there' }])
   })
 
-  test('can be followed: what each machine does, whom it waits for, and who is through', async () => {
+  test('shows each machine’s progress, and what it waits for, in the status', async () => {
     const stage = await five()
     upgrade(stage, leaderOf(stage), 'good-1')
     const [agent] = agentsIn(stage)
@@ -125,7 +125,7 @@ describe('an upgrade of five machines', () => {
     expect(rollout?.nodes.filter(({ state }) => state === 'failed')).toHaveLength(1)
   })
 
-  test('takes nobody down whose pods do not leave: it halts and says which, and goes on when they do', async () => {
+  test('halts without a reboot if a drain fails, names the pod, and continues after a resume', async () => {
     const stage = await five()
     for (const actor of stage.actors) stage.stays.set(actor, 'did not go down: default/web did not leave')
     upgrade(stage, leaderOf(stage), 'good-1')
@@ -142,7 +142,7 @@ describe('an upgrade of five machines', () => {
     expect(stage.boots).toHaveLength(5)
   })
 
-  test('takes a machine back that is not healthy in time, as a reboot that a majority permits', async () => {
+  test('reboots a machine into its old image, with a majority’s permits, if it misses the health deadline', async () => {
     const stage = await five()
     upgrade(stage, leaderOf(stage), 'sick-1', { healthDeadlineMs: 60_000 })
     stage.workUntil(() => stage.boots.length === 1)
@@ -162,7 +162,7 @@ describe('an upgrade of five machines', () => {
     expect(planIn(leaderOf(stage)).plan.act).toBeNull()
   })
 
-  test('waits after its canaries, agents before servers, until a person resumes', async () => {
+  test('picks agents as canaries, and pauses after them until an operator resumes', async () => {
     const stage = await five()
     upgrade(stage, leaderOf(stage), 'good-1', { canary: 1 })
     stage.workUntil(() => osIn(stage)?.state === 'paused')
@@ -175,7 +175,7 @@ describe('an upgrade of five machines', () => {
     expect(stage.boots).toHaveLength(5)
   })
 
-  test('takes no server for a canary that has the image before the agents', async () => {
+  test('picks an agent as the canary even if a server downloads the image first', async () => {
     const stage = await five()
     upgrade(stage, leaderOf(stage), 'good-1', { canary: 1 })
     for (const server of serversIn(stage)) {
@@ -192,7 +192,7 @@ describe('an upgrade of five machines', () => {
     expect(agentsIn(stage)).toContain(stage.boots[0])
   })
 
-  test('goes on where it was when the leader dies in the middle', async () => {
+  test('continues where it left off after the leader crashes', async () => {
     const stage = await five()
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => stage.boots.length === 1)
@@ -206,7 +206,7 @@ describe('an upgrade of five machines', () => {
       stage.work()
       stage.pass(1_000)
     }
-    // One of three servers is off: no other goes down by our hand.
+    // While one of three servers is off, muster must not reboot another.
     expect(stage.boots.filter((actor) => serversIn(stage).includes(actor)).map(({ name }) => name)).toEqual([
       server?.name,
     ])
@@ -216,7 +216,7 @@ describe('an upgrade of five machines', () => {
     stage.workUntil(() => isOver(stage))
   })
 
-  test('is given back by who gets no permit, and is well: another turn follows', async () => {
+  test('has a healthy server release the disruption lock if it gets no permits, and retries later', async () => {
     const stage = await five()
     stage.drop = (_from, _to, message) => message.kind === 'permit'
     upgrade(stage, leaderOf(stage), 'good-1')
@@ -233,7 +233,7 @@ describe('an upgrade of five machines', () => {
     expect(stage.boots).toHaveLength(5)
   })
 
-  test('never goes down any more for the attempt that it gave back, though it starts anew', async () => {
+  test('never reboots a server under a disruption lock that it has declined, even after a daemon restart', async () => {
     const stage = await five()
     const isTold = ({ id }: Actor): boolean => planIn(leaderOf(stage)).plan.act?.node === id
     stage.drop = (from, _to, message) =>
@@ -258,7 +258,7 @@ describe('an upgrade of five machines', () => {
     stage.workUntil(() => isOver(stage))
   })
 
-  test('is followed by who was off meanwhile', async () => {
+  test('upgrades a machine that was powered off once it returns', async () => {
     const stage = await five()
     const [, late] = agentsIn(stage)
     if (late === undefined) throw new Error('too few')
@@ -272,7 +272,7 @@ describe('an upgrade of five machines', () => {
     expect(bootedBy(stage, late)).toBe('good-1')
   })
 
-  test('names a machine without slots and does not wait for it, but for one that has not looked yet', async () => {
+  test('skips a machine without A/B slots, but waits for one that has not reported its slots yet', async () => {
     const stage = await five()
     const [without, agent] = agentsIn(stage)
     if (without === undefined || agent === undefined) throw new Error('too few')
@@ -290,7 +290,7 @@ describe('an upgrade of five machines', () => {
       expect(statusIn(stage, actor).waitingFor).toEqual([])
     }
 
-    // A new leader invents nothing that nobody told it.
+    // A new leader assumes nothing about a machine that it has not heard from.
     const former = leaderOf(stage)
     stage.switchOff(without)
     stage.switchOff(former)
@@ -307,7 +307,7 @@ describe('an upgrade of five machines', () => {
     stage.until(() => rollout()?.state === 'done')
   })
 
-  test('stages everywhere before anybody goes down', async () => {
+  test('starts staging the image on all machines before any reboots', async () => {
     const stage = await five()
     upgrade(stage, leaderOf(stage), 'good-1')
     const [first] = stage.actors
@@ -316,7 +316,7 @@ describe('an upgrade of five machines', () => {
     expect(planIn(first).plan.act).toBeNull()
   })
 
-  test('halts when its holder is lost, and leaves it the act until a person breaks it', async () => {
+  test('halts if the lock holder is lost, and keeps the disruption lock until an operator breaks it', async () => {
     const stage = await five()
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => planIn(leaderOf(stage)).plan.act !== null)
@@ -333,7 +333,7 @@ describe('an upgrade of five machines', () => {
   })
 
   test.for(['server', 'agent'] as const)(
-    'says what keeps a %s from its reboot, halts for it, and takes no act away',
+    'halts with the reason if a machine (%s) cannot arm its trial boot, without ending its step',
     async (role) => {
       const stage = await five()
       const said = 'the trial cannot be armed: no room for grubenv'
@@ -365,7 +365,7 @@ describe('an upgrade of five machines', () => {
     },
   )
 
-  test('halts where a machine cannot get the image, before anybody goes down', async () => {
+  test('halts before any reboot if a machine cannot stage the image', async () => {
     const stage = await five()
     upgrade(stage, leaderOf(stage), 'missing-1')
     const [, other] = stage.actors
@@ -378,18 +378,18 @@ describe('an upgrade of five machines', () => {
   })
 })
 
-describe('who asks first what would become of an upgrade', () => {
+describe('a dry run on the leader', () => {
   const ask = (stage: SlotStage, policy: Partial<RolloutPolicy> = {}) => {
     const { index } = planIn(leaderOf(stage))
     const wanted = { target: target('good-1'), policy: { ...DEFAULT_POLICY, ...policy } }
     const [server] = followersOf(stage)
     const answer = answerTo(stage, server ?? leaderOf(stage), { verb: 'upgrade', ...wanted, dryRun: true })
-    // A question changes nothing.
+    // A dry run does not change the plan.
     expect(planIn(leaderOf(stage)).index).toBe(index)
     return answer
   }
 
-  test('is told what it would wait for', async () => {
+  test('reports what an upgrade would wait for', async () => {
     const stage = await five()
     expect(ask(stage)).toMatchObject({ ok: true, message: 'nothing stands in the way of the upgrade' })
     const [agent] = agentsIn(stage)
@@ -405,7 +405,7 @@ describe('who asks first what would become of an upgrade', () => {
     expect(ask(stage, { acceptDowntime: true }).message).toBe(slotless)
   })
 
-  test('can ask so about settings too, which then stay', async () => {
+  test('validates a settings change without applying it', async () => {
     const stage = await five()
     const { index } = planIn(leaderOf(stage))
     const change = (maxNodes: number, more = {}) =>
@@ -421,7 +421,7 @@ describe('who asks first what would become of an upgrade', () => {
     expect([ok, message]).toEqual([false, change(2).message])
   })
 
-  test('is refused as the upgrade itself would be', async () => {
+  test('refuses an upgrade for the same reasons as a real run', async () => {
     const one = await slotted({ count: 1 })
     expect(ask(one)).toMatchObject({ ok: false, message: expect.stringMatching(/accept the downtime/) })
     expect(ask(one, { acceptDowntime: true }).ok).toBe(true)
@@ -436,8 +436,8 @@ describe('who asks first what would become of an upgrade', () => {
   })
 })
 
-describe('a snapshot of the datastore', () => {
-  test('is on a disk before the first server is emptied, where a person asks for it, and taken once', async () => {
+describe('the datastore snapshot before an OS upgrade', () => {
+  test('is taken once, if requested, before the first server is drained', async () => {
     const stage = await slottedK3s(3)
     expect(upgrade(stage, leaderOf(stage), 'good-1', { snapshot: true })).toBe('ok')
     const without = () => ({ snapshot: null })
@@ -463,7 +463,7 @@ describe('a snapshot of the datastore', () => {
     expect(osIn(stage)).toMatchObject({ number: 2, snapshot: { name, node: holder.id } })
   })
 
-  test('is named where a machine fell back after it', async () => {
+  test('is named in the hint when a machine falls back', async () => {
     const stage = await slottedK3s(3)
     stage.bad.set('panics-1', 'it died')
     upgrade(stage, leaderOf(stage), 'panics-1', { snapshot: true })
@@ -473,7 +473,7 @@ describe('a snapshot of the datastore', () => {
     expect(halted?.hint).toMatch(/the snapshot muster-os-1-\S+ on host-\d has the datastore from before/)
   })
 
-  test('keeps nobody from going back while a server runs the older Kubernetes that came with its image', async () => {
+  test('is not needed for a rollback while a server still runs the older Kubernetes version', async () => {
     const stage = await slottedK3s(3, null)
     upgrade(stage, leaderOf(stage), 'good-1')
     const versions = (actor: Actor) => ({
@@ -498,14 +498,14 @@ describe('a snapshot of the datastore', () => {
     expect(osIn(stage)?.number).toBe(4)
   })
 
-  test('is refused where none can be taken', async () => {
+  test('is refused if the cluster cannot take snapshots', async () => {
     const stage = await five()
     expect(upgrade(stage, leaderOf(stage), 'good-1', { snapshot: true })).toMatch(/cannot take a snapshot/)
   })
 })
 
-describe('one server', () => {
-  test('is upgraded only where a person accepts that the cluster is down meanwhile', async () => {
+describe('a single-server cluster', () => {
+  test('accepts an OS upgrade only if the operator accepts downtime', async () => {
     const stage = await slotted({ count: 1 })
     expect(upgrade(stage, stage.actor(0), 'good-1')).toMatch(/accept the downtime/)
     expect(upgrade(stage, stage.actor(0), 'good-1', { acceptDowntime: true })).toBe('ok')

@@ -44,8 +44,8 @@ const plans = fc
     }
   })
 
-describe('a patch', () => {
-  test('makes of its base exactly the plan, over the wire too, or there is none', () => {
+describe('a plan patch', () => {
+  test('reproduces the target plan exactly after encoding and decoding', () => {
     let made = 0
     fc.assert(
       fc.property(plans, plans, (base, plan) => {
@@ -59,7 +59,7 @@ describe('a patch', () => {
     expect(made).toBeGreaterThan(20)
   })
 
-  test('is always there between a plan and one that continues its history', () => {
+  test('can always be created if the new plan extends the old plan’s history', () => {
     fc.assert(
       fc.property(plans, plans, fc.integer({ min: 1, max: 2 * HISTORY_MAX }), (base, other, count) => {
         const lines = Array.from({ length: count }, (_, i) => ({
@@ -77,7 +77,7 @@ describe('a patch', () => {
     )
   })
 
-  test('says of a thousand members only the new one', () => {
+  test('contains only the new member of a cluster with a thousand members', () => {
     const base: Plan = { ...founded, members: Array.from({ length: 1_000 }, (_, i) => named(i)) }
     const plan: Plan = { ...base, members: [...base.members, named(1_000)] }
     const patch = patchBetween(crypto, base, 7, plan)
@@ -86,7 +86,7 @@ describe('a patch', () => {
     expect(encode(patch).length * 40).toBeLessThan(encode(plan).length)
   })
 
-  test('makes another plan of another base', () => {
+  test('produces a different hash when applied to the wrong base', () => {
     const base: Plan = { ...founded, members: [named(1)] }
     const plan: Plan = { ...founded, members: [named(1), named(2)] }
     const patch = patchBetween(crypto, base, 7, plan)

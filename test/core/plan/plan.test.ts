@@ -8,7 +8,7 @@ import { applyCause, applyCauses } from '../../../src/core/plan/changes.ts'
 import { type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
 import { type Actor, type Cast, formed, planIn } from '../harness.ts'
 
-/** Three of four are servers, and a fifth is in no plan. */
+/** Returns three servers, an agent, and a fifth machine that is not a member. */
 async function scene() {
   const stage = await formed({
     count: 5,
@@ -81,8 +81,8 @@ function outcomeOf(actor: Actor, plan: Plan, changes: Partial<LockOutcome> = {})
   return { kind: 'outcome', outcome: { ...content, signature, ...changes } }
 }
 
-describe('a change of the plan', () => {
-  test('is the same wherever it is computed, and changes nothing in place', async () => {
+describe('a plan change', () => {
+  test('is deterministic across nodes, and does not mutate its input', async () => {
     const { plan, crypto, server, newcomer, stage, agent } = await scene()
     const before = encode(plan)
     const causes: Cause[] = [
@@ -97,7 +97,7 @@ describe('a change of the plan', () => {
     if (one !== null) expect(planHashOf(crypto, one)).not.toBe(planHashOf(crypto, plan))
   })
 
-  test('is none at all as soon as one of its causes does not follow', async () => {
+  test('is rejected entirely if one of its causes is invalid', async () => {
     const { plan, crypto, server, agent } = await scene()
     const cause = (what: Cause['what']): Cause => ({ what, by: server.id, term: 1, index: 2, at: 3 })
     const good = cause({ kind: 'initialise', node: server.id })
@@ -105,21 +105,21 @@ describe('a change of the plan', () => {
     expect(applyCauses(crypto, plan, [good, cause({ kind: 'initialise', node: agent.id })])).toBeNull()
   })
 
-  test('remembers its last sixty-four causes', async () => {
+  test('keeps only the last 64 history entries', async () => {
     const { plan, must } = await scene()
     let next = plan
     for (let i = 0; i < 100; i++) next = must(next, { kind: 'lead' })
     expect(next.history).toHaveLength(64)
   })
 
-  test('by a leader that is no voter does not follow', async () => {
+  test('is rejected if its leader is not a voter', async () => {
     const { plan, apply, agent } = await scene()
     expect(apply(plan, { kind: 'lead' }, agent)).toBeNull()
   })
 })
 
-describe('an admission', () => {
-  test('makes an agent, whatever it says of itself, with the next address', async () => {
+describe('admitting a node to the plan', () => {
+  test('makes it an agent with the next mesh address, whatever its preference', async () => {
     const { plan, must, stage, newcomer } = await scene()
     const claim = { ...newcomer.claim, serverPreference: 'prefer' as const, cpus: 64, memoryMiB: 1_048_576 }
     const next = must(plan, { kind: 'admit', record: recordOf(stage, newcomer, { claim }) })
@@ -130,7 +130,7 @@ describe('an admission', () => {
     expect(next.members.map(({ id }) => id)).toEqual([...next.members.map(({ id }) => id)].sort())
   })
 
-  test('of a member, of a forged record, of one too many, or where a person decides, does not follow', async () => {
+  test('is rejected for an existing member, a forged record, a full cluster, or if approval is required', async () => {
     const { plan, apply, stage, newcomer, agent } = await scene()
     const record = recordOf(stage, newcomer)
     const admit = (to: Plan, signed = record) => apply(to, { kind: 'admit', record: signed })
@@ -141,7 +141,7 @@ describe('an admission', () => {
     expect(admit({ ...plan, settings: { ...plan.settings, admission: 'approve' } })).toBeNull()
   })
 
-  test('ends where the addresses end: none is given twice', async () => {
+  test('is rejected once the mesh addresses are exhausted', async () => {
     const { plan, apply, stage, newcomer } = await scene()
     const record = recordOf(stage, newcomer)
     const small = { ...plan, settings: { ...plan.settings, vpnCidr: '10.86.0.0/24' } }
@@ -149,7 +149,7 @@ describe('an admission', () => {
     expect(apply({ ...small, nextAddress: 255 }, { kind: 'admit', record })).toBeNull()
   })
 
-  test('gives an equal name an ending', async () => {
+  test('adds a suffix to a duplicate name', async () => {
     const { plan, must, stage, newcomer } = await scene()
     const claim = { ...newcomer.claim, name: 'host-0' }
     const next = must(plan, { kind: 'admit', record: recordOf(stage, newcomer, { claim }) })
@@ -157,8 +157,8 @@ describe('an admission', () => {
   })
 })
 
-describe('an act', () => {
-  test('to initialise is for servers only, each time in a new epoch with a new number', async () => {
+describe('a disruption lock for the datastore', () => {
+  test('lets only servers initialise, each time with a new epoch and lock number', async () => {
     const { plan, apply, must, server, second, agent } = await scene()
     expect(apply(plan, { kind: 'initialise', node: agent.id })).toBeNull()
     const first = must(plan, { kind: 'initialise', node: server.id })
@@ -168,7 +168,7 @@ describe('an act', () => {
     expect(again.datastore.epoch).toBe(first.datastore.epoch + 1)
   })
 
-  test('is one at a time, and none to join before the datastore is done', async () => {
+  test('has one holder at a time, and allows joins only after initialisation', async () => {
     const { plan, apply, must, server, second } = await scene()
     expect(apply(plan, { kind: 'join', node: second.id })).toBeNull()
     const first = must(plan, { kind: 'initialise', node: server.id })
@@ -181,7 +181,7 @@ describe('an act', () => {
     expect(apply(done, { kind: 'join', node: server.id })).toBeNull()
   })
 
-  test('is ended by its holder’s signed word for this attempt and epoch only', async () => {
+  test('is released only by its holder’s signed result for the current lock number and epoch', async () => {
     const { plan, apply, must, server, second } = await scene()
     const first = must(plan, { kind: 'initialise', node: server.id })
     expect(apply(first, outcomeOf(server, first))).not.toBeNull()
@@ -195,7 +195,7 @@ describe('an act', () => {
     expect(apply(first, { kind: 'outcome', outcome: { ...forged.outcome, clusterId: 'ds-2' } })).toBeNull()
   })
 
-  test('of a former epoch is refused: only one datastore is ever done', async () => {
+  test('rejects a result from an earlier epoch, so that only one datastore is initialised', async () => {
     const { plan, apply, must, server, second } = await scene()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const late = outcomeOf(server, first)
@@ -206,7 +206,7 @@ describe('an act', () => {
     expect(done.datastore.clusterId).toBe('ds-2')
   })
 
-  test('to join another datastore is not done', async () => {
+  test('rejects a join result that names a different datastore', async () => {
     const { plan, apply, must, server, second } = await scene()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const done = must(first, outcomeOf(server, first))
@@ -215,7 +215,7 @@ describe('an act', () => {
     expect(must(joining, outcomeOf(second, joining)).datastore.members).toEqual([server.id, second.id])
   })
 
-  test('that is given up queues its node behind those that never failed', async () => {
+  test('puts its holder at the end of the join queue when it is aborted', async () => {
     const { plan, apply, must, server, second } = await scene()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const abort = (node: NodeId, attempt: number): Cause['what'] => ({ kind: 'abort', node, attempt })

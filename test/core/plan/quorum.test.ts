@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { isMajority, majorityOf, quorumLackWithout, tooFewServers } from '../../../src/core/plan/quorum.ts'
 
-/** Those that are well in capitals: of `ABc` the third is not. */
+/** Upper-case letters are healthy servers: in `ABc`, the third is unhealthy. */
 const seats = (letters: string) =>
   [...letters].map((letter) => ({ name: letter.toLowerCase(), isWell: letter !== letter.toLowerCase() }))
 
@@ -13,41 +13,41 @@ describe('a majority', () => {
     [4, 3],
     [5, 3],
     [7, 4],
-  ])('of %i is %i, and no fewer', (all, least) => {
+  ])('of %i voters is at least %i', (all, least) => {
     const ids = Array.from({ length: all }, (_, i) => i)
     expect(majorityOf(all)).toBe(least)
     expect(isMajority(ids, new Set(ids.slice(0, least)))).toBe(true)
     expect(isMajority(ids, new Set(ids.slice(0, least - 1)))).toBe(false)
   })
 
-  test('of nobody is nobody', () => {
+  test('does not exist in an empty voter set', () => {
     expect(isMajority([], new Set())).toBe(false)
   })
 })
 
-describe('a server that goes down for a while', () => {
+describe('the quorum check for a reboot (upper case is healthy)', () => {
   test.each([
     ['ABC', 'a', true],
     ['ABc', 'a', false],
     ['ABc', 'c', true],
-    // Two never spare one, and one never itself.
+    // A cluster of one or two servers can never spare one.
     ['AB', 'a', false],
     ['A', 'a', false],
-    // An even number spares no more than one less.
+    // An even number of servers tolerates no more failures than the odd number below it.
     ['ABCD', 'a', true],
     ['ABCd', 'a', false],
     ['ABCDe', 'a', true],
     ['ABCde', 'a', false],
     ['ABCde', 'd', true],
-    // It is none of them, but they have to be well.
+    // The machine is not a server, but the servers must still have a quorum.
     ['ABc', 'x', true],
     ['Abc', 'x', false],
-  ])('of %s: %s may go: %s', (all, name, mayGo) => {
+  ])('with servers %s lets %s go down: %s', (all, name, mayGo) => {
     expect(quorumLackWithout(name, { voters: seats(all), datastore: null }) === null).toBe(mayGo)
     expect(quorumLackWithout(name, { voters: null, datastore: seats(all) }) === null).toBe(mayGo)
   })
 
-  test('needs both, the voters and the datastore’s members', () => {
+  test('requires a quorum of both the voters and the datastore members', () => {
     expect(quorumLackWithout('a', { voters: seats('ABC'), datastore: seats('ABC') })).toBeNull()
     expect(quorumLackWithout('a', { voters: seats('ABC'), datastore: seats('ABc') })).toEqual({
       among: 'members of the datastore',
@@ -61,23 +61,23 @@ describe('a server that goes down for a while', () => {
   })
 })
 
-describe('a server that leaves for good', () => {
+describe('the quorum check for a removal (upper case is healthy)', () => {
   test.each([
-    // The dead one of three goes; neither of the other two could then.
+    // The dead server of three can be removed, but neither healthy server can.
     ['ABc', 'c', true],
     ['ABc', 'a', false],
-    // It signs its own removal: three of four, then two of three.
+    // The server signs its own removal, which gives three of four, then two of three.
     ['ABCd', 'a', true],
     ['ABcd', 'c', false],
     ['AB', 'b', true],
     ['Ab', 'b', false],
     ['A', 'a', false],
-  ])('of %s: %s may go: %s', (all, name, mayGo) => {
+  ])('with servers %s lets %s leave: %s', (all, name, mayGo) => {
     expect(quorumLackWithout(name, { voters: seats(all), datastore: null }, true) === null).toBe(mayGo)
   })
 })
 
-test('fewer than three servers never spare one, and a person is told what that costs', () => {
+test('a downtime warning is produced for fewer than three servers only', () => {
   expect(tooFewServers(1, 'nothing works')).toBe('with 1 server nothing works')
   expect(tooFewServers(2, 'nothing works')).toBe('with 2 servers nothing works')
   expect(tooFewServers(3, 'nothing works')).toBeNull()

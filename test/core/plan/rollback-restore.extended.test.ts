@@ -14,7 +14,7 @@ const datastoreIn = (stage: SlotStage) => planIn(leaderOf(stage)).plan.datastore
 const serversIn = (stage: SlotStage): Actor[] =>
   stage.actors.filter(({ id }) => planIn(leaderOf(stage)).plan.voters.includes(id))
 
-/** Each image brings its own Kubernetes. */
+/** Each OS image contains its own Kubernetes version. */
 const told = (stage: SlotStage) => (actor: Actor) => ({
   version: bootedBy(stage, actor) === NEW ? 'v1.31.0+k3s1' : 'v1.30.0+k3s1',
 })
@@ -33,7 +33,7 @@ const isOver = (stage: SlotStage): boolean => {
 const back = (stage: SlotStage, more: object = { restoreSnapshot: true }): string =>
   command(stage, leaderOf(stage), { verb: 'rollout', to: 'rollback', ...more })
 
-/** All run another minor version; a server has the snapshot from before. */
+/** All machines run a newer minor version, and one server has the snapshot from before the upgrade. */
 async function upgraded(
   first: string | null = OLD,
   settings = {},
@@ -46,12 +46,12 @@ async function upgraded(
   return { stage, holder }
 }
 
-describe('a datastore that goes back with the machines', () => {
+describe('an OS rollback with a datastore restore', () => {
   test.each([
     ['', OLD],
-    [', also where no slot knows the digest of what ran before', null],
+    [', even if the previous image’s digest is unknown', null],
   ])(
-    'begins anew from its snapshot, and no server works on it with the other version%s',
+    'rebuilds the datastore from the snapshot, and never runs the newer Kubernetes on it%s',
     async (_, first) => {
       const { stage, holder } = await upgraded(first)
       expect(back(stage, {})).toMatch(/may not be able to read the datastore/)
@@ -84,7 +84,7 @@ describe('a datastore that goes back with the machines', () => {
     },
   )
 
-  test('goes back once: the same word again loses nothing that was written since', async () => {
+  test('restores only once if the command is repeated', async () => {
     const { stage } = await upgraded()
     const { epoch } = datastoreIn(stage)
     for (let i = 0; i < 2; i++) {
@@ -94,7 +94,7 @@ describe('a datastore that goes back with the machines', () => {
     }
   })
 
-  test('lets servers work on it that went back with it, also while the same word makes all look anew', async () => {
+  test('does not stop Kubernetes on rolled-back servers if the command is repeated', async () => {
     const { stage, holder } = await upgraded()
     const { plan: upgradedPlan } = planIn(leaderOf(stage))
     const again = (plan: Plan): Plan => {
@@ -109,11 +109,11 @@ describe('a datastore that goes back with the machines', () => {
     go(stage, () => isOver(stage), told(stage))
     const { plan } = planIn(leaderOf(stage))
     for (const { state } of serversIn(stage)) expect(isDistributionHeldBack(state, again(plan))).toBe(false)
-    // The server that went back first still keeps out of the datastore.
+    // Until the restore, the first rolled-back server still stays out of the datastore.
     expect(isDistributionHeldBack(holder.state, again(onTheWay))).toBe(true)
   })
 
-  test('goes on from another server’s data where the snapshot is worth nothing and a person gives it up', async () => {
+  test('falls back to another server’s data if the snapshot is unusable and an operator aborts', async () => {
     const { stage, holder } = await upgraded()
     const before = datastoreIn(stage)
     expect(back(stage)).toBe('ok')
@@ -134,7 +134,7 @@ describe('a datastore that goes back with the machines', () => {
     expect(osIn(stage)).toMatchObject({ state: 'aborted', restore: null })
   })
 
-  test('begins on the server that has the snapshot, also after a person ended its act', async () => {
+  test('retries on the server that has the snapshot after an operator breaks the lock', async () => {
     const { stage, holder } = await upgraded()
     expect(back(stage)).toBe('ok')
     const act = () => planIn(leaderOf(stage)).plan.act
@@ -148,7 +148,7 @@ describe('a datastore that goes back with the machines', () => {
     go(stage, () => isOver(stage), told(stage))
   })
 
-  test('leaves servers out that have not gone back, and lets nobody forget them', async () => {
+  test('keeps servers out of the datastore until they have rolled back, and must be completed for them', async () => {
     const { stage, holder } = await upgraded()
     expect(back(stage)).toBe('ok')
     go(
@@ -193,7 +193,7 @@ describe('a datastore that goes back with the machines', () => {
     expect([self.stage, nodes.find(({ id }) => id === stopped.id)?.stage]).toEqual(['ready', 'distributing'])
   })
 
-  test('is refused where a server could not go back with it', async () => {
+  test('is refused if a server has no previous image', async () => {
     const { stage, holder } = await upgraded()
     const [stuck] = serversIn(stage).filter((actor) => actor !== holder)
     const slot = stuck === undefined ? undefined : stage.slots.get(stuck)
@@ -205,7 +205,7 @@ describe('a datastore that goes back with the machines', () => {
     )
   })
 
-  test('is refused where there is none, where it cannot be read, and where its server is away', async () => {
+  test('is refused if the snapshot is missing or unreadable, or its server is unreachable', async () => {
     const { stage, holder } = await upgraded()
     const others = serversIn(stage).filter((actor) => actor !== holder)
     stage.switchOff(holder)
@@ -224,7 +224,7 @@ describe('a datastore that goes back with the machines', () => {
     })
   })
   test.for(['removed', 'demoted'] as const)(
-    'is given up with all else while nobody went back, where the server that has its snapshot is %s',
+    'is aborted if the server with the snapshot is %s before any machine has rolled back',
     async (why) => {
       const { stage, holder } = await upgraded()
       const { plan } = planIn(leaderOf(stage))

@@ -1,4 +1,4 @@
-/** Plans have a rollout in one of three places, by what it brings. */
+/** The plan stores a rollout in one of three fields, depending on its kind. */
 import { beforeAll, describe, expect, test } from 'vitest'
 import { completed, failedAt, paused, resumed } from '../../../src/core/plan/changes/rollout.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
@@ -47,14 +47,14 @@ const rolloutIn = (kind: Rollout['kind']): Rollout => {
   return rollout
 }
 
-describe.for([...ROLLOUT_KINDS])('a rollout of %s', (kind) => {
-  test('is stored as it was read', () => {
+describe.for([...ROLLOUT_KINDS])('a rollout of kind %s', (kind) => {
+  test('is unchanged after it is read from the plan and stored again', () => {
     const plan = plans[kind]
     expect({ ...plan, ...storeRollout(plan, rolloutIn(kind)) }).toEqual(plan)
     expect(rolloutOf(here.plan, kind)).toBeNull()
   })
 
-  test('goes on when a person says so, and then only stops when one says so again', () => {
+  test('can be resumed and paused, but not twice in a row', () => {
     const running = resumed(rolloutIn(kind))
     expect(running).toMatchObject({ state: 'running', reason: null, failed: [] })
     expect(running && resumed(running)).toBeNull()
@@ -63,7 +63,7 @@ describe.for([...ROLLOUT_KINDS])('a rollout of %s', (kind) => {
     expect(held && paused(held)).toBeNull()
   })
 
-  test('counts a machine as through, or halts for it, and its turn is over either way', () => {
+  test('ends a machine’s step on success and on failure, and halts on failure', () => {
     const running = resumed(rolloutIn(kind)) ?? rolloutIn(kind)
     const { agent: node } = here
     const hasTurn = ({ holder, under }: Rollout) =>

@@ -83,8 +83,8 @@ async function scene(count = 5) {
   }
 }
 
-describe('settings of k3s that change', () => {
-  test('are a rollout: nobody has them before its turn', async () => {
+describe('new k3s settings', () => {
+  test('start a rollout, and apply to a machine only in its rollout step', async () => {
     const { plan, changed, first, agent } = await scene()
     const next = changed(plan, { version: NEW })
     expect(next.rollout).toMatchObject({ number: 1, state: 'running', moved: [], under: [] })
@@ -94,23 +94,23 @@ describe('settings of k3s that change', () => {
   })
 
   test.each([
-    ['that skip a minor', { version: 'v1.32.0+k3s1' }, 'skips a minor'],
-    ['that go back a minor', { version: 'v1.29.9+k3s1' }, 'is an older minor'],
-    ['of another major', { version: 'v2.0.0+k3s1' }, 'skips a minor'],
-    ['that move the datastore', { external: true }, 'cannot switch between'],
+    ['that skip a minor version', { version: 'v1.32.0+k3s1' }, 'skips a minor'],
+    ['that downgrade the minor version', { version: 'v1.29.9+k3s1' }, 'is an older minor'],
+    ['with a different major version', { version: 'v2.0.0+k3s1' }, 'skips a minor'],
+    ['that switch to an external datastore', { external: true }, 'cannot switch between'],
   ])('%s are refused', async (_what, k3s, why) => {
     const { plan, change } = await scene()
     expect(change(plan, k3s)).toContain(why)
   })
 
-  test('may go back within a minor, and forward by one', async () => {
+  test('may change the patch version, or upgrade by one minor version', async () => {
     const { plan, change } = await scene()
     for (const version of ['v1.30.9+k3s2', 'v1.31.0+k3s1', null]) {
       expect(typeof change(plan, { version })).toBe('object')
     }
   })
 
-  test('name no later minor while machines may run what their own binary brought, and others the next one', async () => {
+  test('cannot raise the minor version again while some machines may still run their preinstalled binary', async () => {
     const { plan, change, changed, must, done, first } = await scene()
     const unnamed = { ...plan, settings: { ...plan.settings, k3s: { ...plainKubernetes(), version: null } } }
     const one = must(changed(unnamed, { version: NEW }), { kind: 'upgrade', node: first.id })
@@ -121,7 +121,7 @@ describe('settings of k3s that change', () => {
     }
   })
 
-  test('wait for what machines run where a new leader has not heard it yet', async () => {
+  test('are validated only once a new leader knows which versions the machines run', async () => {
     const stage = await running({ count: 3 }, { version: null })
     stage.switchOff(leaderOf(stage))
     stage.drop = (_from, _to, message) => 'facts' in message && message.facts !== null
@@ -137,7 +137,7 @@ describe('settings of k3s that change', () => {
     ])
   })
 
-  test('of fewer than three servers ask for the downtime', async () => {
+  test('require accepted downtime with fewer than three servers', async () => {
     const { plan, change } = await scene()
     const two = { ...plan, datastore: { ...plan.datastore, members: plan.datastore.members.slice(0, 2) } }
     expect(change(two, { registry: true })).toMatch(/^with 2 servers the API is down .*--accept-downtime/)
@@ -147,7 +147,7 @@ describe('settings of k3s that change', () => {
     expect(typeof change(two, { registry: true }, true)).toBe('object')
   })
 
-  test('before there is a datastore are everybody’s at once', async () => {
+  test('apply to all machines immediately if there is no datastore yet', async () => {
     const { plan, changed, first } = await scene()
     const unformed: Plan = { ...plan, datastore: { ...plan.datastore, clusterId: null, members: [] } }
     const next = changed(unformed, { version: 'v1.35.0+k3s1' })
@@ -155,7 +155,7 @@ describe('settings of k3s that change', () => {
     expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
   })
 
-  test('in the middle of a rollout begin another: the act goes on for the new ones, and nobody goes back', async () => {
+  test('replace a rollout in progress, keep its lock holder, and revert no machine', async () => {
     const { plan, changed, must, done, first, second, leader, agent } = await scene()
     const one = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const two = must(must(one, done(one, first)), { kind: 'upgrade', node: second.id })
@@ -174,8 +174,8 @@ describe('settings of k3s that change', () => {
   })
 })
 
-describe('a server’s turn', () => {
-  test('is no leader’s while another server is left, whoever proposes it', async () => {
+describe('a server’s step in a settings rollout', () => {
+  test('comes last for the leader', async () => {
     const { plan, changed, apply, must, done, first, second, leader } = await scene()
     let next = changed(plan, { version: NEW })
     expect(apply(next, { kind: 'upgrade', node: leader.id })).toBeNull()
@@ -187,7 +187,7 @@ describe('a server’s turn', () => {
     expect(must(next, { kind: 'upgrade', node: leader.id }).act).toMatchObject({ node: leader.id })
   })
 
-  test('ends only with its signed word on these settings', async () => {
+  test('ends only with the server’s signed result for these settings', async () => {
     const { plan, changed, apply, must, done, first, second } = await scene()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     expect(apply(held, done(held, first, { revision: 0 }))).toBeNull()
@@ -200,7 +200,7 @@ describe('a server’s turn', () => {
     expect(revisionFor(next, first.id)).toMatchObject({ revision: 1 })
   })
 
-  test('that a person ends may have changed it already: it goes on with the new settings', async () => {
+  test('leaves the server on the new settings if an operator breaks the lock', async () => {
     const { plan, changed, must, first, second } = await scene()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const { rollout = null } = haltedWithoutLock(held, 'a person')
@@ -213,7 +213,7 @@ describe('a server’s turn', () => {
     expect(withoutNode(broken, second.id).rollout).toEqual(rollout)
   })
 
-  test('comes before that of any agent, and agents come as many at once as may be away', async () => {
+  test('comes before all agents’ steps, which are limited by maxUnavailable', async () => {
     const { plan, changed, apply, must, done, first, second, leader, agent, other } = await scene()
     let next = changed(plan, { version: NEW })
     for (const server of [first, second, leader]) {
@@ -231,7 +231,7 @@ describe('a server’s turn', () => {
     expect(must(next, { kind: 'rolled', number: 1 }).rollout).toMatchObject({ state: 'done', before: null })
   })
 
-  test('is nobody’s once it is halted, and what began may end well', async () => {
+  test('cannot start after a halt, but can finish if it has already started', async () => {
     const { plan, changed, apply, must, done, first, second } = await scene()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const halted = must(held, { kind: 'halt', node: first.id, number: 1, reason: 'it burns' })
@@ -242,8 +242,8 @@ describe('a server’s turn', () => {
   })
 })
 
-describe('a server that has its turn', () => {
-  test('fetches and takes the snapshot first, and asks no voter before', async () => {
+describe('during its step in a settings rollout, a server', () => {
+  test('downloads the binary and takes the snapshot before it requests permits', async () => {
     const stage = await running({ count: 3 })
     configure(stage, { version: NEW })
     workUntil(
@@ -265,7 +265,7 @@ describe('a server that has its turn', () => {
     expect(orderOf(holder)).toMatchObject({ revision: 1, version: NEW, action: 'run' })
   })
 
-  test('gets no permit while another server is not well, and its own word does not count', async () => {
+  test('does not switch while another server is unhealthy, because its own permit does not count', async () => {
     const stage = await running({ count: 3 })
     configure(stage, { version: NEW })
     const isHeld = (): boolean => changing(stage) !== undefined
@@ -283,7 +283,7 @@ describe('a server that has its turn', () => {
     workUntil(stage, () => orderOf(holder).revision === 1)
   })
 
-  test('stays with what is on its disk after a restart, until it is permitted again', async () => {
+  test('keeps its on-disk settings after a restart until it gets new permits', async () => {
     const stage = await running({ count: 3 })
     configure(stage, { version: NEW })
     workUntil(
@@ -308,8 +308,8 @@ describe('a server that has its turn', () => {
   })
 })
 
-describe('a leader', () => {
-  test('takes the servers one by one, itself last, then the agents, and ends it', async () => {
+describe('a k3s settings rollout', () => {
+  test('updates the servers one at a time with the leader last, then the agents, and completes', async () => {
     const stage = await running({ count: 5 })
     const leader = leaderOf(stage)
     configure(stage, { version: NEW })
@@ -329,7 +329,7 @@ describe('a leader', () => {
   test.each([
     ['tells of an error for a minute', UPGRADE_ERROR_MS, 'it is on fire'],
     ['is not well after ten minutes', UPGRADE_DEADLINE_MS, 'not healthy'],
-  ])('halts it when a server %s', async (what, afterMs, why) => {
+  ])('halts when a server %s', async (what, afterMs, why) => {
     const stage = await running({ count: 5 })
     configure(stage, { version: NEW })
     const problem = {
@@ -357,7 +357,7 @@ describe('a leader', () => {
     }
   })
 
-  test('says meanwhile whom it has yet to reach, agents too', async () => {
+  test('lists all pending machines in the status, including agents', async () => {
     const stage = await running({ count: 5 })
     configure(stage, { version: NEW })
     const names = stage.actors.map(({ claim }) => claim.name)
@@ -365,7 +365,7 @@ describe('a leader', () => {
     for (const name of names) expect(waits).toContain(name)
   })
 
-  test('changes servers whose datastore is elsewhere, and tells of no members', async () => {
+  test('updates servers that use an external datastore and report no etcd members', async () => {
     const stage = await running({ count: 5 }, { version: OLD, external: true })
     configure(stage, { version: NEW })
     workUntil(
@@ -376,7 +376,7 @@ describe('a leader', () => {
     for (const actor of stage.actors) expect(orderOf(actor)).toMatchObject({ revision: 1, version: NEW })
   })
 
-  test('halts it when a server cannot even prepare, and touches nobody; a person who resumes takes the reason away', async () => {
+  test('halts before changing any machine if a server cannot prepare, and a resume clears the reason', async () => {
     const stage = await running({ count: 5 })
     const [sick] = serversOf(stage).filter((server) => server !== leaderOf(stage))
     const problem = {
@@ -400,7 +400,7 @@ describe('a leader', () => {
     expect(rolloutIn(stage)).toMatchObject({ state: 'running', reason: null })
   })
 
-  test('gives a machine its whole time again after a pause', async () => {
+  test('restarts a machine’s deadline after a pause', async () => {
     const stage = await running({ count: 5 })
     const steer = (to: 'pause' | 'resume') => {
       const given = { request: `${to} ${stage.now}`, who: 'root', why: null, operator: null }
@@ -420,7 +420,7 @@ describe('a leader', () => {
     expect(rolloutIn(stage)?.state).toBe('halted')
   })
 
-  test('takes the act back from a holder that never began, once the rollout is halted', async () => {
+  test('releases the disruption lock after a halt if the holder never started', async () => {
     const stage = await running({ count: 5 })
     configure(stage, { version: NEW })
     workUntil(
@@ -444,7 +444,7 @@ describe('a leader', () => {
     for (const actor of stage.actors) expect(orderOf(actor)).toMatchObject({ revision: 0, version: OLD })
   })
 
-  test('waits for a server that is away, and for no agent that is', async () => {
+  test('is blocked by an unreachable server, but continues past an unreachable agent', async () => {
     const stage = await running({ count: 5 })
     const [away] = serversOf(stage).filter((server) => server !== leaderOf(stage))
     const [gone] = agentsOf(stage)
@@ -467,7 +467,7 @@ describe('a leader', () => {
     workUntil(stage, () => planIn(known).plan.rollout?.state === 'done')
   })
 
-  test('asks a person where a server has left meanwhile, who may accept the downtime', async () => {
+  test('asks the operator to accept downtime if a server leaves mid-rollout', async () => {
     const stage = await running({ count: 3 })
     const limited = (limits: Extract<Command, { verb: 'rollout' }>['limits']): string => {
       stage.tell(leaderOf(stage), {

@@ -9,7 +9,7 @@ const server = (...args: string[]): Partial<KubernetesSettings> => ({
   server: { ...plainKubernetes().server, args },
 })
 
-/** Two servers work, a third waits to join, and a person changes settings. */
+/** Two servers are running and a third waits to join when an operator changes the settings. */
 async function changed(k3s: Partial<KubernetesSettings>): Promise<{ stage: Cast; late: Actor }> {
   const stage = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: plainKubernetes() } })
   const late = serversOf(stage)[2]
@@ -18,24 +18,24 @@ async function changed(k3s: Partial<KubernetesSettings>): Promise<{ stage: Cast;
   workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 2, unprepared)
   configure(stage, k3s, true)
   const isOrdered = (): boolean => orderOf(late).action === 'join'
-  // A server that waits to join comes first.
+  // A pending join takes priority over the rollout.
   workUntil(stage, isOrdered, (actor) => (actor === late && isOrdered() ? null : {}))
   return { stage, late }
 }
 
 describe('a server that joins k3s during a rollout', () => {
-  test('begins with the settings of the members where k3s compares them, and changes when it is in', async () => {
+  test('starts with the existing members’ critical settings, and switches after it has joined', async () => {
     const { stage, late } = await changed(server('--disable', 'servicelb'))
     expect(orderOf(late)).toMatchObject({ revision: 0, settings: { server: { args: [] } } })
     expect(orderOf(late).members).toHaveLength(2)
-    // Not before it votes: a learner lacks some of what k3s reads at its start.
+    // The server must not switch while it is a learner, which lacks data that k3s reads at start-up.
     stage.tell(late, { kind: 'distribution', facts: factsOf(stage, late, { healthy: false, voter: false }) })
     stage.pass(100)
     expect(orderOf(late).revision).toBe(0)
     work(stage)
     stage.pass(100)
     expect(orderOf(late)).toMatchObject({ revision: 1, action: 'join' })
-    // Down for the change, it does not vote.
+    // The server does not vote while it restarts for the change.
     stage.tell(late, { kind: 'distribution', facts: factsOf(stage, late, { healthy: false, voter: false }) })
     stage.pass(100)
     expect(orderOf(late).revision).toBe(1)
@@ -44,20 +44,20 @@ describe('a server that joins k3s during a rollout', () => {
     workUntil(stage, () => planIn(stage.actor(0)).plan.rollout?.state === 'done')
   })
 
-  test('begins with the newest where k3s does not compare: they may be what it needs to come in', async () => {
+  test('starts with the newest settings if k3s does not require them to match', async () => {
     const { late } = await changed(server('--kubelet-arg=v=3'))
     expect(orderOf(late)).toMatchObject({ revision: 1, action: 'join' })
     expect(orderOf(late).members).toHaveLength(2)
   })
 
   test.each(['--secrets-encryption-provider=secretbox', '--flannel-ip-masq-disable-random-fully'])(
-    'begins without %s, which newer releases compare',
+    'starts without %s, which newer k3s releases require to match',
     async (flag) => {
       expect(orderOf((await changed(server(flag))).late)).toMatchObject({ revision: 0, action: 'join' })
     },
   )
 
-  test('begins with the version of the members: a newer one compares more than they say of themselves', async () => {
+  test('starts with the existing members’ k3s version, and upgrades after it has joined', async () => {
     const { stage, late } = await changed({ version: 'v1.31.2+k3s1' })
     expect(orderOf(late)).toMatchObject({ revision: 0, version: null })
     workUntil(stage, () => planIn(late).plan.datastore.members.includes(late.id))
@@ -65,12 +65,8 @@ describe('a server that joins k3s during a rollout', () => {
   })
 
   test.each([
-    [
-      'does not halt it by a fault of its own, for it runs none of the new settings',
-      '--disable=x',
-      'running',
-    ],
-    ['halts it where it cannot run them', '--kubelet-arg=v=3', 'halted'],
+    ['does not halt the rollout if it fails with the old settings', '--disable=x', 'running'],
+    ['halts the rollout if it fails with the new settings', '--kubelet-arg=v=3', 'halted'],
   ])('%s', async (_, flag, state) => {
     const { stage, late } = await changed(server(flag))
     const problem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' } as const
@@ -82,7 +78,7 @@ describe('a server that joins k3s during a rollout', () => {
     expect(planIn(stage.actor(0)).plan.rollout?.state).toBe(state)
   })
 
-  test('goes through a member that has changed as soon as one has, and is there', async () => {
+  test('joins through an already updated member if one is reachable', async () => {
     const { late } = await changed({ flannel: 'none' })
     const { plan } = planIn(late)
     const [first, second] = plan.datastore.members

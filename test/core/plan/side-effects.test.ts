@@ -18,7 +18,7 @@ const applied = (...given: Parameters<PlanScene['apply']>): Plan => {
   return plan
 }
 
-describe('a machine that leaves', () => {
+describe('removing a machine from the plan', () => {
   const gone = (i: number, why: DepartedMember['why']): DepartedMember => ({
     id: nodeId(`gone ${i}`),
     name: `gone-${i}`,
@@ -30,7 +30,7 @@ describe('a machine that leaves', () => {
     freed: null,
   })
 
-  test('makes the plan forget who left long ago, and never who was revoked', () => {
+  test('evicts the oldest entry of a full list of departed members, but never a revoked member', () => {
     const { datastore, leader, server, other: node } = here
     const leftAfter = (whys: (i: number) => DepartedMember['why']): readonly NodeId[] | null => {
       const departed = Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, whys(i)))
@@ -53,7 +53,7 @@ describe('a machine that leaves', () => {
     expect(removeMember(full, member, 'revoked', null)).toBeNull()
   })
 
-  test('is the one that the act names: no other leaves the datastore under it, nor stays', () => {
+  test('can be completed or cancelled only for the machine that the disruption lock names', () => {
     const { plan, server, other } = here
     const held = holding(plan, { kind: 'remove', node: other, attempt: 5, why: 'dead', successor: null })
     for (const kind of ['datastore-left', 'stay'] as const) {
@@ -63,8 +63,8 @@ describe('a machine that leaves', () => {
   })
 })
 
-describe('a turn', () => {
-  test('that ends, well or not, leaves the turns of others', () => {
+describe('a rollout step', () => {
+  test('that succeeds or fails leaves other machines’ steps unchanged', () => {
     const { image, settings, agent, spare } = here
     const [own, others] = [
       { node: agent, attempt: 1 },
@@ -78,7 +78,7 @@ describe('a turn', () => {
     expect(applied([changing, { kind: 'turned', node: agent, number: 3 }]).rollout?.under).toEqual([spare])
   })
 
-  test('of the last machine settles a halted rollout, unless another machine failed', () => {
+  test('that succeeds on the last machine clears the halt, unless another machine failed', () => {
     const { image, plan, agent: node } = here
     const moved = plan.members.flatMap(({ id }) => (id === node ? [] : [id]))
     const stateAfter = (failed: NonNullable<Plan['os']>['failed']) =>
@@ -88,7 +88,7 @@ describe('a turn', () => {
   })
 })
 
-test('a rollout is steered only to where it is not, and back only with a snapshot that a server has', () => {
+test('a rollout command must change the rollout’s state, and a rollback can restore only a snapshot that a current server holds', () => {
   const { image, server: node, agent } = here
   const after = (changes: Parameters<PlanScene['image']>[0], to: Parameters<typeof steered>[1]) =>
     steered(image(changes), to)

@@ -1,6 +1,6 @@
 /**
- * Each cause follows from its own plan, and from none that differs in one thing. No honest leader proposes
- * the others.
+ * Each plan change is valid for one plan, and invalid for variants that differ in one detail. Only a faulty leader
+ * would propose the variants.
  */
 import { beforeAll, describe, expect, test } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
@@ -24,7 +24,7 @@ const gone = (changes: Partial<DepartedMember>): DepartedMember => ({
   ...changes,
 })
 
-/** For each cause: what follows, and what does not, by what is wrong. */
+/** For each kind of change: one valid case, and invalid cases keyed by what is wrong with them. */
 const CASES: Readonly<
   Partial<Record<What['kind'], (scene: PlanScene) => readonly [Case, Readonly<Record<string, Case>>]>>
 > = {
@@ -335,9 +335,12 @@ describe('every voter', () => {
     here = await scene()
   })
 
-  test.each(Object.entries(CASES))('checks `%s`', (_kind, caseOf) => {
-    const [lawful, others] = caseOf(here)
-    expect(here.apply(lawful)).not.toBeNull()
-    for (const [why, given] of Object.entries(others)) expect(here.apply(given), why).toBeNull()
-  })
+  test.each(Object.entries(CASES))(
+    'accepts a valid `%s` change to the plan, and rejects its invalid variants',
+    (_kind, caseOf) => {
+      const [lawful, others] = caseOf(here)
+      expect(here.apply(lawful)).not.toBeNull()
+      for (const [why, given] of Object.entries(others)) expect(here.apply(given), why).toBeNull()
+    },
+  )
 })

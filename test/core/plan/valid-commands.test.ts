@@ -1,4 +1,4 @@
-/** What every voter checks in a person's command before it signs the change (rule 9). */
+/** Tests the checks that every voter makes on an operator's command before it signs the change (rule 9). */
 import { beforeAll, describe, expect, test } from 'vitest'
 import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
@@ -14,7 +14,7 @@ import { holding, type PlanScene, scene } from './full-plan.ts'
 
 const NUMBER = digest('a'.repeat(64))
 const OTHER = digest('b'.repeat(64))
-/** Index of the proposal. */
+/** The log index of the proposed entry. */
 const AT = 90
 
 let here: PlanScene
@@ -22,7 +22,7 @@ beforeAll(async () => {
   here = await scene()
 })
 
-/** Given on the leader's own socket, unless the test says otherwise. */
+/** Builds a command that, by default, was issued on the leader's own socket. */
 function asked(
   command: Command,
   targets: readonly NodeId[] = [],
@@ -76,8 +76,8 @@ const outOf = (plan: Plan, id: NodeId): Plan => ({
   members: plan.members.filter((member) => member.id !== id),
 })
 
-describe('a command', () => {
-  test('is a server’s, or signed by an operator for this very command, number and moment', () => {
+describe('voters accept a command', () => {
+  test('only from a server, or with an operator’s signature over that exact command and log index', () => {
     const { plan: bare, agent: origin, keys, other } = here
     const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
     expect(obey(plan, asked(CLOSE, [], { ordered: { origin } }))).toBe(
@@ -100,7 +100,7 @@ describe('a command', () => {
     expect(new Set(wrong)).toEqual(new Set(['no operator of this cluster signed the command']))
   })
 
-  test('is carried out once, while it is fresh, and not beside too many others', () => {
+  test('only once, before it expires, and within the limit of recent commands', () => {
     const { plan } = here
     const beside = (commands: Plan['commands']): Plan | string => obey({ ...plan, commands }, asked(CLOSE))
     expect(beside([{ id: NUMBER, index: AT - 1 }])).toBe('this command was already carried out')
@@ -111,7 +111,7 @@ describe('a command', () => {
     expect(beside(others(AT - COMMAND_WINDOW - 1))).toMatchObject({ commands: [{ id: NUMBER, index: AT }] })
   })
 
-  test('names the node that is meant, among all that come with it', () => {
+  test('only if its target matches the named node among the attached records', () => {
     const { plan, agent, spare, recordOf } = here
     const records = [recordOf(spare), recordOf(agent)]
     const approve: Command = { verb: 'approve', node: agent, as: 'agent' }
@@ -123,8 +123,8 @@ describe('a command', () => {
   })
 })
 
-describe('who is in', () => {
-  test('is revoked once, whoever it is, and no more than what a machine says of itself', () => {
+describe('voters’ validation of membership commands', () => {
+  test('allows revoking a known node once, but not a server during another server’s removal', () => {
     const { plan, agent: node, server, other, recordOf } = here
     const revoke = asked({ verb: 'revoke', node }, [node])
     const stranger = outOf(plan, node)
@@ -138,7 +138,7 @@ describe('who is in', () => {
     expect(obeyed({ ...stranger, departed: [left(node, 'dead')] }, revoke).departed).toMatchObject([
       { id: node, why: 'revoked' },
     ])
-    // A server that is being taken out goes on leaving.
+    // A removal that is already in progress continues.
     const act = { kind: 'remove', node: server, attempt: 5, why: 'demoted', successor: null } as const
     const leaving = holding(plan, act)
     expect(obeyed(leaving, asked({ verb: 'revoke', node: server }, [server])).act).toEqual({
@@ -148,14 +148,14 @@ describe('who is in', () => {
     expect(obey(leaving, asked({ verb: 'revoke', node: other }, [other]))).toContain('lock 5 is held')
   })
 
-  test('goes, and serves no more, where it did', () => {
+  test('allows demoting only servers, and lets an agent be removed while another node holds the disruption lock', () => {
     const { plan, agent, server } = here
     const busy = holding(plan, { kind: 'join', node: server, attempt: 5 })
     const demote = (on: Plan, node: NodeId) => obey(on, asked({ verb: 'demote', node }, [node]))
     expect(demote(plan, agent)).toBe('the node is not a server')
     expect(demote(busy, server)).toContain('lock 5 is held')
     expect(demote(plan, server)).toMatchObject({ act: { kind: 'remove', node: server, why: 'demoted' } })
-    // An agent does not take another machine's act along.
+    // Removing an agent does not release another machine's disruption lock.
     expect(
       obeyed(
         holding(plan, { kind: 'run', node: server, attempt: 5, acceptDowntime: false }),
@@ -164,7 +164,7 @@ describe('who is in', () => {
     ).toMatchObject({ attempt: 5 })
   })
 
-  test('takes another’s place with the right to serve that the other had', () => {
+  test('gives a replacement the server eligibility of the node that it replaces', () => {
     const { plan, agent, spare, server } = here
     const serving = (mayServe: boolean): Plan => ({
       ...plan,
@@ -181,7 +181,7 @@ describe('who is in', () => {
     )
   })
 
-  test('becomes a server with a secret of its own, while there is room', () => {
+  test('allows a promotion only with a secret encrypted for that node, and up to seven servers', () => {
     const { plan, agent: node, spare, server } = here
     const promote = (on: Plan, id = node, sealedTo = id): Plan | string =>
       obey(
@@ -196,10 +196,10 @@ describe('who is in', () => {
   })
 })
 
-describe('an act that a person ends', () => {
+describe('breaking the disruption lock', () => {
   const ended = (plan: Plan, attempt = 5) => obey(plan, asked({ verb: 'act-break', attempt }))
 
-  test('is that of this number, and leaves what it was about as it should be', () => {
+  test('requires the current lock number, and cleans up the interrupted operation', () => {
     const { plan, datastore, settings, server: node, other } = here
     expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toBe(
       'lock 4 is not held by any machine, so there is nothing to release',
@@ -226,7 +226,7 @@ describe('an act that a person ends', () => {
     expect(ended(from(node))).toMatchObject({ datastore: { remains: { nodes: [node] } } })
   })
 
-  test('gives up a backup, unless nobody could go on without it', () => {
+  test('abandons a backup restore with k3s, but keeps it with k0s, which needs the backup', () => {
     const { datastore, server: node, other } = here
     const remains = { clusterId: 'ds-1', nodes: [node, other] }
     const plan = holding(datastore({ clusterId: null, members: [], remains, backup: OTHER as Digest }), {
@@ -246,11 +246,11 @@ describe('an act that a person ends', () => {
   })
 })
 
-describe('what a person sets', () => {
+describe('voters’ validation of settings and rollout commands', () => {
   const configured = (plan: Plan, settings: Partial<Plan['settings']>) =>
     obey(plan, asked({ verb: 'config', settings, acceptDowntime: false }))
 
-  test('fits the cluster that there is', () => {
+  test('rejects settings that are incompatible with the existing cluster', () => {
     const { plan } = here
     const { vpnCidr } = plan.settings
     expect(typeof configured(plan, { vpnCidr, servers: 5 })).toBe('object')
@@ -261,7 +261,7 @@ describe('what a person sets', () => {
     })
   })
 
-  test('steers the rollout that is under way', () => {
+  test('accepts only rollout commands that the rollout in progress supports', () => {
     const { plan, settings } = here
     const steered = (on: Plan, to: 'pause' | 'resume' | 'rollback' | 'limit', limits = {}) =>
       obey(on, asked({ verb: 'rollout', to, limits }))
@@ -275,7 +275,7 @@ describe('what a person sets', () => {
     expect(steered(plan, 'pause')).toBe('no rollout is under way')
   })
 
-  test('waits for what changes the machines already', () => {
+  test('refuses an upgrade or restore while a conflicting operation is in progress', () => {
     const { plan, settings, image, agent, server: node } = here
     const upgrade = asked({ verb: 'upgrade', target: target('good-2'), policy: DEFAULT_POLICY })
     expect(obey(settings({}), upgrade)).toBe('a rollout of Kubernetes settings is under way')

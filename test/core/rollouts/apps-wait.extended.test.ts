@@ -17,7 +17,7 @@ function give(stage: Cast, command: Command): void {
   stage.pass(1_000)
 }
 
-/** The first server is in its turn. */
+/** Starts a rollout, and waits until the first server is in its step. */
 async function rolling(shortBefore: readonly string[] = []): Promise<Cast> {
   const stage = await running({ count: 3 })
   stage.shortApps = shortBefore
@@ -27,7 +27,7 @@ async function rolling(shortBefore: readonly string[] = []): Promise<Cast> {
 }
 
 describe('a rollout', () => {
-  test('takes the next machine only when the apps have their replicas again, and says so', async () => {
+  test('waits between machines until apps have all their replicas, and shows that in the status', async () => {
     const stage = await rolling()
     stage.shortApps = ['default/shop']
     workFor(stage, 60_000)
@@ -66,7 +66,7 @@ describe('a rollout', () => {
     expect(stage.now - repairedAt).toBeLessThan(60_000)
   })
 
-  test('is a problem after five minutes of waiting, and goes on after a pause and a resume', async () => {
+  test('reports a problem after waiting five minutes for an app, and continues after a pause and resume', async () => {
     const stage = await rolling()
     stage.shortApps = ['default/shop']
     workFor(stage, 400_000)
@@ -82,7 +82,7 @@ describe('a rollout', () => {
     workUntil(stage, isDone(stage))
   })
 
-  test('waits for a volume’s rebuild that began before it, also while Kubernetes does not answer', async () => {
+  test('waits for a volume rebuild that started earlier, even while Kubernetes does not respond', async () => {
     const stage = await running({ count: 3 })
     stage.rebuilding = ['the volume default/till (rebuilding on rack-1)']
     configure(stage, { version: 'v1.30.4+k3s1' })
@@ -95,10 +95,13 @@ describe('a rollout', () => {
     workUntil(stage, isDone(stage))
   })
 
-  test.each([null, 'silent'] as const)('goes on where Kubernetes’ answer is %s', async (answer) => {
-    const stage = await rolling()
-    stage.shortApps = answer
-    workUntil(stage, isDone(stage))
-    expect(rolloutIn(stage)?.state).toBe('done')
-  })
+  test.each([null, 'silent'] as const)(
+    'continues if Kubernetes gives no replica counts (%s)',
+    async (answer) => {
+      const stage = await rolling()
+      stage.shortApps = answer
+      workUntil(stage, isDone(stage))
+      expect(rolloutIn(stage)?.state).toBe('done')
+    },
+  )
 })

@@ -21,16 +21,19 @@ const RUN_ALL = {
 } as const satisfies Command
 
 interface Hosts {
-  /** In the order in which they began. */
+  /** The machines, in the order in which they started the command. */
   readonly began: Actor[]
-  /** Hosts carry out their orders meanwhile. */
+  /** Runs the fake hosts until the condition holds. */
   until(isTrue: () => boolean): void
 }
 
 const orderOf = (actor: Actor): GuardedCommandOrder | null =>
   actor.effects.findLast((effect) => effect.kind === 'errand-order')?.order ?? null
 
-/** @param run how the command ends on this machine; `runs`: not yet */
+/**
+ * Creates fake hosts. `run` returns the command's error on a machine, null for success, or `runs` if it is still
+ * running.
+ */
 function hosts(stage: Cast, run: (actor: Actor) => string | null | 'runs' = () => null): Hosts {
   const began: Actor[] = []
   const known = new Map<Actor, number>()
@@ -84,8 +87,8 @@ async function ready(casting: Partial<Casting> = {}): Promise<Cast> {
 const guardedCommandIn = (stage: Cast) => planIn(leaderOf(stage)).plan.errand
 const causes = (stage: Cast): string[] => planIn(leaderOf(stage)).plan.history.map(({ cause }) => cause)
 
-describe('a command for all machines', () => {
-  test('runs on each of them once, one after another, the leader last, and then leaves the plan', async () => {
+describe('a command rollout (`muster run --all`)', () => {
+  test('runs once on each machine in sequence, with the leader last, and is then removed from the plan', async () => {
     const stage = await ready()
     const first = leaderOf(stage)
     expect(give(stage, first, RUN_ALL)).toMatchObject({ ok: true })
@@ -104,7 +107,7 @@ describe('a command for all machines', () => {
     for (const { disk } of stage.actors) expect(durableSchema.parse(disk)).toEqual(disk)
   })
 
-  test('is told as a rollout while it goes round, and afterwards by what the history has', async () => {
+  test('is shown in the status while it runs, and reconstructed from the history afterwards', async () => {
     const stage = await ready()
     give(stage, leaderOf(stage), RUN_ALL)
     let isHeld = true
@@ -125,7 +128,7 @@ describe('a command for all machines', () => {
     expect(events.map(({ event }) => event)).toEqual(['rollout.done'])
   })
 
-  test('is shown when it is done, also after an upgrade that was aborted', async () => {
+  test('is shown as done even after an aborted OS upgrade', async () => {
     const stage = await slotted({ count: 3 })
     const leader = leaderOf(stage)
     upgrade(stage, leader, 'good-1')
@@ -138,7 +141,7 @@ describe('a command for all machines', () => {
     })
   })
 
-  test('is shown when it is done beside a halted upgrade, until that upgrade is resumed', async () => {
+  test('is shown as done next to a halted OS upgrade, until that upgrade is resumed', async () => {
     const stage = await slotted({ count: 3 })
     const shown = () => statusIn(stage, leaderOf(stage))
     stage.bad.set('panics-1', 'it died')
@@ -155,7 +158,7 @@ describe('a command for all machines', () => {
     expect(shown()).toMatchObject({ rollout: { state: 'halted' }, beside: null })
   })
 
-  test('halts where it fails, says what it said last, and goes on there once a person resumes', async () => {
+  test('halts on failure with the last output line, and retries that machine on resume', async () => {
     const stage = await ready()
     give(stage, leaderOf(stage), RUN_ALL)
     let fault: string | null = 'the command exited with code 100: E: Unable to lock'
@@ -180,7 +183,7 @@ describe('a command for all machines', () => {
     expect(began.filter((actor) => actor === one)).toHaveLength(2)
   })
 
-  test('begins on no second machine while one reboots for it, and follows where one was off', async () => {
+  test('does not start on the next machine while one is rebooting', async () => {
     const stage = await ready()
     give(stage, leaderOf(stage), { ...RUN_ALL, reboots: true })
     const { began, until } = hosts(stage, () => 'runs')
@@ -192,7 +195,7 @@ describe('a command for all machines', () => {
     stage.pass(120_000)
     expect(began).toHaveLength(1)
     stage.switchOn(one)
-    // The host finds out how the command ended before the boot.
+    // After the reboot, the host determines the command's result.
     stage.until(() => orderOf(one)?.hasBooted === true)
     expect(orderOf(one)?.process).toBe(`7 ${orderOf(one)?.attempt}`)
     stage.pass(60_000)
@@ -202,7 +205,7 @@ describe('a command for all machines', () => {
     expect(causes(stage)).not.toContain('unguarded')
   })
 
-  test('that lost its power half way is not run again by itself', async () => {
+  test('halts instead of running the command again after a power cut', async () => {
     const stage = await ready()
     give(stage, leaderOf(stage), RUN_ALL)
     const { began, until } = hosts(stage, () => 'runs')
@@ -219,7 +222,7 @@ describe('a command for all machines', () => {
     expect(guardedCommandIn(stage)).toMatchObject({ failed: one.id, attempt: null })
   })
 
-  test('halts where a machine takes too long, which keeps its act until it is well', async () => {
+  test('halts on a timeout, and the machine keeps the disruption lock until it has finished', async () => {
     const stage = await ready()
     give(stage, leaderOf(stage), { ...RUN_ALL, timeoutMs: 60_000 })
     let isHeld = true
@@ -232,7 +235,7 @@ describe('a command for all machines', () => {
     expect(guardedCommandIn(stage)).toMatchObject({ state: 'halted', moved: [began[0]?.id] })
   })
 
-  test('whose reboot never comes says so on every machine, also after an abort, until it has come', async () => {
+  test('reports a missing reboot on every machine until the reboot happens, even after an abort', async () => {
     const stage = await ready()
     give(stage, leaderOf(stage), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
     const { began, until } = hosts(stage)
@@ -257,7 +260,7 @@ describe('a command for all machines', () => {
     stage.until(() => planIn(leaderOf(stage)).plan.act === null)
   })
 
-  test('that was aborted is shown as aborted, not as the one before it; a finished one cannot be aborted', async () => {
+  test('is shown as aborted after an abort, and cannot be aborted once it is done', async () => {
     const stage = await ready()
     const abort = { verb: 'rollout', to: 'abort' } as const
     let fault: string | null = null
@@ -277,7 +280,7 @@ describe('a command for all machines', () => {
     expect(rollout?.nodes.map(({ state }) => state).sort()).toEqual(['failed', 'waiting', 'waiting'])
   })
 
-  test('shows no token in the status, and neither its words nor its output on the open page', async () => {
+  test('hides tokens in the status, and hides the command and its output on the public dashboard', async () => {
     const stage = await ready()
     const token = `muster1${'abc'.repeat(20)}`
     let fault: string | null | 'runs' = 'runs'
@@ -300,7 +303,7 @@ describe('a command for all machines', () => {
     expectHidden()
   })
 
-  test('that was given up is gone from the plan, and who runs it comes to an end', async () => {
+  test('is removed from the plan on abort, while a running command is allowed to finish', async () => {
     const stage = await ready()
     give(stage, leaderOf(stage), RUN_ALL)
     let isHeld = true

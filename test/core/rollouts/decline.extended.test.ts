@@ -12,7 +12,7 @@ const hostSays = (stage: SlotStage, actor: Actor, changes: object): void => {
   stage.tell(actor, { kind: 'os', facts: slot.facts })
 }
 
-test('a server that is not well keeps its turn: what it is to change may be what heals it', async () => {
+test('an unhealthy server keeps the disruption lock without permits, because the upgrade may repair it', async () => {
   const stage = await slotted({ count: 3 })
   stage.drop = (_from, _to, { kind }) => kind === 'permit'
   upgrade(stage, leaderOf(stage), 'good-1')
@@ -27,7 +27,7 @@ test('a server that is not well keeps its turn: what it is to change may be what
   stage.until(() => holder.disk?.declined !== null)
 })
 
-test('an agent never goes down for a turn that it gave back, and does for one of another era with its number', async () => {
+test('an agent never reboots for a rollout step that it declined, unless the decline is from another cluster generation', async () => {
   const stage = await slotted({ count: 5 })
   const { voters } = planIn(leaderOf(stage)).plan
   upgrade(stage, leaderOf(stage), 'good-1')
@@ -49,12 +49,12 @@ test('an agent never goes down for a turn that it gave back, and does for one of
   }
   expect(stepAfter(plan.era)).toBe('stage')
   expect(stepAfter(base)).toBe('drain')
-  // Another machine has this disk, and may be the one that is meant.
+  // The step may be meant for the clone that has a copy of this disk.
   agent.state.blocked = { code: 'node.cloned', message: '', hint: '' }
   expect(stepAfter(base)).toBeUndefined()
 })
 
-test('a server that gave its turn back asks to give up an image that a power cut booted all the same', async () => {
+test('a server that declined its rollout step still falls back from a failing image that a power cut booted', async () => {
   const stage = await slotted({ count: 3 })
   const healthDeadlineMs = 600_000
   upgrade(stage, leaderOf(stage), 'good-1', { healthDeadlineMs })
@@ -69,7 +69,7 @@ test('a server that gave its turn back asks to give up an image that a power cut
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 
-test('an image that fails is given up at any hour', async () => {
+test('a failing trial boot falls back even outside the maintenance window', async () => {
   const stage = await slotted({ count: 3 })
   const healthDeadlineMs = 600_000
   upgrade(stage, leaderOf(stage), 'good-1', { window: '02:00-05:00', healthDeadlineMs })
@@ -81,7 +81,7 @@ test('an image that fails is given up at any hour', async () => {
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 
-test('an image that everybody gives up is not kept on a machine that counts as gone back', async () => {
+test('during a rollback, a machine that counts as rolled back does not confirm the rejected image', async () => {
   const stage = await slotted({ count: 3 })
   upgrade(stage, leaderOf(stage), 'good-1')
   stage.workUntil(() => planIn(leaderOf(stage)).plan.os?.moved.length === 3)

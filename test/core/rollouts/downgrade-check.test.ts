@@ -33,32 +33,32 @@ async function cluster(k3s: Partial<KubernetesSettings>): Promise<Cast> {
   return stage
 }
 
-describe('the leader', () => {
+describe('the k3s downgrade check', () => {
   test.each([
     ['an older release', { version: OLD }],
     ['no version and no download', UNNAMED],
     ['another download without a version', { version: null, artefacts: binary('b') }],
-  ])('takes %s only from a person who says so', async (_, k3s) => {
+  ])('accepts %s only with --allow-downgrade', async (_, k3s) => {
     const stage = await cluster(UPGRADED)
     expect(ask(stage, k3s)).toMatchObject(ASKS)
     expect(planIn(leaderOf(stage)).plan.settings.k3s).toMatchObject(UPGRADED)
     expect(ask(stage, k3s, true)).toMatchObject({ ok: true })
   })
 
-  test('counts the binary that the machines came with', async () => {
+  test('takes the version of the machines’ preinstalled binary into account', async () => {
     const stage = await cluster(UNNAMED)
     work(stage, () => ({ version: NEW }))
     stage.pass(2_000)
     expect(ask(stage, { version: OLD })).toMatchObject(ASKS)
   })
 
-  test('lets a version be corrected that no machine has begun with', async () => {
+  test('allows correcting a target version that no machine has started to use', async () => {
     const stage = await cluster({ version: OLD })
     expect(ask(stage, { version: 'v1.30.44+k3s1' })).toMatchObject({ ok: true })
     expect(ask(stage, { version: NEW })).toMatchObject({ ok: true })
   })
 
-  test('lets nobody go back a minor version, by its name or to the machines’ own binary', async () => {
+  test('always refuses a minor downgrade, whether by version or by reverting to the preinstalled binary', async () => {
     const stage = await cluster(UNNAMED)
     ask(stage, { version: NEXT_MINOR })
     const first = serversOf(stage).find((server) => server !== leaderOf(stage))
@@ -87,7 +87,7 @@ test('leaving out either version or download keeps the binary, and is no downgra
     expect(downgradeIn(UPGRADED, { ...UPGRADED, ...half }, [NEW])).toBeNull()
 })
 
-test('the answer and the history of an upgrade speak of the version', async () => {
+test('the response and the history of a k3s upgrade name the new version', async () => {
   const stage = await cluster({ version: OLD })
   expect(ask(stage, { version: NEW })).toMatchObject({
     message: `k3s ${NEW} goes to every machine, one after another`,

@@ -18,8 +18,8 @@ const isOver = (stage: SlotStage): boolean => {
 const back = (stage: SlotStage): string =>
   command(stage, leaderOf(stage), { verb: 'rollout', to: 'rollback' })
 
-describe('an upgrade that is taken back', () => {
-  test('goes back everywhere when a person says so, also to what no slot knows by a digest', async () => {
+describe('an OS rollback', () => {
+  test('returns every machine to its previous image, even if that image’s digest is unknown', async () => {
     const stage = await slotted({ count: 5 }, null)
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => isOver(stage))
@@ -35,7 +35,7 @@ describe('an upgrade that is taken back', () => {
     expect(statusIn(stage, stage.actor(0)).problems).toEqual([])
   })
 
-  test('goes back where it was halted: only who has the image, and who fell back misses nothing', async () => {
+  test('of a halted upgrade reboots only the machines that run the new image', async () => {
     const stage = await slotted({ count: 5 }, null)
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => osIn(stage)?.moved.length === 1)
@@ -49,7 +49,7 @@ describe('an upgrade that is taken back', () => {
     expect(statusIn(stage, fallen).problems).toEqual([])
   })
 
-  test('goes back wherever it can, and then halts because of who cannot', async () => {
+  test('rolls back every machine that can, then halts for a machine without a previous image', async () => {
     const stage = await slotted({ count: 5 }, null)
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => isOver(stage))
@@ -68,7 +68,7 @@ describe('an upgrade that is taken back', () => {
     )
   })
 
-  test('goes back where the image is what ails a machine, while the other servers are well', async () => {
+  test('includes an agent that the new image made unhealthy', async () => {
     const stage = await slotted({ count: 5 }, null)
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => isOver(stage))

@@ -3,7 +3,7 @@ import { type ImageOrigin, versionFrom } from '../../../src/core/plan/os.ts'
 import { type Actor, leaderOf, planIn } from '../harness.ts'
 import { type SlotStage, slotted, upgrade } from '../os-harness.ts'
 
-/** @param originOf where each machine gets it, in the order of staging; null: it does not say */
+/** Runs an OS rollout. `originOf` gives each machine's image origin in staging order, or null if it reports none. */
 async function rolled(originOf: (turn: number) => ImageOrigin | null): Promise<SlotStage> {
   const stage = await slotted({ count: 3 })
   const origins = new Map<Actor, ImageOrigin | null>()
@@ -37,7 +37,7 @@ const osOf = (stage: SlotStage) => planIn(leaderOf(stage)).plan.os
 
 const on = (offer: string, repositories = 'amd64'): ImageOrigin => ({ repositories, offer })
 
-test('a machine that got something else does not boot it, and the rollout halts with the reason', async () => {
+test('an OS rollout halts before a machine boots an image built from changed package repositories', async () => {
   const stage = await rolled((turn) => (turn === 0 ? on('monday') : on('tuesday')))
   expect(osOf(stage)).toMatchObject({
     state: 'halted',
@@ -48,9 +48,9 @@ test('a machine that got something else does not boot it, and the rollout halts 
 
 test.each<[string, (turn: number) => ImageOrigin | null]>([
   ['the same', () => on('monday')],
-  ['it from other repositories', (turn) => (turn === 1 ? on('theirs', 'arm64') : on('monday'))],
-  ['what they do not tell', (turn) => (turn === 1 ? on('monday') : null)],
-])('machines that got %s all boot it', async (_, originOf) => {
+  ['from different repositories', (turn) => (turn === 1 ? on('theirs', 'arm64') : on('monday'))],
+  ['without reporting its origin', (turn) => (turn === 1 ? on('monday') : null)],
+])('an OS rollout completes if machines stage the image %s', async (_, originOf) => {
   const stage = await rolled(originOf)
   expect(osOf(stage)?.moved).toHaveLength(3)
 })

@@ -10,7 +10,7 @@ const NEW_ETCD = 'v1.34.1+k3s1'
 const answers = (stage: Cast): { ok: boolean; message: string; hint: string | null }[] =>
   stage.actors.flatMap(({ effects }) => effects.filter((effect) => effect.kind === 'answer'))
 
-/** The answer to a person who gives other settings. */
+/** Changes the settings as an operator, and returns the response. */
 function ask(stage: Cast, k3s: Partial<KubernetesSettings>) {
   const before = answers(stage).length
   configure(stage, k3s, true)
@@ -22,8 +22,8 @@ const argued = (...args: string[]): Partial<KubernetesSettings> => ({
   server: { ...plainKubernetes().server, args },
 })
 
-describe('a release with etcd 3.6', () => {
-  test('comes after one that mended the list of members, on every server', async () => {
+describe('an upgrade to a k3s release with etcd 3.6', () => {
+  test('requires every server to run the intermediate release that repairs the member list', async () => {
     const stage = await running({ count: 3 }, { version: OLD_ETCD })
     expect(ask(stage, { version: NEW_ETCD })).toMatchObject({
       ok: false,
@@ -40,12 +40,12 @@ describe('a release with etcd 3.6', () => {
     expect(ask(stage, { version: NEW_ETCD })).toMatchObject({ ok: true })
   })
 
-  test('comes at once where the datastore is elsewhere', async () => {
+  test('needs no intermediate release with an external datastore', async () => {
     const stage = await running({ count: 3 }, { version: OLD_ETCD, external: true })
     expect(ask(stage, { version: NEW_ETCD })).toMatchObject({ ok: true })
   })
 
-  test('does not come while a server that is off has an older one', async () => {
+  test('is refused while a powered-off server still has the old etcd', async () => {
     const stage = await running({ count: 5 }, { version: OLD_ETCD })
     const off = serversOf(stage).find((server) => server !== leaderOf(stage))
     if (off === undefined) throw new Error('there are three servers')
@@ -57,12 +57,12 @@ describe('a release with etcd 3.6', () => {
   })
 })
 
-describe('what k3s takes only while a cluster is founded', () => {
+describe('a k3s flag that is fixed at cluster creation', () => {
   test.each([
     ['--cluster-cidr=10.52.0.0/16', '--cluster-cidr'],
     ['--service-cidr=10.53.0.0/16', '--service-cidr'],
     ['--secrets-encryption', '--secrets-encryption'],
-  ])('%s is refused later, with the reason', async (argument, flag) => {
+  ])('cannot be changed later: %s', async (argument, flag) => {
     const stage = await running({ count: 3 })
     const said = ask(stage, argued(argument))
     expect(said).toMatchObject({
@@ -73,7 +73,7 @@ describe('what k3s takes only while a cluster is founded', () => {
     expect(planIn(stage.actor(0)).plan.rollout).toBeNull()
   })
 
-  test('hinders no other change where the cluster has it, however it is written', async () => {
+  test('does not block other changes if its value is the same but written differently', async () => {
     const stage = await running({ count: 3 }, argued('--cluster-cidr=10.52.0.0/16', '--secrets-encryption'))
     const same = [
       '--secrets-encryption=true',
@@ -84,10 +84,10 @@ describe('what k3s takes only while a cluster is founded', () => {
     expect(ask(stage, argued(...same, '--disable=traefik'))).toMatchObject({ ok: true })
   })
 
-  test('can be taken back where servers fail with it', async () => {
+  test('can be reverted if it was changed and the servers fail with it', async () => {
     const stage = await running({ count: 5 })
     const changed = argued('--cluster-cidr=10.52.0.0/16')
-    // 0536c11 let it pass, and all nodes have it.
+    // An earlier release accepted this change, and it reached all nodes.
     for (const actor of stage.actors) {
       const { plan } = planIn(actor)
       Object.assign(plan, { settings: { ...plan.settings, k3s: { ...plainKubernetes(), ...changed } } })

@@ -7,7 +7,7 @@ import { agentsOf, configure, factsOf, running, workUntil } from '../k3s-harness
 
 const NEW = 'v1.31.0+k3s1'
 
-test('an agent is through once its k3s is ready, with the version that was asked for', async () => {
+test('an agent’s rollout step ends only when its k3s is ready and runs the requested version', async () => {
   const stage = await running({ count: 4, cluster: { servers: 3 } })
   const [agent] = agentsOf(stage)
   if (agent === undefined) throw new Error('no agent')
@@ -23,7 +23,7 @@ test('an agent is through once its k3s is ready, with the version that was asked
   workUntil(stage, () => rollout()?.state === 'done')
 })
 
-test('what a distribution only warns of halts no rollout', async () => {
+test('a distribution error is reported as a reason to halt a rollout, but a warning is not', async () => {
   const stage = await running({ count: 1 })
   const server = stage.actor(0)
   const said = (severity: 'warning' | 'error'): string | null => {
@@ -34,7 +34,7 @@ test('what a distribution only warns of halts no rollout', async () => {
   expect([said('warning'), said('error')]).toEqual([null, 'something is odd'])
 })
 
-test('a full datastore is not healthy on any machine, and does not halt the rollout that raises its quota', async () => {
+test('a full datastore is shown as unhealthy on every machine, but does not halt the rollout that raises its quota', async () => {
   const stage = await running({ count: 4, cluster: { servers: 3 } })
   const agents = agentsOf(stage)
   const isSlow = (actor: Actor): boolean =>

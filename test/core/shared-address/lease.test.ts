@@ -11,7 +11,7 @@ const ADDRESS = '192.168.0.10'
 const orderOf = (actor: Actor): AddressOrder | undefined =>
   actor.effects.findLast((effect) => effect.kind === 'address')?.order
 
-/** By what the kernel was told. */
+/** Returns the machines whose kernel was told to hold the address now. */
 const holders = ({ actors, now }: Cast): Actor[] =>
   actors.filter((actor) => {
     const hold = orderOf(actor)?.hold
@@ -26,7 +26,7 @@ async function held(count = 3) {
   return { stage, holder }
 }
 
-/** @returns milliseconds */
+/** Waits until the address has moved, and returns the elapsed milliseconds. */
 function untilMoved(stage: Cast, from: Actor): number {
   const began = stage.now
   stage.until(() => holders(stage).some((actor) => actor !== from))
@@ -34,7 +34,7 @@ function untilMoved(stage: Cast, from: Actor): number {
 }
 
 describe('the shared address', () => {
-  it('is at one server, and every node knows at which', async () => {
+  it('is held by one server, which every node can name', async () => {
     const { stage, holder } = await held(4)
     stage.pass(30_000)
     expect(holders(stage)).toEqual([holder])
@@ -45,7 +45,7 @@ describe('the shared address', () => {
     }
   })
 
-  it('stays where it is while another leader is elected', async () => {
+  it('does not move during a leader election', async () => {
     const { stage } = await held()
     const leader = leaderOf(stage)
     // If the leader has the address, it hands the address to a follower first.
@@ -68,7 +68,7 @@ describe('the shared address', () => {
     expect(typeof hold === 'object' && hold.until <= stage.now).toBe(true)
   })
 
-  it('is handed over at once by a daemon that ends, after its host dropped it', async () => {
+  it('moves within a second when its holder’s daemon shuts down gracefully', async () => {
     const { stage, holder } = await held()
     stage.pass(3_000)
     stage.tell(holder, { kind: 'address.leave' })
@@ -76,7 +76,7 @@ describe('the shared address', () => {
     expect(orderOf(holder)?.hold).toBe('no')
   })
 
-  it('leaves a server that runs a command, which may reboot it at any time', async () => {
+  it('moves away from a server that runs a guarded command, which may reboot it', async () => {
     const { stage, holder } = await held()
     stage.pass(10_000)
     const command = { verb: 'act-run', node: holder.id, acceptDowntime: false } as const
@@ -90,7 +90,7 @@ describe('the shared address', () => {
     expect(holders(stage)).not.toContain(holder)
   })
 
-  it('stays where it is while a fitter server could not get it', async () => {
+  it('is not released for a healthier server that could not obtain the lease', async () => {
     const { stage, holder } = await held()
     const other = stage.actors.find((actor) => actor !== holder)
     if (other === undefined) throw new Error('one server')
@@ -123,7 +123,7 @@ describe('the shared address', () => {
     expect(holders(stage)).toEqual([holder])
   })
 
-  it('is at nobody where no majority of the servers is left', async () => {
+  it('is not held by any server without a quorum', async () => {
     const { stage, holder } = await held()
     for (const actor of stage.actors) if (actor !== holder) stage.switchOff(actor)
     stage.pass(5_000)
@@ -131,7 +131,7 @@ describe('the shared address', () => {
     expect(orderOf(holder)?.hold).toBe('no')
   })
 
-  it('is handed over for good where both others ask at once, and the first one goes', async () => {
+  it('settles on one server if two compete for it and the old holder powers off', async () => {
     const { stage, holder } = await held()
     stage.pass(3_000)
     stage.tell(holder, { kind: 'address.leave' })
@@ -144,7 +144,7 @@ describe('the shared address', () => {
     }
   })
 
-  it('is asked for once a second by a fitter server, until its holder gives it up', async () => {
+  it('is requested at most once a second by a healthier server', async () => {
     const { stage, holder } = await held()
     stage.pass(3_000)
     const other = stage.actors.find((actor) => actor !== holder)
@@ -160,7 +160,7 @@ describe('the shared address', () => {
     expect(asked.length).toBeLessThanOrEqual(3 * (stage.actors.length - 1))
   })
 
-  it('is dropped by a machine that slept, as soon as it sees the time', async () => {
+  it('is dropped as soon as its holder detects that it was suspended', async () => {
     const { stage, holder } = await held()
     holder.state.wallOffsetMs += 60_000
     stage.drop = () => true
@@ -168,7 +168,7 @@ describe('the shared address', () => {
     expect(orderOf(holder)?.hold).toBe('no')
   })
 
-  it('stays for ever at the only server, also while its daemon restarts', async () => {
+  it('is held permanently by a single server, even across a daemon restart', async () => {
     const { stage, holder } = await held(1)
     expect(orderOf(holder)?.hold).toEqual({ until: NEVER })
     const before = holder.effects.length
@@ -179,7 +179,7 @@ describe('the shared address', () => {
     expect(orders).not.toContain('no')
   })
 
-  it('goes to nobody else while the card may have it from an earlier run of the daemon', async () => {
+  it('does not move while a previous daemon run may have left it on the network interface', async () => {
     const { stage, holder } = await held()
     stage.pass(3_000)
     const hold = orderOf(holder)?.hold
@@ -196,7 +196,7 @@ describe('the shared address', () => {
     stage.until(() => others().length > 0)
   })
 
-  it('counts as one of the DHCP server’s where that gave addresses on both sides of it', async () => {
+  it('gets an address.dhcp warning if it lies between the machines’ LAN addresses', async () => {
     const problems = async (address: string) => {
       const stage = await formed({
         count: 3,

@@ -9,8 +9,8 @@ function hold(stage: Cast, hold: ShutdownHold): void {
 }
 const planOf = (stage: Cast) => planIn(leaderOf(stage)).plan
 
-describe('around a shutdown', () => {
-  test('a silent server is not replaced, and has its whole time afterwards', async () => {
+describe('during a cluster shutdown or restart', () => {
+  test('an unreachable server is not replaced, and gets its full grace period afterwards', async () => {
     const stage = await formed({ count: 4, cluster: { servers: 3, promote: 'any', replaceAfterMs: 20_000 } })
     stage.pass(5_000)
     const off = serversOf(stage).find((actor) => actor !== leaderOf(stage)) ?? expect.fail('there are three')
@@ -23,7 +23,7 @@ describe('around a shutdown', () => {
     stage.until(() => !planOf(stage).voters.includes(off.id))
   })
 
-  test('no machine is suspected of being lost', async () => {
+  test('no failover probes are sent', async () => {
     const stage = await running({ count: 4, cluster: { failoverAfterMs: 6_000 } }, plainKubernetes())
     const probes = (): number => sent(leaderOf(stage), 'probe').length
     const before = probes()
@@ -35,7 +35,7 @@ describe('around a shutdown', () => {
     stage.until(() => probes() > before)
   })
 
-  test('a rollout gives no turn, and goes on by itself afterwards', async () => {
+  test('a rollout starts no step, and continues automatically afterwards', async () => {
     const stage = await running({ count: 3 })
     const { acts } = planOf(stage)
     hold(stage, 'going')

@@ -14,20 +14,20 @@ const at = (now: number, boot = ORDER.boot) => ({ boot, now })
 const take = (record: ShutdownRecord | null, changes: Partial<ShutdownOrder> = {}, uptime = at(0)) =>
   takeOrder(record, { ...ORDER, ...changes }, uptime, ['a'])
 
-describe('an order', () => {
-  test('counts for one boot, and until its end', () => {
+describe('a shutdown order', () => {
+  test('is valid for one boot only, and until its deadline', () => {
     expect(take(null, {}, at(TIMEOUT_MS - 1))).toEqual(GOING)
     expect(take(null, {}, at(TIMEOUT_MS))).toBeNull()
     expect(take(null, {}, at(0, 'boot 2'))).toBeNull()
   })
 
-  test('moves the stage forward only, and never to the power-off itself', () => {
+  test('only advances the shutdown stage, and never directly to power-off', () => {
     const backingUp = { ...GOING, stage: 'backup' } as const
     expect(take(backingUp, { stage: 'apps' })?.stage).toBe('backup')
     expect(take(backingUp, { stage: 'off' })?.stage).toBe('servers')
   })
 
-  test('brings the end forward only if it is another order, and never puts it off', () => {
+  test('can shorten the deadline if it is a new order, but never extend it', () => {
     expect(take(GOING, { until: 50_000 })).toEqual(GOING)
     expect(take(GOING, { ids: ['new'], until: 50_000 })).toMatchObject({ ids: ['old', 'new'], until: 50_000 })
     expect(take(GOING, { ids: ['new'], until: 500_000 })?.until).toBe(TIMEOUT_MS)
@@ -36,13 +36,16 @@ describe('an order', () => {
   test.each([
     ['off', 'returning'],
     ['servers', 'going'],
-  ] as const)('that comes again after a boot in the stage %s leaves the machine %s', (stage, phase) => {
-    const again = at(0, 'boot 2')
-    expect(take(recordAt({ ...GOING, stage }, again), { boot: 'boot 2' }, again)?.phase).toBe(phase)
-  })
+  ] as const)(
+    'that is repeated after a reboot in stage %s leaves the machine in phase %s',
+    (stage, phase) => {
+      const again = at(0, 'boot 2')
+      expect(take(recordAt({ ...GOING, stage }, again), { boot: 'boot 2' }, again)?.phase).toBe(phase)
+    },
+  )
 })
 
-test('the hold lasts until ten minutes after the next start, and no later boot brings it back', () => {
+test('failover stays suspended until ten minutes after the boot that follows a shutdown, and not on later boots', () => {
   const back = recordAt(GOING, at(0, 'boot 2'))
   const over = recordAt(back, at(RETURN_MS, 'boot 2'))
   const records = [
@@ -58,11 +61,14 @@ test('the hold lasts until ten minutes after the next start, and no later boot b
 test.each([
   ['off', 'kept running'],
   ['apps', 'was frozen'],
-] as const)('a machine that is overdue in the stage %s stays on, and says that it %s', (stage, why) => {
-  const record = { ...GOING, stage }
-  expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS - 1))).toEqual(record)
-  expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS))).toMatchObject({
-    phase: 'returning',
-    failure: expect.stringContaining(why),
-  })
-})
+] as const)(
+  'a machine that misses the shutdown deadline in stage %s stays on, and reports that it %s',
+  (stage, why) => {
+    const record = { ...GOING, stage }
+    expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS - 1))).toEqual(record)
+    expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS))).toMatchObject({
+      phase: 'returning',
+      failure: expect.stringContaining(why),
+    })
+  },
+)

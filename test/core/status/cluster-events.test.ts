@@ -22,7 +22,7 @@ import { historyOfThree, node, readyStatus } from '../../host/api/fixtures.ts'
 const START = Date.UTC(2026, 0, 2, 12)
 const since = (ms: number): string => new Date(ms).toISOString()
 
-/** The notifications of a machine whose status the test changes. */
+/** Derives the events of one machine, whose status the test changes. */
 class Watcher {
   status: StatusDocument = readyStatus()
   history: HistoryEntry[] = historyOfThree()
@@ -33,7 +33,7 @@ class Watcher {
   look(afterMs = 0): ClusterEvent[] {
     this.now += afterMs
     const { told, events, mistaken } = clusterEventsOf(this.told, this.status, this.history, this.now)
-    // As it comes back from the disk.
+    // Round-trip the state as if it were stored on disk.
     this.told = deliveredEventsSchema.parse(JSON.parse(JSON.stringify(told)))
     this.mistaken = mistaken
     return events.map((notice) => clusterEventSchema.parse(notice))
@@ -73,8 +73,8 @@ const rollout = (changes: Partial<StatusRollout>): StatusRollout => ({
   ...changes,
 })
 
-describe('a person is told', () => {
-  it('nothing of the past by a machine that looks for the first time, and nothing twice', () => {
+describe('cluster events', () => {
+  it('do not include history from before the first check, and are not repeated', () => {
     const watcher = new Watcher()
     watcher.enter('os-halt', 'rack-2 failed in its turn')
     watcher.change({ rollout: rollout({ state: 'done' }) })
@@ -83,7 +83,7 @@ describe('a person is told', () => {
     expect(watcher.events()).toEqual([])
   })
 
-  it('of a rollout that halts, each time it does, with the reason, and of one that is through', () => {
+  it('report each halt of a rollout with its reason, and the rollout’s completion', () => {
     const watcher = new Watcher()
     watcher.look()
     watcher.enter('os-halt', 'rack-2 failed in its turn: the rollout is halted')
@@ -104,7 +104,7 @@ describe('a person is told', () => {
     expect(watcher.events()).toEqual([])
   })
 
-  it('of a quorum that is lost for longer than an election, and once it is back', () => {
+  it('report a quorum loss that outlasts an election, and the quorum’s return', () => {
     const watcher = new Watcher()
     watcher.look()
     const lost = { ...watcher.status.cluster, leader: null }
@@ -113,11 +113,11 @@ describe('a person is told', () => {
     const [notice] = watcher.look(1)
     expect(notice).toMatchObject({ event: 'quorum.lost', severity: 'error' })
     expect(notice?.message).toContain('rack-2, rack-3 are unreachable')
-    // The daemon starts anew: it names no problem yet, and knows no leader.
+    // After a daemon restart, the status has no problems and no leader yet.
     watcher.change({ problems: [] })
     expect(watcher.events(1_000)).toEqual([])
     watcher.change({ cluster: { ...lost, leader: 'x', term: 3 } })
-    // The leader's plan is still on its way.
+    // The leader's plan has not arrived yet.
     expect(watcher.events(1_000)).toEqual([])
     watcher.enter('lead', 'x leads')
     expect(watcher.events(1_000)).toEqual(['quorum.regained'])
@@ -125,7 +125,7 @@ describe('a person is told', () => {
     expect(watcher.events(1_000)).toEqual([])
   })
 
-  it('and learns that no quorum was lost where only this machine was cut off', () => {
+  it('retract a reported quorum loss if only this machine was partitioned', () => {
     for (const term of [2, 3]) {
       const watcher = new Watcher()
       watcher.enter('lead', 'rack-2 leads')
@@ -135,7 +135,7 @@ describe('a person is told', () => {
       watcher.change({ problems: [problem({}), datastore], cluster: { ...led, leader: null } })
       const begun = watcher.look(PROBLEM_PATIENCE_MS)
       expect(begun.map(({ event }) => event)).toEqual(['quorum.lost', 'problem.appeared'])
-      // The others went on with another leader at once.
+      // The other servers elected a new leader immediately.
       const at = since(START + 4_000)
       if (term === 3)
         watcher.history.push({ index: 4, term, at, cause: 'lead', node: 'x', text: 'rack-3 leads', by: null })
@@ -145,7 +145,7 @@ describe('a person is told', () => {
     }
   })
 
-  it('of each loss by an ID of its own, however soon it comes after the last', () => {
+  it('have a distinct ID for each outage, even in quick succession', () => {
     const watcher = new Watcher()
     watcher.enter('lead', 'rack-2 leads')
     watcher.look()
@@ -172,7 +172,7 @@ describe('a person is told', () => {
     expect(idsOfSame(first)).not.toContain(second)
   })
 
-  it('of a server that is silent for a minute, and once it is back', () => {
+  it('report a server that is unreachable for a minute, and its return', () => {
     const watcher = new Watcher()
     watcher.look()
     const nodes = [node(0), node(1, { alive: false }), node(2)]
@@ -184,14 +184,14 @@ describe('a person is told', () => {
     watcher.change({ nodes, problems: [silent] })
     expect(watcher.events(UNREACHABLE_EVENT_DELAY_MS - 1)).toEqual([])
     expect(watcher.look(1)).toMatchObject([{ event: 'server.lost', message: 'rack-2 is unreachable' }])
-    // The problem goes with the quorum's return, but the server is still lost.
+    // The problem disappears when the quorum returns, but the server is still lost.
     watcher.change({ problems: [] })
     expect(watcher.events(1_000)).toEqual([])
     watcher.change({ nodes: [node(0), node(1), node(2)] })
     expect(watcher.look(1_000)).toMatchObject([{ event: 'server.back', message: 'rack-2 is back' }])
   })
 
-  it('of an agent, which may be asleep, as no emergency, and once it is back', () => {
+  it('report an unreachable agent with low urgency, and its return', () => {
     const watcher = new Watcher()
     watcher.look()
     const agent = { role: 'agent', alive: false } as const
@@ -213,14 +213,14 @@ describe('a person is told', () => {
     'backup.too-old',
     'backup.not-copied.s3://shop',
     ...['not-copied', 'not-off-site', 'damaged', 'shrunk'].map((kind) => `volume.${kind}.shop/till`),
-  ])('of the backup warning %s', (code) => {
+  ])('report the backup warning %s', (code) => {
     const watcher = new Watcher()
     watcher.look()
     watcher.change({ problems: [problem({ code, severity: 'warning' })] })
     expect(watcher.look(PROBLEM_PATIENCE_MS)).toMatchObject([{ event: 'problem.appeared' }])
   })
 
-  it('of many agents at once by one event, however many there are, and of all else beside them', () => {
+  it('combine many unreachable agents into one event, without hiding other events', () => {
     const watcher = new Watcher()
     watcher.look()
     const agents = Array.from({ length: 200 }, (_, n) => node(n + 3, { role: 'agent', alive: false }))
@@ -238,7 +238,7 @@ describe('a person is told', () => {
     expect(watcher.look().filter(({ message }) => message.endsWith('are back'))).toHaveLength(1)
   })
 
-  it('of a machine that reboots in its turn only where it stays away', () => {
+  it('report a machine that reboots in a rollout only if it stays down too long', () => {
     const watcher = new Watcher()
     watcher.look()
     const silent = problem({
@@ -255,7 +255,7 @@ describe('a person is told', () => {
     expect(watcher.events(1)).toEqual(['server.lost'])
   })
 
-  it('of its replacement, and not that it is back when it has left', () => {
+  it('report that a lost server was replaced and has left, not that it is back', () => {
     const watcher = new Watcher()
     watcher.look()
     const silent = problem({ code: 'node.silent.rack-2', severity: 'warning' })
@@ -268,7 +268,7 @@ describe('a person is told', () => {
     expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 has left the cluster' }])
   })
 
-  it('of the end of a silent server that a person removed, and of its successor', () => {
+  it('close the outage of a lost server that an operator removed, and report its replacement', () => {
     const watcher = new Watcher()
     watcher.look()
     watcher.enter('promote', 'rack-3 is a server now')
@@ -283,7 +283,7 @@ describe('a person is told', () => {
     expect(watcher.look()).toMatchObject([{ event: 'server.replaced', message: 'rack-4 is a server now' }])
   })
 
-  it('once that the cluster is back after a power cut of all, and not of servers rebooted in turn', () => {
+  it('report recovery from a cluster-wide power cut once, and ignore sequential server reboots', () => {
     const watcher = new Watcher()
     const elect = (): void => {
       const { cluster } = watcher.status
@@ -303,7 +303,7 @@ describe('a person is told', () => {
     ])
   })
 
-  it('not that a problem is over which a bug only hides', () => {
+  it('do not report a problem as resolved while an internal error hides it', () => {
     const watcher = new Watcher()
     watcher.look()
     watcher.change({ problems: [problem({ code: 'datastore.no-space' })] })
@@ -314,7 +314,7 @@ describe('a person is told', () => {
     expect(watcher.events()).toEqual(['problem.gone'])
   })
 
-  it('of a machine that needs a person, by that machine alone', () => {
+  it('report a blocked machine from that machine only', () => {
     const watcher = new Watcher()
     watcher.look()
     const cloned = problem({
@@ -332,7 +332,7 @@ describe('a person is told', () => {
   })
 })
 
-it('a machine that waited to be let in tells nothing of before', () => {
+it('a newly admitted machine emits no events for what happened before it joined', () => {
   const watcher = new Watcher()
   const { cluster } = watcher.status
   const { history } = watcher
@@ -347,14 +347,14 @@ it('a machine that waited to be let in tells nothing of before', () => {
   expect(watcher.events()).toEqual(['rollout.halted'])
 })
 
-it('a text of any length is an event that can be kept', () => {
+it('a problem with a very long message still produces a storable event', () => {
   const watcher = new Watcher()
   watcher.look()
   watcher.change({ problems: [problem({ message: 'x'.repeat(5_000), hint: 'y'.repeat(5_000) })] })
   expect(watcher.events(QUORUM_PATIENCE_MS)).toEqual(['quorum.lost'])
 })
 
-it('a new era that begins before the last plan that was seen leaves nothing untold', () => {
+it('no event is missed when a new cluster generation starts at an earlier plan index', () => {
   const watcher = new Watcher()
   for (let n = 0; n < 5; n++) watcher.enter('lead', 'rack-1 leads')
   watcher.look()
@@ -366,7 +366,7 @@ it('a new era that begins before the last plan that was seen leaves nothing unto
   expect(watcher.events()).toEqual([])
 })
 
-it('every member tells a shared event by the same ID', () => {
+it('every member gives a cluster-wide event the same ID', () => {
   const [one, two] = [new Watcher(), new Watcher()]
   two.change({ self: { ...two.status.self, id: 'other', name: 'rack-2' } })
   for (const watcher of [one, two]) {
@@ -381,13 +381,13 @@ it('every member tells a shared event by the same ID', () => {
   expect(new Set(all).size).toBe(3)
 })
 
-it('a problem of the whole cluster is one event, of no machine, also where another saw it a moment later', () => {
+it('a cluster-wide problem is one shared event, even if members notice it at slightly different times', () => {
   const codes = ['datastore-lost', 'genesis.conflict', 'era.conflict', 'node.cloned.rack-3']
   const [one, two] = [new Watcher(), new Watcher()]
   two.change({ self: { ...two.status.self, id: 'other', name: 'rack-2' } })
   const [first = [], second = []] = [one, two].map((watcher, n) => {
     watcher.look()
-    // The second one saw it a minute later.
+    // The second machine notices the problems just after the minute changes.
     const begun = since(START + 58_000 + n * 4_000)
     watcher.change({ problems: codes.map((code) => problem({ code, since: begun, message: code })) })
     return watcher.look(PROBLEM_PATIENCE_MS + 62_000)

@@ -27,11 +27,11 @@ const LATER = `address: 192.0.2.10, admission: approve, replace_after: never, di
   version: v1.36.4+k3s1, download: {amd64: {checksum: ${SUM}}}, args: [--disable=traefik], env: {A: b},
   agent: {args: [--debug]}, registry: true, manifests: [{name: shop, checksum: ${SUM}}]}`
 
-test('a file that does not mention a setting does not differ from the cluster in it', () => {
+test('a setting that the configuration file omits is not reported as differing from the cluster', () => {
   expect(told('', configOf(LATER).settings.cluster)).toEqual([])
 })
 
-test('a file that says something else is told by the keys that people write', () => {
+test('differences between the configuration file and the cluster are reported by configuration key', () => {
   const keys = 'replace_after: 10m, distribution: {version: v1.36.3+k3s1, args: [], env: {A: b}}'
   expect(told(keys, configOf(LATER).settings.cluster)).toEqual([
     'replace_after is 600s here, never in the cluster',
@@ -40,7 +40,7 @@ test('a file that says something else is told by the keys that people write', ()
   ])
 })
 
-test('optional keys are compared where only the file has them', () => {
+test('optional keys that only the configuration file sets are reported as differences', () => {
   expect(told(LATER, configOf('').settings.cluster)).toEqual(
     expect.arrayContaining([
       'address is 192.0.2.10 here, none in the cluster',
@@ -49,6 +49,6 @@ test('optional keys are compared where only the file has them', () => {
   )
 })
 
-test('a member whose manifest file was removed starts, and has no difference to tell', () => {
+test('a member whose manifest file was deleted still loads its configuration, and reports no difference', () => {
   expect(told('distribution: {manifests: [gone.yaml]}', configOf(LATER).settings.cluster)).toEqual([])
 })

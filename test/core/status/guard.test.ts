@@ -6,7 +6,7 @@ const planted = (): never => {
   throw new Error('planted')
 }
 
-test('a part of the status that cannot be made costs only that part, and the members are still listed', async () => {
+test('an exception in one section of the status loses only that section, and members are still listed', async () => {
   const stage = await formed({ count: 3 })
   const leader = leaderOf(stage)
   const whole = statusIn(stage, leader)
@@ -23,11 +23,11 @@ test('a part of the status that cannot be made costs only that part, and the mem
   expect(status).toMatchObject({ self: whole.self, cluster: { leader: leader.id } })
 })
 
-test('an entry of the history that cannot be told costs only its words', async () => {
+test('a history entry that cannot be formatted is shown by its kind, without affecting other entries', async () => {
   const leader = leaderOf(await formed({ count: 3 }))
   const before = historyOf(leader.state)
   const { history } = planIn(leader).plan
-  // No date is that late.
+  // This timestamp is outside the range of Date.
   amend(leader, {
     history: [...history, { index: 99, term: 1, at: 9e15, cause: 'lead', node: null, by: null }],
   })
@@ -37,7 +37,7 @@ test('an entry of the history that cannot be told costs only its words', async (
   expect(entries).toEqual([...before, expect.objectContaining({ index: 99, text: 'lead' })])
 })
 
-test('outside a daemon a bug in a problem fails whoever reads the status, or lets time pass', async () => {
+test('without the daemon’s error handler, an exception in a problem check propagates to the caller', async () => {
   const stage = await formed({ count: 3 })
   const leader = leaderOf(stage)
   Object.defineProperty(leader.state.settings.cluster, 'operators', { get: planted })

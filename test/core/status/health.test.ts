@@ -15,13 +15,13 @@ const silentStatus = (): StatusDocument => ({
 })
 const app = (changes: Partial<AppHealth>): AppHealth => ({ ...STOCK, ...changes })
 
-describe('the sentence for who wants to know whether the shop can open', () => {
-  it('says that everything works only where apps were asked for', () => {
+describe('the one-line health summary', () => {
+  it('says that everything works only if the apps were checked', () => {
     expect(said(readyStatus())).toBe('good: Everything works.')
     expect(said(readyStatus(), null)).toBe('good: The cluster works.')
   })
 
-  it('names apps that are not up before all else, and not those that somebody switched off', () => {
+  it('lists unavailable apps first, and ignores apps scaled to zero', () => {
     expect(said(silentStatus(), healthOf(TILL_DOWN, STOCK))).toBe(
       'bad: 1 of 2 apps is not up: till. rack-3 does not answer.',
     )
@@ -31,7 +31,7 @@ describe('the sentence for who wants to know whether the shop can open', () => {
     expect(said(readyStatus(), { ...WELL, apps: [app({ ready: 0, wanted: 0 })] })).toContain('good')
   })
 
-  it('says that apps go on where a machine is silent, a server is missing, or Kubernetes lacks a part', () => {
+  it('says that apps are up even if a machine, the leader or a system component is down', () => {
     expect(said(silentStatus())).toBe('bad: All apps are up, but rack-3 does not answer.')
     expect(said(silentStatus(), null)).toBe('bad: rack-3 does not answer.')
     const leaderless = {
@@ -47,7 +47,7 @@ describe('the sentence for who wants to know whether the shop can open', () => {
     )
   })
 
-  it('names what is too full', () => {
+  it('names a nearly full disk or an overloaded CPU', () => {
     expect(said(readyStatus(), healthOf(STOCK))).toBe(
       'warn: Everything works, but on rack-1 the disk /var is 97 % full.',
     )
@@ -55,7 +55,7 @@ describe('the sentence for who wants to know whether the shop can open', () => {
     expect(said(readyStatus(), busy)).toContain('on rack-2 the CPU is overloaded')
   })
 
-  it('counts machines before there is a cluster', () => {
+  it('shows the number of discovered machines before bootstrap', () => {
     expect(said(formingStatus(), null)).toBe('warn: There is no cluster yet: 2 of 3 machines were found.')
   })
 })

@@ -6,7 +6,7 @@ import { type Actor, type Cast, cast, followersOf, formed, leaderOf, planIn, sta
 const found = (stage: Cast, actor: Actor, code: string) =>
   statusIn(stage, actor).problems.find((problem) => problem.code === code)
 
-/** As a person types it on a server. */
+/** Runs the command from a hint on a server. */
 function follow(stage: Cast, hint: string): unknown {
   const words = /`muster ([^`]+)`/.exec(hint)?.[1]?.split(' ') ?? []
   const [noun, verb, word = ''] = words
@@ -28,8 +28,8 @@ function follow(stage: Cast, hint: string): unknown {
 
 const NONE = { distribution: 'none' } as const
 
-describe('what the hint says ends', () => {
-  test('the waiting of a newcomer, which itself raises no alarm meanwhile', async () => {
+describe('following a problem’s hint', () => {
+  test('admits a pending node, which reports no error while it waits', async () => {
     const cluster = { ...NONE, admission: 'approve' } as const
     const stage = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
     const [server, newcomer] = [stage.actor(0), stage.actor(3)]
@@ -43,7 +43,7 @@ describe('what the hint says ends', () => {
     expect(found(stage, server, 'node.pending')).toBeUndefined()
   })
 
-  test('the lack of a spare, by a machine that is there, or else by a new one', async () => {
+  test('provides a missing spare by approving an existing or new machine', async () => {
     const cluster = { ...NONE, promote: 'founders' } as const
     const stage = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
     const [lost] = followersOf(stage)
@@ -60,7 +60,7 @@ describe('what the hint says ends', () => {
     stage.until(() => hint() === undefined)
   })
 
-  test('the worry about what a revoked server knew', async () => {
+  test('lowers the secrets.exposed warning about a revoked server to a note', async () => {
     const stage = await formed({ count: 4, cluster: NONE })
     const server = stage.actors.find(
       (actor) => actor !== leaderOf(stage) && planIn(actor).plan.voters.includes(actor.id),
@@ -83,7 +83,7 @@ describe('what the hint says ends', () => {
     expect(found(stage, leaderOf(stage), 'secrets.exposed')?.severity).toBe('info')
   })
 
-  test('the exclusion of a machine that was removed, whose token was rotated out', async () => {
+  test('leads a removed machine to `muster token pin` and `muster reset`', async () => {
     const stage = await formed({ count: 4, expect: 3, cluster: NONE })
     const agent = stage.actors.find(({ id }) => !planIn(stage.actor(0)).plan.voters.includes(id))
     if (agent === undefined) throw new Error('all serve')
@@ -100,12 +100,12 @@ describe('what the hint says ends', () => {
     stage.until(() => agent.state.blocked !== null)
     stage.pass(60_000)
     const problems = statusIn(stage, agent).problems
-    // It is not told to look at cables, too.
+    // The machine gets no additional hint about network connectivity.
     expect(problems.map(({ code }) => code)).toEqual(['node.removed'])
     expect(problems[0]?.hint).toMatch(/`muster token pin` prints on a server .* `muster reset`/)
   })
 
-  test('the wait for a machine that is off, before the founding', async () => {
+  test('completes a bootstrap that waited for a powered-off machine', async () => {
     const stage = await cast({ count: 3, off: (i) => i === 2 })
     stage.pass(60_000)
     const [waiting, late] = [stage.actor(0), stage.actor(2)]
@@ -117,7 +117,7 @@ describe('what the hint says ends', () => {
     expect(statusIn(stage, waiting).problems).toEqual([])
   })
 
-  test('the quarrel about how many machines there are', async () => {
+  test('resolves a disagreement about the expected cluster size', async () => {
     const stage = await cast({ count: 3, settings: (i) => (i === 2 ? { expect: 5 } : {}) })
     stage.pass(10_000)
     const wrong = stage.actor(2)
@@ -130,7 +130,7 @@ describe('what the hint says ends', () => {
     for (const actor of stage.actors) expect(statusIn(stage, actor).problems).toEqual([])
   })
 
-  test('the worry about data of a datastore that no plan knows', async () => {
+  test('resolves a bootstrap that orphaned datastore data blocked', async () => {
     let data = { ...NO_DATASTORE, dataPresent: true, dataEpoch: 1 }
     const stage = await cast({
       count: 3,
@@ -148,7 +148,7 @@ describe('what the hint says ends', () => {
     for (const actor of stage.actors) expect(statusIn(stage, actor).problems).toEqual([])
   })
 
-  test('the silence of a machine, and the loss of most servers that are only off', async () => {
+  test('resolves a quorum loss caused by powered-off servers', async () => {
     const stage = await formed({ count: 3, cluster: NONE })
     const [left, ...off] = stage.actors
     if (left === undefined) throw new Error('nobody is there')
@@ -160,7 +160,7 @@ describe('what the hint says ends', () => {
     expect(statusIn(stage, left).problems).toEqual([])
   })
 
-  test('the block of a machine whose disk was moved', async () => {
+  test('unblocks a machine whose disk was moved', async () => {
     const stage = await formed({ count: 3, cluster: NONE })
     const moved = stage.actor(1)
     stage.switchOff(moved)

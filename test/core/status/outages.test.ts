@@ -21,7 +21,7 @@ class Leader {
   now = Date.UTC(2026, 0, 2)
   readonly notices: ClusterEvent[] = []
 
-  /** Looks every ten seconds, and returns what it has told meanwhile. */
+  /** Checks the apps every ten seconds, and returns the new events. */
   sees(seconds: number, ...apps: AppHealth[]): string[] {
     const before = this.notices.length
     for (const end = this.now + 1_000 * seconds; this.now < end; this.now += 10_000) {
@@ -36,7 +36,7 @@ class Leader {
   }
 }
 
-it('an outage is told once after a minute, with its reason, and its end once', () => {
+it('an app outage is reported once after a minute with its reason, and its end is reported once', () => {
   const leader = new Leader()
   expect(leader.sees(60, TILL_DOWN, STOCK)).toEqual([])
   expect(leader.sees(3_600, TILL_DOWN, STOCK)).toEqual(['app.down: shop/till is down: cannot get its image'])
@@ -47,7 +47,7 @@ it('an outage is told once after a minute, with its reason, and its end once', (
   expect(leader.notices.map(({ event }) => event).slice(0, 2)).toEqual(['app.down', 'app.up'])
 })
 
-it('a rolling update, a failover and a slow start are no events, but a start that never ends is', () => {
+it('a rolling update, failover or slow start causes no app.down event, but a start that never finishes does', () => {
   const leader = new Leader()
   const starting = { ...TILL_DOWN, isStarting: true }
   leader.sees(900, { ...TILL, wanted: 3, ready: 2 })
@@ -59,7 +59,7 @@ it('a rolling update, a failover and a slow start are no events, but a start tha
   expect(leader.sees(610, starting)).toHaveLength(1)
 })
 
-it('an app may be down while a machine reboots in its turn, and for a minute after', () => {
+it('an app outage is not reported during a planned reboot, or for a minute afterwards', () => {
   const leader = new Leader()
   leader.status = {
     ...leader.status,
@@ -71,7 +71,7 @@ it('an app may be down while a machine reboots in its turn, and for a minute aft
   expect(leader.sees(30, TILL_DOWN)).toHaveLength(1)
 })
 
-it('an app that keeps crashing does not flap', () => {
+it('a crash-looping app causes only one event', () => {
   const leader = new Leader()
   for (let crashes = 0; crashes < 10; crashes++) {
     leader.sees(120, TILL_DOWN)
@@ -80,7 +80,7 @@ it('an app that keeps crashing does not flap', () => {
   expect(leader.notices).toHaveLength(1)
 })
 
-it('an app that was deleted is not called up', () => {
+it('an app that is deleted while down is reported as deleted, not as up', () => {
   const leader = new Leader()
   leader.sees(70, TILL_DOWN)
   expect(leader.sees(70)).toEqual(['problem.gone: shop/till is deleted, or scaled to 0'])
@@ -100,12 +100,12 @@ it('many apps that go down together are one event, which names the cause', () =>
   expect(leader.sees(300, ...apps)).toEqual([expect.stringMatching(/^app.up: .* are up again$/)])
 })
 
-it('a new leader counts the time for which an app was down before it looked, but looks twice', () => {
+it('a new leader counts an app’s earlier downtime, but reports it only after a second check', () => {
   expect(new Leader().sees(30, { ...TILL_DOWN, downMs: 40_000 })).toHaveLength(1)
   expect(new Leader().sees(10, { ...TILL_DOWN, downMs: 3_600_000 })).toEqual([])
 })
 
-it('an app that stays at risk is told once with its hint, also through an outage, and so is the end', () => {
+it('an app that stays at risk is reported once with a hint, even across an outage, and again when the risk ends', () => {
   const leader = new Leader()
   const alone = { ...TILL, risk: { machine: 'rack-1', hint: 'give it a second one' } }
   expect(leader.sees(600, alone)).toEqual([])

@@ -9,14 +9,14 @@ const told = (machines: number, distribution: DistributionKind, ...args: string[
   return podRangeProblems({ members: Array(machines), settings })[0]?.message
 }
 
-it('a cluster that nears the end of its range for pods is told how many machines that has room for', () => {
+it('a cluster that has nearly exhausted its pod CIDR is warned with the maximum node count', () => {
   expect(told(230, 'k3s')).toBeUndefined()
   expect(told(231, 'k3s')).toContain('room for 256')
   expect(told(256, 'k0s')).toContain('room for 256')
   expect(told(64, 'k3s', '--cluster-cidr=2001:db8::/56,10.42.0.0/18')).toContain('room for 64')
 })
 
-it('it is told nothing where there is room, or pods have other parts of it', () => {
+it('there is no pod CIDR warning with a larger range, smaller per-node subnets or no Kubernetes', () => {
   expect(told(900, 'k3s', '--cluster-cidr=10.40.0.0/14')).toBeUndefined()
   expect(told(900, 'k3s', '--kube-controller-manager-arg=node-cidr-mask-size=26')).toBeUndefined()
   expect(told(900, 'etcd')).toBeUndefined()

@@ -22,19 +22,19 @@ const problem = (stage: Cast, actor: Actor, code: string) => {
 }
 const waits = (stage: Cast, actor: Actor): string => statusIn(stage, actor).waitingFor.join('; ')
 
-describe('what a node waits for', () => {
+describe('the status field waitingFor', () => {
   test.each([
     [1, 3, '2 more machines: 1 of 3 are here'],
     [2, 3, '1 more machine: 2 of 3 are here'],
     [3, 5, '2 more machines: 3 of 5 are here'],
     [4, 5, 'late machines: 4 of 5 are here, enough to form a cluster soon'],
-  ])('with %i of %i machines is said in words', async (count, expected, text) => {
+  ])('describes the missing machines when %i of %i are present', async (count, expected, text) => {
     const stage = await cast({ count, expect: expected })
     stage.pass(1_500)
     expect(waits(stage, stage.actor(0))).toContain(text)
   })
 
-  test('is said with since when, and that does not move', async () => {
+  test('includes a start time that stays constant', async () => {
     const stage = await cast({ count: 1, expect: 3 })
     stage.pass(2_000)
     const before = waits(stage, stage.actor(0))
@@ -43,7 +43,7 @@ describe('what a node waits for', () => {
     expect(waits(stage, stage.actor(0))).toBe(before)
   })
 
-  test('is the holder of an act by name, then nothing', async () => {
+  test('names the holder of the disruption lock, and is empty once the node is ready', async () => {
     const stage = await formed({ count: 3, cluster: { distribution: 'etcd' } })
     stage.until(() => planIn(stage.actor(0)).plan.act !== null)
     const { plan } = planIn(stage.actor(0))
@@ -55,15 +55,15 @@ describe('what a node waits for', () => {
     expect(statusIn(quiet, quiet.actor(0)).self.stage).toBe('ready')
   })
 
-  test('is a person where a person is asked', async () => {
+  test('names the operator if the node is blocked', async () => {
     const stage = await cast({ count: 1, ephemeral: () => 'it is a tmpfs' })
     expect(waits(stage, stage.actor(0))).toContain('an operator (see problems)')
     expect(problem(stage, stage.actor(0), 'state.ephemeral').message).toContain('it is a tmpfs')
   })
 })
 
-describe('a problem', () => {
-  test('names who is silent, and goes when it comes back', async () => {
+describe('the problem list in the status', () => {
+  test('names an unreachable node until it returns', async () => {
     const stage = await formed({ count: 3 })
     stage.pass(5_000)
     const [silent] = followersOf(stage)
@@ -80,7 +80,7 @@ describe('a problem', () => {
     expect(statusIn(stage, leader).cluster.state).toBe('formed')
   })
 
-  test('names no one silent whom a node that just started could not have heard', async () => {
+  test('names no unreachable nodes immediately after start-up', async () => {
     const stage = await formed({ count: 3 })
     const [restarted] = followersOf(stage)
     if (restarted === undefined) throw new Error()
@@ -91,7 +91,7 @@ describe('a problem', () => {
     expect(codes(stage, restarted)).toContain('leader.none')
   })
 
-  test('of a missing leader says how many servers are needed and who is silent', async () => {
+  test('reports a missing leader with the required quorum and the unreachable servers', async () => {
     const stage = await formed({ count: 3 })
     stage.pass(5_000)
     const [a, b, c] = stage.actors
@@ -105,7 +105,7 @@ describe('a problem', () => {
     expect(statusIn(stage, a).cluster.state).toBe('degraded')
   })
 
-  test('of a short election is none', async () => {
+  test('does not report a missing leader during a short election', async () => {
     const stage = await formed({ count: 3 })
     stage.pass(5_000)
     const former = leaderOf(stage)
@@ -119,7 +119,7 @@ describe('a problem', () => {
     expect(leaderOf(stage)).not.toBe(former)
   })
 
-  test('of a machine that expects another number names it and both numbers', async () => {
+  test('names machines that expect a different cluster size, with both sizes', async () => {
     const stage = await cast({ count: 3, expect: 3, settings: (i) => (i === 0 ? { expect: 5 } : {}) })
     stage.pass(2_000)
     expect(problem(stage, stage.actor(0), 'founding.expect-differs').message).toBe(
@@ -127,7 +127,7 @@ describe('a problem', () => {
     )
   })
 
-  test('of machines that do not come is one after half a minute, with what to do; it goes when they come', async () => {
+  test('reports missing machines with a hint after half a minute, until they appear', async () => {
     const stage = await cast({ count: 3, expect: 3, off: (i) => i > 0 })
     const [a, b, c] = stage.actors
     if (a === undefined || b === undefined || c === undefined) throw new Error()
@@ -146,7 +146,7 @@ describe('a problem', () => {
     expect(codes(stage, a)).toEqual([])
   })
 
-  test('of a founding that nobody answers is told', async () => {
+  test('reports unanswered bootstrap requests with a firewall hint', async () => {
     const stage = await cast({ count: 2, expect: 2, off: (i) => i > 0 })
     stage.drop = (_from, _to, { kind }) => kind === 'promise'
     stage.switchOn(stage.actor(1))
@@ -155,7 +155,7 @@ describe('a problem', () => {
     expect(hint).toContain('allow TCP in both directions')
   })
 
-  test('of a cluster in sight that gives no genesis is told, and goes when it does', async () => {
+  test('reports a visible cluster that does not send its genesis, until it does', async () => {
     const stage = await cast({ count: 3, expect: 2, off: (i) => i === 2 })
     stage.until(() => stage.actor(0).state.genesisId !== null)
     const late = stage.actor(2)
@@ -171,7 +171,7 @@ describe('a problem', () => {
     expect(codes(stage, late)).not.toContain('genesis.not-given')
   })
 
-  test('of a pinned token whose cluster does not come is told', async () => {
+  test('reports that the cluster of a pinned token cannot be found', async () => {
     const pin = digest('ab'.repeat(32))
     const stage = await cast({ count: 1, expect: 1, settings: () => ({ pin }) })
     stage.pass(DISCOVERY_MS + 2_000)
@@ -181,7 +181,7 @@ describe('a problem', () => {
     ])
   })
 
-  test('of data without a plan is told by its machine and by the others', async () => {
+  test('reports orphaned datastore data on the affected machine and on its peers', async () => {
     const data = { ...NO_DATASTORE, dataPresent: true, dataEpoch: 1 }
     const stage = await cast({ count: 3, expect: 3, distribution: (i) => (i === 0 ? data : NO_DATASTORE) })
     stage.pass(2_000)
@@ -191,7 +191,7 @@ describe('a problem', () => {
     )
   })
 
-  test('of a configuration that differs from the plan names key and both values', async () => {
+  test('reports a configuration that differs from the plan, with the key and both values', async () => {
     const stage = await formed({
       count: 3,
       settings: (i) => (i === 0 ? { cluster: { ...CLUSTER, maxNodes: 9 } } : {}),
@@ -205,7 +205,7 @@ describe('a problem', () => {
       )
   })
 
-  test('of other operators than in the plan is told where the configuration names some, and nowhere else', async () => {
+  test('reports differing operator keys only on machines whose configuration lists operators', async () => {
     const [added, named] = ['A', 'B'].map((letter) => nodeId(`12D3KooW${letter.repeat(44)}`))
     if (added === undefined || named === undefined) throw new Error('there are two')
     const stage = await formed({
@@ -213,7 +213,7 @@ describe('a problem', () => {
       settings: (i) => (i === 0 ? { cluster: { ...CLUSTER, operators: [named] } } : {}),
     })
     stage.pass(3_000)
-    // As after `muster operator add`.
+    // Simulate `muster operator add`.
     for (const actor of stage.actors)
       amend(actor, { settings: { ...planIn(actor).plan.settings, operators: [added] } })
     expect(problem(stage, stage.actor(0), 'config.differs').message).toContain(
@@ -222,7 +222,7 @@ describe('a problem', () => {
     for (const actor of stage.actors.slice(1)) expect(codes(stage, actor)).not.toContain('config.differs')
   })
 
-  test('that its host names is shown beside the others', async () => {
+  test('includes problems that the host reports', async () => {
     const stage = await formed({ count: 3 })
     const actor = stage.actor(0)
     const named = { code: 'mesh.no-wireguard', severity: 'error', message: 'm', hint: 'h' } as const

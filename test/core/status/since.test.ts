@@ -8,7 +8,7 @@ const LATER = millis(100)
 const see = (clock: SinceClock, observer: 'core' | 'host', at: number, ...keys: string[]) =>
   noteSeen(clock, observer, new Set(keys), () => millis(at))
 
-it('a problem keeps its time while it passes from the host to the core', () => {
+it('a problem keeps its start time when the core takes over reporting it from the host', () => {
   const clock: SinceClock = new Map()
   see(clock, 'host', 1, CODE)
   expect(see(clock, 'core', 2)).toEqual({ appeared: [], gone: [] })
@@ -18,7 +18,7 @@ it('a problem keeps its time while it passes from the host to the core', () => {
   expect(sinceOf(clock, CODE, LATER)).toBe(1)
 })
 
-it('a problem that nobody saw in between begins anew', () => {
+it('a problem that disappears and returns gets a new start time', () => {
   const clock: SinceClock = new Map()
   see(clock, 'core', 1, CODE)
   expect(see(clock, 'core', 2)).toEqual({ appeared: [], gone: [CODE] })
