@@ -12,6 +12,10 @@ const firewall = (hook: string, rules: string): string =>
 
 const DEFECTS: Readonly<Record<string, string>> = {
   'forward-drop': firewall('forward', 'policy drop'),
+  // A wrong MTU loses large packets, often in one direction only. CoreDNS sends its metrics from port 9153.
+  'small-packets': firewall('forward', 'meta length gt 1000 drop'),
+  'small-answers': firewall('forward', 'tcp sport 9153 meta length gt 1000 drop'),
+  'no-egress': firewall('forward', 'oifname eth0 ct state new drop'),
   'no-containers': `cat >${DROP_IN} <<END
 version = 3
 [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]

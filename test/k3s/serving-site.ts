@@ -106,6 +106,7 @@ export function useSite(servers: number, spare: number, { hasOwnCni = false } = 
     await kubectl('apply -f -', APPS.join('---\n'))
     const client = await cluster.lab.addHost()
     cluster.lab.favour(client)
+    await site.useRouter(client)
     const script = join(import.meta.dirname, '../../lab/bench/apps/client.ts')
     const [file, ...args] = client.place.inside([process.execPath, script, ADDRESS, 'shop'])
     createInterface(spawn(file, args).stdout).on('line', (line) => requests.push(JSON.parse(line)))

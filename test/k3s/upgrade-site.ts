@@ -21,6 +21,7 @@ export class UpgradeSite {
   readonly cluster: Cluster
   /** Deletes the baseline at each boot, as if the previous image had muster 0.3.0. */
   dropsBaseline = false
+  #router: LabHost | null = null
   #origin: OriginServer | null = null
 
   constructor(cluster: Cluster) {
@@ -28,9 +29,10 @@ export class UpgradeSite {
     this.machines = slotMachines({
       lab: cluster.lab,
       system: this.#makeImage('v1'),
-      bring: (disk, version, host) => {
+      bring: async (disk, version, host) => {
         if (this.dropsBaseline) rmSync(join(disk, 'state/serving-baseline.json'), { force: true })
-        return applyDefect(host, version)
+        await this.#addDefaultRoute(host)
+        await applyDefect(host, version)
       },
       onReboot: ({ name }) => this.rebooted.add(name),
     })
@@ -43,6 +45,17 @@ export class UpgradeSite {
       'all machines are ready',
       ({ nodes }) => nodes.length === this.hosts.length && nodes.every(({ stage }) => stage === 'ready'),
     )
+  }
+
+  /** Makes a lab machine the default gateway of all machines, also after their reboots. */
+  async useRouter(router: LabHost): Promise<void> {
+    this.#router = router
+    for (const host of this.hosts) await this.#addDefaultRoute(host)
+  }
+
+  async #addDefaultRoute(host: LabHost): Promise<void> {
+    if (this.#router !== null)
+      await host.exec(['ip', 'route', 'replace', 'default', 'via', this.#router.address])
   }
 
   async stop(): Promise<void> {

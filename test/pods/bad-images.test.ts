@@ -11,6 +11,9 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     ['forward-drop', /the (service|cross-node) check fails/],
     ['no-vxlan', /the cross-node check fails/],
     ['no-lan-forwarding', /the lan check fails/],
+    ['small-packets', /the packet-size check fails/],
+    ['small-answers', /the packet-size check fails/],
+    ['no-egress', /the egress check fails/],
     ['no-driver', /the workloads check fails: default\/driver/],
     ['no-containers', NO_CONTAINERS],
   ])('fall back from %s at the first machine', async (version, failure) => {

@@ -6,11 +6,22 @@ import type { ServingResult } from './state.ts'
  * The checks that a machine can run and expose pods. Only the first failure is reported, so the most basic checks come
  * first, as they are the likeliest root cause.
  */
-export const CHECKS = ['pod', 'service', 'cross-node', 'dns', 'ingress', 'lan', 'workloads'] as const
+export const CHECKS = [
+  'pod',
+  'service',
+  'cross-node',
+  'packet-size',
+  'dns',
+  'ingress',
+  'lan',
+  'egress',
+  'volumes',
+  'workloads',
+] as const
 export type Check = (typeof CHECKS)[number]
 
 /** The checks that need a running test pod on the machine. */
-export const POD_CHECKS: readonly Check[] = ['pod', 'service', 'cross-node', 'dns']
+export const POD_CHECKS: readonly Check[] = ['pod', 'service', 'cross-node', 'packet-size', 'dns', 'egress']
 
 /** The Node annotation in which an operator lists checks to skip, separated by commas, or `all`. */
 export const SKIP_ANNOTATION = 'muster.dev/skip-checks'
@@ -48,8 +59,13 @@ export const baselineSchema = z.object({
 })
 export type Baseline = z.infer<typeof baselineSchema>
 
-export const outcomeBefore = (baseline: Baseline | null, check: Check): Outcome =>
-  baseline?.outcomes[check] ?? unknown('no baseline was recorded')
+export function outcomeBefore(baseline: Baseline | null, check: Check): Outcome {
+  if (baseline === null) return unknown('no baseline was recorded')
+  // muster 0.4.0 has fewer checks. A pod network that worked must carry full-size packets, but an owner may have blocked
+  // egress or made a volume read-only on purpose.
+  const substitute = check === 'packet-size' ? baseline.outcomes.dns : undefined
+  return baseline.outcomes[check] ?? substitute ?? skipped('the previous muster lacks this check')
+}
 
 /**
  * Compares a machine's pod and network checks before and after an update, and ignores checks that already failed

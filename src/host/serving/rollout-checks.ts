@@ -30,7 +30,7 @@ import {
   withoutStaleStatus,
 } from '../../core/serving/verdict.ts'
 import type { WriteLog } from '../base/log/log.ts'
-import { type PodNetwork, wholePodNetwork } from './probes.ts'
+import { type PodNetwork, wholePodNetwork } from './pod-probes.ts'
 import type { EntryPoint, Survey } from './survey.ts'
 import type { TestPodRequest } from './test-pod.ts'
 
@@ -50,6 +50,7 @@ export interface CheckedMachine {
   probeFromPod(pid: string, survey: Survey): Promise<PodNetwork>
   probeEntryPoint(entryPoint: EntryPoint): Promise<Outcome>
   probeFromLan(port: number): Promise<Outcome>
+  probeVolumes(paths: Survey['volumes']): Promise<Outcome>
   uncordon(): Promise<void>
   saveBaseline(baseline: Baseline): Promise<void>
   withoutSecrets(text: string): string
@@ -287,6 +288,7 @@ export class RolloutChecks {
       ...ofPod,
       ingress,
       lan,
+      volumes: await machine.probeVolumes(survey.volumes),
       workloads:
         awaited === undefined ? PASSED : failed(`${awaited.owner} is not ready again: ${awaited.reason}`),
     }
@@ -330,7 +332,7 @@ function optionalIfUnknown(run: Run, baseline: Baseline | null): readonly Check[
   if (baseline !== null) return run.order.isTrial ? [] : CHECKS
   // The upgrade began under muster 0.3.0 or older, which did not record which apps were ready. An app may have been
   // broken all along, so wait for unready apps for only half of the timeout.
-  return elapsedMs(run) >= run.order.deadlineMs / 2 ? ['workloads'] : []
+  return elapsedMs(run) >= run.order.deadlineMs / 2 ? ['egress', 'volumes', 'workloads'] : []
 }
 
 const elapsedMs = ({ startedAt }: Run): number => Math.round(performance.now() - startedAt)

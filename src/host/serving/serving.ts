@@ -28,7 +28,8 @@ import { handleCall, peerCall } from '../net/rpc/call.ts'
 import type { ClusterCaller } from '../net/rpc/collect.ts'
 import { itemsFrom, itemsFromAnyServer } from '../net/rpc/collect.ts'
 import { watchEntryPoint } from './entry-point-watch.ts'
-import { addressInSubnetOf, probeEntryPoint, probeFromPod, probeTcp, runningContainers } from './probes.ts'
+import { probeFromPod } from './pod-probes.ts'
+import { addressInSubnetOf, probeEntryPoint, probeTcp, probeVolumes, runningContainers } from './probes.ts'
 import { type CheckedMachine, RolloutChecks } from './rollout-checks.ts'
 import { isSandboxImage } from './sandbox-image.ts'
 import { type EntryPoint, findEntryPoint, type Survey, surveyNode, surveySchema } from './survey.ts'
@@ -100,6 +101,7 @@ export function startServing(options: ServingOptions): Serving {
       survey: (pod) => survey(options, pod),
       runningContainers,
       probeFromPod,
+      probeVolumes,
       probeEntryPoint: probe,
       probeFromLan: (port) => probeFromLan(options, port),
       saveBaseline: (baseline) => writeDurably(path, JSON.stringify(baseline)),

@@ -8,10 +8,12 @@ import { CORDONED } from '../distribution/kubernetes/nodes/drain.ts'
 import { listObjects, type Requests, readObject } from '../distribution/kubernetes/objects.ts'
 import { listPods } from '../distribution/kubernetes/pods.ts'
 import { type Pod, stringMap } from '../distribution/kubernetes/schemas.ts'
+import { readVolumes } from '../observe/health/read-workloads.ts'
 import { asWorkloadPod } from './pods.ts'
 import { reconcileTestPod, type TestPodRequest, testPodSchema } from './test-pod.ts'
 
 const PEERS_MAX = 6
+const VOLUMES_MAX = 64
 const ipSchema = z.union([z.ipv4(), z.ipv6()])
 const targetSchema = z.object({ host: ipSchema, port: z.number().int().min(1).max(65_535) })
 export type Target = z.infer<typeof targetSchema>
@@ -37,6 +39,8 @@ export const surveySchema = z.object({
   /** The addresses of kube-system pods on other machines, which are used to test cross-node connectivity. */
   peers: z.array(targetSchema).max(PEERS_MAX),
   entryPoint: entryPointSchema.nullable(),
+  /** The directories of the volumes on this machine. A server with muster 0.4.0 does not report them. */
+  volumes: z.array(z.string()).max(VOLUMES_MAX).optional(),
   pods: z.array(workloadPodSchema),
 })
 export type Survey = z.infer<typeof surveySchema>
@@ -70,12 +74,13 @@ export async function surveyNode(
   const staysCordoned = node.isCordoned && !(CORDONED in node.annotations)
   const unscheduled = staysCordoned ? [] : await activePods(api, { fieldSelector: 'spec.nodeName=' })
   const local = await activePods(api, { fieldSelector: `spec.nodeName=${name}` })
-  const [testPod, system, service, dns, entryPoint] = await Promise.all([
+  const [testPod, system, service, dns, entryPoint, volumes] = await Promise.all([
     reconcileTestPod(api, name, local, wanted),
     activePods(api, { namespace: 'kube-system' }).then((pods) => pods.filter((pod) => pod.isReady)),
     readObject(api, '/api/v1/namespaces/default/services/kubernetes', serviceSchema),
     readObject(api, '/api/v1/namespaces/kube-system/services/kube-dns', serviceSchema),
     findEntryPoint(api, node),
+    readVolumes(api),
   ])
   const peers = system
     .filter(({ spec, status }) => spec.nodeName !== name && !spec.hostNetwork && isIP(status.podIP))
@@ -92,6 +97,9 @@ export async function surveyNode(
     dns: system.some(isDns) ? (dns?.spec.clusterIP ?? null) : null,
     peers: peers.slice(0, PEERS_MAX),
     entryPoint,
+    volumes: volumes
+      .flatMap(({ machine, claim, path }) => (machine === name && claim && path) || [])
+      .slice(0, VOLUMES_MAX),
     pods: [...local, ...unscheduled.filter(({ spec }) => spec.nodeName === '')]
       .filter((pod) => pod.spec.restartPolicy === 'Always' && !pod.isFinished)
       .map(asWorkloadPod),

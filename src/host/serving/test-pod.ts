@@ -15,6 +15,11 @@ const NAMESPACE = '/api/v1/namespaces/kube-system'
 const POLICIES = '/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolicies'
 const ACCOUNT = 'muster-check'
 const REASON_MAX = 260
+/** The kubelet keeps ConfigMaps on its disk, and Secrets and tokens in a tmpfs. The test pod needs both to work. */
+const VOLUMES = [
+  { name: 'disk', emptyDir: {} },
+  { name: 'memory', emptyDir: { medium: 'Memory' } },
+]
 
 /** The ID and image of the test pod to run on the caller's Node. Null deletes any existing test pod. */
 export const testPodRequestSchema = z
@@ -82,6 +87,8 @@ async function create(
   )
   const policies = await listObjects(api, POLICIES, z.object({}))
   const securityContext = { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } }
+  // A subPath needs a bind mount by the kubelet, as many apps' configuration files do.
+  const volumeMounts = VOLUMES.map(({ name }) => ({ name, mountPath: `/${name}`, subPath: name }))
   const created = await api.request('POST', `${NAMESPACE}/pods`, {
     metadata: { name, labels },
     // The test pod sets `nodeName` and requests no resources, so it runs even on a cordoned or fully allocated Node.
@@ -95,7 +102,8 @@ async function create(
       enableServiceLinks: false,
       tolerations: [{ operator: 'Exists' }],
       securityContext: { runAsNonRoot: true, runAsUser: 65_535, seccompProfile: { type: 'RuntimeDefault' } },
-      containers: [{ name: 'pause', image, imagePullPolicy: 'IfNotPresent', securityContext }],
+      containers: [{ name: 'pause', image, imagePullPolicy: 'IfNotPresent', securityContext, volumeMounts }],
+      volumes: VOLUMES,
     },
   })
   if (policies.length === 0) return

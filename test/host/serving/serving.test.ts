@@ -2,7 +2,8 @@ import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import type { ServingOrder, ServingResult } from '../../../src/core/serving/state.ts'
 import { type Baseline, failed, PASSED, type WorkloadPod } from '../../../src/core/serving/verdict.ts'
 import { watchEntryPoint } from '../../../src/host/serving/entry-point-watch.ts'
-import { wholePodNetwork } from '../../../src/host/serving/probes.ts'
+import { wholePodNetwork } from '../../../src/host/serving/pod-probes.ts'
+import { probeVolumes } from '../../../src/host/serving/probes.ts'
 import { type CheckedMachine, RolloutChecks } from '../../../src/host/serving/rollout-checks.ts'
 import { isSandboxImage } from '../../../src/host/serving/sandbox-image.ts'
 import type { Survey } from '../../../src/host/serving/survey.ts'
@@ -25,6 +26,7 @@ const HEALTHY: Survey = {
   dns: null,
   peers: [],
   entryPoint: { host: '127.0.0.1', port: 80, nodePort: 30_080, balancer: null },
+  volumes: [],
   pods: [TILL],
 }
 const till = (changes: Partial<WorkloadPod>): Partial<Survey> => ({ pods: [{ ...TILL, ...changes }] })
@@ -43,6 +45,7 @@ function start(order: Partial<ServingOrder>, state: Partial<Survey> | null, stor
     probeFromPod: async () => wholePodNetwork(PASSED),
     probeEntryPoint: async () => PASSED,
     probeFromLan: vi.fn(async (_: number) => PASSED),
+    probeVolumes,
     uncordon: vi.fn(async () => undefined),
     saveBaseline: vi.fn(async (_: Baseline) => undefined),
     withoutSecrets: (text) => text,
@@ -87,7 +90,7 @@ describe('if Kubernetes did not answer before the change', () => {
     expect(await change(null, NO_PODS, { isTrial: false })).toMatchObject({
       failure: null,
       skipped:
-        'pod, service, cross-node, dns (unknown before the change: Kubernetes does not answer: timeout)',
+        'pod, service, cross-node, packet-size, dns, egress (unknown before the change: Kubernetes does not answer: timeout)',
     })
   })
 })
@@ -193,12 +196,16 @@ describe('a change', () => {
   })
 
   test.each([
-    ['pod, service, cross-node, dns (failed before the change too)', NO_PODS, NO_PODS],
-    ['pod, service, cross-node, dns (the Node is full)', {}, { testPod: { state: 'full', reason: '' } }],
+    ['pod, service, cross-node, packet-size, dns, egress (failed before the change too)', NO_PODS, NO_PODS],
+    [
+      'pod, service, cross-node, packet-size, dns, egress (the Node is full)',
+      {},
+      { testPod: { state: 'full', reason: '' } },
+    ],
     ['ingress, lan (no ready Ingress controller)', {}, { entryPoint: null }],
     ['all (the Node has muster.dev/skip-checks)', {}, { ...NO_PODS, skipAnnotation: 'all' }],
     [
-      'pod, service, cross-node, dns (the Node has muster.dev/skip-checks)',
+      'pod, service, cross-node, packet-size, dns, egress (the Node has muster.dev/skip-checks)',
       {},
       { ...NO_PODS, skipAnnotation: 'pod' },
     ],
@@ -237,4 +244,19 @@ test.each([
   })
   while (left.length > 0) await round()
   expect(changes).toEqual(expected)
+})
+
+test('an image fails if the directory of a volume is missing after the reboot', async () => {
+  const { failure } = await change({ volumes: ['/tmp'] }, { volumes: ['/tmp', '/unmounted/till'] })
+  expect(failure).toMatch(/^the volumes check fails: .*\/unmounted\/till/)
+})
+
+test.each([
+  ['lost full-size packets fail the image', 'packet-size', 'the packet-size check fails: timeout'],
+  ['blocked egress does not fail the image', 'egress', null],
+])('with a baseline of muster 0.4.0, %s', async (_, check, failure) => {
+  const outcomes = { pod: PASSED, service: PASSED, dns: PASSED, workloads: PASSED }
+  const { machine, round } = start({}, {}, { change: 'a', image: 'pause', outcomes, workloads: [] })
+  machine.probeFromPod = async () => ({ ...wholePodNetwork(PASSED), [check]: failed('timeout') })
+  expect(await round()).toMatchObject({ failure })
 })

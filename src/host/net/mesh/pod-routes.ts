@@ -54,3 +54,11 @@ function addressIn(hex: string): ipaddr.IPv4 | null {
   if (!/^[0-9A-F]{8}$/i.test(hex)) return null
   return new ipaddr.IPv4([...Buffer.from(hex, 'hex')].reverse())
 }
+
+/** Returns the IPv4 address of the default route's gateway, or null if there is none. */
+export function defaultGateway(): string | null {
+  const route = parseKernelRoutes(readKernelRoutes()).find(
+    ({ gateway, mask }) => isZero(mask) && !isZero(gateway),
+  )
+  return addressIn(route?.gateway ?? '')?.toString() ?? null
+}
