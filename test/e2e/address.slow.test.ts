@@ -1,4 +1,4 @@
-/** A fourth machine, which is none of the cluster, asks. */
+/** The client is a fourth machine outside the cluster. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS } from '../../src/core/base/timing.ts'
@@ -27,7 +27,7 @@ beforeAll(async () => {
 }, PATIENCE_MS)
 afterAll(() => cluster.lab.destroy())
 
-/** By the word of all who are asked. */
+/** Returns the holder of the address once all these hosts agree on it. */
 async function holderNow(asked: readonly LabHost[]): Promise<LabHost> {
   let name: string | null | undefined
   await untilView(asked, 'one holder of the address', (view) => {
@@ -40,7 +40,7 @@ async function holderNow(asked: readonly LabHost[]): Promise<LabHost> {
   return holder
 }
 
-/** The client asks ten times a second. @returns the longest time without an answer, milliseconds */
+/** Pings ten times a second, and returns the longest gap between replies in milliseconds. */
 async function longestGap(happens: () => Promise<void>, seconds: number, address = ADDRESS): Promise<number> {
   const asking = client.exec(['ping', '-D', '-i', '0.1', '-W', '1', '-w', String(seconds), address])
   await untilSeen(servers, 'the client asks', async () => (await client.processes('ping')).length > 0)
@@ -54,8 +54,8 @@ async function longestGap(happens: () => Promise<void>, seconds: number, address
 const addressesOf = async (host: LabHost): Promise<string> =>
   (await host.exec(['ip', '-oneline', 'address', 'show', 'dev', 'eth0'])).stdout
 
-describe('one address for all servers', () => {
-  it('is at the server that the status names, and answers', async () => {
+describe('the shared address', () => {
+  it('is assigned only to the server that the status names, and answers pings', async () => {
     const holder = await holderNow(servers)
     for (const host of servers)
       expect((await addressesOf(host)).includes(`${ADDRESS}/32`)).toBe(host === holder)
@@ -63,7 +63,7 @@ describe('one address for all servers', () => {
     expect(exitCode, stdout).toBe(0)
   })
 
-  it('is handed over where the daemon of its holder ends, before its lease does', async () => {
+  it('moves before its lease expires when the holder’s daemon stops', async () => {
     const holder = await holderNow(servers)
     const gapMs = await longestGap(() => holder.stop(), 8)
     const others = servers.filter((host) => host !== holder)
@@ -87,7 +87,7 @@ describe('one address for all servers', () => {
     expect(gapMs).toBeLessThan(2 * ADDRESS_PROMISE_MS)
   })
 
-  it('is gone from a machine whose daemon is frozen, and at another', async () => {
+  it('moves away from a machine whose daemon is frozen', async () => {
     const holder = await holderNow(servers)
     holder.pause()
     const others = servers.filter((host) => host !== holder)
@@ -104,8 +104,8 @@ async function set(address: string): Promise<void> {
   expect(answer?.exitCode, answer?.stderr).toBe(0)
 }
 
-describe('an address of IPv6', () => {
-  it('is handed over too, in a second more', async () => {
+describe('an IPv6 shared address', () => {
+  it('moves before its lease expires when the holder’s daemon stops', async () => {
     for (const [i, host] of [...servers, client].entries())
       await host.exec(['ip', 'address', 'add', `fd77::${i + 1}/64`, 'dev', 'eth0', 'nodad'])
     await set('fd77::99')
@@ -125,7 +125,7 @@ describe('an address of IPv6', () => {
   })
 })
 
-describe('an address that nobody may take', () => {
+describe('a shared address problem is reported', () => {
   const untilProblem = (code: string, on: readonly LabHost[], isThere = true): Promise<unknown> =>
     untilView(on, `${code} is ${isThere ? 'there' : 'gone'}`, (view) =>
       [...view.values()].some(
@@ -133,7 +133,7 @@ describe('an address that nobody may take', () => {
       ),
     )
 
-  it('because another machine has it: it is named, and taken once that machine gave it up', async () => {
+  it('if another host already uses the address, and no server takes it', async () => {
     await set(client.address)
     await untilProblem('address.taken', servers)
     for (const host of servers) expect(await addressesOf(host)).not.toContain(`${client.address}/32`)
@@ -142,7 +142,7 @@ describe('an address that nobody may take', () => {
     await untilProblem('address.taken', servers, false)
   })
 
-  it('although somebody comes with it later: that machine is named, and the address stays', async () => {
+  it('if another host takes the address later, and the holder keeps it', async () => {
     const holder = await holderNow(servers)
     const place = [`${ADDRESS}/32`, 'dev', 'eth0']
     await client.exec(['ip', 'address', 'add', ...place])
@@ -152,7 +152,7 @@ describe('an address that nobody may take', () => {
     await untilProblem('address.contested', [holder], false)
   })
 
-  it('because it is a server’s own', async () => {
+  it('if the address is a server’s own address', async () => {
     const [first] = servers
     if (first === undefined) throw new Error('no server')
     await set(first.address)
@@ -161,7 +161,7 @@ describe('an address that nobody may take', () => {
     await untilProblem('address.own', [first], false)
   })
 
-  it('because no server is in its network', async () => {
+  it('if no server is in the address’s subnet', async () => {
     await set('198.51.100.7')
     await untilProblem('address.no-network', servers)
     await set(ADDRESS)

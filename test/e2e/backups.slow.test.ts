@@ -23,7 +23,7 @@ import {
 const S3_SCRIPT = join(import.meta.dirname, '../../lab/s3/main.ts')
 const S3_PORT = 9000
 
-describe('a cluster with an S3 address', () => {
+describe('a cluster with an S3 backup bucket', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
   let upArguments: readonly string[]
@@ -68,7 +68,7 @@ describe('a cluster with an S3 address', () => {
   const listed = async (): Promise<PartOf<typeof BACKUP_ROUTES.backups, 'answer', 'output'>> =>
     JSON.parse(await ask('list', '--json')) as PartOf<typeof BACKUP_ROUTES.backups, 'answer', 'output'>
 
-  it('has a backup by its schedule, which one server makes for all', {
+  it('takes a scheduled backup on exactly one server', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     const { backups } = await untilSeen(hosts, 'all places have a backup', async () => {
@@ -79,7 +79,7 @@ describe('a cluster with an S3 address', () => {
     expect(hosts.flatMap((host) => logged(host, 'backup.saved'))).toHaveLength(1)
   })
 
-  it('has one that a person makes on every server and there, each copy verified', {
+  it('stores a verified copy of a manual backup on every server and in the bucket', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     await write('motto', 'one token')
@@ -97,7 +97,7 @@ describe('a cluster with an S3 address', () => {
     expect(again.stderr).toContain('there is already a backup called first')
   })
 
-  it('goes back to it as a whole, when a person says so', { timeout: 3 * PATIENCE_MS }, async () => {
+  it('restores a backup on all servers after confirmation', { timeout: 3 * PATIENCE_MS }, async () => {
     await write('motto', 'two tokens')
     await write('later', 'written since')
     const unasked = await cluster.host(1).muster(['snapshot', 'restore', 'first'])
@@ -123,7 +123,7 @@ describe('a cluster with an S3 address', () => {
     expect(logged(cluster.host(1), 'datastore.restored')).toHaveLength(1)
   })
 
-  it('comes back from there after all machines are lost', { timeout: 4 * PATIENCE_MS }, async () => {
+  it('is recovered from the bucket after all machines are lost', { timeout: 4 * PATIENCE_MS }, async () => {
     const before = genesisOf(view)
     await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
     for (const host of hosts) {

@@ -23,7 +23,7 @@ all.push(seen('/moved'), seen('/cOS/grubenv'))
 console.log(JSON.stringify(all))
 `
 
-it('a boot loader reads what was written and moved last, after a power cut as well', async () => {
+it('a boot loader sees the latest writes and renames even after a power cut', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-boot-loader-'))
   const image = join(directory, 'disk.img')
   try {

@@ -19,7 +19,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster?.lab.destroy())
 
-/** What `dd` copies, and the machine's UUID: some boards have none, some hypervisors clone it. */
+/** Copies the disk and also the machine UUID, because some boards have none and some hypervisors clone it. */
 function copyDisk(from: LabHost, to: LabHost): void {
   for (const part of ['disk', 'machine-id', 'product-uuid']) {
     const place = (host: LabHost): string => join(host.place.stateDirectory, '../..', part)
@@ -35,7 +35,7 @@ const isCloned = (host: LabHost) =>
     PATIENCE_MS,
   )
 
-it('starts no datastore there, and becomes a machine of its own by `muster reset`', {
+it('a clone of a server’s disk starts no datastore, and joins as a new machine after `muster reset`', {
   timeout: 3 * PATIENCE_MS,
 }, async () => {
   const { lab } = cluster

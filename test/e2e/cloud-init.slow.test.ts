@@ -32,16 +32,16 @@ const python = (...args: readonly string[]): string =>
     env: { PYTHONPATH: join(directory, 'usr/lib/python3/dist-packages'), LC_ALL: 'C.UTF-8' },
   })
 
-it('takes the example for user data, without a key that it does not know', () => {
+it('cloud-init validates the example user data, which uses only known keys', () => {
   expect(python('-m', 'cloudinit.cmd.main', 'schema', '--config-file', EXAMPLE)).toMatch(/^Valid/)
-  // Newer releases than Debian 12's refuse any other: `muster` among them.
+  // Releases newer than Debian 12's reject unknown keys, including `muster`.
   const known = join(directory, 'usr/lib/python3/dist-packages/cloudinit/config/schemas')
   const schema = readFileSync(join(known, 'schema-cloud-config-v1.json'), 'utf8')
   for (const key of Object.keys(parse(readFileSync(EXAMPLE, 'utf8')) as object))
     expect(schema).toContain(`"${key}": {`)
 })
 
-it('writes a configuration out of it that muster reads', () => {
+it('cloud-init writes a valid muster configuration from the example user data', () => {
   const script = join(directory, 'write.py')
   writeFileSync(
     script,

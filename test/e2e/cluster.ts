@@ -1,6 +1,6 @@
 /**
- * What the scenarios share: a lab whose machines have one configuration, and conditions over all of them,
- * whose errors show every machine.
+ * Helpers for end-to-end tests: a lab whose machines share one configuration, and wait functions that show every
+ * machine's state on timeout.
  */
 import { expect } from 'vitest'
 import { askText } from '../../lab/machines/api.ts'
@@ -26,7 +26,7 @@ import type { HistoryEntry, StatusDocument } from '../../src/core/status/status.
 export const PATIENCE_MS = process.env.K3S_BIN || process.env.K0S_BIN ? 900_000 : 280_000
 /** A status request costs a daemon about 4 ms of CPU time, so fast polling slows down the cluster under test. */
 const SLOWEST_POLL_MS = 500
-/** Not the default ten seconds: a lab's machines are all there at once. */
+/** Shorter than the default of ten seconds, because all lab machines start together. */
 const SETTLE = '2s'
 
 export interface ClusterOptions extends Partial<Omit<ConfigurationOptions, 'token'>> {
@@ -44,21 +44,21 @@ export interface ClusterOptions extends Partial<Omit<ConfigurationOptions, 'toke
 export interface Cluster {
   readonly lab: Lab
   readonly token: string
-  /** Host number `index`, from 1. */
+  /** Returns the host with this 1-based index. */
   host(index: number): LabHost
-  /** For a machine whose configuration differs. */
+  /** Returns the `muster up` arguments for a machine with a different configuration. */
   upWith(name: string, differences: Partial<ConfigurationOptions>): readonly string[]
 }
 
 let program: Promise<MusterProgram> | null = null
 
-/** Once for all labs of a test file. */
+/** Finds the muster program once per test file. */
 export const theProgram = (): Promise<MusterProgram> => {
   program ??= findProgram()
   return program
 }
 
-/** Powered on, without daemons. By default without a datastore, which takes its time. */
+/** Powers on the hosts without starting daemons. By default there is no datastore, which saves time. */
 export async function createCluster(options: ClusterOptions): Promise<Cluster> {
   const { name, hosts, hostName, wires, ownDirectories = [], expect: machines = hosts, ...others } = options
   const { distribution = 'none', provision, ...rest } = others
@@ -99,17 +99,17 @@ export async function startAll(hosts: readonly LabHost[]): Promise<void> {
   await Promise.all(hosts.map((host) => host.startDaemon()))
 }
 
-/** Whoever does not answer is missing. */
+/** Collects the status of every host that responds. */
 export async function viewOf(hosts: readonly LabHost[]): Promise<LabView> {
   const all = await Promise.all(hosts.map(async (host) => [host.index, await host.status()] as const))
   return new Map(all.flatMap(([index, status]) => (status === null ? [] : [[index, status] as const])))
 }
 
-/** However long a running daemon takes to answer. */
+/** Gets the status, waiting as long as the daemon needs. */
 export const statusOf = (host: LabHost): Promise<StatusDocument> =>
   host.untilStatus('it answers', () => true, PATIENCE_MS)
 
-/** The error of a timeout shows every machine. */
+/** Waits for a condition on all statuses. The timeout error shows every machine. */
 export async function untilView(
   hosts: readonly LabHost[],
   what: string,
@@ -127,7 +127,7 @@ export async function untilView(
   )
 }
 
-/** All are in one cluster, ready, with paths to all others and a healthy datastore, if there is one. */
+/** Waits until all hosts are ready in one cluster, with paths to each other and a healthy datastore, if any. */
 export function untilReady(hosts: readonly LabHost[], timeoutMs = PATIENCE_MS): Promise<LabView> {
   const { length } = hosts
   return untilView(
@@ -142,7 +142,7 @@ export function untilReady(hosts: readonly LabHost[], timeoutMs = PATIENCE_MS): 
   )
 }
 
-/** For what is not in the status. The error of a timeout shows every machine. */
+/** Waits for a condition outside the status. The timeout error shows every machine. */
 export function untilSeen<T>(hosts: readonly LabHost[], what: string, look: () => T | Promise<T>) {
   return until(what, look, {
     timeoutMs: PATIENCE_MS,
@@ -170,7 +170,7 @@ export interface DaemonLogLine {
   readonly [field: string]: unknown
 }
 
-/** Over all the daemon's starts. */
+/** Returns the log lines of this event, across daemon restarts. */
 export function logged(host: LabHost, event: string): DaemonLogLine[] {
   // The last line may be incomplete.
   const lines = host.log().split('\n').slice(0, -1)
@@ -184,7 +184,7 @@ export async function historyOf(host: LabHost): Promise<readonly HistoryEntry[]>
   return (JSON.parse(text) as { readonly history: readonly HistoryEntry[] }).history
 }
 
-/** By the running daemon, over all labels that include these. */
+/** Sums the running daemon's counter over all series that have these labels. */
 export async function counted(
   host: LabHost,
   event: string,
@@ -221,7 +221,7 @@ export async function expectServes(hosts: readonly LabHost[], view: LabView, val
   expect(read).toBe(value)
 }
 
-/** If several daemons made a genesis or a datastore, one would know nothing of the other. */
+/** Checks that exactly one genesis and one datastore were created. */
 export async function expectFoundedOnce(hosts: readonly LabHost[], view: LabView): Promise<void> {
   const genesis = genesisOf(view)
   const founded = hosts.flatMap((host) => logged(host, 'cluster.founded'))

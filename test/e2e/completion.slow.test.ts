@@ -25,7 +25,7 @@ const run = async (shell: string, args: readonly string[]): Promise<string> => {
   return (await execa(shell, args, { cwd: directory, env })).stdout
 }
 
-/** Last words of a command line → what may stand in place of the last one. */
+/** Pairs of a partial command line and the completions of its last word. */
 const CASES: readonly [string, readonly string[]][] = [
   ['muster tok', ['token']],
   ['muster token r', ['rotate']],
@@ -42,8 +42,8 @@ const CASES: readonly [string, readonly string[]][] = [
   ['muster token new --network tok', []],
 ]
 
-describe('a shell completes commands, options, files and the names of machines', () => {
-  it('bash', async () => {
+describe('shell completion', () => {
+  it('completes commands, options, files and machine names in bash', async () => {
     const script = `. ./bash
       COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1))
       _muster muster "\${COMP_WORDS[COMP_CWORD]}" "\${COMP_WORDS[COMP_CWORD - 1]}"
@@ -51,11 +51,11 @@ describe('a shell completes commands, options, files and the names of machines',
     const complete = async (words: readonly string[]) =>
       (await run('bash', ['--norc', '-c', script, 'bash', ...words])).split('\n').filter(Boolean).sort()
     for (const [line, words] of CASES) expect([line, await complete(line.split(' '))]).toEqual([line, words])
-    // Machines' names stay text.
+    // Machine names must not be evaluated by the shell.
     expect(await complete(['muster', 'node', 'remove', ''])).toEqual(['$(reboot)', 'node-1'])
   })
 
-  it('fish', async () => {
+  it('completes commands, options, files and machine names in fish', async () => {
     for (const [line, words] of CASES) {
       const said = await run('fish', ['--no-config', '-c', `source fish; complete -C ${quoted(line)}`])
       const found = said.split('\n').filter(Boolean)
@@ -63,11 +63,11 @@ describe('a shell completes commands, options, files and the names of machines',
     }
   })
 
-  it('zsh, which types the rest where one word is left', async () => {
+  it('inserts unique completions in zsh', async () => {
     const single = CASES.flatMap(([line, [word, ...more]]) =>
       word === undefined || more.length > 0 ? [] : [{ line, word }],
     )
-    // In a terminal of its own, Ctrl-X p writes down the command line.
+    // zsh runs in a pseudo-terminal, where Ctrl-X p records the command line.
     const inside =
       '. ./zsh; show() { print -r -- "$BUFFER" >>typed; BUFFER= }; zle -N show; bindkey "^Xp" show; echo READY=1'
     const script = [

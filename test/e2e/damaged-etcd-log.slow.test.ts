@@ -39,14 +39,14 @@ async function untilDamaged(host: LabHost): Promise<StatusDocument['problems'][n
   return problem
 }
 
-/** As a person types them, in the hint's order. */
+/** Extracts the commands from a hint, in order. */
 const commandsIn = ({ hint }: { readonly hint: string }): string[][] =>
   [...hint.matchAll(/`muster ([^`]+)`/g)].map(([, words = '']) => words.split(' '))
 
 const roles = (view: ReadonlyMap<number, StatusDocument>): string[] =>
   [...view.values()].map(({ self }) => self.role ?? '').sort()
 
-it('the commands in the hint rebuild the damaged member from the other servers', {
+it('the commands in the hint rebuild a damaged etcd member from the other servers', {
   timeout: 3 * PATIENCE_MS,
 }, async () => {
   cluster = await createCluster({ name: 'damaged', hosts: 3, distribution: 'etcd' })
@@ -60,7 +60,7 @@ it('the commands in the hint rebuild the damaged member from the other servers',
   expect(commands.map(([, verb]) => verb)).toEqual(['demote', 'promote'])
   const other = hosts.find(({ name }) => problem.hint.startsWith(`run this on ${name}: `))
   for (const words of commands) {
-    // After the power cut the others may still be finding each other. The refusal says so.
+    // After the power cut, the command is refused until the other servers have reconnected.
     await until(words.join(' '), async () => (await other?.muster([...words, '--yes']))?.exitCode === 0, {
       timeoutMs: PATIENCE_MS,
       everyMs: 1_000,

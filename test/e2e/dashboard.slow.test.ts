@@ -28,7 +28,7 @@ afterEach(async () => {
 })
 
 const focused = () => browser.ask<string>('document.activeElement?.textContent ?? ""')
-/** By the keyboard alone. */
+/** Moves the focus to the element using only the keyboard. */
 const reach = async (name: string, times = 1) => {
   for (let found = 0; found < times; ) {
     await browser.press('Tab')
@@ -73,7 +73,7 @@ describe('muster dashboard in a browser', () => {
     expect(daemon.orders).toMatchObject([{ command: { verb: 'remove' }, by: { allowUnchecked: true } }])
   })
 
-  it('gives an order by keyboard, without a script, and leaves people’s text a text', async () => {
+  it('submits a command by keyboard without JavaScript, and escapes user text', async () => {
     await browser.withoutScripts()
     await browser.open(page.address())
     await browser.see('Machines')
@@ -92,7 +92,7 @@ describe('muster dashboard in a browser', () => {
     ])
   })
 
-  it('follows the cluster, and the keyboard stays where it was', async () => {
+  it('updates live without moving the keyboard focus', async () => {
     await browser.open(page.address())
     await browser.see('Machines')
     await reach('actions')
@@ -103,7 +103,7 @@ describe('muster dashboard in a browser', () => {
     expect(await focused()).toBe('remove')
   })
 
-  it.each([['light'], ['dark']] as const)('fits a phone, in %s', async (scheme) => {
+  it.each([['light'], ['dark']] as const)('fits a phone screen in %s mode', async (scheme) => {
     await browser.resize(360, scheme)
     await browser.open(page.address())
     await browser.see('Machines')
@@ -116,7 +116,7 @@ describe('muster dashboard in a browser', () => {
     expect(red > 128).toBe(scheme === 'light')
   })
 
-  it('does nothing for another site, on this machine or not, that knows even its token', async () => {
+  it('ignores cross-site requests, even if they carry its token', async () => {
     await browser.open(page.address())
     await browser.see('Machines')
     await browser.click('remove', '#machines')

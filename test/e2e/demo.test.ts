@@ -1,4 +1,4 @@
-/** Without root. CI plays the demo on machines by itself. */
+/** These tests need no root. CI runs the demo on lab machines separately. */
 import { spawn } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
@@ -35,7 +35,7 @@ function processesWith(...words: string[]): string[] {
 }
 
 describe('the demo on loopback addresses', () => {
-  it('forms a cluster, prints one document about it, and leaves nothing', async () => {
+  it('forms a cluster, prints one JSON report, and cleans up', async () => {
     const demo = start('--loopback', '--json')
     const directory = await until('its lab', () => directoryOf(demo.process.pid))
     const code = await demo.ended
@@ -50,7 +50,7 @@ describe('the demo on loopback addresses', () => {
     expect(processesWith(directory)).toEqual([])
   }, 600_000)
 
-  it('takes everything away when it is interrupted', async () => {
+  it('cleans up when it is interrupted', async () => {
     const demo = start('--loopback', '--json')
     const directory = await until('its lab', () => directoryOf(demo.process.pid))
     await until('a datastore', () => processesWith(directory, '--data-dir=').length > 0)
@@ -86,17 +86,17 @@ describe('the command line of the demo', () => {
     [['--rollout', '--rollout-bad']],
     [['--rollout-bad', '--loopback']],
     [['--rollout', '--distribution', 'k3s']],
-  ])('refuses a rollout that cannot be: %j', (args) => {
+  ])('rejects the invalid rollout options %j', (args) => {
     expect(() => parseOptions(args)).toThrow(UsageError)
   })
 
-  it('takes a rollout that ends well, or one that halts', () => {
+  it('accepts --rollout and --rollout-bad', () => {
     expect(parseOptions([]).rollout).toBeNull()
     expect(parseOptions(['--rollout']).rollout).toBe('good')
     expect(parseOptions(['--rollout-bad', '--nodes', '5']).rollout).toBe('bad')
   })
 
-  it('takes etcd, the fake k3s, or a k3s that is there', () => {
+  it('selects etcd, the fake k3s or a given k3s binary', () => {
     expect(parseOptions([]).k3s).toBeNull()
     expect(parseOptions(['--distribution', 'k3s']).k3s).toEqual({ binary: null, hasKubelets: false })
     const binary = process.execPath
@@ -106,7 +106,7 @@ describe('the command line of the demo', () => {
     })
   })
 
-  it('is explained where it is wrong, with exit code 2', async () => {
+  it('prints the usage and exits with 2 on an error', async () => {
     const demo = start('--nodes', '0', '--json')
     expect(await demo.ended).toBe(2)
     expect(await demo.stdout).toBe('')

@@ -1,4 +1,4 @@
-/** The demo as people and scripts start it. */
+/** Runs the demo as a user or a script would. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { text } from 'node:stream/consumers'
@@ -7,7 +7,7 @@ import { expect } from 'vitest'
 const DEMO = `${import.meta.dirname}/../../lab/demo.ts`
 const LABS = '/var/tmp'
 
-/** The README names them. Each has a check that only it has. */
+/** The documented modes, each with a check that is specific to it. */
 export const MODES = [
   { mode: ['--distribution', 'k3s'], shows: 'a key written on one node is read on another' },
   { mode: ['--rollout'], shows: 'rollout: no acknowledged write is lost' },
@@ -19,7 +19,7 @@ interface Running {
   readonly process: ChildProcess
   readonly stdout: Promise<string>
   readonly ended: Promise<number | null>
-  /** On standard error so far. */
+  /** Returns the stderr output so far. */
   said(): string
 }
 
@@ -42,7 +42,7 @@ interface Check {
   readonly ok: boolean
 }
 
-/** @returns its checks, all of which hold */
+/** Runs the demo, asserts that all checks pass, and returns their names. */
 export async function play(...mode: string[]): Promise<readonly string[]> {
   const demo = start('--json', ...mode)
   const code = await demo.ended
@@ -55,7 +55,7 @@ export async function play(...mode: string[]): Promise<readonly string[]> {
   return checks.map(({ name }) => name)
 }
 
-/** Of the lab that this process owns. */
+/** Returns the directory of the lab that this process owns. */
 export function directoryOf(pid: number | undefined): string | null {
   const isOwn = (entry: string): boolean => {
     try {

@@ -1,4 +1,4 @@
-/** Bindings in a LUKS2 file, by the real cryptsetup, clevis and tang. */
+/** Tests bindings in a LUKS2 file with the real cryptsetup, clevis and tang. */
 
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +17,7 @@ import { type DiskPlaces, diskPlaces } from '../../src/host/os/encrypted-layout/
 import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { run } from '../cli/run.ts'
 
-/** The power fails after so many changes of the header. */
+/** The power fails after this many changes to the LUKS header. */
 const power = vi.hoisted(() => ({ changes: Number.POSITIVE_INFINITY }))
 vi.mock(import('../../src/features/disk-encryption/tools.ts'), async (original) => {
   const real = await original()
@@ -77,7 +77,7 @@ async function damage(slot: number) {
   writeFileSync(places.device, readFileSync(places.device).fill(0, at, at + 512))
 }
 
-it('opens after a cut between any two changes, of its first binding and of a move to another server', async () => {
+it('an encrypted disk still unlocks after a power cut at any step of binding or rebinding', async () => {
   for (const server of [await startTang(), await startTang()]) {
     const before = readFileSync(places.device)
     for (const changes of [1, 2, 3]) {
@@ -96,7 +96,7 @@ it('opens after a cut between any two changes, of its first binding and of a mov
   await openByRecoveryKey(places.device, KEY, null)
 })
 
-it('opens while one server hangs, and keeps its servers if the file does not name any', async () => {
+it('an encrypted disk unlocks while one Tang server hangs, and keeps its bindings if none are configured', async () => {
   const [first, second] = [await startTang(), await startTang()]
   await binderFor([first, second]).reconcile()
   expect((await binderFor(null).reconcile()).keepers).toHaveLength(2)
@@ -104,7 +104,7 @@ it('opens while one server hangs, and keeps its servers if the file does not nam
   expect(await opens()).toBe(true)
 })
 
-it('checks a thumbprint, and follows a rotation, after which deleting the old keys shuts only the stolen copy', async () => {
+it('a disk binding verifies the Tang thumbprint and follows key rotation, which locks out only a stolen copy', async () => {
   const server = await startTang()
   expect(await binderFor([{ ...server, thumbprint: 'A'.repeat(43) }]).reconcile()).toMatchObject({
     hasClearKey: true,
@@ -125,7 +125,7 @@ it('checks a thumbprint, and follows a rotation, after which deleting the old ke
   expect(await faults()).toEqual([expect.stringContaining('Error communicating')])
 })
 
-it('finds a damaged slot within a day and binds anew, but leaves a person’s own passphrase', async () => {
+it('a damaged LUKS key slot is detected within a day and rebound, and the user’s passphrase is kept', async () => {
   const own = ['--pbkdf=pbkdf2', '--pbkdf-force-iterations=1000', '--key-file', places.passphrase]
   await execa('cryptsetup', ['luksAddKey', ...own, places.device, '-'], { input: 'mine' })
   const binder = binderFor([await startTang()])
@@ -138,7 +138,7 @@ it('finds a damaged slot within a day and binds anew, but leaves a person’s ow
   await new Luks(places.device).open(1, 'mine', null)
 })
 
-it('tells within a day that the recovery key would fail, and keeps its binding', async () => {
+it('a broken recovery key slot is reported within a day, and the disk still unlocks', async () => {
   const binder = binderFor([await startTang()])
   const problems = async () => diskProblems('a', await binder.reconcile(), new Set())
   expect(await problems()).toEqual([])
@@ -149,7 +149,7 @@ it('tells within a day that the recovery key would fail, and keeps its binding',
   expect(await opens()).toBe(true)
 })
 
-it('opens a header of the first format by its recovery key, and says what is wrong with other keys', async () => {
+it('a first-release LUKS header unlocks with its recovery key, and wrong keys get specific errors', async () => {
   const fixture = join(import.meta.dirname, '../fixtures/encrypted-disk')
   cpSync(join(fixture, 'header.gz'), `${places.device}.gz`)
   await execa('gunzip', ['--force', `${places.device}.gz`])

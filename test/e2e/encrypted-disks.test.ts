@@ -1,6 +1,6 @@
 /**
- * Daemons whose disks are LUKS2 files, with the real keeper and tang. The test plays muster-disk.service:
- * test/boot/encrypted-peers.test.ts has the real one. Each test builds on the last.
+ * Runs daemons whose disks are LUKS2 files, with the real unlock server and tang. The test simulates
+ * muster-disk.service, and test/boot/encrypted-peers.test.ts runs the real one. The tests run in order.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -33,7 +33,7 @@ const unlockServersOf = (host: LabHost) =>
     const { bindings, clearKey } = await new Luks(onDisk(host, 'luks')).read()
     return [...bindings.map(({ keeper }) => keeper.name).sort(), ...(clearKey ? ['itself'] : [])]
   })
-/** Until there is a leader. One that leaves may not answer any more. */
+/** Retries until there is a leader. A departing leader may no longer answer. */
 const onA = (verb: string, name: string) =>
   soon(async () => {
     const { exitCode, stderr } = await a.muster(['node', verb, name, '--yes'])
@@ -61,7 +61,7 @@ beforeAll(async () => {
 })
 afterAll(() => cluster.lab.destroy())
 
-it('says that a machine alone is not yet protected, and binds three to each other', async () => {
+it('a single machine reports its disk as unprotected, and three machines bind their disks to each other', async () => {
   await a.startDaemon({ upArguments: [] })
   await problemsOn(a).toEqual(['disk.unprotected.a'])
   for (const host of [b, c]) await host.startDaemon({ upArguments: [] })
@@ -72,7 +72,7 @@ it('says that a machine alone is not yet protected, and binds three to each othe
   await problemsOn(a).toEqual([])
 })
 
-it('binds a machine that joins later, which still opens after its removal, for its reset', async () => {
+it('a machine that joins later binds its disk, and can still unlock it after removal', async () => {
   const d = cluster.host(4)
   await d.startDaemon({ upArguments: [] })
   await unlockServersOf(d).toEqual(['a', 'b', 'c'])
@@ -87,7 +87,7 @@ it('binds a machine that joins later, which still opens after its removal, for i
   await d.stop()
 })
 
-it('opens a disk that has another address, and no IPv6', async () => {
+it('a disk still unlocks after its machine changes address and loses IPv6', async () => {
   await c.kill9()
   const move = `echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6; ip address flush dev eth0
     ip address add ${c.address.replace(/\d+$/, '99')}/16 dev eth0`
@@ -95,17 +95,17 @@ it('opens a disk that has another address, and no IPv6', async () => {
   for (const host of [a, c]) expect(await host.muster(['disk', 'check'])).toMatchObject({ exitCode: 0 })
 })
 
-it('shuts a revoked disk, and takes its machine’s keys out of the others', async () => {
+it('revoking a machine locks its disk and removes it as an unlock server', async () => {
   await onA('revoke', 'c')
   await unlockServersOf(a).toEqual(['b'])
   await unlockServersOf(b).toEqual(['a'])
-  // A keeper deletes its key for c apart from its own binding to c, in either order.
+  // An unlock server deletes its key for c and its own binding to c independently, in either order.
   await soon(async () => (await c.muster(['disk', 'check'])).stdout).toMatch(
     /(\n[ab]: the unlock server does not answer on this LAN){2}/,
   )
 })
 
-it('refuses to remove or reset the last keeper', async () => {
+it('the last unlock server cannot be removed or reset', async () => {
   for (const { stderr } of [
     await a.muster(['node', 'remove', 'b', '--yes']),
     await b.muster(['reset', '--yes']),
@@ -113,13 +113,13 @@ it('refuses to remove or reset the last keeper', async () => {
     expect(stderr).toContain('could unlock the disk of a')
 })
 
-it('says on another machine who could not start', async () => {
+it('a machine that could not unlock its disk at boot is reported on another machine', async () => {
   for (const pid of await b.processes('python3')) process.kill(pid)
   await problemsOn(b).toEqual(['disk.locked-out.a'])
 })
 
-it('lets a machine open by itself when its last keeper is revoked, and says so', async () => {
-  // Of two servers neither is a majority without the other.
+it('revoking the last unlock server warns that it leaves a disk unprotected', async () => {
+  // With two servers, a majority needs both.
   await onA('demote', 'b')
   await a.untilStatus(
     'b is an agent',

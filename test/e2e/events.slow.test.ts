@@ -5,7 +5,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { type Cluster, createCluster, startAll, untilReady, untilSeen } from './cluster.ts'
 
 const PORT = 8_080
-/** On a machine outside of the cluster. Writes down one event a line. */
+/** A webhook receiver outside the cluster, which writes one event per line. */
 const RECEIVER = `
 const { appendFileSync } = require('node:fs')
 require('node:http').createServer(async (request, response) => {
@@ -56,7 +56,7 @@ function told(): Told[] {
 
 const IN_TIME_MS = 120_000
 
-it('a server and an agent that are switched off, within two minutes, and once they are back', {
+it('the webhook is notified within two minutes when a server and an agent go down, and again when they return', {
   timeout: 900_000,
 }, async () => {
   const view = await untilReady(hosts)
@@ -83,7 +83,7 @@ it('a server and an agent that are switched off, within two minutes, and once th
   ).toEqual(['problem.gone', 'server.back'])
 })
 
-it('a quorum that is lost and found again', { timeout: 900_000 }, async () => {
+it('the webhook is notified when quorum is lost and regained', { timeout: 900_000 }, async () => {
   const [one, two, three, four] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)]
   const before = told().length
   await cluster.lab.cut([one, cluster.host(5)], [two], [three], [four])
@@ -93,7 +93,7 @@ it('a quorum that is lost and found again', { timeout: 900_000 }, async () => {
   await untilSeen(hosts, 'somebody tells that it is back', () =>
     told().find(({ event }) => event === 'quorum.regained'),
   )
-  // Whoever does not hear in time that an event was told tells it again.
+  // An event is sent again if its delivery is not acknowledged in time.
   const events = new Set(
     told()
       .slice(before)

@@ -19,7 +19,7 @@ import { type Cluster, createCluster, genesisOf, keys, logged, PATIENCE_MS, unti
 let cluster: Cluster
 
 beforeAll(async () => {
-  // One machine is a cluster, and sees no other unless it is told where that is.
+  // Each machine forms its own cluster, and finds others only through configured addresses.
   cluster = await createCluster({
     name: 'faults',
     hosts: 1,
@@ -52,7 +52,7 @@ const untilStage = (host: LabHost, stage: StatusDocument['self']['stage']): Prom
 
 const idOf = (host: LabHost): unknown => logged(host, 'node.started').at(-1)?.id
 
-describe('a configuration that is wrong', () => {
+describe('the CLI', () => {
   it.for([
     {
       what: 'a token with a typing error',
@@ -74,9 +74,9 @@ describe('a configuration that is wrong', () => {
       text: `muster:\n  token: TOKEN\n  distribution: {kind: swarm}\n`,
       says: ['muster.distribution.kind', 'k3s', 'etcd', 'none'],
     },
-  ])('$what ends with 2 and names file and key', async ({ text, says }) => {
+  ])('exits with 2 and names the file and key for $what', async ({ text, says }) => {
     const host = cluster.host(1)
-    // With one wrong letter. The token itself is never repeated.
+    // Change one letter. The error must never print the token.
     const typo = cluster.token.slice(0, -1) + (cluster.token.endsWith('x') ? 'y' : 'x')
     const path = cluster.lab.share('wrong.yaml', text.replace('TOKEN', typo))
     const { exitCode, stderr, stdout } = await host.up({
@@ -89,13 +89,13 @@ describe('a configuration that is wrong', () => {
     expect(existsSync(host.place.stateDirectory)).toBe(false)
   })
 
-  it('a file that is not there ends with 2', async () => {
+  it('exits with 2 if the configuration file is missing', async () => {
     const { exitCode, stderr } = await cluster.host(1).up({ upArguments: ['--config', '/nowhere.yaml'] })
     expect(exitCode, stderr).toBe(2)
     expect(stderr).toContain('/nowhere.yaml')
   })
 
-  it('without a daemon, status ends with 3 and says how to start one', async () => {
+  it('exits from `status` with 3 and a hint if no daemon is running', async () => {
     const { exitCode, stderr, stdout } = await cluster.host(1).muster(['status'])
     expect(exitCode, stderr).toBe(3)
     expect(stderr).toContain('/run/muster.sock')
@@ -105,7 +105,7 @@ describe('a configuration that is wrong', () => {
 })
 
 describe('a state directory', () => {
-  it('that is read-only ends the start with 1; it is the same node when it can be written again', async () => {
+  it('that is read-only makes the daemon exit with 1, and the node keeps its identity', async () => {
     const host = await newHost()
     await host.startDaemon()
     const genesis = genesisOf(await untilReady([host]))
@@ -125,7 +125,7 @@ describe('a state directory', () => {
     expect(idOf(host)).toBe(id)
   })
 
-  it('that is full at the start ends it with 1', async () => {
+  it('that is full at start-up makes the daemon exit with 1', async () => {
     const host = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs -o size=64k tmpfs ${STATE_PATH}`)
     await fill(host)
@@ -136,7 +136,7 @@ describe('a state directory', () => {
     expect(stderr).toMatch(/hint: free some space/)
   })
 
-  it('that fills up keeps the node silent and saying why; with room it goes on by itself', {
+  it('that fills up pauses the node with a problem, until space is freed', {
     timeout: 3 * PATIENCE_MS,
   }, async () => {
     const host = await newHost()
@@ -146,7 +146,7 @@ describe('a state directory', () => {
     const genesis = genesisOf(await untilReady([host]))
     await fill(host)
     const discovery = { mdns: false, peers: [host.address] }
-    // It could found alone, too, but looks around first.
+    // This machine could bootstrap alone, but first waits for peers.
     await late.startDaemon({ upArguments: cluster.upWith('late', { discovery, more: { settle: '1m' } }) })
     const problem = await untilProblem(host, 'store.failed')
     expect(problem).toMatchObject({ severity: 'error', message: expect.stringContaining('no space') })
@@ -160,7 +160,7 @@ describe('a state directory', () => {
     expect(logged(host, 'node.started')).toHaveLength(1)
   })
 
-  it('that is lost at a reboot blocks the node: it does not found', async () => {
+  it('on a tmpfs blocks the node from bootstrapping', async () => {
     const host = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs tmpfs ${STATE_PATH}`)
     await host.startDaemon()
@@ -203,7 +203,7 @@ describe('a state directory', () => {
     expect(await keys.get(host, [address], 'kept')).toBe('through the damage')
   })
 
-  it('of another machine blocks the node until a person adopts it', {
+  it('from another machine blocks the node until `muster adopt`', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     const old = await newHost()
@@ -226,7 +226,7 @@ describe('a state directory', () => {
     expect(again.exitCode, again.stderr).toBe(1)
   })
 
-  it('of a daemon that runs is not taken by a second one', async () => {
+  it('that is in use makes a second daemon exit with 1', async () => {
     const host = await newHost()
     await host.startDaemon()
     await untilReady([host])
@@ -243,14 +243,14 @@ async function fill(host: LabHost): Promise<void> {
   await sh(host, `! dd if=/dev/zero of=${STATE_PATH}/filler bs=1k 2>/dev/null`)
 }
 
-/** Without the command that looks for the program, and has the word, too. */
+/** Kills the matching program, but not the pkill command, which contains the same word. */
 async function end(host: LabHost, word: string): Promise<void> {
   const { exitCode } = await host.exec(['pkill', '-f', `[${word.slice(0, 1)}]${word.slice(1)}`])
   expect(exitCode).toBe(0)
 }
 
-describe('a port that another program has', () => {
-  it('for TCP ends the start with 1, and names it', async () => {
+describe('a port conflict', () => {
+  it('on TCP makes the daemon exit with 1 and name the port', async () => {
     const host = await newHost()
     host.spawn([process.execPath, '-e', `require('net').createServer().listen(7946)`])
     await until('it listens', async () => (await sh(host, 'ss -ltn')).includes(':7946'))
@@ -264,7 +264,7 @@ describe('a port that another program has', () => {
     await untilReady([host])
   })
 
-  it('for UDP is a problem that goes with its cause', { timeout: 2 * PATIENCE_MS }, async () => {
+  it('on UDP is reported until the port is free', { timeout: 2 * PATIENCE_MS }, async () => {
     const host = await newHost()
     host.spawn([process.execPath, '-e', `require('dgram').createSocket('udp4').bind(51871)`])
     await until('it is bound', async () => (await sh(host, 'ss -lun')).includes(':51871'))
@@ -279,11 +279,11 @@ describe('a port that another program has', () => {
   })
 })
 
-describe('a program that is missing', () => {
+describe('a missing', () => {
   const TOOLS = ['nsenter', 'sh', 'ip', 'wg', 'wireguard-go', 'flock']
   const DIRECTORIES = ['/usr/local/sbin', '/usr/local/bin', '/usr/sbin', '/usr/bin', '/sbin', '/bin']
 
-  /** With all tools but one. Its `ip` hides the kernel's WireGuard. */
+  /** Returns a PATH with all tools but one. Its `ip` hides the kernel's WireGuard. */
   function pathWithout(missing: string): string {
     const directory = join(cluster.lab.directory, `without-${missing}`)
     mkdirSync(directory)
@@ -307,7 +307,7 @@ describe('a program that is missing', () => {
     { tool: 'wg', code: 'mesh.no-wg', hint: 'install wireguard-tools' },
     { tool: 'wireguard-go', code: 'mesh.no-wireguard', hint: 'install wireguard-go' },
   ])(
-    '$tool is a problem that says what to install; then the node goes on by itself',
+    '$tool is reported with an installation hint, and the node continues once it is installed',
     {
       timeout: 3 * PATIENCE_MS,
     },
@@ -323,9 +323,9 @@ describe('a program that is missing', () => {
     },
   )
 
-  it('etcd likewise', { timeout: 3 * PATIENCE_MS }, async () => {
+  it('etcd is reported with an installation hint', { timeout: 3 * PATIENCE_MS }, async () => {
     const host = await newHost()
-    // It is looked for only there. All else stays.
+    // Hide only /usr/bin/etcd, the one path that muster checks.
     const cover = [
       'mkdir /run/programs && mount --bind /usr/bin /run/programs',
       'mount -t tmpfs tmpfs /usr/bin && /run/programs/cp --recursive --symbolic-link /run/programs/. /usr/bin',
@@ -341,7 +341,7 @@ describe('a program that is missing', () => {
   })
 })
 
-it('a mesh range that the LAN uses is a problem that names both, and nothing is founded with it', async () => {
+it('a mesh CIDR that overlaps the LAN is reported and prevents bootstrap', async () => {
   const host = await newHost()
   const upArguments = cluster.upWith('overlap', { vpn: { cidr: '10.77.0.0/16' } })
   await host.startDaemon({ upArguments })

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { createCluster, PATIENCE_MS, startAll, untilReady, untilView } from './cluster.ts'
 
-/** One chain, for what comes in by this rule. */
+/** Drops incoming packets that match the nftables rule. */
 async function drop(host: LabHost, rule: string): Promise<void> {
   const table = `table inet guard { chain input { type filter hook input priority 0; ${rule} drop; }; }`
   const { exitCode, stderr } = await host.exec(['nft', '-f', '-'], { input: table })
@@ -10,8 +10,8 @@ async function drop(host: LabHost, rule: string): Promise<void> {
 }
 const open = (host: LabHost) => host.exec(['nft', 'delete', 'table', 'inet', 'guard'])
 
-it('a firewall is named by both sides, before the founding and on the mesh after it', async (test) => {
-  // Two of three would found without the third: they wait until the firewall was told.
+it('a firewall is reported on both sides, before bootstrap and later on the mesh', async (test) => {
+  // Two machines would bootstrap without the third, so make them wait until the firewall is reported.
   const { lab, host } = await createCluster({
     name: 'firewall',
     hosts: 3,

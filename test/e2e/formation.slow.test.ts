@@ -26,7 +26,7 @@ async function make({ onTestFinished }: TestContext, options: ClusterOptions): P
 const waitsFor = (status: StatusDocument | undefined, text: string): boolean =>
   status?.waitingFor.some((item) => item.includes(text)) ?? false
 
-/** Null where it does not wait for that. */
+/** Returns when the machine started waiting for this, or null if it is not waiting for it. */
 function waitingSince(status: StatusDocument | undefined, text: string): Date | null {
   const item = status?.waitingFor.find((line) => line.includes(text))
   const since = /\(since (\S+)\)/.exec(item ?? '')?.[1]
@@ -36,11 +36,11 @@ function waitingSince(status: StatusDocument | undefined, text: string): Date | 
 const isOlder = (since: Date | null, ms: number): boolean =>
   since !== null && Date.now() - since.getTime() > ms
 
-/** Three times what a lab's machines wait for late ones. */
+/** Three times the lab's settle time. */
 const LONG_MS = 6_000
 
 describe('three machines', () => {
-  it('started seconds apart, in any order, found once and make one datastore', {
+  it('that start seconds apart form exactly one cluster and one datastore', {
     timeout: 2 * PATIENCE_MS,
   }, async (test) => {
     const { lab, host } = await make(test, { name: 'in-turn', hosts: 3, distribution: 'etcd' })
@@ -69,9 +69,9 @@ describe('three machines', () => {
   })
 })
 
-// They mostly wait, so they do it together.
-describe.concurrent('with five expected', () => {
-  it('two or three found nothing and say since when; the fourth makes it', {
+// These tests mostly wait, so they run concurrently.
+describe.concurrent('with five expected machines,', () => {
+  it('two or three report that they are waiting, and the fourth triggers bootstrap', {
     timeout: 3 * PATIENCE_MS,
   }, async (test) => {
     const { lab, host } = await make(test, { name: 'too-few', hosts: 5, expect: 5 })
@@ -102,7 +102,7 @@ describe.concurrent('with five expected', () => {
     expect(all.get(5)?.self.role).toBe('agent')
   })
 
-  it('cut 1|4 during formation, four found and the fifth joins when the cut heals', {
+  it('a 1|4 partition lets four bootstrap, and the fifth joins when it heals', {
     timeout: 3 * PATIENCE_MS,
   }, async (test) => {
     const { lab, host } = await make(test, { name: 'cut-1-4', hosts: 5, expect: 5 })
@@ -121,7 +121,7 @@ describe.concurrent('with five expected', () => {
     expect(all.get(1)?.self.role).toBe('agent')
   })
 
-  it('cut 2|3 nobody founds, try as they may, until the cut heals', {
+  it('a 2|3 partition prevents bootstrap until it heals', {
     timeout: 3 * PATIENCE_MS,
   }, async (test) => {
     const { lab, host } = await make(test, { name: 'cut-2-3', hosts: 5, expect: 5 })
@@ -129,7 +129,7 @@ describe.concurrent('with five expected', () => {
       [host(1), host(2)],
       [host(3), host(4), host(5)],
     ]
-    // Each side believes that there are four: it stands and asks in vain.
+    // Each side has seen four machines, so it starts an election that cannot succeed.
     await meet([host(1), host(3), host(4)])
     await lab.cut(...sides)
     await startAll([host(2), host(5)])
@@ -138,7 +138,7 @@ describe.concurrent('with five expected', () => {
       return all.reduce((sum, count) => sum + count, 0)
     }
     for (const side of sides) await untilSeen(side, 'a candidate', async () => (await asked(side)) > 0)
-    // One gives up only when the other side's last word is too old.
+    // A candidate gives up only when its information about the other side has expired.
     const during = await untilView(
       lab.hosts,
       'both sides wait',
@@ -153,7 +153,7 @@ describe.concurrent('with five expected', () => {
   })
 })
 
-/** Until each knows the others: one more, and they could found. */
+/** Starts three machines and waits until they know each other. One more would allow bootstrap. */
 async function meet(three: readonly LabHost[]): Promise<void> {
   await startAll(three)
   await untilView(

@@ -1,7 +1,7 @@
 import { it } from 'vitest'
 import { createCluster, expectFoundedOnce, PATIENCE_MS, startAll, untilReady } from './cluster.ts'
 
-it('three machines that start at once found one cluster, and make one datastore', {
+it('three machines that start together form exactly one cluster and one datastore', {
   timeout: 2 * PATIENCE_MS,
 }, async ({ onTestFinished }) => {
   const { lab } = await createCluster({ name: 'at-once', hosts: 3, distribution: 'etcd' })

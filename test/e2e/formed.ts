@@ -1,4 +1,4 @@
-/** A cluster with etcd for a file's tests, and what has to stay of it whatever dies. */
+/** An etcd cluster that a file's tests share, with the invariants that must survive any failure. */
 import { afterAll, beforeAll, expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import type { Lab } from '../../lab/machines/lab.ts'
@@ -16,13 +16,13 @@ import {
 interface Formed {
   readonly lab: Lab
   readonly hosts: readonly LabHost[]
-  /** When all was ready. */
+  /** The view at the time when all machines were first ready. */
   readonly formed: LabView
-  /** The same nodes with the same addresses. */
+  /** Asserts that the nodes and their addresses are unchanged. */
   expectSame(view: LabView): void
 }
 
-/** @returns what gives the cluster, once the tests begin */
+/** Returns a getter for the cluster, which is available once the tests start. */
 export function formedCluster(): () => Formed {
   let cluster: Cluster
   let formed: LabView

@@ -15,7 +15,7 @@ import {
   untilView,
 } from './cluster.ts'
 
-describe('a command under an act on three servers', () => {
+describe('a guarded command on three servers', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
 
@@ -37,7 +37,7 @@ describe('a command under an act on three servers', () => {
   const act = (host: LabHost, words: readonly string[], ...options: string[]) =>
     host.muster(['act', 'run', ...options, '--', ...words])
 
-  it('passes the exit code on, once its act is given back', { timeout: 2 * PATIENCE_MS }, async () => {
+  it('returns its exit code after releasing the disruption lock', { timeout: 2 * PATIENCE_MS }, async () => {
     const a = cluster.host(1)
     const ran = await act(a, ['/bin/sh', '-c', 'exit 5'], '--json')
     expect(ran.exitCode, ran.stderr).toBe(5)
@@ -46,7 +46,7 @@ describe('a command under an act on three servers', () => {
     expect(lines).toEqual(['run', 'ran'])
   })
 
-  it('keeps its act through a reboot, until its machine is healthy again', {
+  it('holds the disruption lock across a reboot until its machine is healthy', {
     timeout: 3 * PATIENCE_MS,
   }, async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
@@ -67,7 +67,7 @@ describe('a command under an act on three servers', () => {
     expect(await causes(b)).not.toContain('unguarded')
   })
 
-  it('is what a reboot without one is told from', { timeout: 3 * PATIENCE_MS }, async () => {
+  it('is distinguished in the history from an unguarded reboot', { timeout: 3 * PATIENCE_MS }, async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
     await cluster.lab.halt(b)
     await cluster.lab.powerOn(b)
@@ -78,7 +78,7 @@ describe('a command under an act on three servers', () => {
     await expect.poll(() => causes(a), { timeout: PATIENCE_MS }).toContain('unguarded')
   })
 
-  it('goes round all machines: once on each, through its reboot, and never on two at a time', {
+  it('runs once on each machine, one at a time, including the reboot', {
     timeout: 6 * PATIENCE_MS,
   }, async () => {
     const script = `echo ran >>${DISK_PATH}/ran`
@@ -123,7 +123,7 @@ describe('a command under an act on three servers', () => {
     expect(await causes(cluster.host(1))).toContain('errand-done')
   })
 
-  it('that reboots nothing goes on once each machine is well after it', {
+  it('without a reboot moves to the next machine once the current one is healthy', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     await untilFree()
@@ -141,7 +141,7 @@ describe('a command under an act on three servers', () => {
     expect(lines.map((found) => found?.length)).toEqual([1, 1, 1])
   })
 
-  it('runs on while its daemon is restarted, which ends without waiting for it', {
+  it('keeps running while its daemon restarts', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     await untilFree()
@@ -167,7 +167,7 @@ describe('a command under an act on three servers', () => {
     expect(hosts.map((host) => readFileSync(onDisk(host, 'begun'), 'utf8'))).toEqual(['\n', '\n', '\n'])
   })
 
-  it('that fails on one machine begins on no other before a person decides', {
+  it('halts the rollout when it fails on one machine', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     await untilFree()

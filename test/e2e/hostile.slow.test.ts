@@ -23,10 +23,10 @@ import {
 
 const LIAR = join(import.meta.dirname, '../../lab/hostile/byzantine-daemon.ts')
 
-/** Refused parts of messages, by the log's names. Each must have happened. */
+/** The rejected message parts, as named in the log. Each must occur. */
 const BEFORE_GENESIS = ['promise', 'propose', 'genesis']
 const REFUSED = [...BEFORE_GENESIS, 'frame', 'record', 'poll', 'lead', 'plan', 'join']
-/** Refused by the network itself. */
+/** Rejections in the network layer. */
 const BROKEN = [
   'network.frame.oversized',
   'network.frame.malformed',
@@ -37,7 +37,7 @@ const BROKEN = [
 const wasRefused = (host: LabHost, what: string): boolean =>
   logged(host, 'message.refused').some((line) => line.what === what)
 
-describe('beside a liar with the token and a stranger with another', () => {
+describe('with a malicious peer that has the token, and an outsider that has another token,', () => {
   let cluster: Cluster
   let founders: readonly LabHost[]
   let liar: LabHost
@@ -67,7 +67,7 @@ describe('beside a liar with the token and a stranger with another', () => {
     })
     await stranger.startDaemon({ upArguments })
     const two = [first, second]
-    // The liar counts as a founder, so two of three are enough to ask it for its promise.
+    // The malicious peer counts as a founder, so two honest machines are enough to ask for its promise.
     await startAll(two)
     for (const what of BEFORE_GENESIS) {
       await untilSeen(two, `${what} is refused`, () => two.some((host) => wasRefused(host, what)))
@@ -79,7 +79,9 @@ describe('beside a liar with the token and a stranger with another', () => {
 
   const liarsWords = async (): Promise<string> => (await liar.exec(['cat', `${DISK_PATH}/liar.log`])).stdout
 
-  it('three machines found, once, and the liar is no server', { timeout: 2 * PATIENCE_MS }, async () => {
+  it('three machines form one cluster, and the malicious peer does not become a server', {
+    timeout: 2 * PATIENCE_MS,
+  }, async () => {
     const view = await untilView(
       founders,
       'three of three ready',
@@ -96,7 +98,7 @@ describe('beside a liar with the token and a stranger with another', () => {
     }
   })
 
-  it('every lie is refused with a counter and a line in the log', { timeout: 2 * PATIENCE_MS }, async () => {
+  it('every forged message is rejected, counted and logged', { timeout: 2 * PATIENCE_MS }, async () => {
     for (const what of REFUSED) {
       await untilSeen(founders, `${what} is refused`, () => founders.some((host) => wasRefused(host, what)))
     }
@@ -107,7 +109,7 @@ describe('beside a liar with the token and a stranger with another', () => {
     }
   })
 
-  it('so are frames that are too large, none, or too many, and a forged leader record', {
+  it('oversized, malformed and flooding frames and a forged leader record are counted and logged', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     for (const host of founders) {
@@ -118,7 +120,7 @@ describe('beside a liar with the token and a stranger with another', () => {
     }
   })
 
-  it('the stranger sees nobody, and who it knocks at counts and names it', {
+  it('the outsider sees no members, and the members log its address', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     const status = await stranger.untilStatus(
@@ -136,7 +138,7 @@ describe('beside a liar with the token and a stranger with another', () => {
     }
   })
 
-  it('the cluster works: a late machine is admitted, nobody died, and nothing was founded again', {
+  it('the cluster still admits a late machine, with no crash and no second bootstrap', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     const late = await cluster.lab.addHost()

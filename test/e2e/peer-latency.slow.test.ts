@@ -3,7 +3,7 @@ import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
 import { createCluster, PATIENCE_MS, startAll, untilReady, untilView } from './cluster.ts'
 
-it('two homes near each other say how near, and not how far the machine is by which they met', async (test) => {
+it('two nearby sites report their direct latency, not the latency through a distant relay', async (test) => {
   const delayMs = 60
   const sites = await createSites([
     { nat: null, delayMs, machines: [1] },
@@ -22,7 +22,7 @@ it('two homes near each other say how near, and not how far the machine is by wh
   expect(pathBetween(view, 2, 1)?.rttMs).toBeGreaterThan(2 * delayMs - 20)
 }, 600_000)
 
-it('the far one of four machines is named, and serves no datastore', async (test) => {
+it('the high-latency machine among four is reported and stays an agent', async (test) => {
   const sites = await createSites([
     { nat: null, machines: [1, 2, 3] },
     { nat: null, delayMs: 75, machines: [4] },
@@ -31,7 +31,7 @@ it('the far one of four machines is named, and serves no datastore', async (test
   const { lab, host } = await createCluster({
     ...{ name: 'spare', hosts: 4, wires: sites, discovery },
     distribution: 'etcd',
-    // Such machines take nobody's place by default, and on a busy machine it may come after the founding.
+    // A machine may join after bootstrap on a busy host, and such machines are not promoted by default.
     more: { promote: 'any' },
   })
   test.onTestFinished(() => lab.destroy(), PATIENCE_MS)
@@ -51,7 +51,7 @@ it('the far one of four machines is named, and serves no datastore', async (test
   expect(view.get(4)?.self.role).toBe('agent')
 }, 600_000)
 
-it('the datastore of servers that are far from each other begins at a pace for that', async (test) => {
+it('etcd starts with a longer heartbeat interval if the servers have high latency between them', async (test) => {
   const apart = (machine: number) => ({ nat: null, delayMs: 40, machines: [machine] })
   const sites = await createSites([apart(1), apart(2), apart(3)])
   const discovery = { peers: [sites.addressOf(1)] }

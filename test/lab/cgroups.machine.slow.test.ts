@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { hierarchiesIn } from '../../lab/machines/cgroups.ts'
 import { createLab } from '../../lab/machines/lab.ts'
 
-it('are below our own, in every hierarchy of version 1', () => {
+it('lab machine cgroups are created below the test’s own cgroup in each v1 hierarchy', () => {
   const mounts = [
     '31 24 0:27 / /sys/fs/cgroup/unified rw,nosuid shared:10 - cgroup2 cgroup2 rw,nsdelegate',
     '32 24 0:28 / /sys/fs/cgroup/systemd rw shared:11 - cgroup cgroup rw,xattr,name=systemd',
@@ -25,20 +25,20 @@ it('are below our own, in every hierarchy of version 1', () => {
   ])
 })
 
-it('are at the top of the one hierarchy of version 2', () => {
+it('lab machine cgroups are created at the root of the v2 hierarchy', () => {
   const mounts = '31 24 0:27 / /sys/fs/cgroup rw,nosuid shared:10 - cgroup2 cgroup2 rw,nsdelegate\n'
   expect(hierarchiesIn(mounts, '0::/user.slice/session-1.scope\n')).toEqual([
     { mountPoint: '/sys/fs/cgroup', options: null, parent: '/sys/fs/cgroup' },
   ])
 })
 
-it('hold what a machine runs and the groups that it makes, and are gone with it', async () => {
+it('lab machine cgroups contain the machine’s processes and child cgroups, and are removed with it', async () => {
   const ofLabs = () => globSync('/sys/fs/cgroup/**/lab-*/of-a-pod')
   const program = { argv: ['/bin/false'], bundle: null }
   const lab = await createLab({ name: 'cgroups', hosts: 1, config: '', program })
   const [host] = lab.hosts
   if (host === undefined) throw new Error('there is one machine')
-  // Their own top is all that it sees.
+  // The machine sees its own cgroup as the root.
   const { stdout } = await host.exec(['cat', '/proc/self/cgroup'])
   const paths = new Set(stdout.split('\n').map((line) => line.split(':')[2]))
   expect([...paths].filter((path) => path !== '/' && path !== '/init')).toEqual([])

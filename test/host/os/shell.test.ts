@@ -22,7 +22,7 @@ it('kills a program and its children as soon as the timeout expires', async () =
   expect(await childOutput.readFile('utf8')).toBe('')
 })
 
-it('lets a program log as much as it likes while it fetches, and keeps its last words', async () => {
+it('the system shell accepts unlimited stderr output and keeps its last part', async () => {
   const shell = systemShell({ env: process.env, notes: tmpdir() })
   const script = 'head -c 5000000 /dev/zero | tr "\\0" . >&2; echo the disk is full >&2; echo {}; exit 1'
   const { exitCode, stdout, stderr } = await shell.run('sh', ['-c', script])
@@ -30,7 +30,7 @@ it('lets a program log as much as it likes while it fetches, and keeps its last 
   expect(stderr).toMatch(/\.the disk is full\n$/)
 })
 
-it('lets scripts open anew what they read and say, as flatcar-update does', async () => {
+it('the system shell lets scripts reopen their standard streams, as flatcar-update does', async () => {
   const shell = systemShell({ env: process.env, notes: tmpdir() })
   const script =
     'set -e; cat /dev/stdin >/dev/stdout; echo before >&2; echo sorry >/dev/stderr; echo after >&2; exit 4'
@@ -44,7 +44,7 @@ it('lets scripts open anew what they read and say, as flatcar-update does', asyn
 it.each([
   'initializing source docker://os:v2: reading manifest v2: toomanyrequests: You have reached your pull rate limit.',
   'error: Fetching manifest: received unexpected HTTP status: 429 Too Many Requests',
-])('a registry’s limit is named as that, with what helps: %s', async (said) => {
+])('a registry rate limit is recognised and reported with a hint: %s', async (said) => {
   const shell = systemShell({ env: process.env, notes: tmpdir() })
   const asked = runOrThrow(shell, 'sh', ['-c', `echo '${said}' >&2; exit 1`])
   await expect(asked).rejects.toMatchObject({

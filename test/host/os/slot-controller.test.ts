@@ -73,8 +73,8 @@ afterEach(async () => {
   await rm(directory, { recursive: true })
 })
 
-describe('an image on its way', () => {
-  test('is told in steps, with what keeps it from coming; once it is there, nothing is told of it', async () => {
+describe('an OS image download', () => {
+  test('reports progress in 5% increments and any problem, until it completes', async () => {
     const seen: OsFacts['fetched'][] = []
     const problems = new Set<string | null>()
     const whole = Promise.withResolvers<void>()
@@ -101,7 +101,7 @@ describe('an image on its way', () => {
   })
 })
 
-test('slots that cannot be read are told with the reason, from the start or later, until they can be', async () => {
+test('unreadable slots are reported with the reason until they become readable', async () => {
   const { status } = machine
   const fail = async () => {
     throw new SlotError('MUSTER_E_SLOT_LAYOUT', 'slots.json is damaged', 'remove it')
@@ -116,7 +116,7 @@ test('slots that cannot be read are told with the reason, from the start or late
   await told({ booted: { slot: 'active', digest: OLD, version: null }, problem })
 })
 
-test('a trial is held open for as long as it runs, whoever settles it meanwhile', async () => {
+test('the slot controller keeps reopening a running trial, in case another program marks the boot as good', async () => {
   let held = 0
   machine.begin = async () => {
     if (machine.isTried) held += 1
@@ -127,7 +127,7 @@ test('a trial is held open for as long as it runs, whoever settles it meanwhile'
   await eventually(() => expect(held).toBeGreaterThan(3))
 })
 
-test('does not boot the image of an earlier rollout whose number a recovered cluster uses again', async () => {
+test('a recovered cluster that reuses a rollout number does not boot the earlier rollout’s image', async () => {
   const wanted = 'c'.repeat(64)
   const slots = start({
     prepare: async ({ images }) => ({
@@ -152,8 +152,8 @@ test('does not boot the image of an earlier rollout whose number a recovered clu
   expect(machine.armed).toEqual({ attempt: 7, digest: wanted })
 })
 
-describe('a turn', () => {
-  test('is staged, armed, emptied, rebooted once, confirmed, and filled again', async () => {
+describe('a machine’s rollout step', () => {
+  test('stages, drains, arms, reboots once, confirms and uncordons, in that order', async () => {
     let slots = start()
     // Its maintenance window is not known yet.
     await told({ isOpen: false })
@@ -165,7 +165,7 @@ describe('a turn', () => {
     await eventually(() => expect(machine.calls).toContain('reboot'))
     machine.boot()
     slots = await restart()
-    // From an unchanged plan: the reboot for it has happened.
+    // The plan is unchanged, and the reboot that it requests has already happened.
     slots.apply(order({ kind: 'reboot', attempt: 7 }))
     await told({
       trial: 7,
@@ -180,7 +180,7 @@ describe('a turn', () => {
     expect(machine.calls).toEqual(['stage b', 'empty', 'arm 7', 'reboot', 'confirm 7', 'restore'])
   })
 
-  test('goes on where it was when the daemon is started anew after the node was emptied', async () => {
+  test('resumes if the daemon restarts after the drain', async () => {
     start().apply(order({ kind: 'stage' }))
     await told({ staged: 1 })
     running?.apply(order({ kind: 'drain', attempt: 7 }))
@@ -194,7 +194,7 @@ describe('a turn', () => {
     await told({ drained: null, staged: 1 })
   })
 
-  test('that is given up goes back and down, and tells why', async () => {
+  test('rolls back, reboots and reports the reason when it fails', async () => {
     const slots = start()
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -206,7 +206,7 @@ describe('a turn', () => {
     expect(machine.calls).toEqual(['rollback 7', 'reboot'])
   })
 
-  test('confirms and takes back no other attempt than the one that runs', async () => {
+  test('ignores a confirmation or rollback for a different attempt', async () => {
     const slots = start()
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -219,7 +219,7 @@ describe('a turn', () => {
   })
 })
 
-test('an image that may be innocent has one more trial, also where to arm it reboots; a refusal ends that', async () => {
+test('an image that was never armed gets a second trial even if arming reboots, unless the engine refuses', async () => {
   machine.declares = { ...NO_TRAITS, armReboots: true }
   machine.fallback = { from: NEW, attempt: 7, reason: 'never-armed', evidence: '' }
   const slots = start()
@@ -232,13 +232,13 @@ test('an image that may be innocent has one more trial, also where to arm it reb
   await told({ drained: null, fallback: { attempt: 7, reason: 'another image' } })
 })
 
-describe('a way back to what ran before', () => {
+describe('a requested rollback to the previous image', () => {
   beforeEach(() => {
     machine.booted = NEW
     machine.reversible = 7
   })
 
-  test('fetches nothing, is set once the machine is empty, and is no fallback that anybody is told of', async () => {
+  test('downloads nothing, drains first, and is not reported as a failed boot', async () => {
     const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
     slots.apply(wayBack({ kind: 'stage' }))
     await told({ isReversible: true, problem: null, drained: null })
@@ -276,7 +276,7 @@ describe('a way back to what ran before', () => {
     await told(expected)
   })
 
-  test('goes down by its own hand where to set it reboots', async () => {
+  test('leaves the reboot to an engine whose rollback reboots by itself', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -286,7 +286,7 @@ describe('a way back to what ran before', () => {
     await eventually(() => expect(machine.calls).toEqual(['empty', 'rollback 7']))
   })
 
-  test('that the system refuses ends the attempt, and the machine is filled again', async () => {
+  test('fails the attempt and uncordons the machine if the engine refuses', async () => {
     machine.rollback = () => Promise.reject(new SlotError('MUSTER_E_SLOT_LAYOUT', 'passive is empty', 'x'))
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -294,7 +294,7 @@ describe('a way back to what ran before', () => {
     expect(machine.calls).toEqual(['empty', 'restore'])
   })
 
-  test('that leads to the same again is told, and not gone twice', async () => {
+  test('is reported and not repeated if it boots the same image again', async () => {
     machine.former = NEW
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
@@ -310,7 +310,7 @@ describe('a way back to what ran before', () => {
   })
 })
 
-describe('a machine that does not go down', () => {
+describe('a reboot that does not happen', () => {
   const REFUSAL = 'systemctl reboot exited with code 1: Access denied'
   let isRefused: boolean
   const reboot = async (): Promise<void> => {
@@ -322,7 +322,7 @@ describe('a machine that does not go down', () => {
     isRefused = true
   })
 
-  test('is told again, and says why all the while; another boot ends that', async () => {
+  test('is retried and reported until the machine has rebooted', async () => {
     start({ reboot }).apply(order({ kind: 'stage' }))
     await told({ staged: 1 })
     running?.apply(order({ kind: 'drain', attempt: 7 }))
@@ -351,7 +351,7 @@ describe('a machine that does not go down', () => {
     expect(reboots()).toBe(before)
   })
 
-  test('though it took the order is told once more, and that is a problem', async () => {
+  test('is retried and reported even if the reboot command succeeded', async () => {
     isRefused = false
     start({ reboot, downMs: 20 }).apply(order({ kind: 'stage' }))
     await told({ staged: 1 })
@@ -362,7 +362,7 @@ describe('a machine that does not go down', () => {
     expect(reboots()).toBeGreaterThan(1)
   })
 
-  test('on its way back is on trial until it does, and is never kept', async () => {
+  test('after a rollback leaves the image on trial and never confirms it', async () => {
     start({ reboot })
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
@@ -383,10 +383,10 @@ describe('a machine that does not go down', () => {
   })
 })
 
-describe('a system that arms by staging', () => {
+describe('if staging also arms the image, the slot controller', () => {
   const emptied = (): void => running?.apply(order({ kind: 'drain', attempt: 7 }))
 
-  test('fetches before its turn, stages in it, and is emptied only then', async () => {
+  test('prefetches early, but stages and drains only in the machine’s rollout step', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.prefetch = async () => {
       machine.calls.push('prefetch')
@@ -399,7 +399,7 @@ describe('a system that arms by staging', () => {
     expect(machine.calls).toEqual(['prefetch', 'stage b', 'arm 7', 'empty'])
   })
 
-  test('boots what it runs where that does not leave', async () => {
+  test('disarms the image if the drain fails', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     const empty = () =>
       Promise.reject(new DrainError('default/web did not leave', 'let it run elsewhere too'))
@@ -411,7 +411,7 @@ describe('a system that arms by staging', () => {
     expect(machine.armed).toBeNull()
   })
 
-  test('and has nothing newer to stage is through, and never emptied', async () => {
+  test('finishes without a drain if there is no newer image', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.stage = async ({ digest }) => {
       machine.booted = digest
@@ -423,7 +423,7 @@ describe('a system that arms by staging', () => {
     expect(machine.calls).toEqual([])
   })
 
-  test('and could be taken back by a reboot alone is emptied first, and goes down by its own hand', async () => {
+  test('drains first if disarming would need a reboot, and lets the engine reboot', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, armReboots: true, rollbackReboots: true }
     const arm = machine.arm
     machine.arm = async (trial) => {
@@ -439,8 +439,8 @@ describe('a system that arms by staging', () => {
   })
 })
 
-describe('what runs here', () => {
-  test('and does not leave keeps the machine up: nothing is armed, and the attempt ends with the reason', async () => {
+describe('a drain in a rollout step', () => {
+  test('that fails arms nothing, and ends the attempt with the reason', async () => {
     let stays = true
     const slots = start({
       drainer: {
@@ -460,7 +460,7 @@ describe('what runs here', () => {
     const fallback = { attempt: 7, reason: 'did not reboot: default/web did not leave' }
     await told({ fallback, drained: null, problem: null })
     expect(machine.calls).toEqual(['stage b', 'empty', 'restore'])
-    // The next daemon knows, and does not ask again.
+    // A restarted daemon remembers the failure and does not drain again.
     await restart()
     running?.apply(order({ kind: 'drain', attempt: 7 }))
     await told({ fallback })
@@ -470,7 +470,7 @@ describe('what runs here', () => {
     await told({ drained: 8, fallback: null })
   })
 
-  test('and is nothing that goes elsewhere leaves nothing to be restored', async () => {
+  test('that finds no Node needs no uncordon afterwards', async () => {
     const slots = start({
       drainer: {
         drain: async () => false,
@@ -489,7 +489,7 @@ describe('what runs here', () => {
   })
 })
 
-test('recovery is renewed once for what runs, at rest, and its failure is no problem of the rollout', async () => {
+test('the recovery image is updated once while idle, and a failed update does not affect the rollout', async () => {
   machine.renewRecovery = async () => {
     machine.calls.push('renew')
     throw new SlotError('MUSTER_E_SLOT_SPACE', 'no room', 'make some')
@@ -506,8 +506,8 @@ test('recovery is renewed once for what runs, at rest, and its failure is no pro
   expect(machine.calls).toEqual(['renew', 'stage b'])
 })
 
-describe('staging', () => {
-  test('that fails is a problem with its reason, tried again, and nothing else is touched', async () => {
+describe('staging an OS image', () => {
+  test('reports a failure and retries without other changes', async () => {
     let isFull = true
     const slots = start({
       prepare: async () => {
@@ -522,7 +522,7 @@ describe('staging', () => {
     expect(machine.calls).toEqual(['stage b'])
   })
 
-  test('fetches nothing that a slot has already, such as what ran before', async () => {
+  test('downloads nothing if a slot already contains the image', async () => {
     machine.other = NEW
     const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
     slots.apply(order({ kind: 'stage' }))
@@ -531,13 +531,13 @@ describe('staging', () => {
     expect(machine.stagedFrom).toBe('a slot')
   })
 
-  test('has nothing to do where the target runs', async () => {
+  test('does nothing if the target image is already running', async () => {
     const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
     slots.apply(order({ kind: 'stage' }, OLD))
     await told({ staged: 1, problem: null })
   })
 
-  test('ends when another order comes', async () => {
+  test('is cancelled when the desired state changes', async () => {
     const slots = start({
       prepare: (_target, signal) =>
         new Promise((_resolve, reject) => signal.addEventListener('abort', () => reject(signal.reason))),
@@ -549,7 +549,7 @@ describe('staging', () => {
   })
 })
 
-test('a memory that cannot be read is none', async () => {
+test('a corrupt rollout.json is treated as empty', async () => {
   const { writeFile } = await import('node:fs/promises')
   await writeFile(join(directory, 'rollout.json'), '{"staged": 7')
   start()

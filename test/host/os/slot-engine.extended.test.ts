@@ -32,7 +32,7 @@ const fakes: readonly (readonly [string, () => TestMachine, Parameters<typeof sl
   ]
 for (const [name, machine, death] of fakes) slotContract({ name, death, machine: async () => machine() })
 
-it('k3OS is believed only for its link: an upgrade that could not write ends well', async () => {
+it('a k3OS upgrade that exits with 0 but does not update the boot symlink counts as failed', async () => {
   const machine = new K3osFake()
   machine.isFull = true
   try {
@@ -51,7 +51,7 @@ it.each([
   ['Talos v1.12.4', () => new TalosFake('v1.12.4')],
   ['Talos v1.13.2', () => new TalosFake('v1.13.2')],
   ['Ubuntu Core', () => new SnapFake(true)],
-])('%s does not go down before its turn to reboot', async (_, make) => {
+])('%s does not reboot during staging', async (_, make) => {
   const machine = make()
   try {
     const engine = await machine.engine()
@@ -66,7 +66,7 @@ it.each([
 })
 
 it.each(['reboot', 'poweroff'])(
-  'kairos-agent stages nothing where its upgrades end with a %s',
+  'kairos-agent refuses to stage if its upgrades are configured to end with a %s',
   async (key) => {
     const machine = new KairosUkiFake()
     machine.config[`upgrade.${key}`] = 'true\n'
@@ -85,7 +85,7 @@ it.each(['reboot', 'poweroff'])(
   },
 )
 
-it('Kairos’ EFI partition is not left writable where what runs has no room to be kept', async () => {
+it('the Kairos EFI partition is remounted read-only after staging runs out of space', async () => {
   const machine = new KairosUkiFake()
   try {
     const { digest } = machine.target('dies')
@@ -101,7 +101,7 @@ it('Kairos’ EFI partition is not left writable where what runs has no room to 
   }
 })
 
-describe('a program of the user’s that does not keep the contract', () => {
+describe('the exec engine reports an error if the user’s program', () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-contract-'))
   afterAll(() => rm(directory, { recursive: true, force: true }))
   const start = async (script: string): Promise<ExecTool> => {
@@ -123,7 +123,7 @@ describe('a program of the user’s that does not keep the contract', () => {
     await expect(started).rejects.toThrow(why)
   })
 
-  it('is not there', async () => {
+  it('does not exist', async () => {
     const shell = systemShell({ env: process.env, notes: directory })
     await expect(ExecTool.start('/nowhere/slots', shell)).rejects.toMatchObject({
       code: 'MUSTER_E_SLOT_ADAPTER',

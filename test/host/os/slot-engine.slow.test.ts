@@ -34,7 +34,7 @@ slotContract({
   },
 })
 
-/** One process for each verb. */
+/** Runs one process for each operation. */
 class ExecMachine implements TestMachine {
   readonly #directory = mkdtempSync(join(tmpdir(), 'muster-exec-'))
   readonly program = join(this.#directory, 'slots')

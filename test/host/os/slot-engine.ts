@@ -1,6 +1,6 @@
 /**
- * The contract of all engines (src/host/os/slot-engine.ts), on a machine of each kind: a fake by the
- * system's documentation, files with a simulated boot loader, or the real thing.
+ * Contract tests for every slot engine (src/host/os/slot-engine.ts). The machine is a fake based on the system's
+ * documentation, a set of files with a simulated boot loader, or the real system.
  */
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { afterEach, describe, expect, it } from 'vitest'
@@ -16,10 +16,10 @@ import { notApplicable } from '../../left-out.ts'
 export type Version = 'v2' | 'v3' | 'dies'
 
 export interface TestMachine {
-  /** As the daemon starts it in this boot. */
+  /** Creates the engine as the daemon would in the current boot. */
   engine(): Promise<SlotEngine>
   target(version: Version): StageTarget
-  /** @returns the running version; v1 at first */
+  /** Reboots and returns the running version, which is initially v1. */
   boot(): Promise<string>
   remove?(): Promise<void>
   /** During a shutdown the system's tool does not answer. */
@@ -31,12 +31,12 @@ export interface TestMachine {
 export interface EngineUnderTest {
   readonly name: string
   machine(): Promise<TestMachine>
-  /** Reported for an image that dies at boot; null if the system does not fall back by itself. */
+  /** The reason reported for an image that fails to boot, or null if the system has no automatic fallback. */
   readonly death: Fallback['reason'] | null
 }
 
 export function slotContract({ name, machine: make, death }: EngineUnderTest): void {
-  describe(`slots of ${name}`, () => {
+  describe(`the slot engine for ${name}`, () => {
     const machines: TestMachine[] = []
     afterEach(async () => {
       for (const machine of machines.splice(0)) await machine.remove?.()
@@ -58,19 +58,19 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       return machine.boot()
     }
 
-    /** Repeating changes nothing. Nobody asks during a shutdown. */
+    /** Runs the operation twice to check idempotence, unless the machine is already shutting down. */
     async function twice(machine: TestMachine, verb: () => Promise<void>): Promise<void> {
       await verb()
       if (machine.isSilent !== true) await verb()
     }
 
-    it('a machine that was never upgraded: no trial, no fallback', async () => {
+    it('reports no trial and no fallback on a fresh machine', async () => {
       const machine = await machineOn()
       expect(await status(machine)).toMatchObject({ staged: null, trial: null, fallback: null })
       expect((await status(machine)).booted.slot).not.toBeNull()
     })
 
-    it('an upgrade is staged, armed, on trial, confirmed, and stays', async () => {
+    it('stages, arms, trial-boots and confirms an upgrade, which then persists', async () => {
       const machine = await machineOn()
       const target = machine.target('v2')
       const engine = await machine.engine()
@@ -99,7 +99,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v2')
     })
 
-    it('two upgrades, one after the other', async () => {
+    it('performs two consecutive upgrades', async () => {
       const machine = await machineOn()
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
         expect(await upgrade(machine, version, attempt)).toBe(version)
@@ -111,7 +111,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       })
     })
 
-    it('what another slot has is had again without its file', async (test) => {
+    it('stages an image from another slot without the image file', async (test) => {
       const machine = await machineOn()
       const { declares } = await machine.engine()
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
@@ -143,7 +143,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (let i = 0; i < 2; i++) expect(await machine.boot()).toBe('v2')
     })
 
-    it('what ran before is gone back to also after the upgrade was confirmed, as long as it is there', async () => {
+    it('can roll back to the previous image after the upgrade was confirmed', async () => {
       const machine = await machineOn()
       expect((await status(machine)).reversible).toBeNull()
       expect(await upgrade(machine, 'v2', 5)).toBe('v2')
@@ -162,7 +162,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v2', 6)).toBe('v2')
     })
 
-    it('what ran before is not gone back to once another image may have taken its place', async () => {
+    it('offers no rollback once another image has been staged', async () => {
       const machine = await machineOn()
       await upgrade(machine, 'v2', 5)
       await (await machine.engine()).confirm(5)
@@ -170,7 +170,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect((await status(machine)).reversible).toBeNull()
     })
 
-    it('what is staged and not armed is not booted, or says so beforehand', async () => {
+    it('does not boot a staged but unarmed image, unless it declares that staging arms', async () => {
       const machine = await machineOn()
       const engine = await machine.engine()
       await engine.stage(machine.target('v2'))
@@ -179,7 +179,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
     })
 
     if (death !== null) {
-      it('an image that dies: falls back by itself, says so, and the next one is tried', async () => {
+      it('falls back from an unbootable image, reports it, and allows another upgrade', async () => {
         const machine = await machineOn()
         expect(await upgrade(machine, 'dies', 1)).toBe('v1')
         const { digest } = machine.target('dies')
@@ -193,7 +193,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
         expect((await status(machine)).fallback).toBeNull()
       })
 
-      it('an image that was given up is not what the next one falls back to', async () => {
+      it('never falls back to an image that was rolled back', async () => {
         const machine = await machineOn()
         expect(await upgrade(machine, 'v2', 1)).toBe('v2')
         await (await machine.engine()).rollback(1, 'the till does not answer')
@@ -202,7 +202,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       })
     }
 
-    it('a rollback lasts, keeps its reason, and the next upgrade is tried again', async () => {
+    it('keeps a rollback and its reason across reboots, and allows another upgrade', async () => {
       const machine = await machineOn()
       await upgrade(machine, 'v2', 1)
       await (await machine.engine()).rollback(1, 'the till does not answer')
@@ -212,11 +212,11 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 2)).toBe('v3')
     })
 
-    it('a trial that was not booted can be taken back: what runs boots, and the next one is tried', async (test) => {
+    it('can cancel a trial before its boot, and allows another upgrade', async (test) => {
       const machine = await machineOn()
       const engine = await machine.engine()
       if (engine.declares.rollbackReboots) notApplicable(test, 'an engine that rolls back without a reboot')
-      // So that there is an older version, too.
+      // Upgrade first, so that an older version exists too.
       await upgrade(machine, 'v2', 1)
       await (await machine.engine()).confirm(1)
       for (const attempt of [2, 3]) {
@@ -229,7 +229,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 4)).toBe('v3')
     })
 
-    it('what was staged and never armed is taken back where staging arms', async (test) => {
+    it('can unstage an image if staging also arms it', async (test) => {
       const machine = await machineOn()
       const engine = await machine.engine()
       if (!engine.declares.stageArms || engine.declares.rollbackReboots)
@@ -243,7 +243,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 2)).toBe('v3')
     })
 
-    it('what is armed and was not booted can be armed for another attempt', async (test) => {
+    it('can re-arm an unbooted image for another attempt', async (test) => {
       const machine = await machineOn()
       const target = machine.target('v2')
       const engine = await machine.engine()
@@ -258,7 +258,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v2')
     })
 
-    it('every verb may be asked for again', async () => {
+    it('makes every operation idempotent', async () => {
       const machine = await machineOn()
       const target = machine.target('v2')
       for (let i = 0; i < 2; i++) await (await machine.engine()).stage(target)
@@ -269,7 +269,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await machine.boot()).toBe('v1')
     })
 
-    it('a rollback that the tool had done, and muster had not written, may be asked for again', async (test) => {
+    it('can repeat a rollback that the tool completed but muster did not record', async (test) => {
       const machine = await machineOn()
       const engine = await machine.engine()
       if (machine.record === undefined || engine.declares.rollbackReboots)
@@ -283,7 +283,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect((await status(machine)).fallback).toMatchObject({ attempt: 1, reason: 'unhealthy' })
     })
 
-    it('an image is given up also where muster can note nothing, and the next boot knows of a fallback', async (test) => {
+    it('rolls back even if it cannot write its state file, and reports the fallback after the reboot', async (test) => {
       const machine = await machineOn()
       if (machine.record === undefined) notApplicable(test, 'an engine that has a state file')
       await upgrade(machine, 'v2', 1)
@@ -299,7 +299,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 2)).toBe('v3')
     })
 
-    it('refuses to arm what is not staged, to confirm what does not run, to stage under a trial', async () => {
+    it('refuses to arm an unstaged image, to settle a trial that is not running, or to stage during a trial', async () => {
       const machine = await machineOn()
       const { digest } = machine.target('v2')
       const arm = (await machine.engine()).arm({ attempt: 1, digest })

@@ -3,7 +3,7 @@ import { FIRST_LEVEL, LEVEL } from '../../../src/core/base/levels.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
 import { temporary } from '../../features/backups/fixtures.ts'
 
-/** The digests of active, which runs, of passive and of recovery. */
+/** Takes the digests of the active (running), passive and recovery slots. */
 const slots = (...digests: (string | null)[]) => ({
   booted: { slot: 'active', digest: digests[0] ?? null, version: null },
   slots: digests.map((digest, i) => ({
@@ -15,7 +15,7 @@ const slots = (...digests: (string | null)[]) => ({
   reversible: null,
 })
 
-it('takes a slot for old until this muster has run on its image', async () => {
+it('a slot is assumed to have the first format level until this muster has run on its image', async () => {
   const directory = temporary()
   const boot = (...digests: (string | null)[]) => trackSlotLevels(directory, false)(slots(...digests))
   expect(await boot(null, null)).toEqual({ fallback: FIRST_LEVEL, recovery: null })
@@ -24,7 +24,7 @@ it('takes a slot for old until this muster has run on its image', async () => {
   expect(await boot('b', 'a', 'b')).toEqual({ fallback: LEVEL, recovery: LEVEL })
 })
 
-it('knows all slots of a machine that was installed with this muster', async () => {
+it('all slots have the current format level on a machine that this muster installed', async () => {
   const directory = temporary()
   await trackSlotLevels(directory, true)(slots(null, null, null))
   expect(await trackSlotLevels(directory, false)(slots('a', null, null))).toEqual({

@@ -78,7 +78,7 @@ async function change(
   return { ...(await round()), isUncordoned: machine.uncordon.mock.calls.length > 0 }
 }
 
-describe('if Kubernetes did not answer before the change', () => {
+describe('if Kubernetes did not answer the serving checks before a change,', () => {
   test.each([NO_PODS, till({ isReady: false }), null])(
     'an image has to pass all checks (%#)',
     async (after) => {
@@ -95,7 +95,7 @@ describe('if Kubernetes did not answer before the change', () => {
   })
 })
 
-describe('a baseline that cannot be saved', () => {
+describe('a serving-check baseline that cannot be saved', () => {
   test('delays a new image until it is saved, and the status says why', async () => {
     const { machine, checks, round } = start({ phase: 'before' }, {})
     machine.saveBaseline.mockRejectedValueOnce(new Error('ENOSPC'))
@@ -113,7 +113,7 @@ describe('a baseline that cannot be saved', () => {
   })
 })
 
-describe('without a baseline, as after an upgrade from 0.3.0', () => {
+describe('without a serving-check baseline, as after an upgrade from 0.3.0,', () => {
   test('a good image passes', async () => {
     expect(await start({}, {}).round()).toMatchObject({ failure: null, skipped: null })
   })
@@ -167,7 +167,7 @@ test('other servers probe the NodePort, which their kube-proxy does not intercep
   expect(machine.probeFromLan).toHaveBeenCalledWith(30_080)
 })
 
-describe('a change', () => {
+describe('the serving check after a change', () => {
   test('keeps the cause of its failure when a later request to Kubernetes is lost', async () => {
     expect((await change({}, NO_PODS, { losesLastRequest: true })).failure).toBe(
       'the pod check fails: a new pod does not start: no runc; now Kubernetes does not answer: timeout',
@@ -213,7 +213,7 @@ describe('a change', () => {
     expect(await change(before, after)).toMatchObject({ failure: null, skipped })
   })
 
-  test('can repair a machine whose Kubernetes does not answer', async () => {
+  test('passes if Kubernetes was down before the change and works afterwards', async () => {
     expect((await change(null, {})).failure).toBeNull()
   })
 
@@ -235,7 +235,7 @@ test.each([
   ['..xx.xx.xx.', []],
   ['xxx..x..x', ['refused']],
   ['xxx...', ['refused', null]],
-])('the continuous check reports the rounds %s as %j', async (rounds, expected) => {
+])('the continuous serving check reports the results %s (x = failure) as %j', async (rounds, expected) => {
   const [left, changes] = [[...rounds], [] as (string | null)[]]
   const round = watchEntryPoint({
     find: async () => HEALTHY.entryPoint,

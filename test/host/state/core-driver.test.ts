@@ -74,7 +74,7 @@ const given = (changes: Partial<NodeStart> = {}): NodeStart => ({
   ...changes,
 })
 
-/** All effects, in order. `disk` decides how a save ends. */
+/** Records all effects in order. `disk` decides the outcome of each save. */
 class Notes implements CoreHost {
   readonly done: string[] = []
   readonly saved: Durable[] = []
@@ -127,7 +127,7 @@ class Notes implements CoreHost {
   }
 }
 
-describe('the driver', () => {
+describe('the core driver', () => {
   let machine: Notes
   let driver: CoreDriver | null = null
   beforeEach(() => {
@@ -144,7 +144,7 @@ describe('the driver', () => {
   }
   const sent = (): string[] => machine.done.filter((what) => what.startsWith('sent'))
 
-  it('says nothing before the state that it speaks of is on the disk', async () => {
+  it('sends no message until the state is on disk', async () => {
     const writing = Promise.withResolvers<void>()
     machine.disk = () => writing.promise
     const node = run()
@@ -165,13 +165,13 @@ describe('the driver', () => {
     expect(machine.done.slice(1, 3)).toEqual(['saved founder levels', 'saved'])
   })
 
-  it('gives the answer to a command to who gave it', async () => {
+  it('returns the result of a command to its caller', async () => {
     const command = { verb: 'remove', node: 'node-2' } as const
     const answer = await run().command(command, { who: 'root', why: null, operator: null })
     expect(answer).toMatchObject({ ok: false, message: 'this node is not in a cluster yet' })
   })
 
-  it('is silent while the disk refuses, says so in status, and goes on by itself afterwards', async () => {
+  it('sends nothing while saves fail, reports that in the status, and recovers by itself', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
     }
@@ -188,7 +188,7 @@ describe('the driver', () => {
     expect(node.status().problems.map(({ code }) => code)).not.toContain('store.failed')
   })
 
-  it('says since when the disk refuses, although the core stands still meanwhile', async () => {
+  it('reports a stable start time for a save failure', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
     }
@@ -200,7 +200,7 @@ describe('the driver', () => {
     expect(since()).toBe(first)
   })
 
-  it('refuses commands while the disk refuses, and does not carry them out weeks later', async () => {
+  it('rejects commands while saves fail, instead of queueing them', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
     }
@@ -215,7 +215,7 @@ describe('the driver', () => {
     expect(await node.survey(null, by)).toMatchObject({ refused: { hint: expect.stringContaining('free') } })
   })
 
-  it('keeps of what the host tells meanwhile only the last', async () => {
+  it('keeps only the latest host report while saves fail', async () => {
     machine.disk = async () => {
       throw new Error('no space left')
     }
@@ -238,7 +238,7 @@ describe('the driver', () => {
     expect(asked).toBeLessThan(20)
   })
 
-  it('gives an image on trial up although the disk refuses, and says nothing meanwhile', async () => {
+  it('rolls back a trial image even while saves fail, without sending messages', async () => {
     const stage = await slotted({ count: 3 })
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => stage.boots.length === 1)
@@ -272,7 +272,7 @@ describe('the driver', () => {
     }
   })
 
-  it('dates the plan by the clock as it is by then, not as it was at the start', async () => {
+  it('timestamps the plan with the current clock, even after a clock change', async () => {
     const stage = await slotted({ count: 1 })
     const { keys, id, disk: durable, settings } = leaderOf(stage)
     driver = startCoreDriver(keys.crypto, machine, { ...given(), id, settings, durable })
@@ -280,7 +280,7 @@ describe('the driver', () => {
     await eventually(() => expect(driver?.history().some(isDatedNow)).toBe(true))
   })
 
-  it('writes once for events that came together', async () => {
+  it('batches simultaneous events into few saves', async () => {
     const node = run()
     for (let i = 0; i < 100; i++) {
       node.handle({
@@ -295,7 +295,7 @@ describe('the driver', () => {
     expect(machine.saved.length).toBeLessThanOrEqual(3)
   })
 
-  it('refuses whatever is no message, counts it, and lives', async () => {
+  it('rejects and counts malformed messages without crashing', async () => {
     const node = run()
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
@@ -308,7 +308,7 @@ describe('the driver', () => {
     expect(machine.failures).toEqual([])
   })
 
-  it('hands a failure of the core to the daemon, which must end', async () => {
+  it('passes an exception in the core to the daemon, and stops sending', async () => {
     const node = run()
     // No real host reports such facts.
     node.handle(Object.freeze({ kind: 'mesh', facts: null }) as never)
@@ -318,7 +318,7 @@ describe('the driver', () => {
     expect(sent()).toEqual([])
   })
 
-  it('shows a bug in the making of a problem as a problem, logs it once, and goes on', async () => {
+  it('reports an exception in a problem check as a problem, logs it once, and continues', async () => {
     const { settings } = given()
     let looks = 0
     // Only the comparison of this machine's file with the plan asks whether the file names keys.
@@ -331,7 +331,7 @@ describe('the driver', () => {
         throw new Error('planted')
       },
     })
-    // Nobody asks for the status meanwhile: the core's own look at its problems meets the bug.
+    // Nothing requests the status here, so the core's own periodic check must hit the bug.
     await eventually(() => expect(looks).toBeGreaterThan(1))
     const { problems, nodes, cluster: seen } = node.status()
     expect(problems.map(({ code }) => code)).toContain('state.no-fingerprint')
@@ -345,7 +345,7 @@ describe('the driver', () => {
     expect(machine.failures).toEqual([])
   })
 
-  it('shows the core’s problems when those of the host cannot be made', () => {
+  it('still shows the core’s problems if collecting the host’s problems throws', () => {
     machine.problems = () => {
       throw new Error('planted')
     }
@@ -364,7 +364,7 @@ describe('the driver', () => {
     expect(machine.done.slice(before)).toEqual([])
   })
 
-  it('remembers at the next start what it saved', async () => {
+  it('resumes from the saved state after a restart', async () => {
     const node = run()
     await eventually(() => expect(machine.saved).not.toEqual([]))
     await node.stop()
@@ -379,7 +379,7 @@ describe('the driver', () => {
 })
 
 describe('a node that lost its state', () => {
-  it('is blocked, says what became of it, and writes nothing', async () => {
+  it('is blocked, reports the damage, and writes nothing', async () => {
     const damaged = { message: 'the state cannot be read', hint: 'reset' }
     const node = startReadOnlyDriver(createCrypto(own), new Notes().bugs, given({ damaged }))
     node.handle({ kind: 'connected', peer })

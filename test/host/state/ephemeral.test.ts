@@ -20,17 +20,17 @@ describe('a state directory', () => {
   }
   const mounts = (...lines: string[]): void => put('proc/self/mountinfo', `${lines.join('\n')}\n`)
 
-  it('on a disk is there after a reboot', () => {
+  it('on a disk counts as persistent', () => {
     mounts(DISK, '40 36 0:5 / /run rw - tmpfs tmpfs rw')
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
 
-  it('on a tmpfs is not, and the mount is named', () => {
+  it('on a tmpfs counts as ephemeral, and the mount is named', () => {
     mounts(DISK, '40 36 0:5 / /var rw - tmpfs tmpfs rw')
     expect(whyEphemeral(STATE, root)).toBe('/var is a tmpfs')
   })
 
-  it('is judged by the nearest mount above it, not by a name that merely begins alike', () => {
+  it('is classified by its nearest parent mount, not by a mount with a similar name', () => {
     mounts(
       DISK,
       '40 36 0:5 / /var rw - tmpfs tmpfs rw',
@@ -40,12 +40,12 @@ describe('a state directory', () => {
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
 
-  it('is judged by the last of several mounts at one place', () => {
+  it('is classified by the topmost of stacked mounts', () => {
     mounts(DISK, '40 36 8:2 / /var rw - ext4 /dev/sda2 rw', '41 40 0:5 / /var rw - tmpfs tmpfs rw')
     expect(whyEphemeral(STATE, root)).toBe('/var is a tmpfs')
   })
 
-  it('on an overlay is as durable as where its changes are kept', () => {
+  it('on an overlay is classified by the overlay’s upper directory', () => {
     const overlay = '36 1 0:9 / / rw - overlay overlay rw,lowerdir=/l,upperdir=/up/upper,workdir=/up/work'
     mounts(overlay, '40 36 0:5 / /up rw - tmpfs tmpfs rw')
     expect(whyEphemeral(STATE, root)).toBe('/ is an overlay whose changes are kept in a tmpfs')
@@ -53,29 +53,29 @@ describe('a state directory', () => {
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
 
-  it('in a container counts as durable: what lies beneath is not to be seen from there', () => {
+  it('in a container counts as persistent, because the upper directory is not visible', () => {
     mounts('36 1 0:9 / / rw - overlay overlay rw,lowerdir=/a,upperdir=/var/lib/docker/x/diff,workdir=/w')
     expect(whyEphemeral(STATE, root)).toBeNull()
   })
 
-  it('on the overlay of a live system is gone after it', () => {
+  it('on the overlay of a live system counts as ephemeral', () => {
     mounts('36 1 0:9 / / rw - overlay overlay rw,lowerdir=/a,upperdir=/cow/up,workdir=/cow/work')
     put('proc/cmdline', 'BOOT_IMAGE=/vmlinuz boot=live quiet\n')
     expect(whyEphemeral(STATE, root)).toBe('/ is the overlay of a live system')
   })
 
-  it('of a Kairos recovery system is not used, even where a disk is mounted', () => {
+  it('in a Kairos recovery system counts as ephemeral, even on a disk', () => {
     mounts(DISK)
     put('run/cos/recovery_mode', '')
     expect(whyEphemeral(STATE, root)).toBe('this is the recovery system')
   })
 
-  it('is found through blanks in the name of a mount', () => {
+  it('is classified correctly if the mount point contains spaces', () => {
     mounts(DISK, '40 36 0:5 / /my\\040data rw - tmpfs tmpfs rw')
     expect(whyEphemeral('/my data/state', root)).toBe('/my data is a tmpfs')
   })
 
-  it('of this very machine is judged without a fault', () => {
+  it('is classified correctly from the real mount table', () => {
     expect(whyEphemeral('/proc')).toBeNull()
     expect(whyEphemeral('/dev/shm')).toMatch(/tmpfs/)
   })

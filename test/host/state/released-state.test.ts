@@ -30,7 +30,7 @@ import { openStateStore } from '../../../src/host/state/store.ts'
 
 const FIXTURES = join(import.meta.dirname, '../../fixtures')
 
-/** The document on disk, before any schema. */
+/** Reads the stored document without applying a schema. */
 function rawState(directory: string): unknown {
   const opened = openEnvelope('MUSTERST', STATE_FORMAT.version, readFileSync(join(directory, 'state')))
   if (opened.kind !== 'body') throw new Error(`${directory} holds no state`)
@@ -38,8 +38,8 @@ function rawState(directory: string): unknown {
 }
 
 /**
- * As paths. An image that fails its trial falls back, and the older muster there refuses a state with an
- * unknown key: the node could never vote again.
+ * Lists all keys as paths. After a failed trial boot, the older muster rejects a state with an unknown key, and the
+ * node could never vote again.
  */
 function keysOf(value: unknown, path = ''): string[] {
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return []
@@ -98,7 +98,7 @@ describe.each([
     ...{ release: 'ff7c959e', name: 'node-2', role: 'server', term: 1, index: 4, last: 'configured' },
     id: '12D3KooWKjGAZLSR33KLGonL1nLqQWEz8J97yNCZvJFAc5dAhktn',
   },
-])('the state that $release left on $name', ({ release, name, id, role, term, index, last }) => {
+])('the state that release $release stored on $name', ({ release, name, id, role, term, index, last }) => {
   const written = join(FIXTURES, release, name)
   let directory = ''
   beforeEach(() => {
@@ -115,7 +115,7 @@ describe.each([
     return { store, durable: loaded.value, identity, crypto: createCrypto(identity) }
   }
 
-  it('is its identity, its votes and the plan, which the old signatures still certify', async () => {
+  it('loads with its identity, its votes and a plan whose signatures still verify', async () => {
     const { store, durable, identity, crypto } = await open()
     await store.close()
     expect(identity.id).toBe(id)
@@ -130,7 +130,7 @@ describe.each([
     ).toBe(true)
   })
 
-  it('lets the node go on where it was, and what it saves is read again', async () => {
+  it('lets the node resume, and is saved again without new keys', async () => {
     const { store, durable, identity, crypto } = await open()
     const { state, effects } = start(crypto, millis(0), {
       id: identity.id,
@@ -176,12 +176,12 @@ describe.each([
   })
 })
 
-describe('what b34da5e0 left beside the state', () => {
+describe('the auxiliary files of release b34da5e0', () => {
   const written = join(FIXTURES, 'b34da5e0')
   const [server, agent] = [join(written, 'node-1'), join(written, 'node-4')]
   const image = '69bda83b1c623632d9ea37a7cb51fadfd36585cf81db24a59181e21433ec9cb6'
 
-  it('is how the network and people know the machine', () => {
+  it('still yield the former keys, hardware IDs and queued events', () => {
     expect(readFormerKeys(server)).toHaveLength(2)
     expect(readHardwareIds(server)?.disks).toHaveLength(1)
     expect(openClusterEventOutbox(server).entries.map(({ notice }) => notice.event)).toEqual([
@@ -190,7 +190,7 @@ describe('what b34da5e0 left beside the state', () => {
     ])
   })
 
-  it('is what was done for a rollout', async () => {
+  it('still yield the rollout progress', async () => {
     expect(await readRolloutStep(join(server, 'os'))).toMatchObject({
       image: { number: 1, digest: image },
       state: { kind: 'up', attempt: 9 },
@@ -201,7 +201,7 @@ describe('what b34da5e0 left beside the state', () => {
     expect(kept).toEqual([image])
   })
 
-  it('is what k3s was started with', () => {
+  it('still yield the k3s start parameters', () => {
     expect(lastStart(join(server, 'k3s')).started).toMatchObject({ role: 'server', revision: 2 })
     expect(lastStart(join(agent, 'k3s'))).toMatchObject({
       started: { role: 'agent', target: '10.86.0.1' },
@@ -209,7 +209,7 @@ describe('what b34da5e0 left beside the state', () => {
     })
   })
 
-  it('is a backup that the token of its time opens', async () => {
+  it('include a backup that its original token decrypts', async () => {
     const token = parseToken('muster178jaqmxHaPEUdxhCpepDK1noZWh8gfDCizB3vynFs3kXNnsdjGxqXKE3DL')
     const directory = mkdtempSync(join(tmpdir(), 'muster-released-'))
     const opened = await openBackup(join(written, 'etcd.backup'), [token], join(directory, 'open'), 'it')
@@ -218,16 +218,16 @@ describe('what b34da5e0 left beside the state', () => {
   })
 })
 
-describe('what 3613af61 left beside the state', () => {
+describe('the auxiliary files of release 3613af61', () => {
   const server = join(FIXTURES, '3613af61/node-1')
   const first = 'fe760fdfa31192bc8a7f2ffc96c0faa0fd8d01867ad5855fb72822972cd8fc93'
 
-  it('is what k3s was started with', () => {
+  it('still yield the k3s start parameters', () => {
     expect(lastStart(join(server, 'k3s')).started).toMatchObject({ role: 'server', artefacts: [first] })
   })
 })
 
-describe('the data that ff7c959e stored', () => {
+describe('the data that release ff7c959e stored', () => {
   let directory = ''
   const at = (path: string): string => join(directory, path)
   const read = (path: string): string => readFileSync(at(path), 'utf8')
@@ -244,7 +244,7 @@ describe('the data that ff7c959e stored', () => {
     expect(new DefaultSchedule(at('node-2/backups'), false).isDaily).toBe(true)
   })
 
-  it('has the peers, and how k3s was started', async () => {
+  it('still yields the known peers and the k3s start parameters', async () => {
     expect(readRememberedPeers(at('node-2'))).toMatchObject([{ addresses: ['/ip4/10.77.0.1/tcp/7946'] }])
     expect(lastStart(at('node-2/k3s')).started).toMatchObject({ role: 'server', k3s: 'v1.33.10+k3s1' })
     expect(lastStart(at('node-1/k3s')).started).toMatchObject({ role: 'agent' })
@@ -294,7 +294,7 @@ it.each([
   ['level-16', 16, 45_000],
   ['ff7c959e', 16, 6_000],
 ])(
-  'the state of %s keeps its version %i, its reader and its failover',
+  'the state of release %s keeps format version %i, its reader key and its failover delay',
   (release, version, failoverAfterMs) => {
     const durable = STATE_FORMAT.parse(rawState(join(FIXTURES, release, 'node-1')))
     expect(STATE_FORMAT.versionOf?.(durable)).toBe(version)

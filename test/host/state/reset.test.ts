@@ -18,7 +18,7 @@ afterEach(async () => {
   await rm(directory, { recursive: true, force: true })
 })
 
-/** Of a node that has run. @returns its ID */
+/** Creates the state directory of a node that has run, and returns the node's ID. */
 async function used(): Promise<string> {
   const store = await openStateStore(directory, format)
   const { id } = await loadOrCreateIdentity(store)
@@ -29,8 +29,8 @@ async function used(): Promise<string> {
   return id
 }
 
-describe('a reset', () => {
-  it('moves everything aside, deletes nothing, and says where', async () => {
+describe('resetting the state directory', () => {
+  it('moves everything aside, deletes nothing, and reports the location', async () => {
     await used()
     const before = readFileSync(join(directory, 'state'))
     const outcome = await resetDirectory(directory, new Date('2026-01-02T03:04:05Z'))
@@ -41,7 +41,7 @@ describe('a reset', () => {
     expect(readdirSync(directory).sort()).toEqual([basename(aside), 'lock'])
   })
 
-  it('makes a new node at the next start', async () => {
+  it('gives the node a new identity at the next start', async () => {
     const id = await used()
     await resetDirectory(directory)
     expect(await used()).not.toBe(id)
@@ -55,7 +55,7 @@ describe('a reset', () => {
     for (const { aside } of [first, second]) expect(existsSync(join(aside ?? '', 'identity'))).toBe(true)
   })
 
-  it('is refused while a daemon has the directory', async () => {
+  it('is refused while a daemon holds the lock', async () => {
     await used()
     const store = await openStateStore(directory, format)
     await expect(resetDirectory(directory)).rejects.toMatchObject({ code: 'MUSTER_E_STATE_IN_USE' })
@@ -63,13 +63,13 @@ describe('a reset', () => {
     expect(existsSync(join(directory, 'identity'))).toBe(true)
   })
 
-  it('of nothing is nothing', async () => {
+  it('does nothing if the directory is missing or empty', async () => {
     expect(await resetDirectory(join(directory, 'absent'))).toEqual({ aside: null, moved: [] })
     expect(existsSync(join(directory, 'absent'))).toBe(false)
     expect(await resetDirectory(directory)).toEqual({ aside: null, moved: [] })
   })
 
-  it('that cannot move a datastore says so, and can be repeated', { tags: ['root'] }, async () => {
+  it('reports a datastore that cannot be moved, and can be retried', { tags: ['root'] }, async () => {
     await used()
     const data = join(directory, 'etcd')
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', data])

@@ -1,6 +1,6 @@
 /**
- * On a real directory. The simulated disk is as unkind as POSIX allows: unsynced content may be lost or
- * partial, and each rename in an unsynced directory may have happened or not.
+ * Uses a real directory and simulates the worst that POSIX allows: unsynced content may be lost or partial, and each
+ * rename in an unsynced directory may or may not have happened.
  */
 import { copyFileSync, existsSync, readFileSync, renameSync, statSync, truncateSync } from 'node:fs'
 import type * as FsPromises from 'node:fs/promises'
@@ -11,7 +11,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { openStateStore } from '../../../src/host/state/store.ts'
 
 const disk = vi.hoisted(() => ({
-  /** Until the power cut; null while nothing is tested. */
+  /** The number of steps until the power cut, or null if none is scheduled. */
   left: null as number | null,
   steps: [] as string[],
   /** Files with unsynced bytes. */
@@ -115,7 +115,7 @@ async function saveUntil(steps: number): Promise<boolean> {
   return acknowledged
 }
 
-/** @param kept bytes of unsynced files */
+/** Simulates the data loss of a power cut. Each unsynced file keeps its first `kept` bytes. */
 function forget(kept: number, losesRenames: boolean): void {
   if (losesRenames) {
     for (const [from, to] of disk.renamed.splice(0).reverse()) {
@@ -129,8 +129,8 @@ function forget(kept: number, losesRenames: boolean): void {
   }
 }
 
-describe('a power cut', () => {
-  it('at any step of a save leaves the old value or the new one, and the new one once acknowledged', async () => {
+describe('saving the state', () => {
+  it('leaves the old or the new value after a power cut at any step, and the new value once acknowledged', async () => {
     const outcomes = new Set<string>()
     let total = Number.POSITIVE_INFINITY
     for (let steps = 0; steps <= total; steps++) {
@@ -155,7 +155,7 @@ describe('a power cut', () => {
     expect([...outcomes].sort()).toEqual(['new false', 'new true', 'old false'])
   })
 
-  it('finds these steps in a save, in this order', async () => {
+  it('writes, syncs the file, renames it and syncs the directory, in that order', async () => {
     expect(await saveUntil(100)).toBe(true)
     expect(disk.steps).toEqual([
       'open w',

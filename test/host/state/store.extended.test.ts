@@ -50,7 +50,7 @@ const failure = async (attempt: Promise<unknown>): Promise<StoreError> => {
 }
 
 describe('a state directory', () => {
-  it('is made where it is missing, for its owner only, and starts fresh', async () => {
+  it('is created empty and owner-only if it is missing', async () => {
     const store = await open()
     expect(store.load()).toEqual({ kind: 'fresh' })
     expect(statSync(directory).mode & 0o777).toBe(0o700)
@@ -59,7 +59,7 @@ describe('a state directory', () => {
     }
   })
 
-  it('gives back what was saved last', async () => {
+  it('returns the last saved value', async () => {
     const store = await open()
     await Promise.all([store.save({ n: 1 }), store.save({ n: 2 }), store.save({ n: 3 })])
     await store.close()
@@ -73,7 +73,7 @@ describe('a state directory', () => {
     expect((await open()).load()).toEqual({ kind: 'fresh' })
   })
 
-  it('keeps what it has when a value cannot be encoded', async () => {
+  it('stays usable after a value fails to encode', async () => {
     const store = await open()
     await store.save({ n: 1 })
     await expect(store.save({ n: Number.NaN })).rejects.toThrow()
@@ -83,8 +83,8 @@ describe('a state directory', () => {
   })
 })
 
-describe('a state directory belongs to one daemon', () => {
-  it('names the process that has it', async () => {
+describe('the state directory lock', () => {
+  it('names the PID of its holder when a second daemon starts', async () => {
     await open()
     const error = await failure(open())
     expect(error.code).toBe('MUSTER_E_STATE_IN_USE')
@@ -92,7 +92,7 @@ describe('a state directory belongs to one daemon', () => {
     expect(error.message).toContain(String(process.pid))
   })
 
-  it('is free again after kill -9, whoever has the process ID by then', async () => {
+  it('is released after kill -9, even if the PID is reused', async () => {
     const writer = startWriter(directory)
     await once(writer.lines, 'line')
     expect((await failure(open())).code).toBe('MUSTER_E_STATE_IN_USE')
@@ -103,7 +103,7 @@ describe('a state directory belongs to one daemon', () => {
     expect((await open()).load().kind).toBe('state')
   })
 
-  it('is given to exactly one of many that start at once', async () => {
+  it('goes to exactly one of many concurrent daemons', async () => {
     const results = await Promise.allSettled(
       Array.from({ length: 8 }, () => openStateStore(directory, format)),
     )
@@ -113,7 +113,7 @@ describe('a state directory belongs to one daemon', () => {
   })
 })
 
-describe('kill -9 while saving', () => {
+describe('kill -9 while saving the state', () => {
   it('leaves the last acknowledged value or the one after it', async () => {
     for (const acknowledgements of [1, 2, 5, 9, 14]) {
       const writer = startWriter(directory)
@@ -137,7 +137,7 @@ describe('kill -9 while saving', () => {
   })
 })
 
-describe('a damaged state', () => {
+describe('a state file', () => {
   const saved = envelop('MUSTERST', 1, Uint8Array.from([0xa1, 0x61, 0x6e, 0x18, 0x2a])) // {n: 42}
 
   async function loadFrom(bytes: Uint8Array): Promise<ReturnType<StateStore<Value>['load']>> {
@@ -148,18 +148,18 @@ describe('a damaged state', () => {
     return store.load()
   }
 
-  it('is not one that was only copied', async () => {
+  it('loads normally if it is an intact copy', async () => {
     expect(await loadFrom(saved)).toEqual({ kind: 'state', value: { n: 42 }, version: 1 })
   })
 
-  it('is detected at every length at which it may be cut off', async () => {
+  it('counts as damaged if truncated at any length', async () => {
     for (let length = 0; length < saved.length; length++) {
       const loaded = await loadFrom(saved.subarray(0, length))
       expect(loaded.kind, `cut off after ${length} bytes`).toBe('damaged')
     }
   })
 
-  it('is detected by any flipped bit', async () => {
+  it('counts as damaged if a bit is flipped', async () => {
     for (let bit = 0; bit < saved.length * 8; bit += 3) {
       const bytes = Uint8Array.from(saved)
       bytes[bit >> 3] = (bytes[bit >> 3] ?? 0) ^ (1 << (bit & 7))
@@ -167,7 +167,7 @@ describe('a damaged state', () => {
     }
   })
 
-  it('is moved aside unchanged, named, and nothing is saved over its absence', async () => {
+  it('that is damaged is moved aside unchanged, reported and not recreated', async () => {
     const bytes = saved.subarray(0, 20)
     mkdirSync(directory, { recursive: true })
     await writeFile(join(directory, 'state'), bytes)
@@ -181,7 +181,7 @@ describe('a damaged state', () => {
     expect(existsSync(join(directory, 'state'))).toBe(false)
   })
 
-  it('stays damaged at the next start of a node that has an identity', async () => {
+  it('that was damaged is still reported after a restart', async () => {
     const first = await open()
     await loadOrCreateIdentity(first)
     await first.save({ n: 1 })
@@ -196,12 +196,12 @@ describe('a damaged state', () => {
     expect(again.what).toContain(loaded.keptAs ?? 'nothing')
   })
 
-  it('is also a whole file that holds something else', async () => {
+  it('counts as damaged if it has a valid checksum but the wrong schema', async () => {
     const loaded = await loadFrom(envelop('MUSTERST', 1, Uint8Array.from([0x80])))
     expect(loaded).toMatchObject({ kind: 'damaged' })
   })
 
-  it('is one that is missing while the identity is there', async () => {
+  it('counts as damaged if it is missing while the identity exists', async () => {
     const first = await open()
     await loadOrCreateIdentity(first)
     await first.close()
@@ -209,7 +209,7 @@ describe('a damaged state', () => {
     expect((await open()).load()).toMatchObject({ kind: 'damaged', keptAs: null })
   })
 
-  it('is not one of a newer version, which is refused and left as it is', async () => {
+  it('from a newer version is rejected and left unchanged', async () => {
     const newer = envelop('MUSTERST', 2, Uint8Array.from([0xa0]))
     mkdirSync(directory, { recursive: true })
     await writeFile(join(directory, 'state'), newer)
@@ -219,8 +219,8 @@ describe('a damaged state', () => {
   })
 })
 
-describe('any file', () => {
-  it('is never taken for a state unless it is one', async () => {
+describe('a file of random bytes', () => {
+  it('is never accepted as a state file', async () => {
     await fc.assert(
       fc.asyncProperty(fc.uint8Array({ maxLength: 200 }), async (bytes) => {
         mkdirSync(directory, { recursive: true })
@@ -234,14 +234,14 @@ describe('any file', () => {
   })
 })
 
-describe('a disk that refuses', () => {
+describe('the state store', () => {
   function mountTmpfs(options: string): void {
     mkdirSync(directory, { recursive: true })
     execFileSync('mount', ['-t', 'tmpfs', '-o', `size=128k,${options}`, 'tmpfs', directory])
     cleanups.push(() => execFileSync('umount', ['-l', directory]))
   }
 
-  it('because it is full: the old value stays, and the next save after room was made works', {
+  it('keeps the old value while the disk is full, and saves again once space is free', {
     tags: ['root'],
   }, async () => {
     mountTmpfs('mode=700')
@@ -259,7 +259,7 @@ describe('a disk that refuses', () => {
     expect((await open()).load()).toMatchObject({ value: { n: 3 } })
   })
 
-  it('because it is read-only: nothing starts, and nothing is lost', { tags: ['root'] }, async () => {
+  it('fails to open on a read-only disk without losing data', { tags: ['root'] }, async () => {
     mountTmpfs('mode=700')
     const store = await open()
     await store.save({ n: 1 })
@@ -271,13 +271,13 @@ describe('a disk that refuses', () => {
     expect((await open()).load()).toMatchObject({ value: { n: 1 } })
   })
 
-  it('because something else is where the directory should be', async () => {
+  it('reports an I/O error if a file is in the directory’s path', async () => {
     mkdirSync(join(root, 'var'), { recursive: true })
     writeFileSync(join(root, 'var', 'lib'), '')
     expect((await failure(open())).code).toBe('MUSTER_E_STATE_IO')
   })
 
-  it('because it belongs to somebody else', { tags: ['root'] }, async () => {
+  it('reports denied access if another user owns the directory', { tags: ['root'] }, async () => {
     await rm(directory, { recursive: true, force: true })
     mkdirSync(directory, { recursive: true })
     for (const path of [root, join(root, 'var'), join(root, 'var', 'lib'), directory]) chmodSync(path, 0o755)

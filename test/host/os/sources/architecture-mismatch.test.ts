@@ -26,14 +26,14 @@ const upgrade = (...arches: (string | null)[]): Command => ({
 })
 const self = (slot: string | null) => () => ({ os: { slot, version: null, digest: null } })
 
-it('an upgrade with images for other machines alone is refused, in a dry run too', () => {
+it('an upgrade with images only for other architectures is refused', () => {
   expect(architectureMismatch(upgrade('arm64'), self('a'), 'amd64')).toMatchObject({
     ok: false,
     message: 'this machine needs an image for amd64, but the upgrade has images only for arm64',
   })
 })
 
-it('one that has an image for this machine, or for any, is not; nor where this machine needs none', () => {
+it('an upgrade is accepted if it has a matching or architecture-independent image, or the machine needs none', () => {
   expect(architectureMismatch(upgrade('arm64', 'amd64'), self('a'), 'amd64')).toBeNull()
   expect(architectureMismatch(upgrade(null), self('a'), 'amd64')).toBeNull()
   expect(architectureMismatch(upgrade('arm64'), self(null), 'amd64')).toBeNull()

@@ -33,7 +33,7 @@ let shared: string
 let work: string
 let base: Buffer
 let registry: Registry
-/** As stored by content. */
+/** The files in the fake content store. */
 let files: Map<string, Buffer>
 
 beforeAll(async () => {
@@ -91,7 +91,7 @@ describe('a container image in a registry', () => {
     return () => registry[Symbol.asyncDispose]()
   })
 
-  it('becomes a file system whose digest everybody gets it by, from the image of this architecture', async () => {
+  it('is converted for the local architecture into a file system image that peers download by digest', async () => {
     const offer = await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
     const [image] = offer.images
     expect(offer).toEqual({
@@ -128,7 +128,7 @@ describe('a container image in a registry', () => {
     expect(registry.asked).toEqual([])
   })
 
-  it('is looked up once: what the tag names later does not matter', async () => {
+  it('is pinned to a digest, so that later tag changes have no effect', async () => {
     const others = containerOf([base], { packing: 'plain' })
     const resolved = indexOf([{ built: amd(), architecture: 'amd64' }], 'first')
     publish(registry, amd(), 'moves', resolved)
@@ -140,7 +140,7 @@ describe('a container image in a registry', () => {
     expect(tags).toHaveLength(1)
   })
 
-  it('keeps nothing of its own but what content has', async () => {
+  it('leaves no image file outside the content store', async () => {
     await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
     const left = await readdir(join(work, 'offered'))
     expect(left.filter((name) => name.endsWith('.img'))).toEqual([])
@@ -151,7 +151,7 @@ describe('a container image in a registry', () => {
     ['rpm-ostree', (pinned) => `ostree-unverified-registry:${pinned}`],
     ['kairos-agent', (pinned) => `oci:${pinned}`],
     ['exec', (pinned) => pinned],
-  ])('is for %s a reference with the digest of each architecture’s image', async (kind, words) => {
+  ])('is passed to %s as a digest reference for each architecture', async (kind, words) => {
     const offer = await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ kind }))
     expect(offer.images.map(({ arch, digest }) => ({ arch, digest }))).toEqual([
       { arch: 'amd64', digest: digestOf(amd().manifest) },
@@ -165,7 +165,7 @@ describe('a container image in a registry', () => {
     )
   })
 
-  it('without an index says of which architecture it is', async () => {
+  it('gets its architecture from its configuration if it has no index', async () => {
     const offer = await offerImage(
       wanted(`docker://${registry.host}/os/test:arm`),
       options({ kind: 'bootc' }),
@@ -218,7 +218,7 @@ describe('a container image in a registry', () => {
     expect(files.size).toBe(0)
   })
 
-  it('that a tool gets is signed by the line with its digest, which every machine checks', async () => {
+  it('for an update tool needs a signature over its digest, which every machine verifies', async () => {
     const source = `docker://${registry.host}/os/test:v1`
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(source, { architectures: ['amd64'] }), options({ kind: 'bootc', keys }))
@@ -245,7 +245,7 @@ describe('a container image in a registry', () => {
     await expect(there(elsewhere)).rejects.toMatchObject(refusal)
   })
 
-  it('that becomes a file system lies there to be signed, and is taken with the signature over that', async () => {
+  it('is kept for signing after conversion, and accepted with a signature over the converted file', async () => {
     const keys = [SIGNER.key]
     const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ keys }))
     const refusal: unknown = await asking.catch((error: unknown) => error)
@@ -259,7 +259,7 @@ describe('a container image in a registry', () => {
     await expect(unsigned).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })
 
-  it('that vanishes in the middle is refused with the reason, and gone on with later', async () => {
+  it('fails to download during a registry outage, and succeeds on retry', async () => {
     registry.breaks = { after: 100, times: 1, status: 503 }
     const asking = (): Promise<unknown> =>
       offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
@@ -270,7 +270,7 @@ describe('a container image in a registry', () => {
     expect(files.size).toBe(1)
   })
 
-  it('whose bytes are others than its digest says is refused', async () => {
+  it('is rejected if a layer does not match its digest', async () => {
     const [layer] = [...amd().blobs].find(([, bytes]) => bytes[0] !== 0x7b) ?? []
     const bytes = Buffer.from(registry.blobs.get(layer ?? '') ?? '')
     bytes.writeUInt8(bytes.readUInt8(40) ^ 1, 40)
@@ -280,14 +280,14 @@ describe('a container image in a registry', () => {
   })
 })
 
-it('an address without a digest is refused', async () => {
+it('an image URL without a digest is rejected', async () => {
   registry = { host: 'none.test', caFile: '' } as Registry
   await expect(offerImage(wanted('https://files.test/os.img'), options())).rejects.toMatchObject({
     code: 'MUSTER_E_SLOT_DIGEST',
   })
 })
 
-it('a container in a tool’s words always parses again, and nothing else gets there', () => {
+it('an image reference for an update tool is always valid and pinned to a digest', () => {
   fc.assert(
     fc.property(
       fc.constantFrom('docker.io/library/os', 'r.test:5000/a/b', 'quay.io/x/y'),
@@ -304,7 +304,7 @@ it('a container in a tool’s words always parses again, and nothing else gets t
   )
 })
 
-describe('a container that came in a bundle', () => {
+describe('a container image from a bundle', () => {
   const file = {
     path: 'os/os-v2.tar',
     what: 'container',
@@ -316,7 +316,7 @@ describe('a container that came in a bundle', () => {
   const offered = (kind: SlotKind) => offerImage(wanted('bundle:os-v2.tar'), options({ kind, bundled }))
 
   it.each<SlotKind>(['bootc', 'rpm-ostree', 'kairos-agent'])(
-    'goes as it is to machines of %s',
+    'is passed unchanged to machines that use %s',
     async (kind) => {
       expect((await offered(kind)).images).toEqual([
         { digest: 'a'.repeat(64), arch: null, size: 5, source: null, signature: null },
@@ -324,13 +324,13 @@ describe('a container that came in a bundle', () => {
     },
   )
 
-  it('is refused where the tool takes none from a file', async () => {
+  it('is rejected if the update tool cannot read images from files', async () => {
     await expect(offered('talos')).rejects.toThrow(/from a registry, not from a file/)
   })
 })
 
-describe('images that this machine keeps for others', () => {
-  it('are those offered here and those of the latest order, also after a restart', async () => {
+describe('the OS images kept for peers', () => {
+  it('are the locally offered images and those of the latest rollout, even after a restart', async () => {
     const told: string[][] = []
     const start = (): KeptImages =>
       new KeptImages(join(work, 'kept.json'), (sums) => void told.push([...sums]))

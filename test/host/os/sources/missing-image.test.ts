@@ -18,7 +18,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-test('that nobody has an image is said once it has lasted, and everything else at once', () => {
+test('an image that no peer has is reported after a delay, and other download problems immediately', () => {
   const said: (string | null)[] = []
   using patient = delayMissingImage(({ problem }) => void said.push(problem))
   patient.onProgress(progress(scarce))
@@ -31,7 +31,7 @@ test('that nobody has an image is said once it has lasted, and everything else a
   expect(said.at(-1)).toBe(wrong.message)
 })
 
-test('somebody who has it in between is patience anew, and an end is silence', () => {
+test('the missing-image delay restarts when a peer has the image, and is cancelled when the download ends', () => {
   const said: (string | null)[] = []
   const patient = delayMissingImage(({ problem }) => void said.push(problem))
   patient.onProgress(progress(scarce))

@@ -31,7 +31,7 @@ const fetching = {
 const SUM = 'a'.repeat(64)
 const COMMIT = Buffer.from('v2').toString('hex').padEnd(64, '0')
 
-describe('the tool of', () => {
+describe('the slot engine', () => {
   it.each<[SlotKind, string, () => FakeOs, string]>([
     ['ostree', 'ref:debian:v2', () => new OstreeFake(), 'ostree pull debian v2'],
     ['rpm-ostree', 'ref:fedora:v2', () => new RpmOstreeFake(), 'rpm-ostree rebase --bypass-driver fedora:v2'],
@@ -56,7 +56,7 @@ describe('the tool of', () => {
       () => new K3osFake(),
       'k3s ctr images pull docker.io/rancher/k3os:v0.21.5-k3s2r1',
     ],
-  ])('%s is called for %s', async (kind, source, make, command) => {
+  ])('%s runs the right command for the source %s', async (kind, source, make, command) => {
     const machine = make()
     const target = osReleaseSchema.parse(await offer(source, kind))
     const engine = await machine.engine()
@@ -85,7 +85,7 @@ describe('the tool of', () => {
     ['kairos-agent', () => new KairosAgentFake(), `kairos-agent upgrade --source oci:${pinned}`],
     ['talos', () => new TalosFake(), `r.test/os:v2@sha256:${SUM} --no-reboot`],
     ['ros', () => new RosFake(), `ros os upgrade --image r.test/os:v2@sha256:${SUM}`],
-  ])('%s is called for a container, by its digest', async (kind, make, command) => {
+  ])('%s passes a container image to its tool by digest', async (kind, make, command) => {
     const machine = make()
     const image = { digest: SUM, arch: 'amd64', size: null, signature: null }
     // Of docker://r.test/os:v2, as in image-offer.extended.test.ts.
@@ -97,7 +97,7 @@ describe('the tool of', () => {
   })
 })
 
-it('a branch of OSTree is for every machine what it was when the rollout began', async () => {
+it('an OSTree branch is pinned to its commit when the rollout starts', async () => {
   const machine = new OstreeFake()
   const pin = (words: string) => pinBranch(machine.shell, words)
   const target = osReleaseSchema.parse(await offer('ref:debian:v2', 'ostree', { pin }))
@@ -111,7 +111,7 @@ it('a branch of OSTree is for every machine what it was when the rollout began',
   await machine.remove()
 })
 
-it('a branch of rpm-ostree goes with its commit', async () => {
+it('an rpm-ostree branch is deployed at its pinned commit', async () => {
   const machine = new RpmOstreeFake()
   const pin = async (words: string) => `${words}@${COMMIT}`
   const target = osReleaseSchema.parse(await offer('ref:fedora:stable', 'rpm-ostree', { pin }))
@@ -124,7 +124,7 @@ it('a branch of rpm-ostree goes with its commit', async () => {
   await machine.remove()
 })
 
-it('machines that get whatever is newest tell whether they got the same', async () => {
+it('`ref:dup` upgrades report a repository fingerprint, so that machines can be compared', async () => {
   const target = osReleaseSchema.parse(await offer('ref:dup', 'transactional-update'))
   const originOn = async (index: string, changes: Partial<SnapperFake> = {}): Promise<ImageOrigin | null> => {
     const machine = Object.assign(new SnapperFake(), changes)
@@ -148,7 +148,7 @@ it('machines that get whatever is newest tell whether they got the same', async 
     expect((await originOn('monday', other))?.repositories).not.toBe(first?.repositories)
 })
 
-it('MicroOS that has the newest already is through without a reboot', async () => {
+it('an up-to-date MicroOS finishes its upgrade without a reboot', async () => {
   const machine = new SnapperFake()
   const { programs } = machine
   Object.assign(programs, { 'transactional-update': () => 'zypper: nothing to update' })
@@ -159,8 +159,8 @@ it('MicroOS that has the newest already is through without a reboot', async () =
   await machine.remove()
 })
 
-describe('words', () => {
-  it('that name the same for ever are the image’s name; others get another one each time', async () => {
+describe('a `ref:` source', () => {
+  it('is used as the version if it is immutable, and otherwise gets a timestamp', async () => {
     const named = async (source: string, kind: SlotKind) => (await offer(source, kind)).images[0]?.digest
     expect(await named('ref:pc-kernel=2', 'snap')).toBe('pc-kernel=2')
     expect(await named(`ref:debian:stable@${COMMIT}`, 'ostree')).toBe(COMMIT)
@@ -173,16 +173,22 @@ describe('words', () => {
     ['none', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(none\) does not support ref:/],
     ['snap', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /snap does not support ref:dup/],
     ['ostree', `ref:a:${'b'.repeat(200)}`, 'MUSTER_E_SLOT_SOURCE', /ostree does not support ref:/],
-  ])('%s refuses %s before anything begins', async (kind, source, code, message) => {
-    await expect(offer(source, kind)).rejects.toMatchObject({ code, message: expect.stringMatching(message) })
-  })
+  ])(
+    'that is invalid for %s (%s) is rejected before the rollout starts',
+    async (kind, source, code, message) => {
+      await expect(offer(source, kind)).rejects.toMatchObject({
+        code,
+        message: expect.stringMatching(message),
+      })
+    },
+  )
 
-  it('can have no signature', async () => {
+  it('is rejected if signatures are required', async () => {
     const asking = offer('ref:dup', 'transactional-update', { keys: [newSigner().key] })
     await expect(asking).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
   })
 
-  it('are never an option of a tool, nor two arguments', () => {
+  it('can never inject an option or a second argument', () => {
     const kinds: SlotKind[] = [
       'ostree',
       'rpm-ostree',

@@ -1,5 +1,5 @@
 // @module-tag e2fsprogs
-/** With a real origin, real content, real checks, and Kairos slots in files. */
+/** Uses a real origin server, content store and image checks, with file-based Kairos slots. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -61,7 +61,7 @@ afterEach(async () => {
 
 type Image = OsRelease['images'][number]
 
-/** As the plan would order it. */
+/** Requests staging, as the plan would. */
 async function stage(
   image: Partial<Image>,
   by: { readonly arch?: string; readonly keys?: readonly MinisignKey[] } = {},
@@ -101,7 +101,7 @@ async function stage(
 const told = (wanted: Partial<OsFacts>) =>
   vi.waitFor(() => expect(facts).toMatchObject(wanted), { timeout: 120_000, interval: 50 })
 
-describe('an image', () => {
+describe('an OS image', () => {
   it.each<[string, () => Parameters<typeof stage>, RegExp]>([
     ['with another digest', () => [{ digest: 'a'.repeat(64) }], /a{8}/],
     ['that nobody signed', () => [{}, { keys: [SIGNER.key] }], /not signed/],
@@ -120,13 +120,13 @@ describe('an image', () => {
       () => [{}, { arch: 'arm64' }],
       /kernel is for x64, but this machine is arm64/,
     ],
-  ])('%s is refused with the reason, and the slots are as they were', async (_, given, reason) => {
+  ])('%s is rejected with the reason, and the slots are unchanged', async (_, given, reason) => {
     await stage(...given())
     await told({ problem: expect.stringMatching(reason), staged: null })
     expect(machine.steps).toEqual([])
   })
 
-  it('that is larger than machines give each other is refused with the reason, by whoever says its size', async () => {
+  it('over the size limit for sharing is rejected with the reason', async () => {
     const size = 17 * 1024 ** 3
     const problem = expect.stringMatching(/v2.* has 17\.0 GiB, but machines share only files of up to 16 GiB/)
     await stage({ size })
@@ -142,22 +142,22 @@ describe('an image', () => {
     expect(machine.steps).toEqual([])
   })
 
-  it('for which the slots have no room is refused with the reason, and they are as they were', async () => {
+  it('that does not fit on the disk is rejected with the reason, and the slots are unchanged', async () => {
     machine.free = 1024 * 1024
     await stage({})
     await told({ problem: expect.stringMatching(/has 1 MiB free, but the image needs \d+/), staged: null })
-    // Leftovers of an earlier try go first.
+    // Staging first removes the leftovers of earlier attempts.
     expect(machine.steps.filter((step) => step !== 'remove')).toEqual([])
   })
 
-  it('without a kernel is refused with the reason, and the slots are as they were', async () => {
+  it('without a kernel is rejected with the reason, and the slots are unchanged', async () => {
     origin.content = withoutKernel
     await stage({ digest: sha256(withoutKernel) })
     await told({ problem: expect.stringMatching(/has no \/boot\/vmlinuz/), staged: null })
     expect(machine.steps).toEqual([])
   })
 
-  it('whose source vanishes midway is told of, and comes when that is back', async () => {
+  it('whose source fails mid-download is reported, and staged once the source is back', async () => {
     const bytes = Buffer.concat([good, Buffer.alloc(1)])
     origin.content = bytes
     const breakOff: TestOrigin['behaviour'] = (_request, response) => {

@@ -63,8 +63,8 @@ function newFile() {
 }
 const parts = async () => (await readdir(join(directory, 'uploads'))).filter((name) => name.endsWith('.part'))
 
-describe('a file that a person sends', () => {
-  it('is shared only when all of it is there, whichever pieces came twice or too early', async () => {
+describe('an uploaded file', () => {
+  it('is shared only when complete, despite duplicate or out-of-order chunks', async () => {
     const file = newFile()
     expect([await file.begin(), await file.add(50), await file.add(0), await file.add(0)]).toEqual([
       0, 0, 50, 50,
@@ -74,7 +74,7 @@ describe('a file that a person sends', () => {
     expect(await content.isShared(file.sha256)).toBe(true)
   })
 
-  it('is not needed if another member has it', async () => {
+  it('is skipped if another member already has it', async () => {
     expect(await newFile().begin(true)).toBe(100)
   })
 
@@ -86,7 +86,7 @@ describe('a file that a person sends', () => {
     expect(await content.find(file.sha256)).toBeNull()
   })
 
-  it('must be announced, and no longer than announced, and its pieces are bounded', async () => {
+  it('must be announced first, and must respect its declared size and the chunk limit', async () => {
     const file = newFile()
     await expect(file.add(0)).rejects.toThrow('has no upload in progress for that file')
     await file.begin()
@@ -94,7 +94,7 @@ describe('a file that a person sends', () => {
     await expect(file.add(0, Buffer.alloc(UPLOAD_PIECE_BYTES + 1))).rejects.toThrow('cannot be decompressed')
   })
 
-  it('needs room beside the datastore’s reserve, and older parts give way first', async () => {
+  it('is rejected if it would use the reserved disk space, even after older uploads are evicted', async () => {
     await newFile().begin()
     free = 200 * MIB
     const file = newFile()
@@ -102,13 +102,13 @@ describe('a file that a person sends', () => {
     expect(kept).toEqual([file.sha256])
   })
 
-  it('is one of four at most', async () => {
+  it('evicts older uploads, so that at most four are in progress', async () => {
     for (let i = 0; i < 6; i++) await newFile().begin()
     expect(await parts()).toHaveLength(4)
   })
 
   it.each([DAY_MS, -DAY_MS])(
-    'is given up when the clock has moved by %d ms, also over a restart',
+    'expires when the clock has moved by %d ms, even across a restart',
     async (ms) => {
       const file = newFile()
       await file.begin()

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { NAME_PATTERN } from '../../../../src/core/base/record.ts'
 import { nodeName } from '../../../../src/host/state/identity/claim.ts'
 
-describe('the name of a node', () => {
+describe('the node name', () => {
   it.each([
     ['node-1', 'node-1'],
     ['Node-1.shop.example.org', 'node-1'],
@@ -13,11 +13,11 @@ describe('the name of a node', () => {
     ['localhost', 'node'],
     ['localhost.localdomain', 'node'],
     ['...', 'node'],
-  ])('of the host %j is %j', (host, name) => {
+  ])('for the host name %j is %j', (host, name) => {
     expect(nodeName(host)).toBe(name)
   })
 
-  it('is a DNS label, whatever the host is called', () => {
+  it('is a valid DNS label for any host name', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'binary', maxLength: 300 }), (host) => {
         expect(nodeName(host)).toMatch(NAME_PATTERN)

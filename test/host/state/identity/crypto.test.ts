@@ -35,7 +35,7 @@ const flip = (value: Uint8Array, bit: number): Uint8Array =>
   value.map((byte, index) => (index === (bit >> 3) % value.length ? byte ^ (1 << (bit & 7)) : byte))
 
 describe('signatures', () => {
-  it('verify for their signer and their bytes only', () => {
+  it('verify only for the original signer and message', () => {
     fc.assert(
       fc.property(bytes(), bytes(), fc.nat(), (message, other, bit) => {
         const signature = asAlice.sign(message)
@@ -49,14 +49,14 @@ describe('signatures', () => {
     )
   })
 
-  it('of a reader verify for nobody: the settings name a reader by a word that is no key', () => {
+  it('never verify against the encoded form of a reader key in the settings', () => {
     const said = utf8ToBytes('a command')
     const [word = alice.id] = writtenKeys({ operators: [], readers: [alice.id] })
     expect(asBob.verify(alice.id, said, asAlice.sign(said))).toBe(true)
     expect(asBob.verify(word, said, asAlice.sign(said))).toBe(false)
   })
 
-  it('are deterministic and those of libp2p', async () => {
+  it('are deterministic and identical to libp2p’s', async () => {
     const message = new TextEncoder().encode('muster')
     const key = await generateKeyPairFromSeed('Ed25519', new Uint8Array(32).fill(1))
     expect(Buffer.from(asAlice.sign(message)).toString('hex')).toBe(
@@ -65,7 +65,7 @@ describe('signatures', () => {
     expect(await key.publicKey.verify(message, asAlice.sign(message))).toBe(true)
   })
 
-  it('of malformed signers and lengths are false, never a throw', async () => {
+  it('fail to verify, without throwing, for malformed signers or lengths', async () => {
     const message = Uint8Array.from([1, 2, 3])
     const signature = asAlice.sign(message)
     const secp = peerIdFromPrivateKey(await generateKeyPair('secp256k1')).toString()
@@ -100,7 +100,7 @@ describe('hashes', () => {
 })
 
 describe('a sealed secret', () => {
-  it('opens for its addressee with its context', () => {
+  it('can be decrypted by its recipient with the same context', () => {
     fc.assert(
       fc.property(bytes(), fc.string(), entropy(), (plaintext, context, random) => {
         const sealed = asAlice.seal(bob.sealKey.publicKey, context, plaintext, random)
@@ -111,7 +111,7 @@ describe('a sealed secret', () => {
     )
   })
 
-  it('opens for nobody else, in no other context, and not with a flipped bit or a missing byte', () => {
+  it('cannot be decrypted with another key or context, or after corruption', () => {
     fc.assert(
       fc.property(
         bytes(),
@@ -134,7 +134,7 @@ describe('a sealed secret', () => {
     )
   })
 
-  it('is null for any junk', () => {
+  it('decrypts to null if it is random bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 120 }), (junk) => {
         expect(asBob.open('context', junk)).toBeNull()
@@ -142,7 +142,7 @@ describe('a sealed secret', () => {
     )
   })
 
-  it('is empty for a key that a liar made up, because anyone could open it', () => {
+  it('is empty for a low-order public key, because anyone could decrypt it', () => {
     const order8 = Buffer.from('e0eb7a7c3b41b8ae1656e3faf19fc46ada098deb9c32b1fd866205165f49b800', 'hex')
     for (const key of [
       new Uint8Array(32),
@@ -154,7 +154,7 @@ describe('a sealed secret', () => {
     }
   })
 
-  it('has one form for ever, which another library opens too', () => {
+  it('has a stable format that an independent library can decrypt', () => {
     const sealed = asAlice.seal(
       bob.sealKey.publicKey,
       'golden',

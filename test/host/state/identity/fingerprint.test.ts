@@ -21,7 +21,7 @@ describe('the fingerprint of a machine', () => {
   }
   const putUuid = (text: string): void => put('sys/class/dmi/id/product_uuid', text)
 
-  it('is the same at every start and in either spelling of the UUID', () => {
+  it('is stable and ignores the case of the DMI UUID', () => {
     putUuid(`${UUID}\n`)
     const first = machineFingerprint(root)
     putUuid(`${UUID.toUpperCase()}\n`)
@@ -37,7 +37,7 @@ describe('the fingerprint of a machine', () => {
     expect(machineFingerprint(root)).not.toBe(first)
   })
 
-  it('is the machine ID where there is no DMI', () => {
+  it('falls back to the machine ID without DMI', () => {
     put('etc/machine-id', `${MACHINE_ID}\n`)
     expect(machineFingerprint(root)).toMatch(/^[0-9a-f]{64}$/)
   })
@@ -46,34 +46,34 @@ describe('the fingerprint of a machine', () => {
     '03000200-0400-0500-0006-000700080009',
     '00000000-0000-0000-0000-000000000000',
     'FFFFFFFF-FFFF-FFFF-FFFF-FFFFFFFFFFFF',
-  ])('is none where the vendor wrote %s into every board', (uuid) => {
+  ])('is null for the vendor placeholder UUID %s', (uuid) => {
     put('etc/machine-id', `${MACHINE_ID}\n`)
     putUuid(uuid)
     expect(machineFingerprint(root)).toBeNull()
   })
 
   it.each(['', 'uninitialized', '0'.repeat(32), MACHINE_ID.slice(1)])(
-    'is none where the machine ID is %j',
+    'is null for the invalid machine ID %j',
     (text) => {
       put('etc/machine-id', text)
       expect(machineFingerprint(root)).toBeNull()
     },
   )
 
-  it('does not show the ID that it was made from', () => {
+  it('does not reveal the machine ID', () => {
     put('etc/machine-id', MACHINE_ID)
     expect(machineFingerprint(root)).not.toContain(MACHINE_ID)
   })
 })
 
-describe('the signs of a machine without DMI', () => {
+describe('the hardware IDs of a machine without DMI', () => {
   let root: string
   beforeEach(() => {
     root = mkdtempSync(join(tmpdir(), 'signs-'))
   })
   afterEach(() => rmSync(root, { recursive: true }))
 
-  /** A small board, as the kernel shows it. */
+  /** Creates the sysfs files of a single-board computer. */
   function board(parts: { serial?: string; mac?: string; card?: string }) {
     rmSync(root, { recursive: true })
     const put = (path: string, text: string): void => {
@@ -82,7 +82,7 @@ describe('the signs of a machine without DMI', () => {
     }
     put('etc/machine-id', MACHINE_ID)
     put('sys/class/net/lo/address', '00:00:00:00:00:00')
-    // Software interfaces have another address after every start.
+    // Virtual interfaces get a new MAC address at every boot.
     put('sys/class/net/cni0/address', `0a:58:0a:2a:00:${parts.mac?.slice(-2) ?? '01'}`)
     if (parts.serial !== undefined) put('sys/firmware/devicetree/base/serial-number', `${parts.serial}\0`)
     if (parts.mac !== undefined) {
@@ -95,13 +95,13 @@ describe('the signs of a machine without DMI', () => {
   const [A, B] = ['b8:27:eb:12:34:56', 'b8:27:eb:65:43:21']
   const [CARD, COPY] = ['035344534c33324780', '1b534d454231515430']
 
-  it('tell a copy by the number of its processor, whatever else was copied', () => {
+  it('detect a cloned disk by the CPU serial number', () => {
     const known = board({ serial: '100000003d1d1c36', mac: A, card: CARD })
     expect(isOtherMachine(known, board({ serial: '10000000aabbccdd', mac: A, card: CARD }))).toBe(true)
     expect(isOtherMachine(known, board({ serial: '100000003d1d1c36', mac: B, card: COPY }))).toBe(false)
   })
 
-  it('tell a copy by network card and disk together, where there is no such number', () => {
+  it('detect a cloned disk without a CPU serial if both MAC address and disk ID differ', () => {
     const known = board({ mac: A, card: CARD })
     expect(isOtherMachine(known, board({ mac: B, card: COPY }))).toBe(true)
   })
@@ -111,7 +111,7 @@ describe('the signs of a machine without DMI', () => {
     ['another disk', { mac: A, card: COPY }],
     ['no network card yet', { card: COPY }],
     ['nothing that it can tell', {}],
-  ])('take a machine with %s for the same', (_what, parts) => {
+  ])('still match a machine with %s', (_what, parts) => {
     const known = board({ mac: A, card: CARD })
     const found = board(parts)
     expect(isOtherMachine(known, found)).toBe(false)

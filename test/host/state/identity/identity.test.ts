@@ -34,7 +34,7 @@ const secretsOf = (identity: Identity): Uint8Array[] => [
   identity.wireguard.privateKey.reveal(),
 ]
 
-describe('an identity', () => {
+describe('a machine identity', () => {
   it('is generated once, and is the same at every start', async () => {
     const first = await loadOrCreateIdentity(store)
     await store.save({ some: 'state' })
@@ -91,7 +91,7 @@ describe('an identity', () => {
 })
 
 describe('a lost or damaged identity', () => {
-  it('is not generated again if there is a state', async () => {
+  it('is not regenerated if a state file exists', async () => {
     await loadOrCreateIdentity(store)
     await store.save({ some: 'state' })
     await rm(join(directory, 'identity'))
