@@ -1,6 +1,6 @@
 /**
- * As with Kairos, / and /usr are read-only, /etc, /var and /run new in each boot, and /usr/local and /oem
- * last. One machine has no /oem: its cloud-config lies below /usr/local.
+ * As on Kairos, / and /usr are read-only, /etc, /var and /run are reset at each boot, and /usr/local and /oem
+ * persist. One machine has no /oem, and keeps its cloud-config under /usr/local.
  */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -9,10 +9,10 @@ import type { StatusDocument } from '../../src/core/status/status.ts'
 import { type Cluster, createCluster, genesisOf, PATIENCE_MS, untilReady, untilView } from './cluster.ts'
 import { makeImmutable } from './immutable.ts'
 
-/** Like its unit, without configuration or state. */
+/** Starts the daemon as its unit does, without configuration or state arguments. */
 const start = (host: LabHost): Promise<void> => host.startDaemon({ upArguments: [] })
 
-/** What config/debian/initramfs-tools/scripts/recovery leaves. */
+/** Creates the files that config/debian/initramfs-tools/scripts/recovery would leave. */
 const RECOVERY = `
 mkdir -p /run/cos /run/slots /run/copy
 touch /run/cos/recovery_mode
@@ -39,7 +39,7 @@ describe('a cluster of immutable systems', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('forms, and each machine is who it was after a reboot', { timeout: 4 * PATIENCE_MS }, async () => {
+  it('forms, and each machine keeps its identity across a reboot', { timeout: 4 * PATIENCE_MS }, async () => {
     const { hosts } = cluster.lab
     await Promise.all(hosts.map(start))
     genesis = genesisOf(await untilReady(hosts))
@@ -60,7 +60,7 @@ describe('a cluster of immutable systems', () => {
     }
   })
 
-  it('one that comes up in its recovery system reports, and takes no part', {
+  it('blocks a machine that boots the Kairos recovery system, and reports why', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     const host = cluster.host(2)
@@ -68,7 +68,7 @@ describe('a cluster of immutable systems', () => {
     await cluster.lab.powerOff(host)
     await cluster.lab.powerOn(host)
     await makeImmutable(host, host.index !== 3)
-    // By Kairos' initramfs.
+    // The Kairos initramfs creates this file.
     await host.exec(['sh', '-c', 'mkdir -p /run/cos && touch /run/cos/recovery_mode'])
     await start(host)
     const status = await until('the recovery system reports', async () => host.status(), {
@@ -83,7 +83,7 @@ describe('a cluster of immutable systems', () => {
     expect(genesisOf(view)).toBe(genesis)
   })
 
-  it('one in muster’s recovery system is shown as such, and is a server again after its reboot', {
+  it('shows a server in muster’s recovery system as "in recovery", and readmits it after a reboot', {
     timeout: 4 * PATIENCE_MS,
   }, async () => {
     const { hosts } = cluster.lab

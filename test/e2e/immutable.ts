@@ -1,4 +1,4 @@
-/** Gives a lab's machine the directories of Kairos. */
+/** Gives a lab machine the directory layout of Kairos. */
 
 import { join } from 'node:path'
 import { expect } from 'vitest'
@@ -6,8 +6,8 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 
 /**
- * A root of its own, also for whoever enters later: they had the old one (pivot_root(2)). $2 says whether
- * there is an /oem. $4 is the checkout, which has Node.
+ * Switches to a new root with pivot_root(2), which also affects processes that enter the namespace later. $2 says
+ * whether /oem exists. $4 is the checkout, which contains Node.
  */
 const PIVOT = `
 set -e
@@ -47,7 +47,7 @@ mount -o remount,bind,ro /
 touch /etc/probe /var/probe /usr/local/probe
 `
 
-/** Everything volatile is new, as at a boot. */
+/** Resets all volatile directories, as a boot does. */
 export async function makeImmutable(host: LabHost, hasOem: boolean): Promise<void> {
   const config = '/run/lab/shared/muster.yaml'
   const checkout = join(import.meta.dirname, '../..')

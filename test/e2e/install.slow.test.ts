@@ -1,4 +1,4 @@
-/** busybox' clients for DHCP and TFTP ask as firmware does. What machines then boot is in test/boot. */
+/** The BusyBox DHCP and TFTP clients act as the firmware. test/boot covers the boot that follows. */
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -12,7 +12,7 @@ import { run } from '../cli/run.ts'
 import { machineTree } from '../host/os/images/containers.ts'
 import { type Cluster, createCluster, PATIENCE_MS, startAll, untilReady } from './cluster.ts'
 
-/** The laptop's card, which is the switch's own. */
+/** The laptop's network interface, which is the lab's bridge. */
 const CARD = 'br0'
 const LAPTOP = '10.77.9.1'
 
@@ -40,7 +40,10 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-/** @param kind 0: BIOS; 7: UEFI. @param what to return, in udhcpc's variables */
+/**
+ * @param kind the client architecture: 0 for BIOS, 7 for UEFI
+ * @param what the text to return, using udhcpc's variables
+ */
 async function askAsFirmware(
   host: LabHost,
   kind: number,
@@ -64,7 +67,7 @@ const serve = (...more: readonly string[]) => beginToServe(laptop, image, '--int
 const IS_SERVING = 'switch the machines on'
 
 it(
-  'gives addresses and programs to firmware, and shows each machine until it is in the cluster',
+  '`image serve` gives firmware an address and a boot file, and tracks each machine until it has joined',
   async () => {
     const { hosts } = cluster.lab
     await using serving = serve('--dhcp')
@@ -87,7 +90,7 @@ it(
     }
     expect(serving.text).toContain('lab is a cluster of 3 machines')
 
-    // A second one would give the same addresses again.
+    // A second DHCP server would hand out the same addresses.
     const second = await cluster.host(1).muster(['image', 'serve', image, '--interface', 'eth0', '--dhcp'])
     expect(second).toMatchObject({
       exitCode: 1,
@@ -98,7 +101,7 @@ it(
 )
 
 it(
-  'gives no address again that a machine has from an earlier run',
+  '`image serve` does not reuse an address that it leased in an earlier run',
   async () => {
     const [asking, installed] = [cluster.host(1), cluster.host(2)]
     const offered = async (host: LabHost, ...more: readonly string[]): Promise<string> => {
@@ -116,7 +119,7 @@ it(
 )
 
 it.each(['reading the disk', IS_SERVING])(
-  'leaves nothing behind when it is ended at "%s"',
+  '`image serve` cleans up when it is stopped at "%s"',
   async (moment) => {
     const files = () => [
       ...readdirSync(directory),

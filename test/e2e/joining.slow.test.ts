@@ -16,17 +16,17 @@ import {
   untilView,
 } from './cluster.ts'
 
-/** A terabyte of memory: libuv reads it here. */
+/** Fakes a terabyte of memory in the file that libuv reads. */
 const BOAST = [
   'sed "s/^MemTotal:.*/MemTotal: 1073741824 kB/" /proc/meminfo > "$1/meminfo"',
   'mount --bind "$1/meminfo" /proc/meminfo',
 ].join(' && ')
 
-describe('a cluster of nine without multicast, whose machines know one written address', () => {
+describe('a nine-machine cluster with one configured peer address and no multicast', () => {
   let cluster: Cluster
   let founders: readonly LabHost[]
   let formed: LabView
-  /** No server: who knows only it has to find the servers. */
+  /** A machine that knows only this agent has to discover the servers. */
   let agent: LabHost
 
   beforeAll(async () => {
@@ -37,7 +37,7 @@ describe('a cluster of nine without multicast, whose machines know one written a
     })
     founders = [...cluster.lab.hosts]
     await startAll(founders)
-    // There are fewer servers at first if some were late for the founding.
+    // There are fewer servers at first if some machines missed the bootstrap.
     const hasServers = ({ nodes }: StatusDocument): boolean =>
       nodes.filter(({ role }) => role === 'server').length === 5
     formed = await untilView(
@@ -53,7 +53,7 @@ describe('a cluster of nine without multicast, whose machines know one written a
 
   const discovery = (peer: LabHost) => ({ mdns: false, peers: [peer.address] })
 
-  it('takes one that knows an agent only: it finds the leader through the DHT, and is an agent', {
+  it('admits a machine that knows only an agent and finds the leader through the DHT', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     const late = await cluster.lab.addHost()
@@ -82,7 +82,7 @@ describe('a cluster of nine without multicast, whose machines know one written a
     expect(admitted.at(-1)?.node).toBe(own)
   })
 
-  it('takes one whose token is pinned to it, and not one whose token is pinned to another', {
+  it('admits a token pinned to it, but not a token pinned to another cluster', {
     timeout: 3 * PATIENCE_MS,
   }, async () => {
     const pin = async (genesis: string): Promise<string> => {
@@ -106,7 +106,7 @@ describe('a cluster of nine without multicast, whose machines know one written a
     )
     expect(view.get(right.index)?.self.role).toBe('agent')
 
-    // It sees everyone with the other genesis, and yet stays out.
+    // The machine sees all members, but does not join a cluster with a different genesis.
     const status = await wrong.untilStatus(
       'it sees the others',
       ({ nodes }) => nodes.length >= founders.length + 1,
@@ -121,13 +121,13 @@ describe('a cluster of nine without multicast, whose machines know one written a
   })
 })
 
-it('a machine that has multicast only joins', { timeout: 2 * PATIENCE_MS }, async ({ onTestFinished }) => {
+it('a machine joins using only mDNS discovery', { timeout: 2 * PATIENCE_MS }, async ({ onTestFinished }) => {
   const { lab, host } = await createCluster({
     name: 'multicast',
     hosts: 2,
     expect: 1,
     discovery: { mdns: true, dht: false, peers: [] },
-    // On a busy machine the second would not see the first within two seconds, and found its own cluster.
+    // On a busy host, the second machine could miss the first for two seconds and form its own cluster.
     more: { settle: '20s' },
   })
   onTestFinished(() => lab.destroy())

@@ -1,4 +1,4 @@
-/** The build's trial of k3s, in a system that has only a shell. It needs root. */
+/** Tests the image build's k3s smoke test in a root that has only a shell. Requires root. */
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -16,13 +16,13 @@ function check(program: string): Promise<void> {
   return checkKubernetes(root, 'k3s', new AbortController().signal)
 }
 
-it('a k3s that reports its version passes', async () => {
+it('the image build accepts a k3s that prints its version', async () => {
   await expect(check(`#!/bin/sh\n${VERSION}`)).resolves.toBeUndefined()
 })
 
 it.each([
   ['says nothing', '#!/bin/sh\n', 'no output'],
   ['needs what only the building computer has', `#!/bin/bash\n${VERSION}`, '/usr/bin/k3s'],
-])('one that %s fails the build', async (_, program, reason) => {
+])('the image build fails with a k3s that %s', async (_, program, reason) => {
   await expect(check(program)).rejects.toThrow(reason)
 })

@@ -1,4 +1,4 @@
-/** A real image with a root of its own. kairos-agent is a fake that writes down. */
+/** Uses a real image file. kairos-agent is a fake that records its calls. */
 import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -18,7 +18,7 @@ function script(path: string, ...lines: string[]): void {
   chmodSync(path, 0o755)
 }
 
-/** It can run one program. */
+/** Builds an image that can run only the given agent script. */
 async function imageWith(agent: readonly string[]): Promise<string> {
   const root = join(directory, 'root')
   for (const at of ['bin', 'usr/bin', 'dev', 'proc', 'sys']) mkdirSync(join(root, at), { recursive: true })
@@ -45,7 +45,7 @@ async function stages() {
   return await kairosStages(systemShell({ env, notes: directory }), join(directory, 'point'))
 }
 
-it('run in their order, one in the new root, which has the directories that bind mounts need', async () => {
+it('Kairos upgrade stages run in order, one of them inside the new image, which gets the bind mount directories', async () => {
   const image = await imageWith(['echo "$*" >/said', '[ -e /proc/self/status ] && echo mounted >>/said'])
   const { before, inside, after } = await stages()
   await before()
@@ -60,12 +60,12 @@ it('run in their order, one in the new root, which has the directories that bind
   expect(await inImage(image, 'cat /said')).toBe('run-stage after-upgrade-chroot\nmounted')
   for (const path of ['/srv/data/tills', '/opt'])
     expect(await inImage(image, `stat ${path}`)).toMatch(/Type: directory/)
-  // Whole, and not mounted.
+  // The image must be intact and unmounted.
   await execa('e2fsck', ['-fn', image])
   expect(readFileSync('/proc/self/mounts', 'utf8')).not.toContain(directory)
 })
 
-it('that fail where the cloud-config is strict keep the image from being staged', async () => {
+it('a failing Kairos stage in strict mode prevents the image from being staged', async () => {
   const image = await imageWith(['exit 3'])
   await expect((await stages()).inside(image)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_ADAPTER' })
   await execa('e2fsck', ['-fn', image])

@@ -19,7 +19,7 @@ import { PATIENCE_MS } from './cluster.ts'
 const ROOT = join(import.meta.dirname, '../..')
 const SLOW_MS = 900_000
 const SYSTEM = '/run/kairos'
-/** As the initrd and the kernel do. */
+/** Mounts the system as the kernel and the initrd would. */
 const POWER_ON = `
 mkdir -p ${SYSTEM} ${DISK_PATH}/persistent
 mount --bind ${SHARED_PATH}/root ${SYSTEM}
@@ -61,7 +61,7 @@ async function statusOf(host: LabHost): Promise<StatusDocument | null> {
   return exitCode === 0 ? (JSON.parse(stdout) as StatusDocument) : null
 }
 
-/** @returns who they are once all are ready, and say so of each other */
+/** Boots all machines, and returns their identities once each sees all as ready. */
 async function bootAll(): Promise<unknown> {
   for (const host of lab.hosts) host.spawn(['sh', '-ec', POWER_ON])
   let view: LabView = new Map()
@@ -81,7 +81,7 @@ async function bootAll(): Promise<unknown> {
 }
 
 it(
-  'boot three times, and are one cluster of the same machines each time',
+  'Kairos-like machines form the same cluster across three boots',
   async () => {
     const first = await bootAll()
     for (let boot = 2; boot <= 3; boot++) {

@@ -15,7 +15,7 @@ import {
   untilReady,
 } from './cluster.ts'
 
-/** Events of a formation, in order: whoever logs one first is killed for it. */
+/** The events of cluster formation, in order. The first daemon to log each event is killed. */
 const DEADLY = [
   'node.started',
   'node.found',
@@ -35,7 +35,7 @@ interface Kill {
   readonly event: string
 }
 
-/** Right after its log shows the event for the first time. Starts it again. */
+/** Kills and restarts the first daemon that logs the event. */
 async function killFor(event: string, hosts: readonly LabHost[]): Promise<Kill> {
   const host = await until(
     `somebody logs ${event}`,
@@ -51,14 +51,14 @@ async function killFor(event: string, hosts: readonly LabHost[]): Promise<Kill> 
   return { host, event }
 }
 
-describe('a formation in which daemons are killed', () => {
+describe('a cluster whose daemons are killed at each step of formation', () => {
   let cluster: Cluster
   beforeAll(async () => {
     cluster = await createCluster({ name: 'killed', hosts: 3, distribution: 'etcd' })
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('founds once; each keeps ID and address from the first to the last', {
+  it('bootstraps exactly once, and every machine keeps its ID and address', {
     timeout: 4 * PATIENCE_MS,
   }, async () => {
     const { hosts } = cluster.lab
@@ -84,7 +84,7 @@ describe('a formation in which daemons are killed', () => {
     expect(geneses).toEqual(new Set([genesisOf(view)]))
     for (const host of hosts) {
       const starts = logged(host, 'node.started')
-      // Whoever is killed too early leaves no line.
+      // A daemon that is killed very early logs nothing.
       expect(starts.length).toBeGreaterThan(0)
       expect(new Set(starts.map((line) => line.id))).toEqual(new Set([view.get(host.index)?.self.id]))
       expect((await historyOf(host)).filter(({ cause }) => cause === 'initialised')).toHaveLength(1)

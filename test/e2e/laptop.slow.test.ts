@@ -1,6 +1,6 @@
 /**
- * The cluster's side of what a person does from a laptop, on three servers with a real etcd. The machines have the
- * directories of muster's own image. The test plays their initrd: test/boot/reset.test.ts has the real one.
+ * Tests remote commands against three servers with a real etcd. The machines have the directory layout of muster's
+ * OS image. The test simulates their initrd, and test/boot/reset.test.ts uses the real one.
  */
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -68,7 +68,7 @@ afterAll(async () => {
   await cluster.lab.destroy()
 })
 
-it('reads what a command printed on each machine, but not the token in it', async () => {
+it('a remote operator reads a command’s output from each machine, with the token redacted', async () => {
   await done(
     type('act', 'run', '--all', '--yes', '--', 'sh', '-c', 'echo I am $(hostname); cat /oem/90_custom.yaml'),
   )
@@ -82,7 +82,7 @@ it('reads what a command printed on each machine, but not the token in it', asyn
   expect(output).not.toContain(cluster.token)
 })
 
-it('learns in a dry run what the leader would refuse', async () => {
+it('a remote dry run gives the same refusal as the real command', async () => {
   const [tried, real] = [
     await type('config', 'set', 'max_nodes', '2', '--dry-run'),
     await type('config', 'set', 'max_nodes', '2', '--yes'),
@@ -90,7 +90,7 @@ it('learns in a dry run what the leader would refuse', async () => {
   expect([tried.exitCode, tried.stderr]).toEqual([1, real.stderr])
 })
 
-it('resets a server only while the others can do without it, and it joins again after a rotation', async () => {
+it('a remote factory reset of a server requires a safe quorum, and the machine rejoins after a token rotation', async () => {
   const [witness, away, target] = [cluster.host(1), cluster.host(2), cluster.host(3)]
   const before = await statusOf(target)
   await done(type('token', 'rotate', '--yes'))
@@ -126,7 +126,7 @@ it('resets a server only while the others can do without it, and it joins again 
   expect(readFileSync(onDisk(target, 'oem/90_custom.yaml'), 'utf8')).toContain(cluster.token)
 })
 
-it('lets no agent read the output of others, or prepare their reset', async () => {
+it('an agent can neither read the command output of other machines nor reset them', async () => {
   const agent = cluster.host(3)
   expect((await agent.muster(['act', 'output', 'node-1'])).stdout).toContain('only a server may ask')
   expect((await agent.muster(['node', 'reset', 'node-1', '--yes'])).stderr).toContain('only a server may ask')

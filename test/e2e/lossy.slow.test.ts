@@ -11,10 +11,10 @@ import {
   untilView,
 } from './cluster.ts'
 
-it('three homes on slow lines that lose a tenth found one cluster, whose datastore serves', {
+it('three sites with high latency and 10% packet loss form a cluster with a working datastore', {
   timeout: 4 * PATIENCE_MS,
 }, async ({ onTestFinished }) => {
-  // Between two homes are two routers, and each loses a part.
+  // Each path crosses two routers, and each router drops 5%.
   const line = { nat: 'port-restricted', delayMs: 40, lossPercent: 5 } as const
   const sites = await createSites([
     { nat: null, machines: [1] },

@@ -15,7 +15,7 @@ import {
   untilView,
 } from './cluster.ts'
 
-describe('a cluster of four with three servers', () => {
+describe('in a cluster of three servers and an agent,', () => {
   let cluster: Cluster
   let hosts: readonly LabHost[]
   let servers: readonly LabHost[]
@@ -50,13 +50,13 @@ describe('a cluster of four with three servers', () => {
     return host
   }
 
-  it('an agent commands nothing', async () => {
+  it('an unsigned command on the agent is refused', async () => {
     const { exitCode, stderr } = await agent.muster(['node', 'remove', server(0).name, '--yes'])
     expect(exitCode).toBe(1)
     expect(stderr).toContain('hint:')
   })
 
-  it('an operator does, on an agent too', { timeout: PATIENCE_MS }, async () => {
+  it('a command with an operator signature is accepted on the agent', { timeout: PATIENCE_MS }, async () => {
     const [, file = ''] = cluster.upWith('changed', { more: { max_nodes: 50 } })
     const apply = ['config', 'apply', file, '--yes']
     const unsigned = await agent.muster(apply)
@@ -65,7 +65,7 @@ describe('a cluster of four with three servers', () => {
     expect(signed.exitCode, signed.stderr).toBe(0)
   })
 
-  it('a server that is dead for good is replaced: three healthy members again, its own gone', {
+  it('a permanently failed server is replaced, and its etcd member is removed', {
     timeout: 3 * PATIENCE_MS,
   }, async () => {
     const dead = server(0)
@@ -92,7 +92,7 @@ describe('a cluster of four with three servers', () => {
     expect(causes).toEqual(expect.arrayContaining(['datastore-left', 'left', 'promote', 'joined']))
   })
 
-  it('a node that is revoked is out within ten seconds, and stays out', {
+  it('a revoked node is disconnected within ten seconds and cannot rejoin', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     const [out, ...others] = hosts.filter((host) => host !== server(0))
@@ -114,7 +114,7 @@ describe('a cluster of four with three servers', () => {
       })
     }
 
-    // The token alone brings it back neither as itself nor under a new key.
+    // The token must not readmit the machine, with its old key or a new one.
     const reset = await out.muster(['reset', '--yes'])
     expect(reset.exitCode, reset.stderr).toBe(0)
     await out.stop()

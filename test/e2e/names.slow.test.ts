@@ -2,10 +2,10 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { type Cluster, createCluster, PATIENCE_MS, startAll, untilReady, untilSeen } from './cluster.ts'
 
-/** Nobody in a lab knows other names, for which a program would wait half a minute. */
+/** The lab has no DNS server, so unknown names would otherwise take 30 seconds to fail. */
 const IMPATIENT = { env: { RES_OPTIONS: 'timeout:1 attempts:1' } }
 
-/** What the C library tells programs. */
+/** Resolves a name through the C library. */
 const lookUp = async (host: LabHost, name: string): Promise<string> =>
   (await host.exec(['getent', 'ahosts', name], IMPATIENT)).stdout.split(' ')[0] ?? ''
 const hostsOf = async (host: LabHost): Promise<string> => (await host.exec(['cat', '/etc/hosts'])).stdout
@@ -15,7 +15,7 @@ describe.each([
   ['that is a mount, as in a container', []],
 ])('machines with an /etc/hosts %s', (_, ownDirectories) => {
   let cluster: Cluster
-  /** The file of every machine. */
+  /** The original /etc/hosts, which is the same on every machine. */
   let before: string
   beforeAll(async () => {
     cluster = await createCluster({ name: 'names', hosts: 3, ownDirectories })
@@ -24,7 +24,7 @@ describe.each([
   }, 2 * PATIENCE_MS)
   afterAll(() => cluster.lab.destroy())
 
-  it('find each other by name', { timeout: 2 * PATIENCE_MS }, async () => {
+  it('resolve each other by name', { timeout: 2 * PATIENCE_MS }, async () => {
     const { hosts } = cluster.lab
     const view = await untilReady(hosts)
     for (const { self } of view.values()) {
@@ -39,7 +39,7 @@ describe.each([
     }
   })
 
-  it('go on doing so while no daemon runs, and forget a machine that was removed', {
+  it('still resolve names while the daemon is stopped, and drop the name of a removed machine', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     const [one, two, three] = [1, 2, 3].map((index) => cluster.host(index)) as [LabHost, LabHost, LabHost]
@@ -55,7 +55,7 @@ describe.each([
     await untilSeen([three], 'it has no names itself', async () => (await hostsOf(three)) === before)
   })
 
-  it('have their /etc/hosts as it was after a reset, with a daemon or without', {
+  it('get their original /etc/hosts back after a reset, with or without a daemon', {
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     const [one, two] = [cluster.host(1), cluster.host(2)]

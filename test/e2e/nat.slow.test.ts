@@ -3,7 +3,7 @@ import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
 import { createCluster, genesisOf, PATIENCE_MS, startAll, untilReady, untilView } from './cluster.ts'
 
-it('a machine that may send to port 443 alone takes part in the founding and in the mesh by it', async (test) => {
+it('a machine that can connect only to port 443 takes part in bootstrap and the mesh', async (test) => {
   const sites = await createSites([
     { nat: null, machines: [1] },
     { nat: 'port-restricted', machines: [2] },

@@ -3,7 +3,7 @@ import { createSites } from '../../lab/machines/sites.ts'
 import { isFounded } from '../../lab/machines/view.ts'
 import { createCluster, genesisOf, PATIENCE_MS, startAll, untilReady, untilView } from './cluster.ts'
 
-it('three sites, one of which can be reached, found one cluster by one written address', async (test) => {
+it('one public site and two sites behind NAT form a cluster from one configured address', async (test) => {
   const sites = await createSites([
     { nat: null, machines: [1] },
     // Only the first machine can tell at which port WireGuard is seen.

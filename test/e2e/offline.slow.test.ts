@@ -1,4 +1,4 @@
-/** The bundle's archive has etcd's real programs. */
+/** The archive in the bundle contains the real etcd binaries. */
 import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -47,7 +47,9 @@ afterAll(async () => {
   await cluster?.lab.destroy()
 })
 
-it('form their datastore with the etcd that one of them is given', { timeout: 2 * PATIENCE_MS }, async () => {
+it('offline machines form their datastore with an etcd that one of them imports from a bundle', {
+  timeout: 2 * PATIENCE_MS,
+}, async () => {
   const { lab } = cluster
   const made = await office.muster(['bundle', 'make', CONFIG_PATH, '--output', `${DISK_PATH}/site.tar`])
   expect(made.exitCode, made.stderr).toBe(0)

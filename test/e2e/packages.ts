@@ -1,4 +1,4 @@
-/** Global setup of tests that make machines: Debian packages, and the daemons' program. */
+/** Global setup for tests with lab machines. It installs Debian packages and prepares the muster program. */
 import { installMissing } from '../../lab/machines/packages.ts'
 import { findProgramForAll } from '../../lab/machines/program.ts'
 

@@ -29,7 +29,7 @@ interface Panel {
 }
 const { panels } = JSON.parse(readFileSync(join(CONFIG, 'board.json'), 'utf8')) as { panels: Panel[] }
 
-/** With problems of every kind, so that each figure is there. */
+/** A daemon with every kind of problem, so that every metric is present. */
 class Unwell extends FakeDaemon {
   override metrics(): Promise<string> {
     const traffic = this.status().nodes.map(({ id }) => ({
@@ -70,7 +70,7 @@ describe('a real Prometheus', () => {
       log: () => undefined,
     })
     closing.push(page.close)
-    // The example for people, with this test's machine and haste.
+    // Use the example configuration, with this test's target and shorter intervals.
     const config = parse(readFileSync(join(CONFIG, 'prometheus.yaml'), 'utf8'))
     config.global = { scrape_interval: '200ms', scrape_timeout: '200ms', evaluation_interval: '200ms' }
     config.scrape_configs[0].static_configs[0].targets = [`127.0.0.1:${port}`]
@@ -102,7 +102,7 @@ describe('a real Prometheus', () => {
     rmSync(directory, { recursive: true, force: true })
   })
 
-  it('finds nothing to blame in the figures', async () => {
+  it('accepts the metrics in `promtool check metrics`', async () => {
     const metrics = await new Unwell(busyStatus()).metrics()
     const { exitCode, stdout, stderr } = await execa('promtool', ['check', 'metrics'], {
       input: metrics,
@@ -112,7 +112,7 @@ describe('a real Prometheus', () => {
     expect(exitCode).toBe(0)
   })
 
-  it('takes every alert rule, and fires those that this cluster gives reason for', async () => {
+  it('loads every alert rule, and fires the expected alerts', async () => {
     await eventually(async () => {
       const { data } = await ask('rules')
       expect(data).toMatchObject({
@@ -138,7 +138,7 @@ describe('a real Prometheus', () => {
     ])
   })
 
-  it('tells of one cluster’s problems also where another one is well', async () => {
+  it('alerts on one cluster’s problems even if another cluster is healthy', async () => {
     const series = (figure: string, job: string, value: number) => ({
       series: `${figure}{job="${job}", instance="${job}-1"}`,
       values: `${value}x30`,
@@ -178,7 +178,7 @@ describe('a real Prometheus', () => {
     expect(exitCode, `${stdout}${stderr}`).toBe(0)
   })
 
-  it('has an answer to every question of the board', async () => {
+  it('returns data for every query of the Grafana dashboard', async () => {
     // A rate takes two samples.
     await eventually(async () => {
       for (const { title, targets } of panels) {

@@ -4,7 +4,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { commonLeader } from '../../lab/machines/view.ts'
 import { type Cluster, createCluster, PATIENCE_MS, statusOf, untilReady, untilView } from './cluster.ts'
 
-/** libp2p takes documentation ranges for private. Nothing leaves the lab. */
+/** libp2p treats documentation ranges as private. No traffic leaves the lab. */
 const publicAddress = ({ index }: LabHost): string => `44.0.0.${index}`
 
 let cluster: Cluster
@@ -24,7 +24,7 @@ beforeAll(async () => {
 }, PATIENCE_MS)
 afterAll(() => cluster.lab.destroy())
 
-it('the others tell each other theirs, and go on when the one that was written down dies', async () => {
+it('machines exchange their public addresses, and keep a leader when the only configured peer fails', async () => {
   const written = cluster.host(1)
   const { name } = (await statusOf(written)).self
   await cluster.lab.powerOff(written)

@@ -56,7 +56,7 @@ beforeAll(async () => {
 }, PATIENCE_MS)
 afterAll(() => cluster.lab.destroy())
 
-it('a drill restores the data, and leaves the address, the bucket and the webhook alone', async () => {
+it('a recovery drill restores the data, but does not use the shared address, bucket or webhook of the original', async () => {
   const events = { webhook: `https://${cluster.host(4).address}/alerts`, format: 'ntfy' }
   const token = await newToken(await theProgram(), 1, 'drill')
   const trial = await form(2, {
@@ -74,7 +74,7 @@ it('a drill restores the data, and leaves the address, the bucket and the webhoo
   await cluster.lab.powerOff(trial)
 })
 
-it('a replacement shows the command, and does not take an address that is in use', async () => {
+it('a replacement cluster suggests `snapshot recover`, and does not take a shared address that is in use', async () => {
   await cluster.lab.powerOff(cluster.host(1))
   const host = await form(3, { more })
   await expect.poll(() => hintOf(host), { timeout: PATIENCE_MS }).toContain('`muster snapshot recover`')
@@ -84,7 +84,7 @@ it('a replacement shows the command, and does not take an address that is in use
   await ip('delete')
 })
 
-it('one command brings back the data, the address and the keys, but not a key that was removed', async () => {
+it('`snapshot recover` restores the data, shared address and operator keys, except for a removed key', async () => {
   const host = cluster.host(3)
   await muster(host, 'snapshot save empty')
   expect(await muster(host, 'snapshot recover --yes')).toContain('Everything in the backup came back')
@@ -97,7 +97,7 @@ it('one command brings back the data, the address and the keys, but not a key th
   expect(await hintOf(host)).toBeUndefined()
 })
 
-it('repeating the command restores nothing', async () => {
+it('repeating `snapshot recover` does not restore again', async () => {
   await muster(cluster.host(3), 'snapshot recover --yes')
   expect((await historyOf(cluster.host(3))).filter(({ cause }) => cause === 'restore')).toHaveLength(1)
 })

@@ -1,4 +1,4 @@
-/** With distribution's registry, and with skopeo. */
+/** Uses the real Distribution registry and skopeo. */
 import { execFileSync, spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import {
@@ -117,7 +117,7 @@ const prepared = (source: string) =>
     },
   )
 
-it('a tag is resolved for each kind of machine, and its image becomes one for a slot', async () => {
+it('a tag in a real registry is resolved for each architecture and converted into a slot image', async () => {
   const options = { directory: place('resolve'), registries: new Map([[host, access]]), env: {}, signal }
   const { images, digest } = await resolveContainer(reference(), options)
   expect(images.map(({ architecture }) => architecture)).toEqual(['amd64', 'arm64'])
@@ -129,7 +129,7 @@ it('a tag is resolved for each kind of machine, and its image becomes one for a 
   expect(await prepared(`oci:${host}/os/test:v1`)).toMatchObject({ version: 'v1.2-container' })
 })
 
-it('a layer whose download broke off goes on at its last byte', async () => {
+it('an interrupted layer download from a real registry resumes at its last byte', async () => {
   const whole = blobsIn('whole')
   const index = parseDocument(await whole.root(), 'the index')
   if (index.kind !== 'index' || index.manifests[0] === undefined) throw new Error('no index')
@@ -143,14 +143,14 @@ it('a layer whose download broke off goes on at its last byte', async () => {
   await until('the registry says what it gave', () => / 206 /.test(readFileSync(place('log'), 'utf8')))
 })
 
-it('skopeo reads the archive that a bundle has, and muster those of skopeo', async () => {
+it('skopeo reads muster’s image archives, and muster reads skopeo’s', async () => {
   await archiveContainer(blobsIn('archived'), ['amd64'], place('bundled.tar'), signal)
   const inspected = JSON.parse(skopeo('inspect', `oci-archive:${place('bundled.tar')}`))
   expect(inspected).toMatchObject({
     Architecture: 'amd64',
     Labels: { 'org.opencontainers.image.version': 'v1.2-container' },
   })
-  // Like bootc and rpm-ostree: by skopeo, as a user without rights.
+  // Run skopeo as an unprivileged user, as bootc and rpm-ostree do.
   const shell = systemShell({ env: process.env, notes: place('notes') })
   const unpacked = await withLayout(
     shell,

@@ -1,4 +1,4 @@
-/** The two machines' routers hide their ports. */
+/** Both relayed machines are behind symmetric NATs. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { createSites, type LabSites } from '../../lab/machines/sites.ts'
@@ -14,13 +14,16 @@ import {
 } from './cluster.ts'
 
 const [RELAY, ONE, OTHER] = [1, 2, 3] as const
-/** The relay gets it while its daemon runs, as from keepalived. The others know no other. */
+/**
+ * The relay gets this address while its daemon runs, as with keepalived. It is the only address that the others
+ * know.
+ */
 const LATE_ADDRESS = '44.0.0.50'
 
-/** A ping's data in a full packet of the mesh. */
+/** The ping payload that fills a mesh packet. */
 const FULL_PING_BYTES = 1_420 - 28
 
-/** Lets through what docs/network.md names, and answers. */
+/** A firewall that allows only the ports in docs/network.md, and replies. */
 const STRICT = `table inet strict {
   chain in { type filter hook input priority 0; policy drop; ct state established,related accept; iif lo accept;
     iifname muster0 accept; tcp dport 7946 accept; udp dport { 7946, 51871 } accept; }
@@ -28,12 +31,12 @@ const STRICT = `table inet strict {
     oifname muster0 accept; tcp dport 7946 accept; udp dport { 7946, 51871 } accept; }
 }`
 
-/** What a killed daemon of b34da5e0 leaves: a rule that takes datagrams from the next one. */
+/** Rules that a killed daemon of release b34da5e0 leaves behind. They divert datagrams from the next daemon. */
 const LEFT = ['muster-relay-7946', 'muster-muster0'].map(
   (name) => `table ip ${name} { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }`,
 )
 
-describe('a machine between two others', { timeout: 3 * PATIENCE_MS }, () => {
+describe('a relay machine', { timeout: 3 * PATIENCE_MS }, () => {
   let sites: LabSites
   let cluster: Cluster
   beforeAll(async () => {
@@ -59,7 +62,7 @@ describe('a machine between two others', { timeout: 3 * PATIENCE_MS }, () => {
         [OTHER, ONE],
       ].every(([from = 0, to = 0]) => pathBetween(view, from, to)?.relay?.udp === true),
     )
-  /** Some full packets in a row, each of them answered. */
+  /** Waits until several consecutive full-size pings succeed. */
   const untilFull = async (from: LabHost, to: LabHost): Promise<void> => {
     const address = nodeOf(await statusOf(from), (await statusOf(to)).self.id)?.address ?? ''
     const ping = ['ping', '-c', '5', '-i', '0.2', '-W', '5', '-s', String(FULL_PING_BYTES), address]
@@ -68,7 +71,7 @@ describe('a machine between two others', { timeout: 3 * PATIENCE_MS }, () => {
     )
   }
 
-  it('relays by UDP at an address that it got later, whatever an older release left in its kernel', async () => {
+  it('relays UDP on an address added after start-up, and removes the nftables rules of an older release', async () => {
     const relay = cluster.host(RELAY)
     await run(relay, ['nft', '-f', '-'], LEFT.join('\n'))
     await relay.startDaemon()
@@ -79,14 +82,14 @@ describe('a machine between two others', { timeout: 3 * PATIENCE_MS }, () => {
     await untilFull(cluster.host(ONE), cluster.host(OTHER))
   })
 
-  it('carries full packets where a line takes 1400 bytes', async () => {
+  it('relays full-size packets over a link with an MTU of 1400', async () => {
     await sites.narrow(OTHER, 1_400)
     await untilFull(cluster.host(ONE), cluster.host(OTHER))
     await untilFull(cluster.host(OTHER), cluster.host(ONE))
     await untilRelayed()
   })
 
-  it('carries behind firewalls that let out known ports and answers only', async () => {
+  it('works behind firewalls that allow only the documented ports', async () => {
     const { hosts } = cluster.lab
     for (const host of hosts) {
       await host.stop()

@@ -4,7 +4,7 @@ import { createCluster, PATIENCE_MS, startAll, untilReady, untilView } from './c
 
 const MESH_PORT = 51_871
 
-it('forms a datastore over a relayed path, and takes the direct one when there is one', {
+it('a cluster forms its datastore over a relayed path, and switches to a direct path when possible', {
   timeout: 3 * PATIENCE_MS,
 }, async ({ onTestFinished }) => {
   const { lab, host } = await createCluster({ name: 'relayed', hosts: 3, distribution: 'etcd' })
@@ -39,7 +39,7 @@ it('forms a datastore over a relayed path, and takes the direct one when there i
   await untilReady(lab.hosts)
 })
 
-it('two machines that hear nothing of each other any more talk through the third, by UDP', {
+it('two machines that lose their direct path relay UDP through the third', {
   timeout: 2 * PATIENCE_MS,
 }, async ({ onTestFinished }) => {
   const { lab, host } = await createCluster({ name: 'apart', hosts: 3 })

@@ -25,7 +25,7 @@ afterEach(() => {
   rmSync(root, { recursive: true })
 })
 
-it('lists, verifies and restores every volume backup', async () => {
+it('every volume backup of release 0.3.0 can be listed, verified and restored', async () => {
   cpSync(join(FIXTURE, 'node-2'), root, { recursive: true })
   const pace = { signal, isUrgent: true }
   const key = readFileSync(join(root, 'volumes/key'), 'utf8')
@@ -54,7 +54,7 @@ it('lists, verifies and restores every volume backup', async () => {
   }
 })
 
-it('unlocks the disk with its recovery key, and with the tang keys that another machine stored', async () => {
+it('a disk encrypted by release 0.3.0 unlocks with its recovery key and with another machine’s Tang keys', async () => {
   const places = diskPlaces(root)
   cpSync(join(FIXTURE, 'disk/tang'), places.tang, { recursive: true })
   cpSync(join(FIXTURE, 'disk/header.gz'), `${places.device}.gz`)

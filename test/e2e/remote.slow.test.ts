@@ -1,4 +1,4 @@
-/** The person's machine is on the same network, but no member. */
+/** The operator's computer is on the same network, but is not a member. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -49,7 +49,9 @@ afterAll(async () => {
   await cluster.lab.destroy()
 })
 
-it('from the first key to its end', { timeout: 4 * PATIENCE_MS }, async () => {
+it('remote access works through the life of an operator key, from creation to removal', {
+  timeout: 4 * PATIENCE_MS,
+}, async () => {
   const [first, second] = members
   if (first === undefined || second === undefined) throw new Error('there are three')
   const [boss, guest] = [await newKey('boss.pem'), await newKey('guest.pem')]

@@ -1,6 +1,6 @@
 /**
- * The address is that of muster's own meeting point, or of another implementation's DHT: MUSTER_GO_DHT names
- * what `go build` makes of go-dht beside this file.
+ * The configured address is that of muster's rendezvous server or of a go-libp2p DHT. For the latter, set
+ * MUSTER_GO_DHT to the binary built from the go-dht folder.
  */
 
 import { existsSync, readFileSync } from 'node:fs'
@@ -79,7 +79,7 @@ const PLACES: Readonly<Record<string, () => Promise<readonly string[]>>> = {
 }
 
 describe.each(Object.entries(PLACES))(
-  'three machines on three LANs, which know one address of %s',
+  'three machines on separate LANs that know the address of %s',
   (_name, argv) => {
     let cluster: Cluster
     let machines: readonly LabHost[]
@@ -96,14 +96,14 @@ describe.each(Object.entries(PLACES))(
     }, PATIENCE_MS)
     afterAll(() => cluster.lab.destroy())
 
-    it('found one cluster', { timeout: 2 * PATIENCE_MS }, async () => {
+    it('form one cluster', { timeout: 2 * PATIENCE_MS }, async () => {
       await Promise.all(machines.map((host) => host.startDaemon({ upArguments })))
       genesisOf(await untilReady(machines))
     })
   },
 )
 
-it('three homes that nobody can reach found one cluster through muster’s meeting point', {
+it('three sites behind NAT form one cluster through a rendezvous', {
   timeout: 4 * PATIENCE_MS,
 }, async ({ onTestFinished }) => {
   const [POINT, ONE, OTHER, SYMMETRIC] = [1, 2, 3, 4] as const
@@ -131,7 +131,7 @@ it('three homes that nobody can reach found one cluster through muster’s meeti
   expect((await cluster.host(ONE).muster(['status'])).stdout).toMatch(/via a rendezvous, \d+ ms/)
 })
 
-it('two homes whose routers change WireGuard’s port become direct by what the meeting point sees', {
+it('two sites behind port-changing NATs connect directly using the ports that the rendezvous observes', {
   timeout: 4 * PATIENCE_MS,
 }, async ({ onTestFinished }) => {
   const [POINT, ONE, OTHER] = [1, 2, 3] as const

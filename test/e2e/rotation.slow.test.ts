@@ -20,8 +20,8 @@ function becomeAnother(host: LabHost): void {
     writeFileSync(join(home, file), `${id}${host.index}${file === 'machine-id' ? '' : '32'}\n`)
 }
 
-describe('a token that was rotated out', () => {
-  it('is worth nothing while a machine waits for a person, and after `muster adopt`', async () => {
+describe('a former network token', () => {
+  it('admits no new machine, either before or after a blocked server runs `muster adopt`', async () => {
     cluster = await createCluster({ name: 'rotated', hosts: 2, expect: 1 })
     const [server, stranger] = [cluster.host(1), cluster.host(2)]
     await server.startDaemon()
@@ -37,7 +37,7 @@ describe('a token that was rotated out', () => {
     await server.startDaemon()
     await server.untilStatus('it waits for a person', ({ self }) => self.stage === 'blocked', WAIT_MS)
     await stranger.startDaemon({ upArguments: cluster.upWith('pinned', { token: pinned.trim() }) })
-    // They find each other, and one turns the other away.
+    // The machines discover each other, and the server rejects the outsider.
     await untilSeen([server, stranger], 'they met', () => logged(stranger, 'network.stranger').length > 0)
     const adopted = await server.muster(['adopt'])
     expect(adopted.exitCode, adopted.stderr).toBe(0)
@@ -46,7 +46,7 @@ describe('a token that was rotated out', () => {
     expect((await statusOf(stranger)).cluster.id).toBeNull()
   })
 
-  it('still lets a member in that slept meanwhile, when every other configuration has the new one', async () => {
+  it('still admits a member that was offline during the rotation', async () => {
     cluster = await createCluster({ name: 'slept', hosts: 2, expect: 2 })
     const both = [cluster.host(1), cluster.host(2)] as const
     for (const host of both) await host.startDaemon()

@@ -1,6 +1,6 @@
 /**
- * Looks for the token and all keys, in each form in which bytes are written, in all that three real daemons
- * and their programs say and show.
+ * Searches all output of three real daemons and their child programs for the token and the keys, in every common
+ * encoding.
  */
 import { cpSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -21,7 +21,7 @@ import { openStateStore } from '../../src/host/state/store.ts'
 const RUN_DIRECTORY = '/run/muster.run'
 
 let lab: Lab
-/** Texts that must be nowhere, by what they are. */
+/** The strings that must not appear anywhere, keyed by description. */
 const forbidden = new Map<string, string>()
 
 beforeAll(async () => {
@@ -51,7 +51,7 @@ function forbid(what: string, secret: Uint8Array): void {
   forbidden.set(`${what}, numbers`, bytes.join(','))
 }
 
-/** From a copy: a state directory has one owner. */
+/** Reads the keys from a copy, because the daemon locks its state directory. */
 async function forbidKeysOf(host: LabHost): Promise<void> {
   const copy = mkdtempSync(join(tmpdir(), 'muster-secrets-'))
   try {
@@ -74,7 +74,7 @@ async function forbidKeysOf(host: LabHost): Promise<void> {
   }
 }
 
-/** In the real host's numbering. */
+/** Lists the machine's processes by their PIDs on the test host. */
 function processesOf(host: LabHost): string[] {
   const table = readlinkSync(`/proc/${host.daemonPid}/ns/pid`)
   return readdirSync('/proc').filter((entry) => {
@@ -95,7 +95,7 @@ function expectNothingIn(where: string, text: string): void {
 }
 
 describe('secrets', () => {
-  it('are found by these means where they are', () => {
+  it('are detected in the configuration file, which validates the search', () => {
     const config = readFileSync(join(lab.directory, 'shared/muster.yaml'), 'utf8')
     expect(config).toContain(forbidden.get('the token'))
     expect(forbidden.size).toBe(1 + 2 * 5 + 3 * (4 * 5 + 3))
@@ -120,13 +120,13 @@ describe('secrets', () => {
     }
   })
 
-  it.each(['/v1/status', '/v1/history', '/v1/traffic', '/metrics'])('are not told by %s', async (path) => {
+  it.each(['/v1/status', '/v1/history', '/v1/traffic', '/metrics'])('are not exposed by %s', async (path) => {
     for (const host of lab.hosts) {
       expectNothingIn(`${path} of ${host.name}`, await askText(host.place.socket(), path))
     }
   })
 
-  it('are not printed by any verb', async () => {
+  it('are not printed by CLI commands', async () => {
     const [host] = lab.hosts
     if (host === undefined) throw new Error('the lab has three hosts')
     const config = '/run/lab/shared/muster.yaml'
@@ -141,7 +141,7 @@ describe('secrets', () => {
     }
   })
 
-  it('lie in files that only root can read', async () => {
+  it('are stored only in files that root alone can read', async () => {
     for (const host of lab.hosts) {
       expect(statSync(host.place.stateDirectory).mode & 0o777).toBe(0o700)
       for (const directory of [RUN_DIRECTORY, '/run/lab/disk/state']) {

@@ -1,4 +1,4 @@
-/** The slots' partition is written with the unit's own limits, as far as they can be had without systemd. */
+/** Writes the slot partition under the unit's restrictions, as far as they can be reproduced without systemd. */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ afterAll(() => rmSync(directory, { recursive: true }))
 
 const shipped = async (): Promise<string> => readFileSync(join(ROOT, 'config/muster.service'), 'utf8')
 
-/** By the provider, for an image without a unit. */
+/** Returns the unit that the Kairos provider writes for an image without one. */
 async function written(): Promise<string> {
   const root = join(directory, 'kairos')
   const machine = { root, muster: '/usr/bin/muster', version: '1', run: async () => 0 }
@@ -24,13 +24,11 @@ async function written(): Promise<string> {
   return readFileSync(join(root, 'run/systemd/system/muster.service'), 'utf8')
 }
 
-/**
- * What keeps a process from files, devices, mounts or calls: systemd.exec(5), systemd.resource-control(5).
- */
+/** Directives that restrict files, devices, mounts or system calls: systemd.exec(5), systemd.resource-control(5). */
 const SANDBOX =
   /^(Protect|Private|Restrict|ReadOnly|Inaccessible|NoExec|Exec\w*Paths|Device|SystemCall|Root|Bind|Temporary|Dynamic|User|Group|Lock|Memory)/
 
-/** For setpriv(1). @throws for a limit that it does not know */
+/** Translates the unit's restrictions into setpriv(1) arguments. Throws on an unknown restriction. */
 function limitsOf(unit: string): string[] {
   const limits: string[] = []
   for (const [, name = '', value = ''] of unit.matchAll(/^(\w+)=(.*)$/gm)) {
@@ -60,7 +58,7 @@ console.log(JSON.stringify({ before, after: isReadOnly(), text: readFileSync(mou
 describe.each([
   ['that is shipped', shipped],
   ['that is written on Kairos', written],
-])('the unit %s', (_, unit) => {
+])('the systemd unit %s', (_, unit) => {
   it('lets muster write the slots', async () => {
     const script = 'mount -t tmpfs -o ro slots "$1" && shift && exec "$@"'
     const work = [process.execPath, '--input-type=module', '-e', WORK, directory]
@@ -69,16 +67,16 @@ describe.each([
     expect(JSON.parse(stdout)).toEqual({ before: true, after: true, text: 'written' })
   })
 
-  it('starts it after Kairos has cleared its boot assessment', async () => {
+  it('starts muster after Kairos has cleared its boot assessment', async () => {
     expect(await unit()).toMatch(/^After=.*\bcos-setup-boot\.service\b/m)
   })
 })
 
-it('the unit that is shipped starts it after cloud-init has named the machine and written files', async () => {
+it('the packaged systemd unit starts muster after cloud-init', async () => {
   expect(await shipped()).toMatch(/^After=cloud-init\.service cloud-init-network\.service$/m)
 })
 
-it('the line that people are told for a read-only /usr makes a unit that starts muster below /opt', async () => {
+it('the documented command for a read-only /usr creates a unit that starts muster from /opt', async () => {
   const opt = join(directory, 'opt')
   mkdirSync(join(opt, 'lib/systemd/system'), { recursive: true })
   writeFileSync(join(opt, 'lib/systemd/system/muster.service'), await shipped())

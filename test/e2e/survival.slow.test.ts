@@ -16,7 +16,7 @@ describe('a formed cluster', () => {
   const cluster = formedCluster()
 
   it.for(['SIGTERM', 'SIGKILL'] as const)(
-    'goes on serving while its daemons are ended by %s, and they find the same etcd again',
+    'keeps serving while its daemons are stopped with %s, and they adopt the same etcd processes',
     { timeout: 3 * PATIENCE_MS },
     async (signal) => {
       const { hosts, formed, expectSame } = cluster()
@@ -31,7 +31,7 @@ describe('a formed cluster', () => {
     },
   )
 
-  it('that lost power as a whole starts etcd from local knowledge, and is back with two of three', {
+  it('restarts etcd from local state after a total power loss, and recovers with two of three servers', {
     timeout: 4 * PATIENCE_MS,
   }, async () => {
     const { lab, hosts, formed, expectSame } = cluster()
@@ -49,7 +49,7 @@ describe('a formed cluster', () => {
     )
     expect(alone.cluster).toMatchObject({ id: genesisOf(formed), state: 'degraded', leader: null })
     const missing = alone.problems.find((problem) => problem.code === 'leader.none')
-    // In the order of their identities.
+    // The names are sorted by node ID.
     const orders = [`${second.name}, ${third.name}`, `${third.name}, ${second.name}`]
     expect(
       orders.map((names) => `no leader: 2 of 3 servers are needed, but ${names} are unreachable`),

@@ -7,7 +7,7 @@ import { formedCluster } from './formed.ts'
 describe('a formed cluster', () => {
   const cluster = formedCluster()
 
-  it('whose leader loses power has another, serves on, and gets it back as itself', {
+  it('elects a new leader when the leader loses power, keeps serving, and readmits that machine', {
     timeout: 3 * PATIENCE_MS,
   }, async () => {
     const { lab, hosts, formed, expectSame } = cluster()

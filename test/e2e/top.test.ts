@@ -18,7 +18,7 @@ beforeEach(async () => {
   directory = mkdtempSync(join(tmpdir(), 'muster-top-'))
   daemon = new FakeDaemon(busyStatus())
   server = await startLocalApi({ socketPath: join(directory, 'api'), view: daemon, groupFile: '/dev/null' })
-  // The terminal's server stays, and would hold the pipes open.
+  // The tmux server keeps running, and would hold the pipes open.
   const options = { stdio: 'ignore', env: { TERM: 'xterm-256color', LANG: 'C.UTF-8', NO_COLOR: '' } } as const
   await execa(
     'tmux',
@@ -33,7 +33,7 @@ afterEach(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-/** A shell between tmux and this one may drop an environment's prompt. */
+/** Set the prompt here, because an intermediate shell may drop PS1 from the environment. */
 const SHELL = "env PS1='shell> ' sh"
 const at = () => ['-S', join(directory, 'tmux')]
 const tmux = (...words: string[]) => execa('tmux', [...at(), ...words])
@@ -48,7 +48,7 @@ const begin = async (env = '') => {
   )
   await see(/q quit/)
 }
-/** What stood there, its cursor, and lines typed as lines. */
+/** Checks that the screen contents, the cursor and line mode are restored. */
 const restored = async () => {
   await see(/before\n[\s\S]*shell> *$/)
   expect(await screen()).not.toContain('q quit')
@@ -58,7 +58,7 @@ const restored = async () => {
 }
 
 describe('muster top in a terminal', () => {
-  it('follows the cluster, the keys and the size, and gives the terminal back', async () => {
+  it('reacts to cluster changes, keys and resizing, and restores the terminal on exit', async () => {
     await begin()
     expect(await screen('-e')).toContain('\x1b[31m')
     expect(await screen()).toContain('<img src=x onerror=')
@@ -79,14 +79,14 @@ describe('muster top in a terminal', () => {
     await restored()
   })
 
-  it.each(['TERM', 'HUP', 'INT', 'QUIT'])('gives it back where SIG%s ends it', async (signal) => {
+  it.each(['TERM', 'HUP', 'INT', 'QUIT'])('restores the terminal on SIG%s', async (signal) => {
     await begin()
     const { stdout } = await execa('pgrep', ['-f', `top --socket ${directory}/api`])
     process.kill(Number(stdout.split('\n').at(-1)), `SIG${signal}`)
     await restored()
   })
 
-  it('stops with Ctrl-Z, and goes on with fg', async () => {
+  it('suspends with Ctrl-Z and resumes with fg', async () => {
     await begin()
     await keys('C-z')
     await see(/before\n[\s\S]*Stopped[\s\S]*shell> *$/)
@@ -96,7 +96,7 @@ describe('muster top in a terminal', () => {
     await restored()
   })
 
-  it('goes on after Ctrl-Z where no shell could continue it', async () => {
+  it('keeps running after Ctrl-Z if no shell could resume it', async () => {
     const line = `${process.execPath} ${PROGRAM} top --socket ${directory}/api`
     await tmux('respawn-pane', '-k', `exec ${line}`)
     await see(/q quit/)
@@ -106,7 +106,7 @@ describe('muster top in a terminal', () => {
     expect((await tmux('display', '-p', '#{alternate_on}')).stdout).toBe('1')
   })
 
-  it('leaves nothing of a log that it was following', async () => {
+  it('restores the screen when it exits while following a log', async () => {
     daemon.answers.set('12D3KooWAlpha', async function* (_, signal) {
       while (!signal.aborted) {
         yield { at: null, source: 'k3s', level: null, text: 'a line', fields: {} }
@@ -120,7 +120,7 @@ describe('muster top in a terminal', () => {
     await restored()
   })
 
-  it('shows what it said last while the daemon is away', async () => {
+  it('keeps showing the last status while the daemon is down', async () => {
     await begin()
     await server.close()
     await see(/^shop-12[\s\S]*no daemon answers at/)
@@ -128,7 +128,7 @@ describe('muster top in a terminal', () => {
     await restored()
   })
 
-  it('has no colours where none are wanted, and moves no cursor on a dumb terminal', async () => {
+  it('respects NO_COLOR and TERM=dumb', async () => {
     await begin('NO_COLOR=1')
     expect(await screen('-e')).not.toContain('\x1b[')
     await keys('q')

@@ -12,7 +12,7 @@ import {
   requireRestic,
 } from '../../src/features/volumes/restic.ts'
 
-it('backs up subvolumes and mounts, and refuses while a disk is missing', async () => {
+it('a volume backup includes subvolumes and mounts, and is refused while a disk is missing', async () => {
   await using rig = await createRig({ type: 'btrfs', size: '400M' })
   const { path } = rig
   await rig.sh(
@@ -43,7 +43,7 @@ it('backs up subvolumes and mounts, and refuses while a disk is missing', async 
   )
 })
 
-it('counts the space of hard links once, and restores a sparse file or warns with volume.sparse', async () => {
+it('a volume backup counts hard links once, and restores a sparse file or warns with volume.sparse', async () => {
   await using rig = await createRig({ size: '32M' })
   await rig.sh('yes | head -c 3M >0; for n in $(seq 20); do ln 0 $n; done; truncate -s 33M index', rig.path)
   const { restoresSparse } = await requireRestic(PACE)

@@ -1,4 +1,4 @@
-/** One machine's part of backups of volumes, with the real restic, file system and freezer. */
+/** Tests the local part of volume backups with the real restic, file system and cgroup freezer. */
 import { createHash } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,16 +13,16 @@ import { parseMountInfo } from '../../src/host/base/files/mounts.ts'
 
 const soon = { timeout: 120_000, interval: 100 }
 const started = (rig: Rig) => expect.poll(() => writersOf(rig.path, rig.cgroups), soon).toHaveLength(1)
-/** Only then does the mirror trust their stamps. */
+/** Waits until the files are old enough for the mirror to trust their timestamps. */
 const settled = (rig: Rig) =>
   expect
     .poll(() => rig.sh('find . -newerct "4 seconds ago"', rig.path), { ...soon, interval: 1_000 })
     .toBe('')
 const DESCRIBE = `{ find . -printf '%p %y %m %U %G %l\\n' -type f -printf '%p %n %T@\\n' -exec md5sum {} +; } | sort | cat -v`
 
-describe('a backup', () => {
+describe('a volume backup', () => {
   it.each(['ext4', 'btrfs'])(
-    'on %s has every change since the last, with owners, modes, links and odd names',
+    'on %s captures every change, with owners, modes, links and unusual names',
     async (type) => {
       await using rig = await createRig({ type })
       await rig.sh(
@@ -47,7 +47,7 @@ describe('a backup', () => {
     },
   )
 
-  it('of a busy SQLite passes its check', async () => {
+  it('of a busy SQLite database passes the integrity check', async () => {
     await using rig = await createRig()
     await rig.sh(sqliteOf(8), rig.path)
     rig.pod(sqliteWriter('wal'))
@@ -57,7 +57,7 @@ describe('a backup', () => {
     expect(await rig.sh(SQLITE_CHECK, await rig.restore(snapshot))).toMatch(/^ok 1 [1-9]/)
   })
 
-  it('has what was written through memory, which changes no time stamp', async () => {
+  it('includes writes through mmap, which change no timestamp', async () => {
     await using rig = await createRig()
     await rig.sh('echo -n 0 > disk/till/mapped; mkfifo run/input')
     rig.pod(`python3 -c "
@@ -75,7 +75,7 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
     expect(await rig.sh('cat mapped', await rig.restore((await rig.save()).snapshot))).toBe('2')
   })
 
-  it('is called unfit if the pause is too short or the disk too full, and leaves the disks their reserve', async () => {
+  it('is marked as inconsistent if the pause is too short or the disk too full, and keeps the disk reserve', async () => {
     await using rig = await createRig({ size: '64M' })
     rig.pod('sleep infinity')
     await started(rig)
@@ -91,7 +91,7 @@ while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
     expect((await listSnapshots(rig.repository, PACE)).map(({ kind }) => kind)).toEqual(['unfit', 'unfit'])
   })
 
-  it('gives the room of its mirror back when others need it', async () => {
+  it('deletes its mirror when the disk runs low on space', async () => {
     await using rig = await createRig({ size: '64M' })
     await rig.save()
     await rig.machine.sweep()
@@ -105,7 +105,7 @@ const unified = parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')).fil
   ({ type, point }) => type === 'cgroup2' && point.startsWith('/sys/'),
 )
 it.each([...new Set([freezerRoot(), ...unified.map(({ point }) => point)])])(
-  'pods in %s go on if muster hangs or is killed during the pause',
+  'pods frozen in %s are thawed if muster hangs or is killed during a backup',
   async (hierarchy) => {
     await using rig = await createRig({ size: '64M', hierarchy })
     const pod = rig.pod('while sleep 0.1; do touch alive; done')
@@ -125,7 +125,7 @@ it.each([...new Set([freezerRoot(), ...unified.map(({ point }) => point)])])(
   },
 )
 
-it('a restore moves the present data aside, goes on after a cut between its renames, and takes nothing from a pod', async () => {
+it('a volume restore moves the current data aside, resumes between its renames, and refuses while a pod uses the volume', async () => {
   await using rig = await createRig()
   const { path } = rig
   const swap = (order: string) => rig.machine.handlers.swap({ path, order }, PACE.signal)
@@ -146,7 +146,7 @@ it('a restore moves the present data aside, goes on after a cut between its rena
   await expect(swap(await rig.fetch(snapshot, path))).rejects.toThrow('a pod still uses')
 })
 
-it('a machine that borrows a repository can delete and overwrite nothing, and a run that fails leaves no backup', async () => {
+it('remote access to a backup repository is append-only, and a failed run leaves no snapshot', async () => {
   await using rig = await createRig({ size: '64M' })
   writeFileSync(join(rig.path, 'books'), '1')
   const { snapshot } = await rig.save()
@@ -169,7 +169,7 @@ it('a machine that borrows a repository can delete and overwrite nothing, and a 
   expect(readdirSync(join(rig.repository.address, 'snapshots'))).toEqual([snapshot])
 })
 
-it('the lock of a run that was killed stops neither a backup nor the pruning', async () => {
+it('the lock of a killed restic blocks neither backups nor pruning', async () => {
   await using rig = await createRig({ size: '64M' })
   const { address, password } = rig.repository
   const locks = () => readdirSync(join(address, 'locks')).filter((name) => /^\w{64}$/.test(name))

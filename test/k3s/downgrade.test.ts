@@ -37,7 +37,7 @@ describeNeeds(['versions', 'minor'], 'a server that was upgraded from a file', (
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('does not restart when the initial configuration or the running version is applied', async () => {
+  it('k3s does not restart when the initial configuration or the running version is applied', async () => {
     const pids = await machineOf(cluster, cluster.host(1)).pids()
     const [, file = ''] = cluster.upWith('first-day', {})
     expect((await muster('config', 'apply', file)).stdout).toContain('nothing to change')
@@ -54,11 +54,11 @@ describeNeeds(['versions', 'minor'], 'a server that was upgraded from a file', (
     expect((await statusOf(cluster.host(1))).problems.map(({ code }) => code)).not.toContain('config.differs')
   })
 
-  it('rolls back to its original binary', async () => {
+  it('a k3s upgrade can be rolled back to the original binary', async () => {
     await change('first', 'rollout', 'rollback', '--settings')
   })
 
-  it('refuses to roll back to an older minor version, and an upgrade completes the rollout', async () => {
+  it('a rollback to an older k3s minor version is refused, and an upgrade completes the rollout', async () => {
     await upgrade('minor')
     const pids = await machineOf(cluster, cluster.host(1)).pids()
     await muster('rollout', 'rollback', '--settings')

@@ -41,7 +41,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
   const taints = async () => JSON.stringify((await read(`/api/v1/nodes/${failing().victim.name}`)).spec)
   const eventsOf = (event: string) => failing().cluster.lab.hosts.flatMap((host) => logged(host, event))
 
-  it('gives a new cluster failover_after, which changes without a rollout', async () => {
+  it('a new cluster has a default failover_after, which can be changed without a rollout', async () => {
     const { server } = failing()
     expect((await server.muster(['config', 'print', '--plan'])).stdout).toContain('failover_after: 6s')
     const changed = await server.muster(['config', 'set', 'failover_after', '7s', '--yes'])
@@ -52,7 +52,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
     expect((await statusOf(server)).rollout).toBeNull()
   })
 
-  it('moves nothing while only muster is down on a machine', async () => {
+  it('failover moves no pods while only muster is down on a machine', async () => {
     const { server, victim } = failing()
     await makePod('web', victim, 'ReplicaSet', { volumes: [{ name: 'pages', configMap: { name: 'pages' } }] })
     await victim.kill9()
@@ -69,7 +69,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
     expect(await podStates()).toEqual({ web: 'ready: True' })
   })
 
-  it('takes the pods of a machine without power out of their Services, and moves those that may move', async () => {
+  it('failover removes a powered-off machine’s pods from their Services, and moves the movable pods', async () => {
     const { cluster, server, victim } = failing()
     await makePod('elsewhere', server, 'ReplicaSet')
     await makePod('database', victim, 'StatefulSet')
@@ -117,7 +117,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
     expect((await read(`${LEASES}/kube-scheduler`)).spec.holderIdentity).toBe(`${server.name}_5c2f`)
   })
 
-  it('removes the taint when the machine returns', async () => {
+  it('the failover taint is removed when the machine returns', async () => {
     const { cluster, victim } = failing()
     await cluster.lab.powerOn(victim)
     await victim.startDaemon()

@@ -1,4 +1,4 @@
-/** Without muster. */
+/** Tests the lab itself, without muster. */
 import { spawn } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import type { MusterProgram } from '../../lab/machines/program.ts'
 import { cleanStale } from '../../lab/machines/registry.ts'
 import { until } from '../../lab/machines/until.ts'
 
-/** In muster's place: answers no one, ends on SIGTERM. */
+/** A placeholder for muster that only waits for SIGTERM. */
 const IDLE: MusterProgram = { argv: ['sh', '-c', 'exec sleep 1000'], bundle: null }
 
 async function text(host: LabHost, ...argv: string[]): Promise<string> {
@@ -40,7 +40,7 @@ describe('a lab', () => {
   afterAll(() => lab.destroy())
   afterEach(() => lab.heal())
 
-  it('makes machines that differ in everything that a machine is known by', async () => {
+  it('gives each machine its own host name, machine ID and boot ID', async () => {
     for (const file of ['/etc/hostname', '/etc/machine-id', '/proc/sys/kernel/random/boot_id']) {
       const seen = await Promise.all(lab.hosts.map((host) => text(host, 'cat', file)))
       expect(new Set([...seen, readFileSync(file, 'utf8').trim()]).size, file).toBe(4)
@@ -52,7 +52,7 @@ describe('a lab', () => {
     ])
   })
 
-  it('lets every machine have been up since its own boot', async () => {
+  it('counts each machine’s uptime from its own boot', async () => {
     await lab.powerOff(three)
     const start = performance.now()
     await lab.powerOn(three)
@@ -61,7 +61,7 @@ describe('a lab', () => {
     expect(upSeconds).toBeLessThanOrEqual((performance.now() - start) / 1_000 + 1)
   })
 
-  it('gives every machine byte-identical configuration at one path, that it cannot change', async () => {
+  it('gives every machine the same read-only configuration file', async () => {
     const path = `${SHARED_PATH}/muster.yaml`
     for (const host of lab.hosts) {
       expect(await text(host, 'cat', path)).toBe('the same for all')
@@ -77,13 +77,13 @@ describe('a lab', () => {
     expect((await text(one, 'sh', '-c', 'ls -d /proc/[0-9]* | wc -l')).length).toBe(1)
   })
 
-  it('connects all, and multicast has a route', async () => {
+  it('connects all machines and routes multicast', async () => {
     expect(await reaches(one, two)).toBe(true)
     expect(await reaches(three, two)).toBe(true)
     expect(await text(one, 'ip', 'route', 'get', '224.0.0.251')).toContain('eth0')
   })
 
-  it('cuts groups from each other, and heals', async () => {
+  it('partitions groups of machines, and heals the partition', async () => {
     await lab.cut([one], [two, three])
     expect(await Promise.all([reaches(one, two), reaches(three, one), reaches(two, three)])).toEqual([
       false,
@@ -94,7 +94,7 @@ describe('a lab', () => {
     expect(await reaches(one, two)).toBe(true)
   })
 
-  it('cuts established connections, too, without telling either end', async () => {
+  it('silently drops traffic on established connections during a partition', async () => {
     const file = `${DISK_PATH}/heard`
     const server = `require('net').createServer(s => s.pipe(require('fs').createWriteStream('${file}'))).listen(7000)`
     const client = `const s = require('net').connect(7000, '${two.address}'); setInterval(() => s.write('x'), 20)`
@@ -112,7 +112,7 @@ describe('a lab', () => {
     await until('bytes arrive again', async () => (await heard()) > before + 10)
   })
 
-  it('cuts one way', async () => {
+  it('supports one-way partitions', async () => {
     await lab.cutOneWay(one, two)
     const before = two.bytes()?.received ?? 0
     two.spawn(['ping', '-c1', '-W1', one.address])
@@ -125,7 +125,7 @@ describe('a lab', () => {
     await one.startDaemon()
     const pid = one.daemonPid
     const state = (): string => readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1]?.[0] ?? ''
-    // A process exists before it has become its program.
+    // The process exists before it has executed its program.
     await until('it runs', () => readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes('sleep'))
     one.pause()
     await until('it is stopped', () => state() === 'T')
@@ -136,7 +136,7 @@ describe('a lab', () => {
     expect(existsSync(`/proc/${pid}`)).toBe(false)
   })
 
-  it('powers a machine off and on: the disk and the identity stay, the rest is new', async () => {
+  it('keeps the disk and machine ID across a power cycle, and resets volatile state', async () => {
     const facts = (): Promise<string[]> =>
       Promise.all(
         ['/etc/machine-id', '/proc/sys/kernel/random/boot_id'].map((file) => text(two, 'cat', file)),
@@ -154,7 +154,7 @@ describe('a lab', () => {
     await until('it is on the network again', () => reaches(one, two))
   })
 
-  it('leaves nothing', async () => {
+  it('leaves no files, processes or mounts behind', async () => {
     const other = await createLab({ name: 'leaves', hosts: 2, config: 'x\n', program: IDLE })
     const second = other.hosts[1]
     second?.spawn(['sleep', '4242'])
@@ -165,7 +165,7 @@ describe('a lab', () => {
     expect(readFileSync('/proc/self/mountinfo', 'utf8')).not.toContain(other.directory)
   })
 
-  it('dies with the process that made it, also by SIGKILL; its directory is found and taken away', async () => {
+  it('stops when its parent gets SIGKILL, and its directory can be cleaned up later', async () => {
     const source = [
       `import { createLab } from '${join(import.meta.dirname, '../../lab/machines/lab.ts')}'`,
       `const program = { argv: ['sh', '-c', 'exec sleep 1000'], bundle: null }`,

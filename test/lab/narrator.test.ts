@@ -51,7 +51,7 @@ const status = (id: string, more: Partial<StatusDocument> = {}): StatusDocument 
 const one = { name: 'node-1', index: 1 } as LabHost
 const two = { name: 'node-2', index: 2 } as LabHost
 
-/** With a second between the looks. */
+/** Returns the narrator's lines for these polls, which are one second apart. */
 function told(...looks: readonly (readonly [LabHost, StatusDocument | null])[]): string[] {
   const stream = new PassThrough()
   const narrator = new Narrator(stream)
@@ -70,7 +70,7 @@ const quiet = [
   [one, status('id-one')],
 ] as const
 
-it('says once what a host has to say, with the hosts’ names for nodes that share one', () => {
+it('the demo narrator prints each change once, and uses lab host names for nodes with the same name', () => {
   const lines = told(...quiet, [one, status('id-one')])
   expect(lines).toHaveLength(2)
   expect(lines[1]).toBe(
@@ -79,7 +79,7 @@ it('says once what a host has to say, with the hosts’ names for nodes that sha
   )
 })
 
-it('keeps a problem that is over at once to itself, and tells of one that lasts, and of its end', () => {
+it('the demo narrator hides transient problems, and prints the start and end of lasting ones', () => {
   const ill = status('id-one', { problems: [silent] })
   expect(told(...quiet, [one, ill], [one, status('id-one')]).slice(2)).toEqual([])
   expect(
@@ -90,7 +90,7 @@ it('keeps a problem that is over at once to itself, and tells of one that lasts,
   ])
 })
 
-it('tells one time what several hosts wait for', () => {
+it('the demo narrator prints a wait reason only once if several hosts share it', () => {
   const waits = (id: string) => status(id, { waitingFor: ['a third machine (since yesterday)'] })
   const looks = Array.from(
     { length: 5 },
@@ -105,7 +105,7 @@ it('tells one time what several hosts wait for', () => {
   ])
 })
 
-it('says that a host answers again, and then only what is new', () => {
+it('the demo narrator reports that a host responds again, followed only by what changed', () => {
   const moved = status('id-one', { self: { ...status('id-one').self, stage: 'meshing' } })
   expect(told(...quiet, [one, null], [one, moved]).slice(2)).toEqual([
     '   2.00 s  node-1    does not answer',

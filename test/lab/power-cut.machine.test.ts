@@ -25,7 +25,7 @@ const sh = async (on: LabHost, script: string): Promise<string> =>
   (await on.exec(['sh', '-c', script])).stdout
 
 it.each([DISK_PATH, '/etc', '/var/lib'])(
-  'keeps what was synced in %s, and empties what was not',
+  'a lab power cut keeps synced data in %s and loses unsynced data',
   async (path) => {
     // Any program on this computer may sync all file systems between the write and the cut.
     const left = await until('a cut loses something', async () => {
@@ -39,7 +39,7 @@ it.each([DISK_PATH, '/etc', '/var/lib'])(
   },
 )
 
-it('gives the machine a new boot ID, and takes nothing from its neighbour', async () => {
+it('a lab power cut changes the boot ID, and does not affect other machines', async () => {
   const ids = async () => (await sh(host, 'cat /etc/machine-id /proc/sys/kernel/random/boot_id')).split('\n')
   const [machineId, bootId] = await ids()
   await sh(neighbour, 'echo unsynced > /etc/a')
@@ -49,7 +49,7 @@ it('gives the machine a new boot ID, and takes nothing from its neighbour', asyn
   expect(await sh(neighbour, 'cat /etc/a')).toBe('unsynced')
 })
 
-it('takes nothing that was written before an orderly halt', async () => {
+it('a clean lab shutdown loses no data', async () => {
   await sh(host, 'echo unsynced > /var/lib/c')
   await lab.halt(host)
   await lab.powerOn(host)
@@ -58,7 +58,7 @@ it('takes nothing that was written before an orderly halt', async () => {
   expect(await sh(host, 'cat /var/lib/c')).toBe('unsynced')
 })
 
-it('refuses to stop a file system that is not the disk’s own', async () => {
+it('a lab power cut refuses to shut down a file system that is not on the machine’s loop device', async () => {
   // On the neighbour's disk, so that a broken guard does this computer no harm.
   const notMounted = join(neighbour.place.stateDirectory, '../not-mounted')
   mkdirSync(notMounted)
@@ -66,7 +66,7 @@ it('refuses to stop a file system that is not the disk’s own', async () => {
   expect(await sh(neighbour, 'echo works > /etc/d && sync /etc/d && cat /etc/d')).toBe('works')
 })
 
-it('leaves no loop device behind', async () => {
+it('destroying a lab leaves no loop device behind', async () => {
   const devices = async () => (await execa('losetup', ['--list'])).stdout
   expect(await devices()).toContain(lab.directory)
   await lab.destroy()

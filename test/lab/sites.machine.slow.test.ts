@@ -1,4 +1,4 @@
-/** Without muster. */
+/** Tests the lab's NAT routers, without muster. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
@@ -10,8 +10,8 @@ import { until } from '../../lab/machines/until.ts'
 const IDLE: MusterProgram = { argv: ['sh', '-c', 'exec sleep 1000'], bundle: null }
 
 /**
- * Tells whoever asks at which address it sees them: by UDP from port 7000 and, before that, from port 7001,
- * to which nobody has sent. By TCP also how many datagrams it got.
+ * A server that replies with the client's observed address. Over UDP, it replies first from port 7001, which the
+ * client has not contacted, and then from port 7000. Over TCP, it also reports the number of datagrams received.
  */
 const MIRROR = `
 const [own, other] = [0, 1].map((more) => require('dgram').createSocket('udp4').bind(7000 + more))
@@ -29,7 +29,7 @@ for (const port of [443, 7946]) require('net').createServer((socket) => {
 }).listen(port)
 `
 
-/** From UDP port 51871, then by TCP. When the answers by TCP come, those by UDP are there. */
+/** A client that asks from UDP port 51871, then over TCP. The UDP replies arrive before the TCP replies. */
 const ASK = `
 const [port, ...mirrors] = process.argv.slice(1)
 const socket = require('dgram').createSocket('udp4').bind(51871)
@@ -57,7 +57,7 @@ interface Seen {
 
 const ipOf = (address = ''): string => address.split(':')[0] ?? ''
 
-describe('sites', () => {
+describe('the multi-site lab', () => {
   let sites: LabSites
   let lab: Lab
   const host = (index: number): LabHost => {
@@ -107,7 +107,7 @@ describe('sites', () => {
     expect(host(2).address).toBe('44.0.0.2')
   })
 
-  it('full cone: seen by all at one port, where strangers reach it', async () => {
+  it('simulates a full-cone NAT: one public port that accepts any sender', async () => {
     const { udp, tcp } = await ask(3)
     const seen = `${sites.publicAddressOf(1)}:51871`
     expect(udp).toEqual(
@@ -116,17 +116,17 @@ describe('sites', () => {
     expect(tcp.map(({ seen }) => ipOf(seen))).toEqual(Array(2).fill(sites.publicAddressOf(1)))
   })
 
-  it('port-restricted: seen by all at one port, where only those answer that were asked', async () => {
+  it('simulates a port-restricted NAT: one public port that accepts only replies', async () => {
     const seen = `${sites.publicAddressOf(2)}:51871`
     expect((await ask(4)).udp).toEqual({ '44.0.0.1:7000': seen, '44.0.0.2:7000': seen })
   })
 
-  it('port-changing: seen by all at one other port, where only those answer that were asked', async () => {
+  it('simulates a port-changing NAT: one different public port that accepts only replies', async () => {
     const seen = `${sites.publicAddressOf(8)}:${CHANGED_PORT}`
     expect((await ask(10)).udp).toEqual({ '44.0.0.1:7000': seen, '44.0.0.2:7000': seen })
   })
 
-  it('symmetric: seen at another port by each, also behind a carrier', async () => {
+  it('simulates a symmetric NAT: one public port per destination, also behind a carrier-grade NAT', async () => {
     for (const [machine, site] of [
       [5, 3],
       [6, 4],
@@ -138,27 +138,27 @@ describe('sites', () => {
     }
   })
 
-  it('lets out only TCP, or only TCP to port 443', async () => {
+  it('can restrict outbound traffic to TCP, or to TCP port 443', async () => {
     const { heard: before = 0 } = (await ask(3, 7946, [1])).tcp[0] ?? {}
     expect(await ask(7)).toMatchObject({ udp: {}, tcp: [{ heard: before }, {}] })
     expect(await ask(8, 443)).toMatchObject({ udp: {}, tcp: [{ heard: before }, {}] })
     expect(await connects(8, host(1).address)).toBe(false)
   })
 
-  it('leads others in only by the ports that the router forwards', async () => {
+  it('allows inbound connections only on forwarded ports', async () => {
     expect(await connects(1, sites.publicAddressOf(2))).toBe(true)
     expect(await connects(1, sites.publicAddressOf(2), 443)).toBe(false)
     expect(await connects(1, sites.publicAddressOf(1))).toBe(false)
   })
 
-  it('cuts sites from each other', async () => {
+  it('can partition sites from each other', async () => {
     await lab.cut([host(1)], [host(3)])
     expect([await connects(3, host(1).address), await connects(3, host(2).address)]).toEqual([false, true])
     await lab.heal()
     expect(await connects(3, host(1).address)).toBe(true)
   })
 
-  it('has slow lines that lose some of what they carry', async () => {
+  it('simulates latency and packet loss', async () => {
     const [count, least] = [100, 2 * 50]
     const argv = ['ping', '-q', '-c', String(count), '-i', '0.01', host(1).address]
     const { stdout } = await host(9).exec(argv)
@@ -168,12 +168,12 @@ describe('sites', () => {
     // Nearly half is lost on the way there or back.
     expect(lost).toBeGreaterThan(20)
     expect(lost).toBeLessThan(80)
-    // The delay's clock may be a hundredth off, each way.
+    // The delay can be off by 10 ms in each direction.
     expect(shortest).toBeGreaterThan(least - 20)
     expect(shortest).toBeLessThan(least + 100)
   })
 
-  it('a router that forgets its table ends connections without a word', async () => {
+  it('silently breaks connections when a router flushes its NAT table', async () => {
     const script = `const s = require('net').connect(7001, '${host(1).address}'); setInterval(() => s.write('x'), 20)`
     const count = `require('net').createServer(s => s.pipe(require('fs').createWriteStream('/run/heard'))).listen(7001)`
     const heard = async (): Promise<number> =>
@@ -184,7 +184,7 @@ describe('sites', () => {
     await until('bytes arrive', async () => (await heard()) > 3)
     await sites.forget(1)
     const before = await heard()
-    // By now the old connection would have brought more.
+    // A working connection would have delivered more data by now.
     await ask(3)
     expect(await heard()).toBe(before)
   })

@@ -51,7 +51,7 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
     const { images } = JSON.parse(
       await succeeds(host.exec([testedK3s.binary ?? '', 'crictl', 'images', '-o', 'json'])),
     )
-    // One that has only lost its name counts, too.
+    // Untagged images count too.
     return images.filter((image: object) => !/busybox|rancher/.test(JSON.stringify(image)))
   }
 
@@ -72,7 +72,7 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('runs, also on a machine that joins later, and after that one’s power cut', async () => {
+  it('an uploaded app image runs on all machines, including one that joins later and then loses power', async () => {
     await save('1')
     await succeeds(apply('1'))
     // Pin the token. With `expect: 1`, a machine that is slow to find the server would otherwise form its own cluster.
@@ -86,7 +86,7 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
     await expect.poll(running, SOON).toEqual(['shop:1', 'shop:1'])
   })
 
-  it('that containerd refuses is a problem, and the former version runs on', async () => {
+  it('an app image that containerd rejects is reported, and the previous version keeps running', async () => {
     await save('2')
     await execa('tar', ['--delete', '--file', archive(), 'layer-0.tar'])
     expect((await apply('2', '10s')).stderr).toContain('the manifest was not applied')
@@ -98,7 +98,7 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
     expect(await running()).toEqual(['shop:1', 'shop:1'])
   })
 
-  it('is replaced by the next version, and k3s does not restart', async () => {
+  it('an uploaded app image is updated without restarting k3s', async () => {
     await save('2')
     await succeeds(apply('2'))
     await expect.poll(running, SOON).toEqual(['shop:2', 'shop:2'])
@@ -111,7 +111,7 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
     }
   })
 
-  it('goes with its app', async () => {
+  it('an uploaded app image is deleted when its app is removed', async () => {
     await succeeds(type('--cluster shop app remove shop --yes'))
     for (const host of [server, later]) await expect.poll(() => imagesOn(host), SOON).toEqual([])
     expect(logged(later, 'content.removed')).toHaveLength(3)

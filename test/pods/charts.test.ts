@@ -138,7 +138,7 @@ else
     beforeAll(setUp)
     afterAll(() => lab?.destroy())
 
-    it('is installed from an archive by a server without Helm, with its CRD and without its test', async () => {
+    it('a chart archive is installed from a server without Helm, with its CRD and without its test', async () => {
       expect(await outputOf(muster(`app apply ${TILL}-1.0.0.tgz --namespace shop --wait`))).toContain(
         'till is ready',
       )
@@ -150,11 +150,11 @@ else
       expect(objects).not.toContain('smoke-test')
     })
 
-    it('runs beside a chart of 700 KiB from the cloud-config', async () => {
+    it('a chart of 700 KiB is installed from the cloud-config', async () => {
       await expect.poll(() => kubectl('get configmap menu -o jsonpath={.data.dish}'), SOON).toBe('soup')
     })
 
-    it('is upgraded from a repository, with an uploaded image', async () => {
+    it('a chart is upgraded from a repository, with an uploaded image', async () => {
       await writeImages(shared('till.tar'), [
         { names: ['till:2'], files: ['/usr/bin/busybox'], command: ['busybox'] },
       ])
@@ -164,7 +164,7 @@ else
       await expectVersion('1.1.0')
     })
 
-    it('keeps its data when a hook fails, and pauses the retries', async () => {
+    it('a chart keeps its data when a hook fails, and the retries are paused', async () => {
       expect(await app(`apply ${TILL} ${values('migration: exit 1')} --yes`)).toMatchObject(
         failure(1, /pre-upgrade hooks failed/),
       )
@@ -174,7 +174,7 @@ else
       await expectVersion('1.1.0')
     })
 
-    it('shows a template error that quotes a value to operators, and not to readers', async () => {
+    it('a chart template error that quotes a value is shown to operators, but not to readers', async () => {
       expect(await app(`apply ${TILL} ${values(`reject: ${LICENCE}`)} --yes`)).toMatchObject(
         failure(1, /Helm cannot deploy.*has\s+expired/s),
       )
@@ -198,13 +198,13 @@ else
       for (const form of [LICENCE, btoa(`reject: ${LICENCE}`)]) expect(objects).not.toContain(form)
     })
 
-    it('repeats an attempt that failed without creating a revision', async () => {
+    it('a chart installation that failed without creating a revision is retried', async () => {
       const job = () => kubectl('-n kube-system get job helm-install-till -o jsonpath={.metadata.uid}')
       const first = await job()
       await expect.poll(job, SOON).not.toBe(first)
     })
 
-    it('accepts a corrected chart from an OCI registry, and keeps a claim that it no longer has', async () => {
+    it('a corrected chart from an OCI registry is accepted, and a claim that it dropped is kept', async () => {
       const registry = `oci://${laptop.address}:5000/charts`
       await helm(`push ${TILL}-1.2.0.tgz ${registry} --plain-http`, laptop)
       const line = `apply ${registry}/till --plain-http ${values('image: {name: till, tag: 2}')}`
@@ -214,7 +214,7 @@ else
       await kubectl('delete pvc archive')
     })
 
-    it('finishes an upgrade from a folder after a power cut during the Helm job', async () => {
+    it('a chart upgrade from a folder finishes after a power cut during the Helm job', async () => {
       writeChart(shared('till'), 'till', '1.3.0', TILL_FILES)
       const line = `apply ${TILL} --values ${lab.share('till/private.yaml', 'image: {name: till, tag: 2}\nmigration: busybox sleep 15')}`
       await app(`${line} --timeout 1s`)
@@ -241,7 +241,7 @@ else
       expect(await kubectl('get configmap lunch -o jsonpath={.data.dish}')).toBe('pie')
     })
 
-    it('comes back on a new machine, where it can be upgraded', async () => {
+    it('a chart is recovered on a new machine, where it can be upgraded', async () => {
       await outputOf(muster('volume save shop/books'))
       await outputOf(muster('snapshot save last'))
       const input = await eventually('the backups are copied', async () => {
@@ -269,14 +269,14 @@ else
       expect(await outputOf(muster('app list'))).toMatch(/seed +refused.*does not repeat its hooks/)
     })
 
-    it('fails each removal for as long as a hook keeps Helm from uninstalling the release', async () => {
+    it('removing a chart fails for as long as a hook blocks the uninstall', async () => {
       for (let attempt = 0; attempt < 2; attempt++)
         expect(await muster('app remove seed --yes')).toMatchObject(failure(1, /could not uninstall/))
       await helm('uninstall seed --no-hooks')
       expect(await outputOf(muster('app remove seed --yes'))).toBe('seed is removed')
     })
 
-    it('stays applied under the previous release, through which no chart can be changed', async () => {
+    it('a chart stays applied under the previous muster release, which refuses to change it', async () => {
       const previous = await release(RELEASE_BEFORE)
       onTestFinished(() => rmSync(previous.directory, { recursive: true }))
       await server.stop()
@@ -290,7 +290,7 @@ else
       await start('second.yaml')
     })
 
-    it('is uninstalled only after a confirmation that names its claim', async () => {
+    it('a chart is uninstalled only after a confirmation that names its claim', async () => {
       expect(await muster('app remove till')).toMatchObject(
         failure(2, /PersistentVolumeClaim shop\/books, with the data/),
       )

@@ -28,13 +28,15 @@ else
     })
     afterAll(() => site?.lab.destroy())
 
-    it('backs itself up to the bucket', () => openShop(site))
-    it('keeps its address and backups during a drill', () => drill(site))
-    it('is offered for recovery by three new machines with other names', () => loseAllMachines(site))
-    it('comes back with one command', () => recover(site))
-    it('then answers within 15 s of a power cut of any server', async () => {
+    it('a cluster with apps backs itself up to the bucket', () => openShop(site))
+    it('the original cluster keeps its shared address and backups during a recovery drill', () => drill(site))
+    it('three new machines with different names offer to recover the lost cluster', () =>
+      loseAllMachines(site))
+    it('the lost cluster is recovered with one command', () => recover(site))
+    it('the recovered cluster answers within 15 s of a power cut on any server', async () => {
       expect(Math.max(...(await cutEachServer(site)))).toBeLessThan(15)
     })
-    it('routes to a deleted namespace on every Traefik after a restore in place', () => restoreInPlace(site))
+    it('every Traefik routes to a deleted namespace again after an in-place restore', () =>
+      restoreInPlace(site))
     it('finishes a restore after a power cut', () => cutDuringRestore(site))
   })

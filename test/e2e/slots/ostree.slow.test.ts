@@ -1,4 +1,4 @@
-/** On a system root in a directory, as far as it goes without a boot. */
+/** Tests the real ostree on a sysroot directory, without booting it. */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -46,7 +46,7 @@ beforeAll(() => {
   v2 = commit('2')
 })
 
-it('stages behind the default, arms, and rolls back', async () => {
+it('the real ostree stages a non-default deployment, arms it and rolls back', async () => {
   const shell = systemShell({ env: process.env, notes: join(directory, 'notes'), root: sysroot })
   const tool = new OstreeTool(shell, options, ['--os=test'])
   const armed = { attempt: 1, digest: v2, slot: v2, from: v1 }
@@ -67,7 +67,7 @@ it('stages behind the default, arms, and rolls back', async () => {
   expect((await tool.facts()).next.slot).toBe(v2)
   await tool.rollback(armed)
   expect((await tool.facts()).next.slot).toBe(v1)
-  // From a remote, as a plan names it: the branch's commit of now, and the one before.
+  // Pull from a remote, as a plan would: the current commit of the branch, and its parent.
   const remote = join(directory, 'remote')
   ostree(`--repo=${remote}`, 'init', '--mode=archive')
   ostree(`--repo=${remote}`, 'pull-local', join(sysroot, 'ostree/repo'), 'test')

@@ -1,6 +1,6 @@
 /**
- * A machine with the real RAUC: its service on a bus of its own, two slots in files, a boot loader of a few
- * lines. After a reboot, another service is told which slot was booted.
+ * A machine with the real RAUC service on a private D-Bus, two file-based slots and a minimal boot loader. A reboot
+ * starts a new service with the booted slot.
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'

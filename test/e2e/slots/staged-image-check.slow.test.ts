@@ -1,4 +1,4 @@
-/** In real roots. A small program plays muster. */
+/** Uses real root file systems, with a script as a fake muster. */
 import { execFileSync } from 'node:child_process'
 import {
   chmodSync,
@@ -28,7 +28,7 @@ afterEach(() => rmSync(directory, { recursive: true }))
 const MUSTER = 'usr/bin/muster'
 const WANTED = 'etc/systemd/system/multi-user.target.wants/muster.service'
 
-/** There muster is started, and does what the script says. */
+/** Builds a root whose muster runs the script. `isStarted` says whether a service starts muster. */
 function rootWith(script: string | null, isStarted = true): string {
   const root = join(directory, 'root')
   rmSync(root, { recursive: true, force: true })
@@ -79,7 +79,7 @@ async function look(
   return found?.message ?? null
 }
 
-it('an image whose muster runs passes, as a directory and as a file, and nothing is written there', async () => {
+it('an OS image with a working muster passes the check as a directory or file, and is not modified', async () => {
   const root = rootWith('[ "$*" = version ] && cat /proc/self/status >/written')
   expect(await look(root)).toBeNull()
   const image = join(directory, 'image')
@@ -94,21 +94,21 @@ it.each<[string, string | null, boolean, RegExp]>([
   ['has no muster', null, true, /does not contain muster: install muster under \/usr/],
   ['starts no muster', 'true', false, /nothing in it starts muster: run `systemctl enable muster`/],
   ['has a muster that ends', 'echo "no GLIBC_2.38" >&2; exit 1', true, /does not start: .*\(no GLIBC_2.38\)/],
-])('an image that %s is refused, with the cure', async (_, script, isStarted, why) => {
+])('an OS image that %s is rejected with a hint', async (_, script, isStarted, why) => {
   expect(await look(rootWith(script, isStarted))).toMatch(why)
 })
 
-it('an image with an older muster is refused once the format level is beyond it', async () => {
+it('an OS image is rejected if its muster is too old for the cluster’s format level', async () => {
   const saying = (json: string): string => rootWith(`[ "$1" != version ] || echo '${json}'`)
   expect(await look(saying('{"version": "0.2.0"}'))).toBeNull()
   expect(await look(saying('{"version": "0.2.0"}'), { level: 16 })).toMatch(/too old for .* level 16/)
   expect(await look(saying('{"level": 16}'), { level: 16 })).toBeNull()
 })
 
-describe('an image with a service that names another place than the program’s', () => {
+describe('an OS image whose service could point to the wrong muster path', () => {
   const before = 'ExecStart=/usr/local/bin/muster up\n'
 
-  it('is refused under systemd, but for a person’s own drop-in', async () => {
+  it('is rejected under systemd, unless a drop-in corrects the path', async () => {
     const root = rootWith('true')
     put(root, 'usr/lib/systemd/system/muster.service', `[Service]\n${before}`)
     expect(await look(root)).toMatch(/starts \/usr\/local\/bin\/muster, which does not exist there/)
@@ -120,7 +120,7 @@ describe('an image with a service that names another place than the program’s'
     expect(await look(root)).toBeNull()
   })
 
-  it('is refused under OpenRC, but for a person’s own setting', async () => {
+  it('is rejected under OpenRC, unless a setting corrects the path', async () => {
     const root = rootWith('true', false)
     put(root, 'etc/runlevels/default/muster', '')
     put(root, 'etc/init.d/muster', `command="\${MUSTER_COMMAND:-/usr/local/bin/muster}"\n`)
@@ -129,7 +129,7 @@ describe('an image with a service that names another place than the program’s'
     expect(await look(root)).toBeNull()
   })
 
-  it('passes with what muster brings today', async () => {
+  it('passes with the service files that muster currently ships', async () => {
     const root = rootWith('true')
     put(root, 'usr/lib/systemd/system/muster.service', readFileSync('config/muster.service', 'utf8'))
     symlinkSync('/bin/env', join(root, 'usr/bin/env'))
@@ -141,17 +141,17 @@ describe('an image with a service that names another place than the program’s'
   })
 })
 
-/** As `muster config check --json` says it. */
+/** Returns a script that prints this error as `muster config check --json` would. */
 const finds = (fault: Readonly<Record<'key' | 'message' | 'hint', string>>): string =>
   `[ "$1" = version ] || { echo '${JSON.stringify({ faults: [fault] }, null, 2)}'; exit 2; }`
 
-it('an image is refused whose muster does not know a key of the configuration, and for no other fault', async () => {
+it('an OS image is rejected if its muster finds an unknown configuration key, but not for other configuration errors', async () => {
   const why = await look(rootWith(finds({ key: 'muster.remote', message: 'unknown key', hint: 'x' })))
   expect(why).toMatch(/older, and exits because it does not know `muster.remote`/)
   expect(await look(rootWith(finds({ key: 'muster.ca', message: 'is not there', hint: 'x' })))).toBeNull()
 })
 
-it('an image of Kairos is refused whose own provider would act on the configuration', async () => {
+it('a Kairos image is rejected if its own provider would act on the configuration', async () => {
   const fault = { key: 'p2p', ...otherProviderProblem('system/providers/agent-provider-kairos') }
   expect(await look(rootWith(finds(fault)))).toMatch(/agent-provider-kairos.*use a \*core\* image/)
   expect(
@@ -159,19 +159,19 @@ it('an image of Kairos is refused whose own provider would act on the configurat
   ).toBeNull()
 })
 
-it('an image is refused without the tool by which muster would know it again', async () => {
+it('an OS image is rejected if it lacks the update tool that muster needs to confirm it', async () => {
   const root = rootWith('true')
   expect(await look(root, { tool: 'rpm-ostree' })).toMatch(/it has no rpm-ostree/)
   expect(await look(root, { tool: 'cat' })).toBeNull()
 })
 
-it('what does not work in the running system either is held against no image', async () => {
+it('a check that also fails on the running system does not reject the new image', async () => {
   const root = rootWith('exit 1', false)
   expect(await look(root, { here: 'idle\n' })).toMatch(/does not start/)
   expect(await look(root, { here: 'idle\nends\n' })).toBeNull()
 })
 
-it('what cannot be looked into is not refused, and the log says so', async () => {
+it('an OS image that cannot be inspected is accepted, with a log message', async () => {
   const path = join(directory, 'packed')
   writeFileSync(path, 'no file system')
   expect(await look(path)).toBeNull()
