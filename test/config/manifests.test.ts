@@ -19,8 +19,8 @@ const configOf = (list: string, kind?: string) => read([write(list, kind)])
 const manifestsOf = (list: string, kind?: string) => configOf(list, kind).settings.cluster.k3s?.manifests
 const faultsIn = (list: string) => errorsOf([write(list)]).map(short)
 
-describe('a manifest', () => {
-  it('is at an address, a file beside the configuration, or its own text', () => {
+describe('a manifest in the configuration', () => {
+  it('can be a URL, a relative file path or inline content', () => {
     files.write('shop.yaml', SHOP)
     const hello = SHOP.replace('shop', 'hello')
     const { settings, manifests } = configOf(
@@ -37,7 +37,7 @@ describe('a manifest', () => {
     ])
   })
 
-  it('may be a file in /etc/muster, beside those with keys', () => {
+  it('can be stored in /etc/muster next to configuration files', () => {
     const places = makeFiles()
     const keys = `muster: {token: ${TOKEN}, distribution: {manifests: [{file: shop.yaml}]}}\n`
     const own = places.write('etc/muster/muster.yaml', keys)
@@ -50,16 +50,16 @@ describe('a manifest', () => {
     places.remove()
   })
 
-  it('is the same for k0s', () => {
+  it('is also accepted with k0s', () => {
     expect(manifestsOf(`[{name: shop, content: ${JSON.stringify(SHOP)}}]`, 'k0s')).toHaveLength(1)
   })
 
-  it('may be saved by an editor of Windows', () => {
+  it('can be UTF-16 with CRLF line endings', () => {
     files.write('shop.yaml', Buffer.from(`\ufeff${SHOP.replaceAll('\n', '\r\n')}`, 'utf16le'))
     expect(configOf('[{file: shop.yaml}]').manifests[0]?.text).toContain('kind: Namespace')
   })
 
-  it('leaves no key in the plan where there is none', () => {
+  it('is optional, and an empty list adds no key to the plan', () => {
     expect(Object.keys(configOf('[]').settings.cluster.k3s ?? {})).not.toContain('manifests')
   })
 
@@ -80,7 +80,7 @@ describe('a manifest', () => {
     expect(faultsIn(list)).toEqual([expect.stringContaining(message)])
   })
 
-  it('may be named by its file alone', () => {
+  it('can be given as a bare file name', () => {
     files.write('shop.yaml', SHOP)
     expect(manifestsOf('[shop.yaml]')).toEqual([{ name: 'shop', url: null, sha256: sumOf(SHOP) }])
     expect(faultsIn('["https://get.example/shop.yaml"]')).toEqual([
@@ -88,7 +88,7 @@ describe('a manifest', () => {
     ])
   })
 
-  it('is compared with a checksum beside its file, as sha256sum or the plan gives it', () => {
+  it('is verified against a checksum of either its raw or its normalised content', () => {
     const saved = SHOP.replaceAll('\n', '\r\n')
     files.write('shop.yaml', saved)
     for (const text of [saved, SHOP])
@@ -98,7 +98,7 @@ describe('a manifest', () => {
     ])
   })
 
-  it('has its warnings told to whoever checks the file, but not by a daemon for good', () => {
+  it('produces warnings in a configuration check, but not in the daemon', () => {
     files.write('shop.yaml', `${SHOP}kind: Namespace\n`)
     const told = (mayBeMember: boolean) =>
       read([write('[shop.yaml]')], { mayBeMember }).warnings.filter(({ code }) => code === 'config.manifest')
@@ -108,21 +108,21 @@ describe('a manifest', () => {
     expect(told(true)).toEqual([])
   })
 
-  it('that is too large is to be split', () => {
+  it('that is too large gets a hint to split the file', () => {
     files.write('shop.yaml', Buffer.alloc(8 * 1024 ** 2 + 1, '#'))
     expect(errorsOf([write('[shop.yaml]')])).toMatchObject([
       { hint: expect.stringContaining('split the file') },
     ])
   })
 
-  it('has a name of its own', () => {
+  it('must have a unique name', () => {
     const item = `{name: shop.yaml, checksum: ${HASH}}`
     expect(faultsIn(`[${item}, ${item}]`)).toEqual([
       expect.stringContaining('lists the manifest name "shop" twice'),
     ])
   })
 
-  it('stays in a cluster whose other settings change, where its text is not at hand', () => {
+  it('is kept when other settings are edited, even if its content is not available locally', () => {
     const { cluster } = configOf(`[{name: shop, content: ${JSON.stringify(SHOP)}}]`).settings
     expect(clusterText(cluster)).toContain('manifests:')
     const { settings, manifests } = applyEdits(cluster, [{ kind: 'set', key: 'servers', value: '3' }])

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { cidrError, isPrivate, kubernetesError, overlaps } from '../../src/config/cluster/mesh-range.ts'
 
-describe('the range of the mesh', () => {
+describe('the mesh CIDR', () => {
   it.each([
     '10.86.0.0/16',
     '10.128.0.0/9',
@@ -36,13 +36,13 @@ describe('the range of the mesh', () => {
     ['10.42.0.0/16', /^overlaps with 10\.42\.0\.0\/16/],
     ['10.43.128.0/24', /^overlaps with 10\.43\.0\.0\/16, which Kubernetes uses for services/],
     ['10.40.0.0/14', /^overlaps with 10\.42\.0\.0\/16/],
-  ])('may be %s only where no Kubernetes is', (cidr, fault) => {
+  ])('may be %s only if Kubernetes does not use that range', (cidr, fault) => {
     expect(cidrError(cidr)).toBeNull()
     expect(kubernetesError(cidr)).toMatch(fault)
     expect(kubernetesError('10.86.0.0/16')).toBeNull()
   })
 
-  it('overlaps with what it is in, holds or is, and with nothing of IPv6', () => {
+  it('overlaps a subnet, a supernet and itself, but no IPv6 range', () => {
     expect(overlaps('10.86.0.0/16', '10.86.3.0/24')).toBe(true)
     expect(overlaps('10.86.3.0/24', '10.86.0.0/16')).toBe(true)
     expect(overlaps('10.86.3.7/32', '10.86.3.7/32')).toBe(true)
@@ -50,13 +50,13 @@ describe('the range of the mesh', () => {
     expect(overlaps('10.86.0.0/16', 'fd00::/8')).toBe(false)
   })
 
-  it('is private only where all of it is', () => {
+  it('counts as private only if the whole range is private', () => {
     expect(cidrError('172.0.0.0/8')).toBeNull()
     expect(isPrivate('172.0.0.0/8')).toBe(false)
     expect(isPrivate('8.8.0.0/16')).toBe(false)
   })
 
-  it('is any text without an exception, and what passes is written in the one way', () => {
+  it('validator never throws, and accepts only canonical notation', () => {
     fc.assert(
       fc.property(
         fc.oneof(

@@ -13,10 +13,10 @@ afterAll(() => files.remove())
 
 const SECRET = encodeToken(makeToken(new Uint8Array(randomBytes(32)), 3, 'shop-12', null))
 const KEYS = [...musterKeys().map((key) => `muster.${key}`), ...KAIROS_TABLE.map(({ key }) => key)]
-/** So much of a secret must not leak. */
+/** No substring of a secret with this length may appear in any output. */
 const PIECE = 16
 
-/** @throws anything that is no ConfigError */
+/** Returns all output from reading this configuration. Rethrows anything that is not a ConfigError. */
 function saidOf(text: string): string {
   const file = files.write('any.yaml', text)
   try {
@@ -60,7 +60,7 @@ const value = fc.oneof(
   fc.dictionary(fc.string(), scalar, { maxKeys: 3 }),
 )
 
-/** With mostly known keys. */
+/** An arbitrary document that has mostly known keys. */
 const document = fc
   .array(fc.tuple(fc.oneof(fc.constantFrom(...KEYS), fc.string(), fc.constant(`muster.${SECRET}`)), value), {
     maxLength: 8,
@@ -81,12 +81,12 @@ const document = fc
     return root
   })
 
-describe('any file', () => {
-  it('of text is a configuration or has faults, and nothing else happens', () => {
+describe('reading a configuration file', () => {
+  it('throws only ConfigError for arbitrary text', () => {
     fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 200 }), (text) => void saidOf(text)))
   })
 
-  it('of pieces of YAML is a configuration or has faults, and repeats no secret', () => {
+  it('throws only ConfigError and leaks no secret for arbitrary YAML fragments', () => {
     const piece = fc.constantFrom(
       ...[
         '#cloud-config\n',
@@ -134,7 +134,7 @@ describe('any file', () => {
     )
   })
 
-  it('of maps, with secrets under any key or as one, has its faults told without them', () => {
+  it('leaks no secret that appears as any key or value', () => {
     fc.assert(
       fc.property(document, fc.boolean(), (data, isCloud) => {
         const said = saidOf((isCloud ? '#cloud-config\n' : '') + stringify(data))
@@ -145,7 +145,7 @@ describe('any file', () => {
     )
   })
 
-  it('that is cut off has its faults told without the token', () => {
+  it('leaks no token if an arbitrary part of the file is missing', () => {
     const whole = `#cloud-config\nmuster:\n  token: ${SECRET}\n  distribution: {kind: etcd}\np2p: {network_token: "${EDGEVPN}"}\n`
     fc.assert(
       fc.property(fc.nat({ max: whole.length }), fc.nat({ max: 40 }), (from, length) => {
@@ -158,7 +158,7 @@ describe('any file', () => {
   })
 })
 
-describe('settings that pass', () => {
+describe('any settings that pass validation', () => {
   it('are within the bounds that the core relies on', () => {
     fc.assert(
       fc.property(document, (data) => {

@@ -12,7 +12,7 @@ const bomb = (use: (anchor: string) => string): string =>
   Array.from({ length: 40 }, (_, n) => `a${n + 1}: &a${n + 1} ${use(`*a${n}`)}`).join('\n')
 
 describe('reading a manifest', () => {
-  it('gives its objects, with the items of lists in their place', () => {
+  it('returns its objects, and expands lists into their items', () => {
     const lists = `apiVersion: v1
 kind: List
 items:
@@ -34,13 +34,13 @@ items:
     [`${HEAD}---\n`, 6],
     ['---\n', null],
     ['# a comment\n', null],
-  ])('warns of YAML in braces where k3s takes it for JSON: after %j', ([before, line]) => {
+  ])('warns about flow-style YAML only where k3s would parse it as JSON: after %j', ([before, line]) => {
     expect(read(`${before}{apiVersion: v1, kind: Secret, metadata: {name: till}}`)).toMatchObject({
       warnings: line === null ? [] : [{ message: expect.stringContaining(`{ at line ${line}:`) }],
     })
   })
 
-  it('gives the text in UTF-8, whatever saved it', () => {
+  it('converts UTF-16 with CRLF to UTF-8 with LF', () => {
     expect(read(Buffer.from(`\ufeff${HEAD.replaceAll('\n', '\r\n')}`, 'utf16le'))).toMatchObject({
       text: HEAD,
     })
@@ -60,7 +60,7 @@ items:
     ['placeholders in a script', `data:\n  a: |\n    echo \${HOME} {{ .Values.a }}\n`],
     ['a page in a value', 'data:\n  a: |\n    ```\n    5\u00a0kg\n    ```\n'],
     ['a date and a time of day', 'data: {a: 2026-01-02, b: 12:30, c: "yes"}\n'],
-  ])('takes %s', ([, rest]) => {
+  ])('accepts %s', ([, rest]) => {
     expect(read(HEAD + rest)).toMatchObject({ kind: 'manifest', objects: [SHOP], warnings: [] })
   })
 

@@ -19,8 +19,8 @@ function inFiles(): Files {
   return files
 }
 
-describe('a token and a kind of distribution', () => {
-  it('are all that a configuration needs: expect, network and the keys come from the token', () => {
+describe('a minimal configuration', () => {
+  it('derives the cluster size, network name and keys from the token', () => {
     const config = read([inFiles().write('muster.yaml', muster())])
     expect(config.settings).toEqual({
       network: 'shop-12',
@@ -61,7 +61,7 @@ describe('a token and a kind of distribution', () => {
     })
   })
 
-  it('serve nobody elsewhere, until `remote` is there', () => {
+  it('has the remote API disabled until `remote` is set', () => {
     const of = (...more: string[]) => read([inFiles().write('muster.yaml', muster(...more))]).remote
     expect(of()).toMatchObject({ port: 0 })
     expect(of('remote: {}')).toEqual({ port: 7948, listen: ['0.0.0.0', '::'], rendezvous: [] })
@@ -77,21 +77,21 @@ describe('a token and a kind of distribution', () => {
     expect(of('remote: {port: 0}')).toMatchObject({ port: 0 })
   })
 
-  it('that are pinned join that cluster only', () => {
+  it('with a pinned token is restricted to that cluster', () => {
     const genesis = 'a'.repeat(64)
     const pinned = encodeToken(pinToken(parseToken(TOKEN), genesis))
     const file = inFiles().write('muster.yaml', muster().replace(TOKEN, pinned))
     expect(read([file]).settings.pin).toBe(genesis)
   })
 
-  it('leave room for as many nodes as a small range has addresses', () => {
+  it('limits max_nodes to the size of a small mesh CIDR', () => {
     const file = inFiles().write('muster.yaml', muster('vpn: {cidr: 192.168.77.0/24}'))
     expect(read([file]).settings.cluster.maxNodes).toBe(254)
   })
 })
 
-describe('several files', () => {
-  it('are merged key by key: a later one wins, and its lists replace lists', () => {
+describe('several configuration files', () => {
+  it('are merged key by key, with later values and lists replacing earlier ones', () => {
     const files = inFiles()
     const first = files.write(
       '1.yaml',
@@ -112,7 +112,7 @@ describe('several files', () => {
     ['token', `token: ${tokenFor(3, 'other')}`],
     ['expect', 'expect: 4'],
     ['token_file', 'token_file: /other'],
-  ])('that differ in %s are refused: they lead to different clusters', (key, line) => {
+  ])('are rejected if they disagree on %s, which identifies the cluster', (key, line) => {
     const files = inFiles()
     const first = files.write('1.yaml', muster('expect: 3', 'token_file: token'))
     const second = files.write('2.yaml', `muster:\n  ${line}\n`)
@@ -126,18 +126,18 @@ describe('several files', () => {
     )
   })
 
-  it('may say the same token', () => {
+  it('may contain the same token', () => {
     const files = inFiles()
     expect(read([files.write('1.yaml', muster()), files.write('2.yaml', muster())]).settings.expect).toBe(3)
   })
 })
 
-describe('expect', () => {
-  it('may repeat what the token says', () => {
+describe('the `expect` setting', () => {
+  it('may repeat the token’s value', () => {
     expect(read([inFiles().write('muster.yaml', muster('expect: 3'))]).settings.expect).toBe(3)
   })
 
-  it('of one machine looks around for longer by itself: who misses the first one founds a second cluster', () => {
+  it('of 1 lengthens the default settle time, to avoid forming a second cluster', () => {
     const files = inFiles()
     const token = `muster: {token: ${tokenFor(1)}, distribution: {kind: etcd}}`
     expect(read([files.write('alone.yaml', token)]).settings.settleMs).toBe(30_000)
@@ -149,7 +149,7 @@ describe('expect', () => {
     )
   })
 
-  it('that differs from the token is an error that names both', () => {
+  it('is rejected if it differs from the token, and the error names both values', () => {
     const file = inFiles().write('muster.yaml', muster('expect: 5'))
     expect(errorsOf([file]).map(short)).toEqual([
       `4 muster.expect: the initial number of machines is set to 5 here, but the token in ${file}:2: muster.token was created for 3 machines`,
@@ -159,7 +159,7 @@ describe('expect', () => {
   it.each([
     ['of muster', tokenFor(null)],
     ['of EdgeVPN', EDGEVPN],
-  ])('must be given with a token %s that does not say', (_whose, token) => {
+  ])('is required with a token %s that has no cluster size', (_whose, token) => {
     const files = inFiles()
     const without = files.write('without.yaml', muster().replace(TOKEN, token))
     expect(errorsOf([without]).map(short)).toEqual([
@@ -173,21 +173,21 @@ describe('expect', () => {
 describe('a token file', () => {
   const kind = 'distribution: {kind: none}'
 
-  it('is found beside the file that names it', () => {
+  it('is resolved relative to the configuration file', () => {
     const files = inFiles()
     files.write('secrets/token', `# the token\n\n${TOKEN}\n`)
     const file = files.write('muster.yaml', `muster: {token_file: secrets/token, ${kind}}`)
     expect(read([file]).settings.network).toBe('shop-12')
   })
 
-  it('of MUSTER_TOKEN_FILE wins over that of a file', () => {
+  it('in MUSTER_TOKEN_FILE overrides token_file', () => {
     const files = inFiles()
     const token = files.write('token', tokenFor(5))
     const file = files.write('muster.yaml', `muster: {token_file: missing, ${kind}}`)
     expect(read([file], { env: { MUSTER_TOKEN_FILE: token } }).settings.expect).toBe(5)
   })
 
-  it('beside a token is one too many, whoever names it', () => {
+  it('is rejected if `token` is also set', () => {
     const files = inFiles()
     const token = files.write('token', TOKEN)
     const both = files.write('both.yaml', muster('token_file: token'))
@@ -204,7 +204,7 @@ describe('a token file', () => {
     ['missing', undefined, /does not exist$/],
     ['empty', '\n# nothing\n', /^contains no token$/],
     ['too long', 'x'.repeat(20_000), /has more than 16384 bytes$/],
-    ['of another program', 'hello', /^the value is not a network token: /],
+    ['from another program', 'hello', /^the value is not a network token: /],
   ])('that is %s is refused', (_what, text, message) => {
     const files = inFiles()
     if (text !== undefined) files.write('token', text)
@@ -212,7 +212,7 @@ describe('a token file', () => {
     expect(errorsOf([file]).map((fault) => fault.message)).toEqual([expect.stringMatching(message)])
   })
 
-  it('that everyone on the machine can read is warned of, and so is such a file with a token', () => {
+  it('gets a warning if it is world-readable, as does a configuration file with a token', () => {
     const files = inFiles()
     const token = files.write('token', TOKEN, 0o644)
     const file = files.write('muster.yaml', `muster: {token_file: token, ${kind}}`, 0o644)
@@ -223,7 +223,7 @@ describe('a token file', () => {
     expect(read([holder]).warnings.map(({ hint }) => hint)).toEqual([`chmod 600 ${holder}`])
   })
 
-  it('in a private directory is nobody’s to read', () => {
+  it('gets no permission warning inside a private directory', () => {
     const files = inFiles()
     const file = files.write('private/muster.yaml', muster(), 0o644)
     files.chmod('private', 0o700)
@@ -237,7 +237,7 @@ describe('a token in the wrong place', () => {
     ['discovery.peers.0', `discovery: {peers: [${TOKEN}]}`],
     ['state', `state: /${TOKEN}`],
     ['state', `state: ${EDGEVPN}`],
-  ])('under %s is refused without repeating it', (key, line) => {
+  ])('(%s) is rejected without being printed', (key, line) => {
     const [fault] = errorsOf([inFiles().write('muster.yaml', muster(line))])
     expect(fault).toMatchObject({
       key: `muster.${key}`,
@@ -245,7 +245,7 @@ describe('a token in the wrong place', () => {
     })
   })
 
-  it('in MUSTER_TOKEN_FILE is refused without repeating it', () => {
+  it('(MUSTER_TOKEN_FILE) is rejected without being printed', () => {
     const file = inFiles().write('muster.yaml', 'muster: {distribution: {kind: none}}')
     expect(errorsOf([file], { env: { MUSTER_TOKEN_FILE: TOKEN } }).map(short)).toEqual([
       '- MUSTER_TOKEN_FILE: the value is a token, not the name of a file',
@@ -253,17 +253,17 @@ describe('a token in the wrong place', () => {
   })
 })
 
-describe('a warning', () => {
+describe('a questionable setting', () => {
   it.each([
     ['vpn: {cidr: 8.8.0.0/16}', 'config.public-range'],
     ['servers: 5', 'config.servers'],
-  ])('%s is taken, and warned of', (line, code) => {
+  ])('such as %s is accepted with a warning', (line, code) => {
     const { warnings } = read([inFiles().write('muster.yaml', muster(line))])
     expect(warnings.map((warning) => warning.code)).toEqual([code])
   })
 })
 
-describe('the default places', () => {
+describe('the default configuration directories', () => {
   it('are read in the order /etc/muster, /oem, /usr/local/cloud-config, by name in each', () => {
     const files = inFiles()
     const cloud = (port: number): string => `#cloud-config\nmuster: {vpn: {port: ${port}}}\n`
@@ -278,7 +278,7 @@ describe('the default places', () => {
     expect(config.meshPort).toBe(3)
   })
 
-  it('may hold files of other programs, readable or not, in the directories of the system', () => {
+  it('may contain other programs’ files, even invalid ones', () => {
     const files = inFiles()
     files.write('oem/01_stages.yaml', 'name: other\nmuster: [not, ours]\n')
     files.write('oem/02_broken.yaml', '#cloud-config\nstages: {{ .Broken\n')
@@ -288,7 +288,7 @@ describe('the default places', () => {
     expect(read([], { root: files.directory }).sources).toEqual([ours])
   })
 
-  it('that hold a broken file of ours are refused', () => {
+  it('cause an error if a file with a muster block is invalid YAML', () => {
     const files = inFiles()
     files.write('oem/90_custom.yaml', '#cloud-config\nmuster: {vpn: [}\n')
     expect(errorsOf([], { root: files.directory }).map(short)).toEqual([
@@ -296,7 +296,7 @@ describe('the default places', () => {
     ])
   })
 
-  it('that are empty are named, with how to make a configuration', () => {
+  it('are listed with a hint if they contain no configuration', () => {
     const { directory } = inFiles()
     const [fault] = errorsOf([], { root: directory })
     expect(fault?.message).toBe(
@@ -305,7 +305,7 @@ describe('the default places', () => {
     expect(fault?.hint).toMatch(/muster token new .* \/etc\/muster\/muster\.yaml/)
   })
 
-  it('do not count where --config or MUSTER_CONFIG names files, and the flag wins', () => {
+  it('are ignored with --config or MUSTER_CONFIG, and --config takes precedence', () => {
     const files = inFiles()
     files.write('etc/muster/muster.yaml', muster('vpn: {port: 1}'))
     const [a, b, c] = [
@@ -321,7 +321,7 @@ describe('the default places', () => {
   })
 })
 
-describe('what this machine needs to know', () => {
+describe('machine-local settings', () => {
   const text = muster(
     'state: /file/state',
     'socket: /file/socket',
@@ -329,7 +329,7 @@ describe('what this machine needs to know', () => {
     'vpn: {interface: file0}',
   )
 
-  it('comes from flags before the environment before files', () => {
+  it('prefer flags to the environment, and the environment to files', () => {
     const file = inFiles().write('muster.yaml', text)
     const env = { MUSTER_STATE: '/env/state', MUSTER_SOCKET: '/env/socket' }
     const flags = {
@@ -353,7 +353,7 @@ describe('what this machine needs to know', () => {
     })
   })
 
-  it('may be the authority and the proxies behind which files are', () => {
+  it('include a CA file and proxies for downloads', () => {
     const files = inFiles()
     const ca = files.write('ca.pem', '-----BEGIN CERTIFICATE-----\n')
     const env = { https_proxy: 'http://user:word@proxy', NO_PROXY: '', HTTP_VERSION: '2' }
@@ -372,7 +372,7 @@ describe('what this machine needs to know', () => {
     ['10MB/s', 10_000_000],
     ['500kB/s', 500_000],
     ['1GB/s', 1_000_000_000],
-  ])('may be how fast images travel: %s', (text, bytes) => {
+  ])('accept the transfer rate %s', (text, bytes) => {
     const files = inFiles()
     const given = read([files.write('muster.yaml', muster(`content: {rate: ${text}}`))])
     expect(given.contentRate).toBe(bytes)
@@ -380,20 +380,20 @@ describe('what this machine needs to know', () => {
   })
 
   it.each(['10MB', '10kB/s', '0MB/s', '5Mbit/s', '7'])(
-    'refuses a rate that is none or starves: %s',
+    'reject the invalid or too low transfer rate %s',
     (text) => {
       const file = inFiles().write('muster.yaml', muster(`content: {rate: "${text}"}`))
       expect(() => read([file])).toThrow(/content\.rate.*64kB\/s/)
     },
   )
 
-  it('counts a variable that is set to nothing as not set', () => {
+  it('treat an empty environment variable as unset', () => {
     const file = inFiles().write('muster.yaml', text)
     const env = { MUSTER_STATE: '', MUSTER_SOCKET: '', MUSTER_TOKEN_FILE: '', MUSTER_CONFIG: '' }
     expect(read([file], { env }).stateDirectory).toBe('/file/state')
   })
 
-  it('is refused where a flag makes no sense', () => {
+  it('reject invalid flag values', () => {
     const file = inFiles().write('muster.yaml', text)
     const flags = {
       socket: `/${'s'.repeat(120)}`,
@@ -407,7 +407,7 @@ describe('what this machine needs to know', () => {
     ])
   })
 
-  it('is kept where it stays on Kairos', () => {
+  it('default to a persistent state directory on Kairos', () => {
     const files = inFiles()
     files.write('etc/kairos-release', '')
     const file = files.write('muster.yaml', muster())
@@ -416,7 +416,7 @@ describe('what this machine needs to know', () => {
 })
 
 describe('the printed configuration', () => {
-  it('says everything in effect but the token, and reads back as it was', () => {
+  it('contains all effective settings except the token, and can be read back', () => {
     const files = inFiles()
     const original = read([
       files.write(
@@ -437,7 +437,7 @@ describe('the printed configuration', () => {
     expect({ ...again, ...same }).toEqual({ ...original, ...same })
   })
 
-  it('is refused as a configuration: the secret is not in it', () => {
+  it('is not valid as it is, because the token is redacted', () => {
     const files = inFiles()
     const printed = printableConfig(read([files.write('muster.yaml', muster())]))
     expect(() => read([files.write('printed.yaml', printed)])).toThrow(ConfigError)

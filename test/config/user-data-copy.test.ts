@@ -8,7 +8,7 @@ beforeEach(() => {
 })
 afterEach(() => files.remove())
 
-/** In the layout that cloud-init writes. */
+/** Writes the user data in the layout that cloud-init uses. */
 const writeCopy = (yaml = `muster:\n    token: ${TOKEN}\nruncmd:\n- date\n`): string =>
   files.write(
     'var/lib/cloud/instance/cloud-config.txt',
@@ -24,13 +24,13 @@ describe('a top-level block in cloud-init’s copy of the user data', () => {
     expect(read()).toMatchObject({ sources, settings: { expect: 3 }, warnings: [] })
   })
 
-  it.each(['etc/muster/a.yaml', 'oem/a.yaml'])('is ignored beside %s', (name) => {
+  it.each(['etc/muster/a.yaml', 'oem/a.yaml'])('is ignored if %s exists', (name) => {
     writeCopy()
     const sources = [files.write(name, `#cloud-config\nmuster: {token: ${tokenFor(5)}}`)]
     expect(read()).toMatchObject({ sources, settings: { expect: 5 } })
   })
 
-  it('is ignored beside MUSTER_TOKEN_FILE', () => {
+  it('is ignored if MUSTER_TOKEN_FILE is set', () => {
     writeCopy()
     expect(read({ MUSTER_TOKEN_FILE: files.write('token', tokenFor(5)) }).sources).toEqual([])
   })
@@ -50,7 +50,7 @@ describe('a top-level block in cloud-init’s copy of the user data', () => {
     expect(read).toThrow(`${copy}:8: muster.tokn`)
   })
 
-  it('is required: other user data is no configuration', () => {
+  it('must be `muster:` for the user data to count as a configuration', () => {
     writeCopy('k3s:\n    enabled: true\n')
     expect(read).toThrow('no configuration found')
   })

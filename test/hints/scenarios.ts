@@ -1,6 +1,6 @@
 /**
- * Problems that a person causes on one machine, with real files, ports and programs. Each play looks for its
- * problem, and does what the hint says: a command in backticks runs as it stands there.
+ * Scenarios for problems on one machine, with real files, ports and programs. Each scenario detects its problem and
+ * follows the hint. Commands in backticks are run verbatim.
  */
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -28,17 +28,17 @@ import { type PreflightConfig, runCheck } from '../../src/host/observe/preflight
 import { checkEnvironment } from '../../src/host/observe/preflight/environment.ts'
 import { checkListenAddresses } from '../../src/host/observe/preflight/listen-addresses.ts'
 
-/** A directory stands for the whole machine. */
+/** A directory that represents the machine's root file system. */
 export interface HintMachine {
   readonly root: string
-  /** `systemctl` works on the machine's files, and starts and ends nothing. */
+  /** Runs a command. `systemctl` changes the machine's files, but starts and stops nothing. */
   run(command: string): Promise<void>
-  /** Called at the end. */
+  /** Registers a cleanup function. */
   defer(undo: () => void): void
 }
 
 interface Play {
-  /** The problems that there are now. */
+  /** Returns the current problems. */
   look(): Promise<readonly ReportedProblem[]>
   follow(hint: string): unknown
 }
@@ -104,7 +104,7 @@ const PROSPECT: PreflightConfig = {
 const VERSION = 'v1.33.10+k3s1'
 const script = (version: string): string => `#!/bin/sh\necho 'k3s version ${version} (0123)'\n`
 
-/** The machine has this text in place of the version of k3s that the cluster wants. */
+/** Installs this text in place of the k3s binary that the cluster requires. */
 const wrongProgram =
   (text: string | null, checksum: string | null = null) =>
   ({ root }: HintMachine): Play => {
@@ -142,7 +142,7 @@ async function listeningOn(
   return { server, port: typeof bound === 'object' ? (bound?.port ?? 0) : 0 }
 }
 
-/** As its makers' installer leaves it, with a cluster in SQLite. */
+/** Simulates a k3s from the official installer, with a cluster in SQLite. */
 function installedK3s({ root, run }: HintMachine): Play {
   const unit = '[Service]\nExecStart=/usr/local/bin/k3s server\n[Install]\nWantedBy=multi-user.target\n'
   const path = put(root, 'etc/systemd/system/k3s.service', unit, 0o644)
@@ -168,7 +168,7 @@ const around =
       (found) => found.name === name,
     )?.problems ?? []
 
-/** A drop-in that people wrote for k3s. */
+/** Creates a user's drop-in file for k3s. */
 const dropIn =
   (text: string) =>
   ({ root }: HintMachine): Play => {

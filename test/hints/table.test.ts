@@ -21,7 +21,9 @@ ${Object.entries(PROBLEMS)
   .map(([row, meaning]) => `| \`${row}\` | ${meaning} |\n`)
   .join('')}`
 
-/** A text as a value: after `(`, `:`, `?` or `=`, but not in a comparison, a list or a type. */
+/**
+ * Matches a string literal that is used as a value: after `(`, `:`, `?` or `=`, but not in a comparison, list or type.
+ */
 const VALUE = /(?:[(:?]| =)\s*['`]([\w.${}()-]+)['`]/g
 
 /** Each `${…}` becomes `*`. */
@@ -29,7 +31,7 @@ const valuesIn = (source: string): string[] =>
   [...source.matchAll(VALUE)].map(([, text = '']) => text.replace(/\$\{.*?\}/g, '*'))
 
 describe('the table of problems', () => {
-  it('is what docs/problems.md shows', async () => {
+  it('matches docs/problems.md', async () => {
     await expect(page(), 'rewrite the page with `npx vitest run test/hints -u`').toMatchFileSnapshot(
       join(ROOT, 'docs/problems.md'),
     )
@@ -39,7 +41,7 @@ describe('the table of problems', () => {
     expect(Object.keys(PROBLEMS)).toEqual(Object.keys(PROBLEMS).sort())
   })
 
-  it('has no row that nothing raises', () => {
+  it('has no code that the source never reports', () => {
     const raised = new Set(
       globSync('src/**/*.ts', { cwd: ROOT }).flatMap((path) =>
         valuesIn(readFileSync(join(ROOT, path), 'utf8')),
@@ -51,12 +53,12 @@ describe('the table of problems', () => {
     ).toEqual([])
   })
 
-  it('does not count a code as raised that is only compared or listed', () => {
+  it('does not count a code as used if it is only compared or listed', () => {
     expect(valuesIn("failure(\n  'mesh.no-wg',")).toEqual(['mesh.no-wg'])
     expect(valuesIn("code === 'mesh.no-wg' || new Set(['mesh.no-ip']).has(code)")).toEqual([])
   })
 
-  it('lets the compiler refuse a code without a row, also one that is built from parts', () => {
+  it('makes an unlisted code a type error, even in a template string', () => {
     expectTypeOf<'mesh.no-wg' | 'k0s.no-binary' | `node.silent.${string}`>().toExtend<ProblemCode>()
     expectTypeOf<'mesh.invented'>().not.toExtend<ProblemCode>()
     expectTypeOf<'etcd.no-binary'>().not.toExtend<ProblemCode>()

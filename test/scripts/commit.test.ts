@@ -32,7 +32,7 @@ it('Debian packages of later commits sort higher, also within one second and acr
     expect(execaSync('dpkg', ['--compare-versions', versions[i] ?? '', 'lt', version]).exitCode).toBe(0)
 })
 
-it('a build names its commit, says if files have changed since, and takes none from a folder above it', () => {
+it('a build records its commit, marks uncommitted changes, and ignores a repository in a parent folder', () => {
   const { root, git, edit, commit } = repository()
   commit('2026-12-26T01:00:00Z')
   const hash = git(['rev-parse', 'HEAD']).slice(0, 8)

@@ -2,8 +2,8 @@ import { gunzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { manualFiles, pageOf } from '../../scripts/manual.ts'
 
-describe('the manual pages', () => {
-  it('are there for the command and for each subcommand, of two words too', () => {
+describe('the man pages', () => {
+  it('exist for muster and its subcommands, including nested ones', () => {
     const paths = manualFiles('/usr').map(({ path }) => path)
     for (const name of ['muster', 'muster-status', 'muster-token-rotate', 'muster-run', 'muster-node-reset'])
       expect(paths).toContain(`share/man/man1/${name}.1.gz`)
@@ -23,7 +23,7 @@ describe('the manual pages', () => {
     )
   })
 
-  it('show a text that looks like a command of theirs as a text', () => {
+  it('escape help text that looks like roff commands', () => {
     const help = "Usage: x\n\n.so /etc/shadow\n'tis \\fBbold\n\nOptions:\n  --json  one\n\nExit codes: 0 fine"
     expect(pageOf('x', 'an example', help).split('.SH DESCRIPTION\n')[1]).toBe(
       [

@@ -15,7 +15,7 @@ const LOCKED = {
 }
 const { 'node_modules/for-another-platform': _, ...INSTALLED } = LOCKED
 
-/** In npm's place: notes its calls, chats on standard output, and does what WILL says. */
+/** A fake npm that records its calls, prints to stdout, and runs the code in the file `will`. */
 const NPM = `
   const { appendFileSync, readFileSync } = require('node:fs')
   appendFileSync('calls', process.argv.slice(2).join(' ') + '\\n')
@@ -29,7 +29,7 @@ const INSTALLS = `
   writeFileSync('node_modules/.bin/node', '')
 `
 
-describe('the set-up before every script', () => {
+describe('scripts/setup.mjs', () => {
   let root = ''
   const write = (path: string, text: string): void => {
     mkdirSync(dirname(join(root, path)), { recursive: true })
@@ -54,7 +54,7 @@ describe('the set-up before every script', () => {
   })
   afterEach(() => rmSync(root, { recursive: true }))
 
-  it('installs in a fresh checkout, says so, and leaves standard output alone', () => {
+  it('installs dependencies in a fresh checkout, and logs only to stderr', () => {
     const { status, stdout, stderr } = setUp()
     expect(status).toBe(0)
     expect(stdout).toBe('')
@@ -70,27 +70,27 @@ describe('the set-up before every script', () => {
     ['another version', { ...INSTALLED, 'node_modules/needed': { version: '0.9.0', integrity: 'sha512-a' } }],
     ['other content', { ...INSTALLED, 'node_modules/needed': { version: '1.0.0', integrity: 'sha512-x' } }],
     ['a missing package', { '': {} }],
-  ] as const)('installs again for %s', ([, packages]) => {
+  ] as const)('reinstalls if node_modules has %s', ([, packages]) => {
     writePackages('node_modules/.package-lock.json', packages)
     write('node_modules/.bin/node', '')
     expect(setUp().stderr).toContain('node_modules/needed is not what package-lock.json says')
     expect(calls()).toMatch(/^ci /)
   })
 
-  it('does not miss what is for another platform', () => {
+  it('ignores missing packages for other platforms', () => {
     writePackages('node_modules/.package-lock.json', INSTALLED)
     write('node_modules/.bin/node', '')
     expect(setUp()).toMatchObject({ status: 0, stderr: '' })
     expect(calls()).toBe('')
   })
 
-  it('installs again where the pinned Node is missing', () => {
+  it('reinstalls if the pinned Node.js is missing', () => {
     writePackages('node_modules/.package-lock.json', INSTALLED)
     expect(setUp().stderr).toContain('.bin/node is missing: installing')
     expect(calls()).toMatch(/^ci /)
   })
 
-  it('fails where npm fails, and where npm left out the pinned Node', () => {
+  it('fails if npm fails or omits the pinned Node.js', () => {
     write('will', 'process.exit(7)')
     expect(setUp()).toMatchObject({ status: 1, stderr: expect.stringContaining('"npm ci" failed: code 7') })
     write('will', '')
@@ -110,7 +110,7 @@ describe('the set-up before every script', () => {
   it.for([
     ['darwin', 'macOS'],
     ['win32', 'Windows'],
-  ])('downloads nothing on %s, and names the way by Docker', ([platform, name]) => {
+  ])('downloads nothing on %s, and suggests Docker', ([platform, name]) => {
     write('system.cjs', `Object.defineProperty(process, 'platform', { value: '${platform}' })`)
     const { status, stdout, stderr } = setUp('--require', join(root, 'system.cjs'))
     expect({ status, stdout, calls: calls() }).toEqual({ status: 1, stdout: '', calls: '' })
@@ -118,14 +118,14 @@ describe('the set-up before every script', () => {
     expect(stderr).toContain('docker compose up --wait')
   })
 
-  it('needs nothing but Node', () => {
+  it('imports only Node.js built-in modules', () => {
     const { module } = parseSource('setup.mjs', readFileSync(SETUP, 'utf8'))
     const imported = module.staticImports.map(({ moduleRequest }) => moduleRequest.value)
     expect(imported.length).toBeGreaterThan(2)
     expect(imported.filter((name) => !name.startsWith('node:'))).toEqual([])
   })
 
-  it('is the first word of every script, none of which then takes the Node that the shell remembers', () => {
+  it('runs first in every npm script, and no script then uses the shell’s cached path to node', () => {
     // npm runs these two itself: while it installs, and before it packs.
     const { prepare: _within, prepack: _before, ...scripts } = packageJson.scripts
     for (const [name, script] of Object.entries(scripts)) {

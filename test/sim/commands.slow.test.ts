@@ -8,7 +8,7 @@ function run(command: 'run' | 'mutants', ...args: readonly string[]) {
   return spawnSync(process.execPath, [file, ...args], { encoding: 'utf8', maxBuffer: 1 << 26 })
 }
 
-describe('wrong flags', () => {
+describe('invalid simulator flags', () => {
   test.each([
     ['run', '--sed', '3'],
     ['run', '--seed', 'three'],
@@ -21,7 +21,7 @@ describe('wrong flags', () => {
     ['mutants', '--only', 'no such bug'],
     ['mutants', '--share', '3/2'],
     ['mutants', '--seeds', 'many'],
-  ] as const)('%s %s %s give the usage and exit code 2', (command, ...args) => {
+  ] as const)('%s %s %s print the usage and exit with 2', (command, ...args) => {
     const { status, stderr, stdout } = run(command, ...args)
     expect(status).toBe(2)
     expect(stdout).toBe('')
@@ -29,7 +29,7 @@ describe('wrong flags', () => {
     expect(stderr).not.toContain('    at ')
   })
 
-  test('of numbers are those that are no whole numbers, too small, or too large', () => {
+  test('include numbers that are not integers or are out of range', () => {
     expect(wholeNumber('seeds', '7', 1)).toBe(7)
     for (const text of ['', '1.5', '1e3', ' 1', '0x10', '9'.repeat(20), '0']) {
       expect(() => wholeNumber('seeds', text, 1)).toThrow('--seeds')
@@ -42,15 +42,15 @@ describe('wrong flags', () => {
 test.each([
   ['run', '--help'],
   ['mutants', '--seeds', '3', '-h'],
-] as const)('%s %s explains the command, and that is all', (command, ...args) => {
+] as const)('the simulator command %s %s prints only the usage and exits with 0', (command, ...args) => {
   const { status, stdout, stderr } = run(command, ...args)
   expect(status).toBe(0)
   expect(stdout).toMatch(/^usage: (node sim\/|npm run sim )/)
   expect(stderr).toBe('')
 })
 
-describe('a run', () => {
-  test('prints schedules, counters and violations; as one document where a script asks', () => {
+describe('a simulator run', () => {
+  test('prints schedules, counters and violations, as text or as JSON', () => {
     const { status, stdout } = run('run', '--seeds', '20')
     expect(status).toBe(0)
     expect(stdout).toMatch(/^20 schedules, /)
@@ -60,7 +60,7 @@ describe('a run', () => {
     expect(document).toMatchObject({ schedules: 20, violations: [] })
   })
 
-  test('of one seed is a play that a person can follow', () => {
+  test('with one seed prints a readable trace', () => {
     const { status, stdout } = run('run', '--seed', '5')
     expect(status).toBe(0)
     for (const words of ['starts with an empty disk', 'on disk:', 'will you promise me term', 'sign plan'])

@@ -11,7 +11,7 @@ let found: { readonly rule: number; readonly message: string }[] = []
 let oracles: Oracles
 let now = 0
 let disks = new Map<NodeId, Durable>()
-/** All are connected with each other. */
+/** These machines are all connected to each other. */
 let machines: Machine[] = []
 
 beforeEach(() => {
@@ -55,8 +55,8 @@ const broken = (rule: number, words: string): void => {
   expect(found.map((each) => each.message).join('\n')).toContain(words)
 }
 
-describe('a copied disk', () => {
-  test('is excused for what it says twice, and then nothing binds that rests on its word', async () => {
+describe('the simulator’s oracle for copied disks', () => {
+  test('exempts a copy’s double vote, and then suspends the checks that depend on that vote', async () => {
     const stage = await formed({ count: 3 })
     const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
     const vote: Message = {
@@ -78,7 +78,7 @@ describe('a copied disk', () => {
     expect(oracles.copies.excuse()).toContain('broke its word')
   })
 
-  test('of another machine excuses nobody', async () => {
+  test('does not exempt a machine whose own disk was not copied', async () => {
     const stage = await formed({ count: 3 })
     const [a, b] = [stage.actor(0), stage.actor(1)]
     oracles.copied(b.id, 'restored', diskOf(b))
@@ -88,7 +88,7 @@ describe('a copied disk', () => {
     broken(2, 'went back from term 8 to 7')
   })
 
-  test('must know what others have long held of its words, and not what they got a moment ago', async () => {
+  test('requires a copy to detect signatures that peers have long held, but not ones that they just received', async () => {
     const stage = await formed({ count: 3 })
     const [a, b] = [stage.actor(0), stage.actor(1)]
     const { certified } = diskOf(a)
@@ -116,7 +116,7 @@ describe('a copied disk', () => {
     expect(blamed()).toBe(true)
   })
 
-  test('of an only server is excused once two of its plans go apart, and not before', async () => {
+  test('exempts a copied single server only once its plans diverge', async () => {
     const stage = await formed({ count: 1 })
     const a = stage.actor(0)
     const { certified } = diskOf(a)
@@ -132,12 +132,12 @@ describe('a copied disk', () => {
     written(a, { certified })
     written(a, { certified: then('admitted', index + 1) })
     expect(oracles.copies.excuse()).toBeNull()
-    // Two entries in one write: the state between them is on no disk.
+    // One write contains two entries, so the intermediate state is on no disk.
     written(a, { certified: then('removed', index + 2) })
     expect(oracles.copies.excuse()).toContain('broke its word')
   })
 
-  test('from before the genesis counts as one machine more that promised', async () => {
+  test('counts a copy from before bootstrap as one more machine that made a promise', async () => {
     const stage = await cast({ count: 4, expect: 9 })
     for (const actor of stage.actors) {
       written(actor, { founding: { term: term(1), candidate: stage.actor(0).id, accepted: null } })
@@ -148,8 +148,8 @@ describe('a copied disk', () => {
   })
 })
 
-describe('bounds', () => {
-  test('on how much a node says are kept by time', async () => {
+describe('the simulator’s traffic oracle', () => {
+  test('reports a node that exceeds the message rate', async () => {
     const stage = await cast({ count: 2, expect: 9 })
     const a = machineOf(stage.actor(0))
     for (let i = 0; i < 500; i++) oracles.bounds.sent(a)
@@ -160,7 +160,7 @@ describe('bounds', () => {
     broken(11, 'more than 500 messages to each in 10 s')
   })
 
-  test('on the size of a message, and of many, are kept', async () => {
+  test('reports an oversized message, and too many bytes in total', async () => {
     const stage = await cast({ count: 2, expect: 9 })
     const a = machineOf(stage.actor(0))
     oracles.bounds.carried(a, 16 * 1024)

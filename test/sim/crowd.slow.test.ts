@@ -4,8 +4,8 @@ import { runSchedule } from '../../sim/engine/world.ts'
 
 const COUNT = 100
 
-describe('a crowd', () => {
-  test('joins three founders one by one, and nobody’s work grows with the square of it', async () => {
+describe('a large simulated cluster', () => {
+  test('grows from three machines without quadratic growth in plans or messages', async () => {
     const machines = Array.from({ length: COUNT }, (_, i) => (i < 3 ? {} : { startAt: 2_000 + i * 20 }))
     const network = { behindEvery: 4 }
     const scenario = scheduleOf({
@@ -21,12 +21,12 @@ describe('a crowd', () => {
     expect(result.counts.get('newcomers')).toBe(COUNT - 3)
     expect(result.counts.get('relays asked in vain')).toBeGreaterThan(0)
     expect(result.counts.get('messages beyond the budget')).toBeUndefined()
-    // Each plan is certified on every member: an entry for each newcomer would be ten times as many.
+    // Every member counts each plan. One entry per new node would give ten times as many.
     expect(result.counts.get('plans certified')).toBeLessThan(40 * COUNT)
     expect(result.counts.get('messages')).toBeLessThan(1_200 * COUNT)
   })
 
-  test('gets in although servers take few connections of newcomers at once', async () => {
+  test('admits all nodes even if servers limit concurrent connections from non-members', async () => {
     const machines = Array.from({ length: COUNT }, (_, i) => (i < 3 ? {} : { startAt: 2_000 }))
     const network = { strangersMax: 15 }
     const scenario = scheduleOf({ expect: 3, machines, distribution: 'none', network, calmAt: 3_000 })

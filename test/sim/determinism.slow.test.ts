@@ -6,13 +6,13 @@ import { runSchedule } from '../../sim/engine/world.ts'
 
 const fileOf = (path: string): string => fileURLToPath(new URL(`../../${path}`, import.meta.url))
 
-describe('one seed', () => {
-  test('means one schedule', () => {
+describe('a simulator seed', () => {
+  test('always generates the same schedule', () => {
     for (let seed = 0; seed < 200; seed++) expect(drawSchedule(seed)).toEqual(drawSchedule(seed))
     expect(drawSchedule(1)).not.toEqual(drawSchedule(2))
   })
 
-  test('has a thousand machines once in a while: a few found, and the others come later', () => {
+  test('occasionally generates a thousand machines, most of which join after bootstrap', () => {
     const sizes = Array.from({ length: 5_000 }, (_, seed) => drawSchedule(seed).machines.length)
     expect(sizes.filter((size) => size > 50)).toEqual([])
     const { machines, cluster, network, calmAt, encoded } = drawSchedule(203_006)
@@ -26,20 +26,20 @@ describe('one seed', () => {
     })
   })
 
-  test.each([3, 17, 64, 101, 256, 4_096])('%i ends twice with the same digest', async (seed) => {
+  test.each([3, 17, 64, 101, 256, 4_096])('(%i) gives the same digest in two runs', async (seed) => {
     const schedule = drawSchedule(seed)
     const [one, two] = [await runSchedule(schedule), await runSchedule(schedule)]
     expect(two).toEqual(one)
     expect(one.digest).toMatch(/^[0-9a-f]{16}-[0-9a-f]{8}$/)
   })
 
-  test('ends with another digest than its neighbour', async () => {
+  test('gives a different digest than adjacent seeds', async () => {
     const digests = new Set<string>()
     for (let seed = 20; seed < 30; seed++) digests.add((await runSchedule(drawSchedule(seed))).digest)
     expect(digests.size).toBe(10)
   })
 
-  test('ends in another process as in this one', async () => {
+  test('gives the same digest in another process', async () => {
     const { digest } = await runSchedule(drawSchedule(17))
     const { stdout } = spawnSync(process.execPath, [fileOf('sim/run.ts'), '--seed', '17'], {
       encoding: 'utf8',
@@ -49,8 +49,8 @@ describe('one seed', () => {
   })
 })
 
-describe('the canary', () => {
-  test('a core that uses Math.random never ends with one digest', () => {
+describe('the simulator’s determinism check', () => {
+  test('sees different digests if the core uses Math.random', () => {
     const hook = new URL('../../sim/mutants/hook.ts', import.meta.url).href
     const digest = () =>
       spawnSync(process.execPath, ['--import', hook, fileOf('sim/run.ts'), '--seed', '17'], {

@@ -5,12 +5,12 @@ import { planModel } from '../../sim/explore/initial-states.ts'
 import { search } from '../../sim/explore/search.ts'
 import { copyOf, textOf } from '../../sim/explore/state-copies.ts'
 
-describe('the models of the core as it is', () => {
+describe('the model checker', () => {
   test.each([
     [3, 1, 2],
     [3, 2, 0],
   ])(
-    'founding with expect %i, terms up to %i and %i crashes: all is seen, nothing breaks',
+    'exhausts bootstrap with %i machines, %i terms and %i crashes without a violation',
     async (expected, terms, crashes) => {
       const model = bootstrapModel(3, expected, { terms, crashes })
       const outcome = search(model, createCores(model, await castOf(3)), 1_000_000)
@@ -20,7 +20,7 @@ describe('the models of the core as it is', () => {
     },
   )
 
-  test('a plan with a crash: all is seen, nothing breaks, and who starts again is where it was, unless it stood or led', async () => {
+  test('exhausts replication with one crash without a violation, and a restarted follower keeps its state', async () => {
     const cast = await castOf(4)
     const model = planModel(cast, { terms: 1, crashes: 1 })
     const cores = createCores(model, cast)
@@ -38,23 +38,23 @@ describe('the models of the core as it is', () => {
     }
   })
 
-  test('a letter that still matters is not taken out', async () => {
+  test('throws if a model discards a message that still has an effect', async () => {
     const model = { ...bootstrapModel(3, 2, { terms: 1, crashes: 0 }), isOver: () => true }
     const cores = createCores(model, await castOf(3))
     expect(() => search(model, cores, 1_000)).toThrow('a letter that was taken for over is not: prepare')
   })
 
-  test('what does not fit is not called exhausted', async () => {
+  test('does not report a search as exhaustive if it hit the state limit', async () => {
     const model = bootstrapModel(3, 2, { terms: 1, crashes: 0 })
     const outcome = search(model, createCores(model, await castOf(3)), 100)
     expect(outcome).toMatchObject({ exhausted: false, found: null })
   })
 })
 
-describe('a state as a value', () => {
+describe('a model checker state', () => {
   const value = { b: new Map([['y', [1]]]), a: new Set([2, 1]), bytes: new Uint8Array([7]), none: null }
 
-  test('has a copy that shares nothing which is changed in place', () => {
+  test('is copied without sharing mutable data', () => {
     const copy = copyOf(value)
     expect(copy).toEqual(value)
     copy.b.get('y')?.push(2)
@@ -63,7 +63,7 @@ describe('a state as a value', () => {
     expect(value.a.size).toBe(2)
   })
 
-  test('has one text, whatever the order it was made in; and another where anything differs', () => {
+  test('serialises identically in any insertion order, and differently for different values', () => {
     expect(textOf({ none: null, a: new Set([1, 2]), b: value.b, bytes: value.bytes })).toBe(textOf(value))
     expect(textOf({ ...value, bytes: new Uint8Array([8]) })).not.toBe(textOf(value))
     expect(textOf({ ...value, b: new Map([['y', ['1']]]) })).not.toBe(textOf(value))

@@ -26,10 +26,10 @@ const signed: Scenario = { ...three, operator: true }
 const generationOf = (machine: Machine): string => planOf(machine).era
 const generationsOf = ({ disk }: Machine): number => disk.durable?.eras.length ?? 0
 
-describe('two of three servers that are lost for good', () => {
+describe('after the permanent loss of two of three servers', () => {
   const lost = [dies(60_000, 0), dies(60_000, 1)]
 
-  test('are recovered from by a person on the third: it is ready again, with its datastore', async () => {
+  test('`muster recover` on the third makes it ready again with its datastore', async () => {
     const played = await play({ ...three, faults: [...lost, recover(70_000, 2)], calmAt: 71_000 })
     ends(played)
     const left = played.machine(2)
@@ -47,14 +47,14 @@ describe('two of three servers that are lost for good', () => {
     expect(stageOf(left)).toBe('ready')
   })
 
-  test('are nothing that it recovers from by itself', async () => {
+  test('the cluster does not recover without an operator', async () => {
     const played = await play({ ...three, faults: lost, calmAt: 61_000, endAt: 200_000 })
     expect(generationsOf(played.machine(2))).toBe(0)
     expect(problemsOf(played.machine(2))).toContain('leader.none')
     expect(problemsOf(played.machine(2))).toContain('datastore-lost')
   })
 
-  test('take its agents along when an operator signs, and newcomers come in again', async () => {
+  test('an operator-signed recovery includes the agents, and new nodes can join', async () => {
     const scenario: Scenario = {
       ...signed,
       expect: 4,
@@ -81,7 +81,7 @@ describe('two of three servers that are lost for good', () => {
     expect(newcomer?.address).toBe('10.86.0.69')
   })
 
-  test('that come back are out, and say so', async () => {
+  test('lost servers that return after the recovery report node.removed', async () => {
     const off = [crash(60_000, 0, 60_000), crash(60_000, 1, 60_000)]
     const played = await play({ ...signed, faults: [...off, recover(70_000, 2, true)], calmAt: 125_000 })
     ends(played)
@@ -92,11 +92,11 @@ describe('two of three servers that are lost for good', () => {
   })
 })
 
-describe('servers that are lost, and more than one left', () => {
+describe('a quorum loss with two surviving servers', () => {
   const five: Scenario = { expect: 5, machines: machines(5), servers: 5, membership: { replaceAfterMs: 0 } }
   const lost = [dies(80_000, 0), dies(80_000, 1), dies(80_000, 2)]
 
-  test('are recovered from by a word on each of them', async () => {
+  test('is recovered by confirming on each survivor', async () => {
     const played = await play({ ...five, faults: [...lost, recover(90_000, 3)], calmAt: 110_000 })
     ends(played)
     const [a, b] = [played.machine(3), played.machine(4)]
@@ -108,8 +108,8 @@ describe('servers that are lost, and more than one left', () => {
   })
 })
 
-describe('a person who recovers', () => {
-  test('where a majority is there is told that nothing is lost', async () => {
+describe('a simulated `muster recover`', () => {
+  test('is refused while the cluster has a quorum', async () => {
     const played = await play({
       ...three,
       faults: [dies(60_000, 0), recover(70_000, 2)],
@@ -120,7 +120,7 @@ describe('a person who recovers', () => {
     expect(generationsOf(played.machine(2))).toBe(0)
   })
 
-  test('on both sides of a cut makes two eras, which say so when they meet, and lose nothing', async () => {
+  test('on both sides of a partition creates two generations, which report the conflict and keep their data', async () => {
     const four: Scenario = {
       ...three,
       expect: 5,
@@ -142,7 +142,7 @@ describe('a person who recovers', () => {
     expect(played.count('datastores reset')).toBe(2)
   })
 
-  test('a minority while the majority lives makes an era that the others do not follow', async () => {
+  test('on a minority creates a generation that the live majority does not follow', async () => {
     const faults = [cut(60_000, 0, [], 60_000), recover(90_000, 0, true)]
     const played = await play({ ...signed, faults, calmAt: 125_000, endAt: 200_000 })
     expect(generationsOf(played.machine(0))).toBe(1)

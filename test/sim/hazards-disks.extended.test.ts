@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import { ends, planOf, play, problemsOf, stageOf } from './run-scenario.ts'
 
-describe('disks', () => {
-  test('17: a copied disk in another machine is blocked, and equal names become unique', async () => {
+describe('simulated disk faults:', () => {
+  test('a cloned disk in another machine is blocked, and duplicate host names become unique', async () => {
     const played = await play({
       expect: 3,
       machines: [{ hostName: 'node' }, { hostName: 'node' }, { hostName: 'node' }, { startAt: 100 }],
@@ -16,7 +16,7 @@ describe('disks', () => {
     expect(new Set(names).size).toBe(names.length)
   })
 
-  test('17: where nothing tells the copy from the original, both stop and say so', async () => {
+  test('an indistinguishable clone is blocked with node.cloned, and the other machines stay ready', async () => {
     const played = await play({
       expect: 4,
       machines: machines(5),
@@ -32,7 +32,7 @@ describe('disks', () => {
     for (const index of [1, 2, 3]) expect(stageOf(played.machine(index))).toBe('ready')
   })
 
-  test('17: two machines with one key are found within a minute, whenever the second starts', async () => {
+  test('two machines with the same key are detected within a minute, whenever the second starts', async () => {
     for (const at of [30_000, 30_700, 31_500, 33_000, 37_700]) {
       const played = await play({
         expect: 4,
@@ -46,7 +46,7 @@ describe('disks', () => {
     }
   })
 
-  test('22: a server with its disk of earlier is found before it says a word, and stops', async () => {
+  test('a server with a stale disk is detected and stopped before it signs anything', async () => {
     for (const copyAt of [2_000, 5_000, 9_000]) {
       const played = await play({
         expect: 3,
@@ -61,7 +61,7 @@ describe('disks', () => {
     }
   })
 
-  test('24, of muster’s own state: power is cut in every write of a formation', async () => {
+  test('a cluster forms despite a power cut before, during or after any state write', async () => {
     for (const point of ['before-write', 'in-write', 'after-write'] as const) {
       for (let skip = 0; skip < 12; skip++) {
         const played = await play({
@@ -75,7 +75,7 @@ describe('disks', () => {
     }
   })
 
-  test('25: a full disk holds a server up, and nothing is said that is not on it', async () => {
+  test('a full disk delays a server, which sends nothing that it has not persisted', async () => {
     const played = await play({
       expect: 3,
       machines: [...machines(3), { startAt: 30_000 }],
@@ -86,7 +86,7 @@ describe('disks', () => {
     expect(played.count('failed writes')).toBeGreaterThan(0)
   })
 
-  test('power is cut everywhere, and the site comes back, also without one of its servers', async () => {
+  test('the cluster returns from a site-wide power cut, even without one server', async () => {
     const scenario: Scenario = { expect: 3, machines: machines(3) }
     const all = await play({
       ...scenario,

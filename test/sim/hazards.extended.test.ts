@@ -1,4 +1,4 @@
-/** Each scenario also undergoes all checks of any seed. Hazards in unbuilt parts of the core have none. */
+/** All oracles check these scenarios too, as they do for random seeds. */
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario, scheduleOf } from '../../sim/engine/scenario.ts'
 import { type FinalWorld, runSchedule } from '../../sim/engine/world.ts'
@@ -17,8 +17,8 @@ import {
   stageOf,
 } from './run-scenario.ts'
 
-describe('founding', () => {
-  test('1: all boot in the same second, and there is one genesis and one datastore', async () => {
+describe('a simulated bootstrap', () => {
+  test('creates one genesis and one datastore if all machines boot at once', async () => {
     for (const seed of [1, 2, 3]) {
       const played = await play({
         seed,
@@ -32,7 +32,7 @@ describe('founding', () => {
     }
   })
 
-  test('2: too few never found, however long, and say what is missing', async () => {
+  test('never starts with too few machines, and the status shows how many are missing', async () => {
     const played = await play({ expect: 5, machines: machines(3), endAt: 3_600_000 })
     expect(played.machines.map(genesisOf)).toEqual([null, null, null])
     for (const machine of played.machines) {
@@ -41,7 +41,7 @@ describe('founding', () => {
   })
 
   test.each(['before-write', 'in-write', 'after-write', 'between-effects'] as const)(
-    '3: the candidate dies %s, at every write of its candidacy; another goes on',
+    'forms one cluster if the candidate crashes at the point %s of any write',
     async (point) => {
       for (let skip = 0; skip < 4; skip++) {
         for (let machine = 0; machine < 4; machine++) {
@@ -60,7 +60,7 @@ describe('founding', () => {
     },
   )
 
-  test('4: two geneses meet: both run on, a newcomer waits, nobody’s data is touched', async () => {
+  test('of two separate clusters leaves both running when they meet, and makes a new node wait', async () => {
     const apart: Fault = { at: 0, machine: 0, kind: 'cut', with: [1], oneWay: false, ms: 60_000 }
     const scenario: Scenario = {
       expect: 2,
@@ -74,7 +74,7 @@ describe('founding', () => {
       ending = end
     })
     expect(violation).toBeNull()
-    // Two surplus machines promise, beyond what rule 1 covers.
+    // Two extra machines make promises, which is more than rule 1 covers.
     expect(excuse).toContain('more machines promised')
     if (ending === null) throw new Error('it did not end')
     const all: readonly Machine[] = (ending as FinalWorld).machines
@@ -92,7 +92,7 @@ describe('founding', () => {
     }
   })
 
-  test('30: who merely holds the token holds nobody up by showing a cluster that is not there', async () => {
+  test('is not blocked by a token holder that advertises a nonexistent cluster', async () => {
     const liar = { everyMs: 2_000, startAt: 0, founds: false, replays: false, floods: false, boasts: true }
     const played = await play({
       expect: 3,
@@ -106,7 +106,7 @@ describe('founding', () => {
     for (const machine of played.machines) expect(problemsOf(machine)).not.toContain('genesis.conflict')
   })
 
-  test('30: nor by standing as candidate again and again, and refusing all others', async () => {
+  test('is not blocked by a token holder that keeps becoming a candidate and refuses all others', async () => {
     const liar = { everyMs: 2_000, startAt: 0, founds: false, replays: false, floods: false, stalls: true }
     for (const seed of [1, 2, 3]) {
       const network = { delaysMs: [100] }
@@ -118,7 +118,7 @@ describe('founding', () => {
     }
   })
 
-  test('29: a machine that missed the founding joins beside one of day two, and founds nothing', async () => {
+  test('is not repeated by two machines that start late, which join instead', async () => {
     const played = await play({
       expect: 4,
       machines: [{}, {}, {}, { startAt: 90_000 }, { startAt: 90_000 }],
@@ -135,11 +135,11 @@ const unreachable = (): never => {
   throw new Error('it is off')
 }
 
-describe.each(['etcd', 'k3s'] as const)('the datastore of %s', (distribution) => {
+describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distribution) => {
   const three: Scenario = { expect: 3, machines: machines(3), distribution }
 
   test.each([0, 500, 1_000, 1_500, 2_000, 3_000, 9_000, 16_000])(
-    '5: the initialiser dies %i ms after the founding, for long: another does its work, once',
+    'ends up shared by all servers if its initialiser crashes %i ms after bootstrap',
     async (afterMs) => {
       const machine = await initialiserOf(three)
       const played = await play({
@@ -153,7 +153,7 @@ describe.each(['etcd', 'k3s'] as const)('the datastore of %s', (distribution) =>
     },
   )
 
-  test('6: a wiped initialiser comes back as a new node, which initialises nothing', async () => {
+  test('is not initialised again by a wiped initialiser, which returns as a new agent', async () => {
     const machine = await initialiserOf(three)
     const played = await play({
       ...three,
@@ -166,7 +166,7 @@ describe.each(['etcd', 'k3s'] as const)('the datastore of %s', (distribution) =>
     expect(stageOf(wiped)).toBe('ready')
   })
 
-  test('7: all state of muster is lost, the datastore is not: nobody founds or initialises, and status says why', async () => {
+  test('is kept and reported as orphaned if all machines lose muster’s state', async () => {
     const played = await play({
       ...three,
       faults: [0, 1, 2].map((machine) => ({ at: 60_000, machine, kind: 'forget', offMs: 5_000 }) as const),
@@ -183,10 +183,10 @@ describe.each(['etcd', 'k3s'] as const)('the datastore of %s', (distribution) =>
   })
 })
 
-describe('the datastore', () => {
+describe('a simulated datastore', () => {
   const three: Scenario = { expect: 3, machines: machines(3) }
 
-  test('5: the initialiser comes back alone with its old order, and initialises nothing', async () => {
+  test('is not initialised again by a former initialiser that restarts in isolation', async () => {
     const machine = await initialiserOf(three)
     const played = await play({
       ...three,
@@ -201,7 +201,7 @@ describe('the datastore', () => {
     expect(played.machine(machine).datastore.serves(done)).toBe(true)
   })
 
-  test('whose data is lost on one server is served by the others, and that one says so', async () => {
+  test('keeps running on the other servers if one server loses its data', async () => {
     const played = await play({
       ...three,
       faults: [{ at: 60_000, machine: 1, kind: 'datastore-loss', offMs: 2_000 }],
@@ -217,7 +217,7 @@ describe('the datastore', () => {
     ])
   })
 
-  test('11: of five joiners one joins at a time', async () => {
+  test('with five servers has only one join at a time', async () => {
     const played = await play({ expect: 6, machines: machines(6), servers: 5 })
     ends(played)
     expect(played.count('datastore joins')).toBe(4)
@@ -225,7 +225,7 @@ describe('the datastore', () => {
   })
 
   test.each([0, 300, 800, 1_500, 5_000, 6_500])(
-    '12: a joiner that dies %i ms after it was told goes on when it is back',
+    'completes a join after the joining server crashes %i ms into it',
     async (afterMs) => {
       const [first] = [await initialiserOf(three)]
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(2_500 + afterMs, i, 3_000))
@@ -235,7 +235,7 @@ describe('the datastore', () => {
     },
   )
 
-  test('13: the join target dies: the joiner is told another one', async () => {
+  test('completes a join through another member if the join target crashes', async () => {
     const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
     const machine = await initialiserOf(scenario)
     const played = await play({ ...scenario, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
@@ -245,7 +245,7 @@ describe('the datastore', () => {
     }
   })
 
-  test('14: two of three servers are gone: the last one runs on, begins nothing, and says so', async () => {
+  test('keeps its data on the last of three servers, which starts no operation and reports leader.none', async () => {
     const played = await play({
       ...three,
       faults: [crash(60_000, 1, 900_000), crash(60_000, 2, 900_000)],
@@ -259,7 +259,7 @@ describe('the datastore', () => {
   })
 })
 
-describe('a host whose commands', () => {
+describe('a simulated machine', () => {
   const meshFault = (
     kind: 'mesh-hangs' | 'mesh-fails' | 'mesh-mute',
     machine: number,
@@ -272,7 +272,7 @@ describe('a host whose commands', () => {
   })
 
   test.each(['mesh-hangs', 'mesh-fails', 'mesh-mute'] as const)(
-    '18: of the mesh come late (%s) is in the plan meanwhile, serves nobody, and is ready when they do',
+    'with the fault %s stays a member without serving, and becomes ready when the fault ends',
     async (kind) => {
       const scenario: Scenario = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
       const meanwhile = await play({ ...scenario, calmAt: 90_000, endAt: 80_000 })
@@ -287,7 +287,7 @@ describe('a host whose commands', () => {
     },
   )
 
-  test('of the mesh hang keeps its peers, and learns of a newcomer when they go on', async () => {
+  test('whose mesh commands hang keeps its peers, and adds a new peer once they resume', async () => {
     const faults = [{ ...meshFault('mesh-hangs', 1, 60_000), at: 40_000 }]
     const scenario: Scenario = {
       expect: 3,
@@ -305,7 +305,7 @@ describe('a host whose commands', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'of %s fail on the initialiser gives its turn up, and joins what another made',
+    'that fails to initialise %s releases the lock, and joins another server’s datastore',
     async (distribution) => {
       const scenario: Scenario = { expect: 3, machines: machines(3), distribution }
       const machine = await initialiserOf(scenario)
@@ -322,7 +322,7 @@ describe('a host whose commands', () => {
     },
   )
 
-  test('of etcd fail on a joiner lets the others join before it', async () => {
+  test('that fails to join etcd lets the other servers join first', async () => {
     const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
     const machine = ((await initialiserOf(scenario)) + 1) % 5
     const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 1_500_000 }]
@@ -334,7 +334,7 @@ describe('a host whose commands', () => {
   })
 })
 
-describe('strangers with the token', () => {
+describe('attackers that have the token', () => {
   const crowd = Array.from({ length: 8 }, (_, i) => ({ startAt: 20_000 + i, memoryMiB: 1_048_576 }))
   const scenario: Scenario = {
     expect: 1,
@@ -344,7 +344,7 @@ describe('strangers with the token', () => {
     calmAt: 60_000,
   }
 
-  test('28: join a cluster of one as agents, as many as it has place for, and outvote nobody', async () => {
+  test('join a single-server cluster only as agents, up to the node limit, and get no vote', async () => {
     const played = await play({ ...scenario, endAt: 400_000 })
     const plan = planOf(played.machine(0))
     expect(plan.voters).toEqual([played.machine(0).keys.id])
@@ -355,7 +355,7 @@ describe('strangers with the token', () => {
     expect(stageOf(played.machine(0))).toBe('ready')
   })
 
-  test('28: lie besides, and the only server is believed, not they', async () => {
+  test('cannot displace the only server by forging, replaying or flooding messages', async () => {
     const liar = { everyMs: 20, startAt: 0, founds: false, replays: true, floods: true }
     const played = await play({ ...scenario, liar, endAt: 400_000 })
     expect(planOf(played.machine(0)).voters).toEqual([played.machine(0).keys.id])
@@ -364,8 +364,8 @@ describe('strangers with the token', () => {
   })
 })
 
-describe('network and clocks', () => {
-  test('8: loss, duplication and reordering delay, and do no more', async () => {
+describe('a simulated cluster', () => {
+  test('converges despite lost, duplicated and reordered messages', async () => {
     const played = await play({
       expect: 5,
       machines: machines(6),
@@ -375,23 +375,20 @@ describe('network and clocks', () => {
     for (const word of ['lost', 'duplicated', 'reordered']) expect(played.count(word)).toBeGreaterThan(0)
   })
 
-  test.each([false, true])(
-    '9 and 30: lies and replays are not believed (with a flood: %s)',
-    async (floods) => {
-      const played = await play({
-        expect: 3,
-        machines: machines(4),
-        liar: { everyMs: 20, startAt: 0, founds: false, replays: true, floods },
-        calmAt: 60_000,
-      })
-      ends(played)
-      expect(played.count('lies')).toBeGreaterThan(1_000)
-      expect(played.count('replays')).toBeGreaterThan(500)
-      expect(played.count('refusals')).toBeGreaterThan(100)
-    },
-  )
+  test.each([false, true])('rejects forged and replayed messages (with flooding: %s)', async (floods) => {
+    const played = await play({
+      expect: 3,
+      machines: machines(4),
+      liar: { everyMs: 20, startAt: 0, founds: false, replays: true, floods },
+      calmAt: 60_000,
+    })
+    ends(played)
+    expect(played.count('lies')).toBeGreaterThan(1_000)
+    expect(played.count('replays')).toBeGreaterThan(500)
+    expect(played.count('refusals')).toBeGreaterThan(100)
+  })
 
-  test('10: clocks that are an hour apart and jump by a day change nothing', async () => {
+  test('is unaffected by clocks that differ by an hour and jump by a day', async () => {
     const jump = (at: number, machine: number, byMs: number): Fault => ({
       at,
       machine,
@@ -413,7 +410,7 @@ describe('network and clocks', () => {
     expect(wild.readyAt).toBe(quiet.readyAt)
   })
 
-  test('21: a leader that is cut off one way loses its lead, and follows when it is back', async () => {
+  test('converges after a one-way partition of any server, including the leader', async () => {
     for (const machine of [0, 1, 2]) {
       const played = await play({
         expect: 3,
@@ -425,7 +422,7 @@ describe('network and clocks', () => {
     }
   })
 
-  test('26: leaders that die in turn while they issue lose nothing that was certified', async () => {
+  test('loses no committed entry when successive leaders crash', async () => {
     for (const seed of [1, 2, 3, 4]) {
       const played = await play({
         seed,

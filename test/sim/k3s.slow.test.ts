@@ -1,6 +1,6 @@
 /**
- * Where k3s differs from a bare datastore. In each scenario the oracles also check what holds in any seed: never
- * two servers down by our hand, servers before agents, a snapshot first, no minor skipped.
+ * Tests the cases in which k3s differs from plain etcd. The oracles also check that muster never takes two servers down
+ * at once, updates servers before agents, takes a snapshot first, and skips no minor version.
  */
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
@@ -49,8 +49,8 @@ const serving = (played: ScenarioResult): boolean[] => {
     .map(({ datastore }) => datastore.serves(clusterId))
 }
 
-describe('k3s forms', () => {
-  test('1: five at once are three servers and two agents, with one datastore', async () => {
+describe('a simulated k3s cluster', () => {
+  test('of five machines forms with three servers, two agents and one datastore', async () => {
     const played = await play(five)
     ends(played)
     expect(played.count('datastores made')).toBe(1)
@@ -59,7 +59,7 @@ describe('k3s forms', () => {
     expect(played.count('k3s agents ready')).toBe(2)
   })
 
-  test('11: of five joiners one joins at a time, and agents wait for none of them', async () => {
+  test('joins five servers one at a time, and its agents become ready', async () => {
     const played = await play({ ...three, expect: 7, machines: machines(7), servers: 5 })
     ends(played)
     expect(played.count('datastore joins')).toBe(4)
@@ -68,7 +68,7 @@ describe('k3s forms', () => {
   })
 
   test.each([0, 1_000, 4_000, 9_000, 14_000])(
-    '12: a joiner that dies %i ms after the datastore is there goes on when it is back',
+    'completes a join if the joining server crashes %i ms after initialisation',
     async (afterMs) => {
       const first = await initialiserOf(three)
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(9_000 + afterMs, i, 3_000))
@@ -79,7 +79,7 @@ describe('k3s forms', () => {
     },
   )
 
-  test('13: the server through which others came dies: agents and joiners use another', async () => {
+  test('stays ready through other servers if the first server crashes', async () => {
     const scenario: Scenario = { ...five, servers: 3 }
     const machine = await initialiserOf(scenario)
     const played = await play({
@@ -92,7 +92,7 @@ describe('k3s forms', () => {
     expect(alive.map(({ datastore }) => datastore.isReady())).toEqual([true, true, true, true])
   })
 
-  test('14: two of three servers are gone: everybody says what is lost, and nothing is changed', async () => {
+  test('reports datastore-lost everywhere and starts no operation if two of three servers are lost', async () => {
     const calm = await play(five)
     const servers = planOf(calm.machine(0)).datastore.members
     const gone = calm.machines
@@ -113,7 +113,7 @@ describe('k3s forms', () => {
   })
 })
 
-test('20: a revoked server is in the plan and the datastore no more, and its Node is deleted', async () => {
+test('a revoked k3s server is removed from the plan and the datastore, and its Node is deleted', async () => {
   const calm = await play(five)
   const { voters } = planOf(calm.machine(0))
   const [taker, target] = calm.machines.flatMap(({ keys, index }) =>
@@ -134,8 +134,8 @@ test('20: a revoked server is in the plan and the datastore no more, and its Nod
   expect(played.count('k3s nodes deleted')).toBe(1)
 })
 
-describe('a rollout', () => {
-  test('19: brings a version to all: a snapshot, the servers one by one, then the agents', async () => {
+describe('a simulated k3s rollout', () => {
+  test('takes a snapshot, upgrades the servers one at a time, and then the agents', async () => {
     const played = await play({ ...five, faults: [upgrade], calmAt: 91_000 })
     ends(played)
     expect(rolloutIn(played)).toMatchObject({ number: 1, state: 'done', target: 'v1.31.2+k3s1' })
@@ -148,7 +148,7 @@ describe('a rollout', () => {
   })
 
   test.each([1_000, 4_000, 8_000, 14_000, 20_000])(
-    '19: goes on with another leader, who comes %i ms after it began',
+    'completes if the leader crashes %i ms after it starts',
     async (afterMs) => {
       const hunt: Fault = {
         kind: 'hunt',
@@ -185,7 +185,7 @@ describe('a rollout', () => {
     for (const machine of played.machines) expect(problemsOf(machine)).toContain('rollout.halted')
   })
 
-  test('that halted is mended by settings that work: the server that is down is the first', async () => {
+  test('that halted is fixed by working settings, which bring the failed server back', async () => {
     const mended = configure(300_000, { server: { ...plainKubernetes().server, args: ['--fine'] } })
     const played = await play({
       ...five,
@@ -197,7 +197,7 @@ describe('a rollout', () => {
     expect(serving(played)).toEqual([true, true, true])
   })
 
-  test('halts at an agent that fails, when all servers are through', async () => {
+  test('halts at a failing agent after all servers are done', async () => {
     const played = await play({
       ...five,
       faults: [configure(90_000, { agent: CRASHES })],
@@ -214,7 +214,7 @@ describe('a rollout', () => {
     expect(nodes.filter((node) => node.state === 'waiting')).toHaveLength(1)
   })
 
-  test('touches nobody where the binary is not what it should be', async () => {
+  test('restarts no machine if the binary has the wrong checksum', async () => {
     const artefacts = [{ arch: 'amd64' as const, url: null, sha256: '9'.repeat(64) }]
     const played = await play({
       ...five,
@@ -227,7 +227,7 @@ describe('a rollout', () => {
     expect(planOf(played.machine(0)).act).toBeNull()
   })
 
-  test('waits while a server is away, and takes none of the others', async () => {
+  test('restarts no machine while a server is down', async () => {
     const calm = await play(five)
     const away = calm.machines.findIndex(
       ({ keys }) => keys.id === planOf(calm.machine(0)).datastore.members[1],
@@ -243,8 +243,8 @@ describe('a rollout', () => {
   })
 
   test.each([
-    ['a version that skips a minor', 'v1.32.0+k3s2'],
-    ['a version that takes a minor back', 'v1.29.9+k3s1'],
+    ['a version that skips a minor release', 'v1.32.0+k3s2'],
+    ['a downgrade to an older minor release', 'v1.29.9+k3s1'],
   ])('refuses %s', async (_what, version) => {
     const played = await play({ ...five, faults: [configure(90_000, { version })], calmAt: 91_000 })
     ends(played)
@@ -252,7 +252,7 @@ describe('a rollout', () => {
     expect(played.count('commands refused')).toBe(1)
   })
 
-  test('of one server alone asks for the downtime first', async () => {
+  test('on a single server requires accepted downtime', async () => {
     const scenario: Scenario = { ...three, expect: 1, machines: machines(1) }
     const asked = await play({ ...scenario, faults: [configure(60_000, { registry: true })], calmAt: 61_000 })
     expect(planOf(asked.machine(0)).rollout).toBeNull()
@@ -263,7 +263,7 @@ describe('a rollout', () => {
     expect(played.count('k3s restarts')).toBe(1)
   })
 
-  test('gives a node that comes in the middle what is right for it', async () => {
+  test('also upgrades a node that joins mid-rollout', async () => {
     const late = [...machines(5), { startAt: 95_000 }]
     const played = await play({ ...five, machines: late, faults: [upgrade], calmAt: 96_000 })
     ends(played)
@@ -271,7 +271,7 @@ describe('a rollout', () => {
     expect(new Set(versions(played))).toEqual(new Set(['v1.31.2+k3s1']))
   })
 
-  test('is held up and let go on by a person', async () => {
+  test('can be paused and resumed', async () => {
     const steer = (at: number, to: 'pause' | 'resume'): Fault => ({ kind: 'steer', at, machine: 0, to })
     const faults = [upgrade, steer(91_000, 'pause'), steer(300_000, 'resume')]
     const held = await play({ ...five, faults, calmAt: 301_000, endAt: 290_000 })

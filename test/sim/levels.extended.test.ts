@@ -29,14 +29,18 @@ const recovered: Fault[] = [
 
 describe('a cluster of 0.2.0 that is updated, loses two of three servers, and is recovered', () => {
   test.each([
-    ['keeps the level that a person raised', [raise(80_000)], LEVEL],
+    ['keeps a raised format level', [raise(80_000)], LEVEL],
     [
-      'keeps it although the last server fell back in between',
+      'keeps a raised format level even if the last server was temporarily downgraded',
       [raise(80_000), install(101_000, 2, 'oldest'), install(106_000, 2, 'present')],
       LEVEL,
     ],
-    ['can be raised afterwards', [raise(160_000)], LEVEL],
-    ['can still go back if nobody raised it', [install(160_000, 2, 'oldest')], FIRST_LEVEL],
+    ['can raise its format level afterwards', [raise(160_000)], LEVEL],
+    [
+      'can still be downgraded if the format level was not raised',
+      [install(160_000, 2, 'oldest')],
+      FIRST_LEVEL,
+    ],
   ])('%s', async (_, faults, level) => {
     const played = await play({ ...founded, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
     ends(played)

@@ -11,7 +11,7 @@ const command = (
   other: number,
 ): Fault => ({ at, machine, other, kind: 'command', verb, as: 'server', lawful: true })
 
-/** Three servers with a datastore, and two agents that may take their place. */
+/** Three servers with a datastore, and two agents that can replace them. */
 const five: Scenario = {
   expect: 5,
   machines: machines(5),
@@ -27,8 +27,8 @@ async function roles(): Promise<{ readonly servers: number[]; readonly agents: n
   return { servers: all.filter(isServer), agents: all.filter((i) => !isServer(i)) }
 }
 
-describe('servers lost', () => {
-  test('14: two of three are gone: nothing is done by itself, and status says what is missing', async () => {
+describe('simulated server loss:', () => {
+  test('losing two of three servers causes no automatic change, and is reported as leader.none', async () => {
     const { servers } = await roles()
     const [one, two, three] = servers
     if (one === undefined || two === undefined || three === undefined) throw new Error('no servers')
@@ -39,7 +39,7 @@ describe('servers lost', () => {
     expect(problemsOf(played.machine(three))).toContain('leader.none')
   })
 
-  test('15: a dead one is replaced only after its removal from datastore and voters', async () => {
+  test('a dead server is replaced only after it has left the datastore and the voters', async () => {
     const { servers } = await roles()
     const [gone] = servers
     if (gone === undefined) throw new Error('no server')
@@ -55,7 +55,7 @@ describe('servers lost', () => {
   })
 
   test.each(['etcd', 'k3s'] as const)(
-    'one that was replaced comes back as an agent, and serves again when others are lost: %s',
+    'a replaced server returns as an agent, and is promoted again when another is lost: %s',
     async (distribution) => {
       const { servers } = await roles()
       const [away, ...others] = servers
@@ -77,7 +77,7 @@ describe('servers lost', () => {
     },
   )
 
-  test('16: one that comes and goes stays', async () => {
+  test('a flapping server is not removed', async () => {
     const { servers } = await roles()
     const [flapping] = servers
     if (flapping === undefined) throw new Error('no server')
@@ -88,9 +88,9 @@ describe('servers lost', () => {
     expect(played.count('removals begun')).toBe(0)
   })
 
-  test('machines that are switched off every evening are replaced on the first ones only', async () => {
+  test('servers that are switched off every evening are replaced only on the first few days', async () => {
     const dayMs = 600_000
-    // Two are always on. The others go off in another order each evening.
+    // Two machines are always on. The others power off in a different order each evening.
     const faults = [0, 1, 2, 3, 4, 5, 6, 7].flatMap((day) =>
       [2, 3, 4, 5, 6].map((i) => {
         const at = day * dayMs + 100_000 + ((i + day) % 5) * 30_000
@@ -106,7 +106,7 @@ describe('servers lost', () => {
     expect(voters).toHaveLength(3)
   })
 
-  test('23: the act on a server that is gone is finished by whoever leads, and a person can break any', async () => {
+  test('the removal of a lost server completes despite an interruption, and releases the disruption lock', async () => {
     const { servers } = await roles()
     const [gone, leader] = servers
     if (gone === undefined || leader === undefined) throw new Error('no servers')
@@ -132,7 +132,7 @@ describe('servers lost', () => {
     expect(plan.voters).not.toContain(played.machine(gone).keys.id)
   })
 
-  test('27: one sleeps while another is removed; it wakes, verifies the chain, and follows', async () => {
+  test('a server that missed a voter change verifies the chain and catches up', async () => {
     const { servers } = await roles()
     const [sleeper, gone, giver] = servers
     if (sleeper === undefined || gone === undefined || giver === undefined) throw new Error('no servers')
@@ -146,8 +146,8 @@ describe('servers lost', () => {
   })
 })
 
-describe('who was put out', () => {
-  test('20: the revoked stays out, and with a new key it waits for a person', async () => {
+describe('a revoked machine', () => {
+  test('stays excluded, and needs approval if it returns with a new key', async () => {
     const { servers, agents } = await roles()
     const [giver] = servers
     const [out] = agents

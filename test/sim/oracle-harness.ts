@@ -1,4 +1,4 @@
-/** A stage for tests of oracles: cores that did nothing wrong, and planted faults. */
+/** A harness for testing the oracles with correct cores and injected violations. */
 import { expect } from 'vitest'
 import { createCounters } from '../../sim/engine/counters.ts'
 import type { World } from '../../sim/engine/world.ts'
@@ -13,10 +13,10 @@ import { type Actor, type Cast, formed, planIn } from '../core/harness.ts'
 export let found: { readonly rule: number; readonly message: string }[] = []
 export let oracles: Oracles
 let now = 0
-/** What the oracles saw each machine write last. */
+/** The last state that the oracles saw each machine write. */
 let disks = new Map<NodeId, Durable>()
 
-/** Call it before each test. */
+/** Resets the harness. Call it before each test. */
 export function begin(): void {
   disks = new Map()
   found = []
@@ -24,7 +24,7 @@ export function begin(): void {
   oracles = fresh()
 }
 
-/** What was found so far is as it should be. */
+/** Clears the violations found so far. */
 export const forget = (): void => {
   found = []
 }
@@ -33,7 +33,7 @@ export const setTime = (at: number): void => {
   now = at
 }
 
-/** Nobody lies, three machines are expected, and they have no network. */
+/** Creates oracles for a world that expects three machines and has no network. */
 function fresh(liars: ReadonlySet<NodeId> = new Set()): Oracles {
   const world = {
     get now() {
@@ -52,7 +52,7 @@ function fresh(liars: ReadonlySet<NodeId> = new Set()): Oracles {
   )
 }
 
-/** As far as an oracle looks at one. */
+/** Builds only the parts of a machine that the oracles read. */
 export const machineOf = (actor: Actor, durable: Durable | null = actor.disk): Machine =>
   ({
     keys: actor.keys,
@@ -84,14 +84,14 @@ export const broken = (rule: number, words: string): void => {
   expect(found.map((each) => each.message).join('\n')).toContain(words)
 }
 
-/** Tells the oracle of a whole formation. */
+/** Forms a cluster, and reports its writes to the oracles. */
 export async function history(count = 3): Promise<Cast> {
   const stage = await formed({ count, cluster: { distribution: 'etcd' } })
   for (const actor of stage.actors) written(actor, { genesis: null, certified: null })
   return stage
 }
 
-/** A certified plan, signed on its voters' disks. */
+/** Builds a certified plan, and records its signatures on the voters' disks. */
 export function certify(
   stage: Cast,
   changes: Partial<CertifiedPlan> & { readonly plan: Plan },

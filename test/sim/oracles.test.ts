@@ -23,8 +23,8 @@ import {
 
 beforeEach(begin)
 
-describe('rule 1', () => {
-  test('a second certified genesis is found', async () => {
+describe('the oracle for rule 1 (one genesis)', () => {
+  test('detects a second certified genesis', async () => {
     const stage = await history()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     written(a, { genesis: diskOf(a).genesis })
@@ -34,7 +34,7 @@ describe('rule 1', () => {
     broken(1, 'two geneses are certified')
   })
 
-  test('is excused where more machines promised than expect and slack allow, and says so', async () => {
+  test('reports an exemption if more machines made promises than the rule covers', async () => {
     const stage = await cast({ count: 5, expect: 9 })
     for (const actor of stage.actors) {
       written(actor, { founding: { term: term(1), candidate: stage.actor(0).id, accepted: null } })
@@ -43,14 +43,14 @@ describe('rule 1', () => {
   })
 })
 
-describe('rule 2, of foundings', () => {
+describe('the oracle for rule 2 (binding signatures) during bootstrap', () => {
   const founding = (inTerm: number, candidate: Actor) => ({
     term: term(inTerm),
     candidate: candidate.id,
     accepted: null,
   })
 
-  test('a changed, forgotten or lowered promise is found', async () => {
+  test('detects a changed, forgotten or lowered promise', async () => {
     const stage = await cast({ count: 3, expect: 9 })
     const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
     written(a, { founding: founding(2, b) })
@@ -63,7 +63,7 @@ describe('rule 2, of foundings', () => {
     broken(2, 'went back from founding term 5 to 4')
   })
 
-  test('a promise that is said before it is on the disk is found', async () => {
+  test('detects a promise that is sent before it is persisted', async () => {
     const stage = await cast({ count: 3, expect: 9 })
     const [a, b] = [stage.actor(0), stage.actor(1)]
     stage.hear(a, b.id, { kind: 'prepare', term: term(1), expect: 9 })
@@ -75,7 +75,7 @@ describe('rule 2, of foundings', () => {
     broken(2, 'before it was on its disk')
   })
 
-  test('a forgotten acceptance and a forgotten genesis are found', async () => {
+  test('detects a forgotten acceptance and a forgotten genesis', async () => {
     const stage = await history()
     const a = stage.actor(0)
     written(a, { genesis: diskOf(a).genesis })
@@ -86,7 +86,7 @@ describe('rule 2, of foundings', () => {
     broken(2, 'forgot its genesis')
   })
 
-  test('a second proposal in one term is found', async () => {
+  test('detects a second proposal in one term', async () => {
     const stage = await cast({ count: 3, off: () => true })
     for (const actor of stage.actors) stage.switchOn(actor)
     stage.until(() => stage.actors.some((actor) => sent(actor, 'propose').length > 0))
@@ -104,14 +104,14 @@ describe('rule 2, of foundings', () => {
   })
 })
 
-describe('rule 2, of voters', () => {
+describe('the oracle for rule 2 (binding signatures) on voters', () => {
   const voting = (inTerm: number, vote: Actor | null) => ({
     term: term(inTerm),
     vote: vote?.id ?? null,
     accepted: null,
   })
 
-  test('a second vote in a term, a forgotten one and a lower term are found', async () => {
+  test('detects a double vote, a forgotten vote and a decreasing term', async () => {
     const stage = await history()
     const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
     written(a, { voting: voting(9, b) })
@@ -126,7 +126,7 @@ describe('rule 2, of voters', () => {
     broken(2, 'went back from term 9 to 8')
   })
 
-  test('a vote or a signature that is said before it is on the disk is found', async () => {
+  test('detects a vote or signature that is sent before it is persisted', async () => {
     const stage = await history()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     const { era } = planIn(a).plan
@@ -148,7 +148,7 @@ describe('rule 2, of voters', () => {
     broken(2, 'before it was on its disk')
   })
 
-  test('two plans at one position, and an entry that is forgotten, are found', async () => {
+  test('detects two signed plans at one position, and a forgotten entry', async () => {
     const stage = await history()
     const a = stage.actor(0)
     const { plan, base } = planIn(a)
@@ -165,7 +165,7 @@ describe('rule 2, of voters', () => {
   })
 })
 
-describe('rule 3', () => {
+describe('the oracle for rule 3 (one leader, one plan)', () => {
   const lead = (of: Actor, inTerm: number): Message => ({
     kind: 'lead',
     era: planIn(of).plan.era.slice(0, 8),
@@ -174,7 +174,7 @@ describe('rule 3', () => {
     view: null,
   })
 
-  test('a leader of an older term, followed after that of a newer one, is found', async () => {
+  test('detects a node that returns to the leader of an older term', async () => {
     const actor = (await history()).actor(0)
     const { replication } = actor.state
     Object.assign(replication, { leaderTerm: term(9) })
@@ -185,7 +185,7 @@ describe('rule 3', () => {
     broken(3, 'follows a leader of term 8, after that of term 9')
   })
 
-  test('a leader that a majority did not vote for, and a second one of a term, are found', async () => {
+  test('detects a leader without a majority, and two leaders in one term', async () => {
     const stage = await history()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     for (const actor of stage.actors) {
@@ -202,7 +202,7 @@ describe('rule 3', () => {
     broken(3, 'leads term 10 with the votes of nobody')
   })
 
-  test('a node that goes back to an older plan is found', async () => {
+  test('detects a node that reverts to an older plan', async () => {
     const stage = await history()
     const a = stage.actor(0)
     const certified = certify(stage, { term: term(9), index: 50, plan: planIn(a).plan })
@@ -212,7 +212,7 @@ describe('rule 3', () => {
     broken(3, 'went back from plan 50')
   })
 
-  test('two certified plans at one index, and one that loses what an earlier one knew, are found', async () => {
+  test('detects two certified plans at one index, and a plan that loses a member', async () => {
     const stage = await history()
     const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
     const { plan } = planIn(a)
@@ -231,14 +231,14 @@ describe('rule 3', () => {
     broken(3, 'is lost between')
   })
 
-  test('a core in conflict is found', async () => {
+  test('detects a node that logs plan.conflict', async () => {
     const stage = await history()
     oracles.logged(machineOf(stage.actor(0)), 'plan.conflict', { message: 'two' })
     broken(3, 'is in conflict')
   })
 })
 
-describe('rules 4 and 9 of the datastore', () => {
+describe('the datastore oracle (rules 4 and 9)', () => {
   const order = (actor: Actor, changes: Partial<Extract<DistributionOrder, { kind: 'etcd' }>>): void => {
     const { plan } = planIn(actor)
     const [member] = plan.members
@@ -262,7 +262,7 @@ describe('rules 4 and 9 of the datastore', () => {
     })
   }
 
-  test('initialising without the plan’s word, or without permits, is found', async () => {
+  test('detects an initialisation without the disruption lock or without permits', async () => {
     const stage = await history()
     stage.until(() => planIn(stage.actor(0)).plan.act !== null)
     const holder = stage.actors.find(({ id }) => planIn(stage.actor(0)).plan.act?.node === id)
@@ -292,11 +292,11 @@ describe('rules 4 and 9 of the datastore', () => {
     broken(4, 'with the permit of 1 only')
   })
 
-  test('running a datastore of which it is no member is found', async () => {
+  test('detects a node that runs a datastore without being a member', async () => {
     const stage = await history()
     const actor = stage.actor(0)
     order(actor, { action: 'run' })
-    // Only a batch's last order counts.
+    // Only the last desired state in a batch counts.
     order(actor, { action: 'stop' })
     oracles.settled(machineOf(actor))
     expect(found.map(({ rule }) => rule)).not.toContain(4)
@@ -305,13 +305,13 @@ describe('rules 4 and 9 of the datastore', () => {
     broken(4, 'no member of')
   })
 
-  test('a joiner of a datastore that no plan records is found', async () => {
+  test('detects a join to a datastore that no plan records', async () => {
     const stage = await history()
     oracles.datastoreJoined(machineOf(stage.actor(0)), { id: 'ds-stray' } as Datastore)
     broken(4, 'which no plan records as done')
   })
 
-  test('two datastores recorded as done are found', async () => {
+  test('detects two datastores that are recorded as initialised', async () => {
     const stage = await history()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     const { plan } = planIn(a)
@@ -322,7 +322,7 @@ describe('rules 4 and 9 of the datastore', () => {
     broken(4, 'two datastores are recorded as done')
   })
 
-  test('an agent with the servers’ secret, and a server without, are found', async () => {
+  test('detects an agent that has the server secret, and a server that lacks it', async () => {
     const stage = await formed({ count: 4, cluster: { distribution: 'etcd' } })
     const { voters } = planIn(stage.actor(0)).plan
     const agent = stage.actors.find(({ id }) => !voters.includes(id))
@@ -338,8 +338,8 @@ describe('rules 4 and 9 of the datastore', () => {
   })
 })
 
-describe('rule 2, of records', () => {
-  test('a sequence number that is signed twice, or before it is reserved, is found', async () => {
+describe('the oracle for rule 2 (binding signatures) on node records', () => {
+  test('detects a sequence number that is reused or not reserved', async () => {
     const stage = await cast({ count: 2, expect: 9 })
     const [a, b] = [stage.actor(0), stage.actor(1)]
     const [message] = sent(a, 'records')
@@ -356,15 +356,15 @@ describe('rule 2, of records', () => {
   })
 })
 
-describe('rule 6, of servers that go down by our hand', () => {
-  /** Its own plan says that it has its turn. */
+describe('the oracle for rule 6 (one server down at a time)', () => {
+  /** Returns a machine whose own plan gives it the disruption lock. */
   const inTurn = (actor: Actor, kind: 'reboot' | 'upgrade', attempt: number) => {
     const certified = planIn(actor)
     const plan: Plan = { ...certified.plan, act: { kind, node: actor.id, attempt } }
     return machineOf(actor, { ...diskOf(actor), certified: { ...certified, plan } })
   }
 
-  test('one without an act, beside another, or after it gave its act back is found', async () => {
+  test('detects a reboot without the disruption lock, during another reboot, or after declining the lock', async () => {
     const stage = await history()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     const { era } = planIn(a).plan
@@ -382,8 +382,8 @@ describe('rule 6, of servers that go down by our hand', () => {
   })
 })
 
-describe('rule 11', () => {
-  test('a machine that takes itself for a copy where nobody copied is found', async () => {
+describe('the oracle for rule 11 (progress)', () => {
+  test('detects a false report of a stale disk', async () => {
     const stage = await history()
     oracles.logged(machineOf(stage.actor(0)), 'state.restored', {})
     broken(11, 'takes itself for a copy')

@@ -7,7 +7,7 @@ import { begin, broken, certify, diskOf, forget, found, history, written } from 
 
 beforeEach(begin)
 
-describe('rules 5 and 9 of plans', () => {
+describe('the plan oracle detects', () => {
   async function changed(change: (plan: Plan) => Plan, first = (plan: Plan) => plan): Promise<void> {
     const stage = await history(4)
     const a = stage.actor(0)
@@ -21,17 +21,17 @@ describe('rules 5 and 9 of plans', () => {
     members: plan.members.map((member, i) => (i === 0 ? { ...member, ...changes } : member)),
   })
 
-  test('an address that changes its owner is found', async () => {
+  test('a mesh address that is reassigned', async () => {
     await changed((plan) => first(plan, { address: plan.members[1]?.address ?? '' }))
     broken(5, 'and was')
   })
 
-  test('two members of one name are found', async () => {
+  test('two members with the same name', async () => {
     await changed((plan) => first(plan, { name: plan.members[1]?.name ?? '' }))
     broken(5, 'two members are called')
   })
 
-  test('an agent that becomes a server is found', async () => {
+  test('an agent that becomes a server without a promotion', async () => {
     await changed((plan) => ({
       ...plan,
       members: plan.members.map((member) => ({ ...member, role: 'server' as const })),
@@ -39,7 +39,7 @@ describe('rules 5 and 9 of plans', () => {
     broken(9, 'became a server')
   })
 
-  test('a voter that is no server is found', async () => {
+  test('a voter that is not a server', async () => {
     await changed((plan) => ({
       ...plan,
       members: plan.members.map((member) => ({ ...member, role: 'agent' as const })),
@@ -47,12 +47,12 @@ describe('rules 5 and 9 of plans', () => {
     broken(9, 'votes in plan 51, and is no server')
   })
 
-  test('voters that change two at a time are found', async () => {
+  test('two voter changes in one entry', async () => {
     await changed((plan) => ({ ...plan, voters: plan.voters.slice(2) }))
     broken(3, 'change the voters at once')
   })
 
-  test('a command of who may not command is found', async () => {
+  test('an unauthorized command', async () => {
     await changed((plan) => ({
       ...plan,
       history: [
@@ -76,7 +76,7 @@ describe('rules 5 and 9 of plans', () => {
     return { ...plan, history: [...plan.history, line], ...changes }
   }
 
-  test('a rotation that leaves a server what it knew before is found', async () => {
+  test('a token rotation that keeps the old server secret', async () => {
     await changed(
       (plan) => rotated(plan, { agentGeneration: plan.agentGeneration + 1 }),
       (plan) => ({ ...plan, settings: { ...plan.settings, distribution: 'none' } }),
@@ -84,7 +84,7 @@ describe('rules 5 and 9 of plans', () => {
     broken(3, 'the servers’ secret of before')
   })
 
-  test('a rotation that gives the agents’ secret no other number is found, and a number without one', async () => {
+  test('an agent secret generation that does not match the number of rotations', async () => {
     await changed((plan) => rotated(plan, { secrets: [] }))
     broken(3, "leaves 'agentGeneration' as it was")
     forget()
@@ -93,7 +93,7 @@ describe('rules 5 and 9 of plans', () => {
     broken(3, '1 rotations bring')
   })
 
-  test('a revoked node that is in again, and who sneaks in after it, are found', async () => {
+  test('a revoked node that is a member again', async () => {
     const stage = await history(4)
     const a = stage.actor(0)
     const { plan } = planIn(a)
@@ -121,7 +121,7 @@ describe('rules 5 and 9 of plans', () => {
     broken(10, 'was revoked, and is in plan 52')
   })
 
-  test('a server that is taken out while the others are not there is found', async () => {
+  test('a server removal while the other servers are unreachable', async () => {
     await changed((plan) => ({
       ...plan,
       act: {
@@ -135,7 +135,7 @@ describe('rules 5 and 9 of plans', () => {
     broken(6, 'is taken out, while only 0 of the other')
   })
 
-  test('a plan that too few had on their disks as signed is found', async () => {
+  test('a certified plan that too few voters persisted as signed', async () => {
     const stage = await history()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     const { plan } = planIn(a)

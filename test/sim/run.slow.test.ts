@@ -1,4 +1,4 @@
-/** CI runs seeds of its own for every commit. */
+/** CI runs different seeds for every commit. */
 import { spawnSync } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
@@ -12,8 +12,8 @@ const run = (...args: readonly string[]) =>
     maxBuffer: 1 << 26,
   })
 
-describe('seeds over all cores', () => {
-  test('come to the same as on one', async () => {
+describe('simulator seeds that run in parallel', () => {
+  test('give the same summary as a sequential run', async () => {
     const seeds = { from: 100, count: 16, twiceEvery: 10 }
     const speed = { stepsPerSecond: expect.any(Number) }
     const one = summaryOf([await tallyShare({ ...seeds, first: 0, step: 1 })], 1, [])
@@ -22,14 +22,14 @@ describe('seeds over all cores', () => {
     expect(one).toMatchObject({ schedules: 16, violations: [] })
   })
 
-  test('are shared out so that none is left out and none comes twice', async () => {
+  test('are distributed without gaps or duplicates', async () => {
     const seeds = { from: 7, count: 5, twiceEvery: 50 }
     const shares = await Promise.all([0, 1, 2].map((first) => tallyShare({ ...seeds, first, step: 3 })))
     expect(shares.map(({ schedules }) => schedules)).toEqual([2, 2, 1])
   })
 })
 
-describe('a summary', () => {
+describe('the simulator’s summary', () => {
   const tally = (counts: ReadonlyMap<string, number>): Tally => ({
     schedules: 1_000,
     steps: 10,
@@ -40,7 +40,7 @@ describe('a summary', () => {
     failures: [],
   })
 
-  test('fails where something that must happen never did', () => {
+  test('reports a violation if a required event never occurred', () => {
     const moved = new Map(MUST_MOVE.map((name) => [name, 1]))
     expect(summaryOf([tally(moved)], 1, MUST_MOVE).violations).toEqual([])
     moved.delete('foundings')
@@ -50,7 +50,7 @@ describe('a summary', () => {
     expect(summaryOf([tally(moved)], 1, []).violations).toEqual([])
   })
 
-  test('counts what one share saw for all', () => {
+  test('adds up the counters of all workers', () => {
     const [a, b] = [new Map(MUST_MOVE.map((name) => [name, 1])), new Map([['foundings', 2]])]
     const summary = summaryOf([tally(a), tally(b)], 2, MUST_MOVE)
     expect(summary.violations).toEqual([])
@@ -63,7 +63,7 @@ describe('a summary', () => {
   })
 })
 
-test('shrinking needs something to shrink', () => {
+test('--shrink requires --seed or --schedule', () => {
   const { status, stderr } = run('--shrink')
   expect(status).toBe(2)
   expect(stderr).toContain('--shrink goes with --seed or --schedule')

@@ -24,7 +24,7 @@ function run(isPlanted: boolean, ...args: readonly string[]) {
 
 const weight = ({ machines, faults }: Schedule): number => machines.length + faults.length
 
-describe('the first seed that a planted bug breaks', () => {
+describe('the first failing schedule for a planted bug', () => {
   let stdout = ''
   let status: number | null = null
   let small: { readonly found: string; readonly schedule: Schedule }
@@ -34,7 +34,7 @@ describe('the first seed that a planted bug breaks', () => {
     small = JSON.parse(readFileSync(path, 'utf8'))
   }, 120_000)
 
-  test('is shrunk and told without being asked', () => {
+  test('is shrunk and traced automatically', () => {
     expect(status).toBe(1)
     expect(stdout).toMatch(/shrunk in \d+ runs: .* → /)
     expect(stdout).toContain(`npm run sim -- --schedule ${path}`)
@@ -42,26 +42,26 @@ describe('the first seed that a planted bug breaks', () => {
     expect(stdout.trimEnd().split('\n').at(-1)).toMatch(/^seed \d+: rule \d+ broke after/)
   })
 
-  test('becomes much smaller', () => {
+  test('shrinks to less than half its size', () => {
     const before = drawSchedule(small.schedule.seed)
     expect(weight(small.schedule)).toBeLessThan(weight(before) / 2)
     expect(small.schedule.faults.length).toBeLessThan(before.faults.length)
   })
 
-  test('still breaks the same rule with the bug', () => {
+  test('still violates the same rule after shrinking', () => {
     const replayed = run(true, '--schedule', path)
     expect(replayed.status).toBe(1)
     expect(replayed.stdout).toContain(`${small.found.split(':')[0]} broke`)
   })
 
-  test('breaks nothing without it', () => {
+  test('passes without the planted bug', () => {
     const replayed = run(false, '--schedule', path)
     expect(replayed.status).toBe(0)
     expect(replayed.stdout).toMatch(/seed \d+: fine/)
   })
 })
 
-test('a seed that breaks nothing is not shrunk', async () => {
+test('a passing seed is not shrunk', async () => {
   expect(await shrink(drawSchedule(5), 10)).toBeNull()
   const { status, stdout } = run(false, '--seed', '5', '--shrink')
   expect(status).toBe(0)

@@ -7,12 +7,12 @@ const sites = (of: readonly number[], apartMs: number): Pick<Scenario, 'network'
   network: { delaysMs: [1, 2, 5], sites: { of, apartMs } },
 })
 
-describe('a founding at several sites', () => {
+describe('a multi-site bootstrap', () => {
   test.each([
-    ['one machine is far', [0, 0, 0, 1]],
+    ['one machine is remote', [0, 0, 0, 1]],
     ['the first site has too few machines', [1, 0, 0, 0, 1]],
-    ['both sites have machines enough', [0, 1, 0, 1, 0, 1]],
-  ] as const)('has its servers at one of them where %s', async (_, of) => {
+    ['both sites have enough machines', [0, 1, 0, 1, 0, 1]],
+  ] as const)('places all servers at one site if %s', async (_, of) => {
     for (const seed of [1, 2, 3, 4, 5]) {
       const played = await play({
         seed,
@@ -31,7 +31,7 @@ describe('a founding at several sites', () => {
 })
 
 describe('servers on three continents', () => {
-  test('form, give etcd the pace that they need, and lose a leader without breaking a rule', async () => {
+  test('form a cluster, raise etcd’s heartbeat interval, and survive a server crash', async () => {
     for (const seed of [1, 2, 3]) {
       const played = await play({
         seed,

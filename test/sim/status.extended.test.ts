@@ -9,7 +9,7 @@ import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
 import type { Durable } from '../../src/core/state.ts'
 import { type Actor, followersOf, formed, leaderOf } from '../core/harness.ts'
 
-/** The oracle saw the whole formation; `read` returns the rules that the status breaks. */
+/** Forms a cluster under the status oracle. `read` returns the violations in the node's status. */
 async function scenario(
   toldProblems: readonly HostProblem[] = [],
 ): Promise<{ readonly actor: Actor; readonly read: () => string[] }> {
@@ -53,7 +53,7 @@ async function scenario(
   } as unknown as Machine
   const read = (): string[] => {
     found.length = 0
-    // The oracle reads a status now and then: this is often enough.
+    // The oracle samples the status only occasionally, so call it often enough.
     for (let i = 0; i < 200; i++) oracles.settled(machine)
     return found
   }
@@ -74,27 +74,27 @@ const shows = ({ state }: Actor, certified: CertifiedPlan): void => {
   state.durable = { ...state.durable, certified }
 }
 
-test('a leader that nobody elected is found', async () => {
+test('the status oracle detects a leader that was never elected', async () => {
   const { actor, read } = await scenario()
   Object.assign(actor.state.replication, { leader: actor.id })
   expect(read().join()).toContain('who was never elected in it')
 })
 
-test('a term that nobody led is found', async () => {
+test('the status oracle detects a term that never had a leader', async () => {
   const { actor, read } = await scenario()
   Object.assign(actor.state.replication, { leader: null })
   Object.assign(actor.state.replication, { leaderTerm: term(77) })
   expect(read().join()).toContain('which nobody ever led')
 })
 
-test('a plan that is not on the disk is found', async () => {
+test('the status oracle detects a plan that is not on disk', async () => {
   const { actor, read } = await scenario()
   const certified = certifiedOf(actor)
   shows(actor, { ...certified, index: certified.index + 1 })
   expect(read().join()).toContain(`and its disk has ${certified.index}`)
 })
 
-test('an address that is another’s is found', async () => {
+test('the status oracle detects a node shown with another node’s address', async () => {
   const { actor, read } = await scenario()
   const certified = certifiedOf(actor)
   const [one, two, ...rest] = certified.plan.members
@@ -104,7 +104,7 @@ test('an address that is another’s is found', async () => {
   expect(read().join()).toContain(`rule 5: ${actor.id}'s status gives ${two.address} to ${one.id}`)
 })
 
-test('what the host said is wrong, and no status shows, is found', async () => {
+test('the status oracle detects a host problem that the status omits', async () => {
   const failed = {
     code: 'mesh.failed',
     severity: 'error',

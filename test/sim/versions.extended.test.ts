@@ -6,16 +6,16 @@ const ending = (version: string, ...digests: readonly string[]): SeedDigests => 
   digests: new Map(digests.map((digest, i) => [`${i + 1}`, digest])),
 })
 
-test('versions that end alike are fine', () => {
+test('the comparison of Node.js versions passes if all produce the same digests', () => {
   expect(differing([ending('v22', 'a', 'b'), ending('v24', 'a', 'b'), ending('v26', 'a', 'b')])).toEqual([])
 })
 
-test('each seed is named that one version ends otherwise, or did not play', () => {
+test('the comparison of Node.js versions lists each seed with a differing or missing digest', () => {
   const faults = differing([ending('v22', 'a', 'b'), ending('v24', 'a', 'c'), ending('v26', 'a')])
   expect(faults).toEqual(['seed 2: v22 ends with b, v24 with c', 'seed 2: v22 ends with b, v26 with nothing'])
 })
 
-test('one version alone, or none that played, proves nothing', () => {
+test('the comparison of Node.js versions fails with only one version, or if no seed ran', () => {
   expect(differing([ending('v24', 'a')])).toEqual(['nothing proven: only one version played'])
   expect(differing([ending('v22'), ending('v24')])).toEqual(['nothing proven: v22 played no seed'])
 })

@@ -14,8 +14,8 @@ const faults = (text: string): string[] =>
 const card = (more: string): string =>
   `network: {ethernets: {a: {match: {macaddress: 52:54:00:00:00:01}, ${more}}}}`
 
-describe('the machine’s part of a cloud-config', () => {
-  it('has no fault in the manual’s examples, also as Windows saves them', () => {
+describe('validation of a cloud-config’s machine settings', () => {
+  it('accepts the manual’s examples, even in UTF-16 with CRLF', () => {
     expect(faults(THREE_MACHINES)).toEqual([])
     expect(faults(BOND_AND_WIFI)).toEqual([])
     const saved = Buffer.from(`\ufeff${THREE_MACHINES.replaceAll('\n', '\r\n')}`, 'utf16le')
@@ -29,7 +29,7 @@ describe('the machine’s part of a cloud-config', () => {
       'users:\n- name: anna\n  ssh_authorised_keys: []',
       '5: users.0.ssh_authorised_keys: nothing reads this key; did you mean ssh_authorized_keys?',
     ],
-  ])('names the key that nothing reads in %j, with its line and the nearest one', (text, fault) => {
+  ])('reports the unknown key in %j with its line and a suggestion', (text, fault) => {
     expect(faults(`${HEAD}${text}`)).toEqual([fault])
   })
 
@@ -67,7 +67,7 @@ describe('the machine’s part of a cloud-config', () => {
     ['network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}', 'would be the address of every machine'],
     ['network: {ethernets: {a: {}}, vlans: {v: {id: 7, link: b}}}', 'link: is not the name of another entry'],
     ['network: {ethernets: {a: {}}, bonds: {bond-of-machine-1: {interfaces: [a]}}}', 'at most 15'],
-  ])('finds the mistake in %j', (text, fault) => {
+  ])('reports the error in %j', (text, fault) => {
     expect(faults(`${HEAD}${text}`)).toEqual([expect.stringContaining(fault)])
   })
 
@@ -79,7 +79,7 @@ describe('the machine’s part of a cloud-config', () => {
       '{macaddress: "52:54:00:00:00:01"}',
       'is also the MAC address of one',
     ],
-  ])('finds an entry that was copied and has, for %s, %s', (right, wrong, fault) => {
+  ])('reports a copy-and-paste error in a network entry when %s is replaced by %s', (right, wrong, fault) => {
     expect(faults(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(fault)])
   })
 
@@ -97,14 +97,14 @@ describe('the machine’s part of a cloud-config', () => {
     ['runcmd: [apt-get -y install htop, "curl -sfL https://get.k3s.io | sh -"]', ['runcmd.0', 'runcmd.1']],
     ['runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
     ['users:\n- name: anna\n  ssh_authorized_keys:', []],
-  ])('takes %j, with remarks on %j', (text, keys) => {
+  ])('accepts %j with warnings for %j', (text, keys) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({
       machineErrors: [],
       review: { warnings: keys.map((key) => ({ key })) },
     })
   })
 
-  it('is checked by `muster config check FILE`, too', async () => {
+  it('also runs in `muster config check FILE`', async () => {
     const { code, stdout } = await run(['config', 'check', files.write('a.yaml', `${HEAD}runcmd: [reboot]`)])
     expect(stdout).toMatch(
       /`muster image build` would refuse the file:\n.*a.yaml:3: runcmd.0: runs at every boot/,
@@ -115,7 +115,7 @@ describe('the machine’s part of a cloud-config', () => {
     expect((await run(['config', 'check', twice])).stdout).toContain('is also the address of one')
   })
 
-  it('needs no card’s address for the only machine', () => {
+  it('requires no MAC address for a single machine', () => {
     const text = `${HEAD}network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}`
     expect(read(text, true).machineErrors).toEqual([])
   })
@@ -126,7 +126,7 @@ describe('the machine’s part of a cloud-config', () => {
     ['users: [{name: anna, passwd: open}]', true],
     ['users: [{name: anna, passwd: "*"}]', false],
     [`ssh_authorized_keys: [${SSH_KEY}]`, true],
-  ])('knows whether %j lets somebody in', (text, hasLogin) => {
+  ])('determines whether %j allows a login', (text, hasLogin) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({ machineErrors: [], hasLogin })
   })
 })

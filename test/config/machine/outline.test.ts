@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { changesBetween, outlineOf } from '../../../src/config/machine/outline.ts'
 import { SSH_KEY } from './examples.ts'
 
-it('names what an upgrade changes, without a password and whatever the order of the keys', () => {
+it('the summary of cloud-config changes in an upgrade hides passwords and ignores key order', () => {
   const before = outlineOf({
     users: [{ name: 'anna', passwd: 's3cret', ssh_authorized_keys: [SSH_KEY] }],
     ntp: { pools: [], servers: [] },

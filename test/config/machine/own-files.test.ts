@@ -23,7 +23,7 @@ async function bootWith(own: Record<string, string>): Promise<Record<string, str
   )
 }
 
-it('a system’s own files follow it into kept folders, and nothing that the machine wrote is lost', async () => {
+it('an OS image’s files are synced into persistent folders without losing local changes', async () => {
   files.write('usr/local/.state/other', '')
   const first = { 'a b.tar': '1', gone: '1', used: '1', replaced: '1', left: '1' }
   expect(await bootWith(first)).toEqual(first)

@@ -39,7 +39,7 @@ const pod = (containerPort: number, status: string): object => ({
   status: { podIP: '127.0.0.1', conditions: [{ type: 'Ready', status }] },
 })
 
-it('carries a large reply that follows the client’s half-close, and logs the key', async () => {
+it('`muster forward` delivers a large reply after the client’s half-close, and logs the operator key', async () => {
   const site = await startSite()
   const port = await serve((socket) => {
     const chunks: Buffer[] = []
@@ -60,7 +60,7 @@ it('carries a large reply that follows the client’s half-close, and logs the k
   ])
 })
 
-it('reaches the named port of a Service’s ready pod', async () => {
+it('`muster forward` reaches the named port of a Service’s ready pod', async () => {
   const site = await startSite()
   const [starting, ready] = [
     await serve((socket) => socket.end('starting')),
@@ -70,7 +70,7 @@ it('reaches the named port of a Service’s ready pod', async () => {
   expect(await text((await forward(site, 'svc/web:80 -n shop')).open())).toBe('ready')
 })
 
-it('refuses everything but machines and the pods of Services, and refuses readers', async () => {
+it('`muster forward` allows only machines and Service pods as targets, and refuses read-only keys', async () => {
   const site = await startSite()
   let connections = 0
   const port = await serve(() => connections++)

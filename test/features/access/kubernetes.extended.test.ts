@@ -75,7 +75,7 @@ it('a reader may read pod logs only outside kube-system, and nowhere once the bi
   })
 })
 
-it('keeps an edited binding, issues certificates while the local API server is down, and refuses a removed key', async () => {
+it('the credential plugin keeps an edited role binding, works while the API server is down, and refuses a removed key', async () => {
   const site = await startSite()
   site.objects.set(`${BINDINGS}/muster:readers`, { subjects: [] })
   await credentialOf(site, 'reader')
@@ -94,13 +94,13 @@ it('keeps an edited binding, issues certificates while the local API server is d
   })
 })
 
-it('the name that a client reports can contain neither a group nor a complete key', () => {
+it('a client-supplied user name is sanitised so that it cannot contain a group or a complete key ID', () => {
   expect(nameFor('anna@laptop.example')).toBe('anna@laptop.example')
   expect(nameFor('x,O=system:masters\n')).toBe('x_O_system_masters_')
   expect(nameFor(`12D3KooW${'a'.repeat(44)}`)).toHaveLength(40)
 })
 
-it('limits the requests of each key separately', async () => {
+it('certificate requests are rate-limited per key', async () => {
   const site = await startSite()
   const route = site.member.daemon.featureRoutes().find(({ path }) => path.endsWith('/credential'))
   const reader = { id: site.keys.reader.id, role: 'reader' } as const
@@ -114,7 +114,7 @@ it('limits the requests of each key separately', async () => {
   await credentialOf(site, 'operator')
 })
 
-it('signs with the RSA key of a k0s cluster', async () => {
+it('client certificates can be signed with the RSA CA key of a k0s cluster', async () => {
   const site = await startSite('k0s')
   const rsa = {
     name: 'RSASSA-PKCS1-v1_5',
@@ -191,7 +191,7 @@ it('muster kubectl passes on its arguments and the exit code, and deletes the ku
   expect(existsSync(join(site.directory, 'used'))).toBe(false)
 })
 
-it('explains a cluster without Kubernetes, and a server without these routes', async () => {
+it('remote Kubernetes commands explain that the cluster has no Kubernetes, or that its muster is too old', async () => {
   const site = await startSite()
   const expectErrors = async (message: string): Promise<void> => {
     for (const command of ['kubeconfig --exec', 'kubectl get pods', 'exec-credential', 'forward svc/web:80'])

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { proxyHost, registerWithProxy, runProxy } from '../../../src/features/access/cli/proxy.ts'
 
-it('the proxy runs as long as an idle tool, and exits 20 seconds after it', async () => {
+it('the Kubernetes proxy stays up while its client process runs, and exits 20 seconds later', async () => {
   vi.useFakeTimers({ fakeNodeBuiltins: true })
   const tool = spawn('cat')
   onTestFinished(() => {

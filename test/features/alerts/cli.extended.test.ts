@@ -31,7 +31,7 @@ const saying = (...all: ClusterEvent[]) =>
     yield* all
   }
 
-it('shows what a person should know of, with what to do', async () => {
+it('`muster events` lists events with their hints', async () => {
   await lab().start()
   lab().daemon.answers.set('rack-1', saying(notice('a'), later))
   const { code, stdout } = await run(events())
@@ -44,7 +44,7 @@ it('shows what a person should know of, with what to do', async () => {
   expect((await run(events())).stdout).toBe('no events\n')
 })
 
-it('sends a test, and says what the receiver answered', async () => {
+it('`muster events test` sends a test alert and prints the receiver’s response', async () => {
   await lab().start()
   const test = ['events', 'test', '--socket', lab().socket]
   expect(await run(test)).toMatchObject({ code: 0, stdout: 'ntfy.sh answers with 200\n' })
@@ -58,7 +58,7 @@ it('sends a test, and says what the receiver answered', async () => {
   expect(stderr).toContain('check `muster.events`')
 })
 
-it('shows each event of all machines once, and names who does not answer', async () => {
+it('`muster events --all` deduplicates events across machines, and names unreachable machines', async () => {
   await lab().start()
   const [one, two] = lab().daemon.current.nodes
   lab().daemon.answers.set(one?.id ?? '', saying(later, notice('a')))
@@ -74,7 +74,7 @@ it('shows each event of all machines once, and names who does not answer', async
 })
 
 it.each([[[]], [['--follow']]])(
-  'shows those of a hundred machines at the end of a long line %j',
+  '`muster events --all` %j collects the events of a hundred machines over a high-latency connection',
   async (follow) => {
     const { type, newKey } = laptop(lab().directory)
     const [key, member] = [await newKey('me.pem'), await startMember()]
@@ -100,7 +100,7 @@ it.each([[[]], [['--follow']]])(
   },
 )
 
-it('ends with 2 for a command line that contradicts itself, with 1 for a machine that is silent', async () => {
+it('`muster events` exits with 2 for conflicting options, and with 1 for an unreachable machine', async () => {
   await lab().start()
   expect((await run(events('--all', '--node', 'rack-2'))).code).toBe(2)
   expect((await run(events('--node', 'rack-2'))).code).toBe(1)

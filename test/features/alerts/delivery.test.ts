@@ -22,7 +22,7 @@ interface Told {
 
 let directory: string
 let receiver: Server
-/** The receiver's answers, in order; then 200. */
+/** The receiver's next HTTP status codes. After these, it returns 200. */
 const answers: number[] = []
 let isFull = false
 const told: Told[] = []
@@ -54,12 +54,12 @@ const url = (): string => {
   return `http://127.0.0.1:${typeof address === 'object' ? address?.port : 0}/hook?of=shop`
 }
 
-/** With a growing history, in which every halt is an event. */
+/** A fake cluster with a growing history, in which every rollout halt is an event. */
 class Cluster {
   readonly history = historyOfThree()
   looks = 0
   readonly bugs: string[] = []
-  /** How often other members were asked. */
+  /** The number of queries to other members. */
   asked = 0
   status: StatusDocument = {
     ...readyStatus(),
@@ -106,14 +106,14 @@ function start(
   return notices
 }
 const messages = (): string[] => told.map(({ body }) => JSON.parse(body).message)
-/** The first look is the baseline: nothing of the past is reported. */
+/** Waits for the first check, which sets the baseline and reports no past events. */
 const hasLooked = (notices: EventDelivery, cluster: Cluster, name: string): Promise<void> =>
   eventually(() => {
     if (notices.recent().length === 0) cluster.halt(name)
     expect(notices.recent().length).toBeGreaterThan(0)
   })
 
-describe('the receiver', () => {
+describe('the alert webhook', () => {
   it.each([
     'backup.too-old',
     'backup.not-copied.s3://shop',
@@ -132,7 +132,7 @@ describe('the receiver', () => {
     await eventually(() => expect(last()).toMatchObject({ event: 'problem.gone' }))
   })
 
-  it('is told later events after a bug in the making of one', async () => {
+  it('receives later events after an exception while one event was created', async () => {
     const cluster = new Cluster()
     const { status } = cluster
     cluster.status = { ...status, nodes: null as never }
@@ -143,7 +143,7 @@ describe('the receiver', () => {
     await eventually(() => expect(messages()).toContain('rack-1 failed with the new settings'))
   })
 
-  it('that keeps refusing one text is told that event without it, and then the next', async () => {
+  it('that keeps rejecting an event’s text gets the event without that text, and then the next event', async () => {
     const cluster = new Cluster()
     const notices = start(cluster)
     await hasLooked(notices, cluster, 'rack-1')
@@ -157,7 +157,7 @@ describe('the receiver', () => {
     )
   })
 
-  it('is told each event in order, signed, through its failures', async () => {
+  it('receives every event signed and in order, despite its own temporary failures', async () => {
     const cluster = new Cluster()
     answers.push(500, 503, 302)
     const notices = start(cluster)
@@ -182,7 +182,7 @@ describe('the receiver', () => {
     })
   })
 
-  it('hears after a restart what it has not heard, and nothing twice', async () => {
+  it('receives undelivered events after a daemon restart, without duplicates', async () => {
     const cluster = new Cluster()
     isFull = true
     const first = start(cluster)
@@ -207,7 +207,7 @@ describe('the receiver', () => {
     expect(new Set(messages()).size).toBe(new Set(first.recent().map(({ message }) => message)).size + 2)
   })
 
-  it('hears from a member that does not lead only what no other has told', async () => {
+  it('receives from a follower only the events that no other member has delivered', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const others = new Set<string>()
@@ -222,7 +222,7 @@ describe('the receiver', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('hears nothing of a quorum that was not lost: only this machine was cut off', async () => {
+  it('gets no quorum alert if only this machine was partitioned', async () => {
     const cluster = new Cluster()
     const { status } = cluster
     const led = { ...status.cluster, term: 1 }
@@ -239,7 +239,7 @@ describe('the receiver', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('hears nothing of what was over before anybody could tell it, nor of its end', async () => {
+  it('gets no alerts for a problem that ended before it could be delivered', async () => {
     const cluster = new Cluster()
     const { status } = cluster
     const since = new Date(Date.now() - 600_000).toISOString()
@@ -261,7 +261,7 @@ describe('the receiver', () => {
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
   })
 
-  it('is left to the leader, which the others do not ask at each look whether it has told', async () => {
+  it('is served by the leader, and followers do not poll the leader on every check', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const notices = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })
@@ -271,7 +271,7 @@ describe('the receiver', () => {
     expect(cluster.asked).toBeLessThan(2)
   })
 
-  it('that does not answer is a problem with its cure, which does not show its whole address', async () => {
+  it('is reported as a problem if it is unreachable, without revealing its full URL', async () => {
     const cluster = new Cluster()
     const to = url()
     receiver.close()

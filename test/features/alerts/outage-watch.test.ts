@@ -12,7 +12,7 @@ import { eventually } from '../../eventually.ts'
 import { membersIn, node, readyStatus } from '../../host/api/fixtures.ts'
 import { STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 
-/** Three servers, on whose clock ten seconds pass with each look at the apps. */
+/** Three servers whose clock advances by ten seconds with each check of the apps. */
 class Servers {
   readonly directory = mkdtempSync(join(tmpdir(), 'muster-outages-'))
   readonly running = new Map<string, { readonly notices: EventDelivery; readonly watch: OutageWatch }>()
@@ -21,7 +21,7 @@ class Servers {
   leader = 0
   term = 1
   looks = 0
-  /** Kubernetes answers only one of this many looks. */
+  /** Kubernetes responds to only one in this many checks. */
   answersEvery = 1
 
   start(n: number): void {
@@ -71,7 +71,7 @@ class Servers {
     await Promise.all([notices?.stop(), watch?.stop()])
   }
 
-  /** Far longer than any patience. */
+  /** Waits for far longer than any grace period. */
   async pass(): Promise<void> {
     const end = this.looks + 20
     await eventually(() => expect(this.looks).toBeGreaterThan(end))
@@ -95,7 +95,7 @@ afterEach(async () => {
   rmSync(servers.directory, { recursive: true })
 })
 
-it('all servers have the same event, also under a new leader that was off when the outage began', async () => {
+it('all servers record the same app outage event, even under a new leader that was off when it began', async () => {
   servers.start(0)
   servers.start(1)
   await servers.allHave('app.down')
@@ -109,7 +109,7 @@ it('all servers have the same event, also under a new leader that was off when t
   await servers.allHave('app.down', 'app.up')
 })
 
-it('neither a restart nor a Kubernetes that does not answer ends or repeats an outage', async () => {
+it('an app outage is neither closed nor repeated by a daemon restart or an unresponsive Kubernetes', async () => {
   servers.start(0)
   await servers.allHave('app.down')
   await servers.stop(0)
@@ -121,14 +121,14 @@ it('neither a restart nor a Kubernetes that does not answer ends or repeats an o
   await servers.allHave('app.down')
 })
 
-it('looks that fail in between do not hold the event back', async () => {
-  // The leader asks each of the three servers before a look has failed.
+it('intermittent Kubernetes errors do not prevent the app.down event', async () => {
+  // A check fails only after the leader has tried all three servers.
   servers.answersEvery = 4
   servers.start(0)
   await servers.allHave('app.down')
 })
 
-it('a new leader does not tell again of an app at risk', async () => {
+it('a new leader does not report an app at risk a second time', async () => {
   servers.apps = [{ ...STOCK, risk: { machine: 'rack-1', hint: 'give it a second one' } }]
   servers.start(0)
   servers.start(1)

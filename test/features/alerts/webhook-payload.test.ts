@@ -1,6 +1,6 @@
 /**
- * The fake receivers refuse what the real ones refuse: ntfy by its server's source, chats by their developer
- * documentation.
+ * The fake receivers reject what the real ones reject, according to ntfy's server source and the chat services'
+ * developer documentation.
  */
 
 import { once } from 'node:events'
@@ -75,7 +75,7 @@ afterEach(() => {
   rmSync(directory, { recursive: true })
 })
 
-/** Like `muster events test`. */
+/** Sends a test alert, as `muster events test` does. */
 async function test(format: EventFormat, path = '/shop'): Promise<{ ok: boolean; message: string }> {
   const address = server.address()
   const port = typeof address === 'object' ? address?.port : 0
@@ -113,8 +113,8 @@ const event = (changes: Partial<EventDocument> = {}): EventDocument => ({
   ...changes,
 })
 
-describe('a test event', () => {
-  it('reaches a phone by ntfy, with a title, and without a sound', async () => {
+describe('a test alert', () => {
+  it('is sent to ntfy with a title and low priority', async () => {
     const shown: Shown[] = []
     receiver = ntfy(shown)
     expect(await test('ntfy')).toMatchObject({
@@ -131,14 +131,14 @@ describe('a test event', () => {
     ])
   })
 
-  it('reaches a chat, by the one key that all of them take', async () => {
+  it('is sent to a chat webhook with only the `text` key', async () => {
     const texts: string[] = []
     receiver = chat(texts)
     expect(await test('slack')).toMatchObject({ ok: true, message: expect.stringContaining('200: ok') })
     expect(texts).toEqual(['shop-12: test\nthis is a test: rack-1 can send you its events'])
   })
 
-  it('says what a receiver refuses, in its own words, and where to look', async () => {
+  it('reports the receiver’s own error text, with a hint', async () => {
     receiver = chat([])
     expect(await test('json')).toMatchObject({
       ok: false,
@@ -150,8 +150,8 @@ describe('a test event', () => {
   })
 })
 
-describe('what people and programs said', () => {
-  it('fits into every chat, and keeps the commands of its hint readable', () => {
+describe('untrusted text in an alert', () => {
+  it('is truncated to the chat length limit, and commands in the hint stay readable', () => {
     const textOf = (changes: Partial<EventDocument>): string =>
       JSON.parse(webhookPayload('slack', event(changes)).body).text
     expect(textOf({ message: '&lt;', hint: '`a && b`' })).toContain('&amp;lt;\n`a && b`')
@@ -162,7 +162,7 @@ describe('what people and programs said', () => {
     }
   })
 
-  it('is no header, and may be of any language and length', () => {
+  it('cannot inject ntfy headers, and is truncated at a character boundary', () => {
     const { headers, body } = webhookPayload(
       'ntfy',
       event({ message: 'ü'.repeat(4_000), cluster: { id: null, network: 'Käse\r\nX-Email: a@b' } }),
@@ -175,7 +175,7 @@ describe('what people and programs said', () => {
     expect(headers).toMatchObject({ 'x-priority': '4', 'x-tags': 'rotating_light' })
   })
 
-  it('makes no link and no mention in a chat', () => {
+  it('cannot create links or mentions in a chat', () => {
     const { text } = JSON.parse(webhookPayload('slack', event()).body)
     expect(text).toBe(
       'shop-12: rollout halted\nrack-2 failed: &lt;!channel&gt; a & b @\u200bhere\nX-Priority: 5\nsee `muster rollout status`',

@@ -102,7 +102,7 @@ beforeEach(async () => {
   await lab().start()
 })
 
-it('the new image goes before the manifest, and the former one after it', async () => {
+it('`app apply --image` distributes the new image before the manifest, and drops the old image afterwards', async () => {
   const { commands, stderr } = await apply('shop:2', await saved(['shop:2']))
   expect(commands, stderr).toMatchObject([
     { add: { images: [SHOP] } },
@@ -119,7 +119,7 @@ it('the manifest is not applied while a machine lacks the image', async () => {
   expect(commands).toMatchObject([{ verb: 'archives' }])
 })
 
-it('a dry run changes nothing', async () => {
+it('`app apply --image --dry-run` sends no commands', async () => {
   const { commands, stdout } = await apply('shop:2', await saved(['shop:2']), { flags: ['--dry-run'] })
   expect([commands, stdout]).toEqual([[], expect.stringContaining(`${SHOP} would be copied to all machines`)])
 })
@@ -157,7 +157,7 @@ it.each([
     'shop:2',
     async () => Buffer.from(`\ufeff${Buffer.from(await saved(['shop:2']))}`, 'utf16le'),
   ],
-])('a file is refused that %s', async (words, image, archive) => {
+])('`app apply --image` rejects an archive with the error "%s"', async (words, image, archive) => {
   const { code, commands, stderr } = await apply(image, await archive())
   expect([code, commands, stderr]).toEqual([2, [], expect.stringContaining(words)])
 })
@@ -186,7 +186,7 @@ it('the pull policy is checked for each container that uses an uploaded image', 
   expect(check(local, 'Always', ['amd64', 'arm64'])).toEqual([expect.stringContaining('the arm64 machines')])
 })
 
-it('packed files and OCI archives are read alike', async () => {
+it('an OCI archive is read the same whether it is uncompressed, gzip or zstd', async () => {
   const annotations = { 'io.containerd.image.name': SHOP, 'org.opencontainers.image.ref.name': '2' }
   const oci = await ociOf(annotations)
   for (const content of [oci, gzipSync(oci), zstdCompressSync(oci)])
@@ -197,7 +197,7 @@ it('packed files and OCI archives are read alike', async () => {
     })
 })
 
-it('a newer file of the same image takes the place of the older one, but not of another architecture’s', () => {
+it('a newer archive of an image replaces the older one only for the same architecture', () => {
   const [arm, newer] = [
     { ...FORMER, architectures: ['arm64'] },
     { ...FORMER, size: 2 },

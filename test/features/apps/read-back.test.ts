@@ -17,7 +17,10 @@ const ADDON = 'GET /apis/k3s.cattle.io/v1/namespaces/kube-system/addons/shop'
 const EVENTS = 'GET /api/v1/namespaces/kube-system/events'
 const CREATE = 'POST /api/v1/namespaces/shop/configmaps'
 
-/** A server with this text in place. Kubernetes gives these answers, refuses with a text, and has nothing else. */
+/**
+ * Creates a server with this manifest installed. In the fake Kubernetes responses, a string is an error, and other
+ * paths do not exist.
+ */
 function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<string, object | string>) {
   const directory = mkdtempSync(join(tmpdir(), 'muster-apps-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
@@ -57,7 +60,7 @@ function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<s
   }
 }
 
-describe('with k3s', () => {
+describe('when reading an app’s state from k3s', () => {
   const event = (reason: string, time: string, host = 'rack-1') => ({
     ...{ reason, source: { host }, lastTimestamp: `2026-01-02T${time}Z` },
     message: 'Applying manifest at "/shop.yaml" failed: no',
@@ -66,7 +69,7 @@ describe('with k3s', () => {
     [EVENTS]: { items: [event('ApplyingManifest', begun, host), event('ApplyManifestFailed', failed, host)] },
   })
 
-  it('a failure counts if this server began the try after the file was written', async () => {
+  it('a failure counts if this server started the attempt after the manifest was written', async () => {
     expect(await serverWith('k3s', MAP, tried('03:00:01', '03:00:01')).at(0)).toEqual(['refused', 'no'])
   })
 
@@ -81,7 +84,7 @@ describe('with k3s', () => {
     ['from before', tried('02:59:50', '02:59:51')],
     ['that began before', tried('02:59:59', '03:00:04')],
     ['of another server', tried('03:00:01', '03:00:01', 'rack-2')],
-  ] as const)('a failure %s may be about the former text', async ([, events]) => {
+  ] as const)('a failure %s is ignored, because it may concern the previous manifest', async ([, events]) => {
     expect(await serverWith('k3s', MAP, events).at(0)).toEqual(['pending', null])
   })
 
@@ -94,7 +97,7 @@ describe('with k3s', () => {
     ],
     [`failed to list shop.example/v1, Kind=Scale ${NO_KIND}`, 'pending', /^the kind Scale of/],
     [`failed to list shop.example/v1, Kind=Till ${NO_KIND}`, 'refused', /^the kind Till of/],
-  ] as const)('after "%s" an app with a Till is %s', async ([message, state, reason]) => {
+  ] as const)('the error "%s" leaves an app with a custom resource %s', async ([message, state, reason]) => {
     const items = [
       event('ApplyingManifest', '03:00:01'),
       { ...event('ApplyManifestFailed', '03:00:01'), message },
@@ -106,13 +109,13 @@ describe('with k3s', () => {
     ])
   })
 
-  it('a dry run gives the reason once k3s makes no more events', async () => {
+  it('a dry run supplies the error if k3s emits no event', async () => {
     const server = serverWith('k3s', MAP, { [CREATE]: 'namespaces "shop" not found' })
     expect(await server.at(0)).toEqual(['pending', null])
     expect(await server.at(41)).toEqual(['refused', 'ConfigMap shop/hours: namespaces "shop" not found'])
   })
 
-  it('a server that does not lead never has its own text applied over another one', async () => {
+  it('a follower never triggers reapplying its own manifest over a different version', async () => {
     const addon = { metadata: { resourceVersion: '7' }, spec: { checksum: 'of a newer text' } }
     const server = serverWith('k3s', MAP, { [ADDON]: addon, [CREATE]: {} })
     await server.at(0)
@@ -120,8 +123,8 @@ describe('with k3s', () => {
   })
 })
 
-describe('with k0s', () => {
-  it('a webhook that is starting is waited for, and k0s tries again once it answers', async () => {
+describe('when reading an app’s state from k0s', () => {
+  it('an unavailable admission webhook leaves the app pending, and k0s retries once it responds', async () => {
     const server = serverWith('k0s', MAP, { [CREATE]: 'failed calling webhook "a"' })
     await server.at(0)
     expect(await server.at(100)).toEqual(['pending', 'ConfigMap shop/hours: failed calling webhook "a"'])
@@ -131,7 +134,7 @@ describe('with k0s', () => {
     expect(server.isTouched()).toBe(true)
   })
 
-  it('an object is applied although Go reads its numbers and keys by YAML 1.1', async () => {
+  it('objects are compared with YAML 1.1 rules for numbers and keys, as in Go', async () => {
     const metadata = { name: 'hours', namespace: 'shop' }
     const last = JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata, mode: 420, true: 1_000 })
     const annotations = { 'k0s.k0sproject.io/last-applied-configuration': last }
@@ -142,7 +145,7 @@ describe('with k0s', () => {
     expect(await serverWith('k0s', `${MAP}mode: 0600\non: 1_000\n`, stored).at(0)).toEqual(['pending', null])
   })
 
-  it('an object without a namespace is named', async () => {
+  it('an object without a namespace is reported as the error', async () => {
     const server = serverWith('k0s', MAP.replace(', namespace: shop', ''), {})
     await server.at(0)
     expect(await server.at(9)).toEqual([
@@ -151,13 +154,13 @@ describe('with k0s', () => {
     ])
   })
 
-  it('UTF-16 behind an address is named', async () => {
+  it('a downloaded UTF-16 manifest is reported as the error', async () => {
     const server = serverWith('k0s', Buffer.from(`\uFEFF${MAP}`, 'utf16le'), {})
     expect(await server.at(0)).toEqual(['refused', expect.stringContaining('it is in UTF-16')])
   })
 })
 
-describe('a reason shows no value of a Secret', () => {
+describe('an app’s error message hides Secret values', () => {
   const SECRET =
     'apiVersion: v1\nkind: Secret\nmetadata: {name: a}\ndata: {a: c2VzYW1l}\nstringData: {b: "open\\nsimsim"}\n'
   it.for([
@@ -167,14 +170,14 @@ describe('a reason shows no value of a Secret', () => {
     [SECRET, 'an answer that is cut: "sesa'],
     ['stringData: {a: sesame}', `Object 'Kind' is missing in '{"stringData":{"a":"sesame"}}'`],
     ['kind: Secret\nstringData: {a: *sesame}', "yaml: unknown anchor 'sesame' referenced"],
-  ])('%#', async ([text = '', reason = '']) => {
+  ])('in case %#', async ([text = '', reason = '']) => {
     const shown = shownReason(reason, await contentOf(Buffer.from(text), manifestObjects))
     expect(shown).not.toMatch(/sesa|c2Vz|simsim/)
     expect(shown).toContain(reason.slice(0, 6))
   })
 })
 
-it('a reason about a Secret keeps its words', () => {
+it('an error about a Secret keeps the Secret’s name and the cause', () => {
   const said = 'Secret shop/db-password: Secret in version "v1" cannot be handled as a Secret: illegal base64'
   expect(shownReason(said, { objects: [], parseError: null })).toBe('Secret shop/db-password, illegal base64')
 })
@@ -184,7 +187,12 @@ it.for([
   ['k3s', { annotations: { 'objectset.rio.cattle.io/owner-name': 'till' } }, ['taken']],
   ['k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
   ['k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
-] as const)('with %s an object of shop that has %j is %j', async ([kind, marks, fates]) => {
-  const stored = { 'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } } }
-  expect((await serverWith(kind, MAP, stored).strays()).map(({ fate }) => fate)).toEqual(fates)
-})
+] as const)(
+  'with %s, an app’s object with the ownership metadata %j is classified as %j',
+  async ([kind, marks, fates]) => {
+    const stored = {
+      'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } },
+    }
+    expect((await serverWith(kind, MAP, stored).strays()).map(({ fate }) => fate)).toEqual(fates)
+  },
+)

@@ -71,7 +71,7 @@ describe('an app', () => {
   })
 })
 
-describe('--wait', () => {
+describe('muster app apply --wait', () => {
   const READY: Readiness = {
     name: 'till',
     sha256: 'a',

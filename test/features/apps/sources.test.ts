@@ -27,7 +27,7 @@ async function read(files: Record<string, string>, paths = ['.'], options: Sourc
   return { ...given, notes, names: given.objects.map(({ name }) => name) }
 }
 
-describe('a folder', () => {
+describe('a folder passed to `app apply`', () => {
   const FILES = {
     'b.json': json('b'),
     'a.yaml': map('a').trim(),
@@ -78,7 +78,7 @@ it('a rendered Helm hook for deletion causes a warning', async () => {
   expect(notes).toEqual([expect.stringContaining('a Helm hook')])
 })
 
-describe('--namespace', () => {
+describe('app apply --namespace', () => {
   it.for([
     map('a'),
     json('a'),

@@ -1,4 +1,4 @@
-/** AWS' client searches many places for what it is not told. */
+/** The AWS SDK searches many places for settings that it is not given. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -7,10 +7,10 @@ import { backupIn, temporary } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
 const SCRIPT = join(import.meta.dirname, 'observed-s3-client.ts')
-/** Not settings: whether it runs in Lambda, and whether to warn of an old Node.js. */
+/** These variables are not settings. They detect Lambda, and control a warning about old Node.js versions. */
 const NO_SETTINGS = /^AWS_(LAMBDA_.*|EXECUTION_ENV|SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED)$/
 
-it('the client of a bucket looks for keys and settings nowhere but in the configuration', async () => {
+it('the S3 client reads credentials and settings only from muster’s configuration', async () => {
   const home = temporary()
   const other = join(home, 'config')
   writeFileSync(other, '[default]\nregion = elsewhere\naws_access_key_id = a\naws_secret_access_key = b\n')

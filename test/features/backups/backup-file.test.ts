@@ -10,7 +10,7 @@ import { backupIn, SECRETS, temporary, token } from './fixtures.ts'
 
 const RECORDED = join(import.meta.dirname, '../../fixtures/backups')
 
-describe('a backup that a release wrote', () => {
+describe('a backup from an earlier release', () => {
   const opened = async (file: string) => {
     const found = await openBackup(join(RECORDED, file), [token()], temporary(), file)
     expect(readFileSync(found.path, 'utf8')).toBe('stands for a snapshot of etcd\n')
@@ -23,7 +23,7 @@ describe('a backup that a release wrote', () => {
   })
 
   it.each(['with-settings.backup', 'level-16.backup'])(
-    'opens with its manifests, and the flags of its founding: %s',
+    'opens with its manifests and its immutable k3s flags: %s',
     async (file) => {
       const settings = await opened(file)
       expect(settings).toMatchObject({
@@ -41,9 +41,9 @@ describe('a backup that a release wrote', () => {
   )
 })
 
-describe('a backup', () => {
+describe('a backup file', () => {
   it.each([15, 16])(
-    'of level %i keeps large manifests whole, and shows neither them nor the settings to whoever lacks the token',
+    'at format level %i stores large manifests completely, and encrypts manifests and settings',
     async (level) => {
       const directory = temporary()
       const packed = randomBytes(400_000).toString('base64')
@@ -58,7 +58,7 @@ describe('a backup', () => {
     },
   )
 
-  it('gives back what was sealed in it, with the token alone', async () => {
+  it('can be decrypted with only the token', async () => {
     const directory = temporary()
     const { path, about, id } = await backupIn(directory)
     expect(about).toMatchObject({ name: 'first', node: 'rack-1', network: 'shop-12' })
@@ -76,14 +76,14 @@ describe('a backup', () => {
     expect(readFileSync(opened.path)).toHaveLength(32)
   })
 
-  it('is a file: a directory, or a pipe that nobody writes into, is refused at once', async () => {
+  it('is rejected immediately if it is a directory or a named pipe', async () => {
     const directory = temporary()
     execFileSync('mkfifo', [join(directory, 'pipe')])
     for (const path of [directory, join(directory, 'pipe')])
       await expect(checkBackup(path, 'it')).rejects.toThrow(/not a file/)
   })
 
-  it('stays shut without the token of its time, and says so', async () => {
+  it('cannot be opened with a different token, and the error suggests --token-file', async () => {
     const directory = temporary()
     const { path } = await backupIn(directory)
     const opening = openBackup(path, [token(2)], join(directory, 'open'), 'first')
@@ -92,7 +92,7 @@ describe('a backup', () => {
     expect(readdirSync(directory)).not.toContain('open')
   })
 
-  it('is not called damaged where this machine cannot write what is in it', async () => {
+  it('is not reported as damaged if the destination directory is unwritable', async () => {
     const { path } = await backupIn(temporary())
     // /proc allows no directories, not even for root.
     const opening = openBackup(path, [token()], '/proc/muster/open', 'first')
@@ -100,16 +100,16 @@ describe('a backup', () => {
   })
 
   it.each([
-    ['has a bit that turned', (bytes: Buffer) => bytes.fill((bytes[9_000] ?? 0) ^ 1, 9_000, 9_001)],
+    ['has a flipped bit', (bytes: Buffer) => bytes.fill((bytes[9_000] ?? 0) ^ 1, 9_000, 9_001)],
     [
-      'has another description',
+      'has a modified header',
       (bytes: Buffer) => Buffer.from(bytes.toString('latin1').replace('rack-1', 'rack-2'), 'latin1'),
     ],
-    ['ends too early', (bytes: Buffer) => bytes.subarray(0, -1_000)],
-    ['ends within its first lines', (bytes: Buffer) => bytes.subarray(0, 40)],
-    ['is something else', () => Buffer.from('hello')],
+    ['is truncated', (bytes: Buffer) => bytes.subarray(0, -1_000)],
+    ['is truncated inside its header', (bytes: Buffer) => bytes.subarray(0, 40)],
+    ['has unrelated content', () => Buffer.from('hello')],
     ['is empty', () => Buffer.alloc(0)],
-  ])('that %s is refused by everybody who looks', async (_, spoil) => {
+  ])('that %s is reported as damaged', async (_, spoil) => {
     const { path } = await backupIn(temporary())
     writeFileSync(path, spoil(readFileSync(path)))
     await expect(checkBackup(path, 'first')).rejects.toThrow(BackupError)

@@ -17,16 +17,16 @@ const SELF = { id: nodeId('12D3KooWAlpha'), name: 'rack-1', alive: true }
 interface Ground {
   readonly directory: string
   readonly backups: Backups
-  /** Opened backups, which the distribution checks. */
+  /** The opened backups that the distribution has verified. */
   readonly checked: string[]
-  /** Texts that went into the store of files. */
+  /** The contents that were added to the content store. */
   readonly adopted: string[]
 }
 
 const sumOf = (text: string): string => createHash('sha256').update(text).digest('hex')
 const shopOf = (text: string): Manifest[] => [{ name: 'shop', url: null, sha256: sumOf(text) }]
 
-/** The only server of a cluster. Snapshots are always the same. */
+/** Creates the only server of a cluster. All of its snapshots have the same content. */
 function ground(
   changes: Partial<BackupSettings> = {},
   kind: 'etcd' | 'k3s' = 'k3s',
@@ -113,8 +113,8 @@ function ground(
 const namesOf = async (backups: Backups): Promise<string[]> =>
   (await backups.list()).backups.map(({ about }) => about.name)
 
-describe('the backups of a server', () => {
-  it('keep the newest, and open one of them for the datastore to begin from', async () => {
+describe('a server’s datastore backups', () => {
+  it('are pruned to the newest, and can be opened for a restore', async () => {
     const { backups, checked } = ground()
     for (const name of ['a', 'b', 'c']) await backups.save(name)
     expect(await namesOf(backups)).toEqual(['c', 'b'])
@@ -127,7 +127,7 @@ describe('the backups of a server', () => {
     await expect(backups.open('s3://backups/a', null)).rejects.toThrow(/no S3 URL/)
   })
 
-  it('refuse names that are no names of files, and those that are taken', async () => {
+  it('reject invalid and duplicate names', async () => {
     const { backups } = ground()
     await backups.save('first')
     await expect(backups.save('first')).rejects.toThrow(/already a backup called first/)
@@ -136,7 +136,7 @@ describe('the backups of a server', () => {
     await expect(backups.save('a'.repeat(200))).rejects.toThrow(/up to 96 characters, but this one has 200/)
   })
 
-  it('of another distribution open nothing here', async () => {
+  it('cannot be opened by a cluster with a different distribution', async () => {
     const { backups, directory } = ground()
     await backups.save('first')
     const other = ground({}, 'etcd')
@@ -146,7 +146,7 @@ describe('the backups of a server', () => {
     )
   })
 
-  it('are taken from another place where the copy here is spoilt', async () => {
+  it('are fetched from another location if the local copy is damaged', async () => {
     const folder = temporary()
     const { backups, directory, checked } = ground({ folder })
     await backups.save('first')
@@ -158,7 +158,7 @@ describe('the backups of a server', () => {
     expect(checked).toHaveLength(1)
   })
 
-  it('get to a folder that was away, also after the daemon has started again', async () => {
+  it('are copied to a backup folder once it becomes available, even after a daemon restart', async () => {
     const folder = join(temporary(), 'usb')
     const first = ground({ folder })
     const { places, missing } = await first.backups.save('first')
@@ -173,7 +173,7 @@ describe('the backups of a server', () => {
     await eventually(() => expect(existsSync(join(folder, 'first.backup.verified'))).toBe(true))
   })
 
-  it('are refused to the datastore once nothing is open here any more', async () => {
+  it('cannot be restored once the unpacked copy is gone', async () => {
     const { backups, directory } = ground()
     await backups.save('first')
     const { id } = await backups.open('first', null)
@@ -185,7 +185,7 @@ describe('the backups of a server', () => {
     expect(await prepareRestore(command, here, backups)).toMatchObject({ ok: false })
   })
 
-  it('bring their manifests to another cluster, also if the command does not mention them', async () => {
+  it('restore their manifests in another cluster, even if the command does not list them', async () => {
     const old = ground({}, 'k3s', temporary(), { shop: 'version two' })
     await old.backups.save('last')
     const { backups, adopted } = ground({}, 'k3s', temporary(), { shop: 'version one' })
@@ -196,13 +196,13 @@ describe('the backups of a server', () => {
     const here = { self: SELF, manifests: one, isSigned: false }
     expect(await prepareRestore(command, here, backups)).toEqual({ ...command, manifests: two })
     expect(adopted).toEqual(['version two'])
-    // A signed command cannot be completed.
+    // The daemon cannot add manifests to a signed command.
     expect(await prepareRestore(command, { ...here, isSigned: true }, backups)).toMatchObject({ ok: false })
-    // Whoever keeps the present ones gives a command that older releases read.
+    // Keeping the current manifests yields a command that older releases can parse.
     expect(await prepareRestore({ ...command, manifests: one }, here, backups)).toEqual(command)
   })
 
-  it('of a release that kept no manifests leave the cluster without any', async () => {
+  it('from a release that saved no manifests restore an empty manifest list', async () => {
     const { backups } = ground()
     const { id } = await backups.open(
       join(import.meta.dirname, '../../fixtures/backups/3613af61.backup'),
@@ -213,7 +213,7 @@ describe('the backups of a server', () => {
     expect(await prepareRestore(command, here, backups)).toEqual({ ...command, manifests: [] })
   })
 
-  it('get one more before a rollout, however often that asks', async () => {
+  it('include exactly one backup before a rollout, even if it is requested twice', async () => {
     const { backups } = ground()
     await backups.beforeChange('muster-1-abc')
     await backups.beforeChange('muster-1-abc')
@@ -222,7 +222,7 @@ describe('the backups of a server', () => {
     expect((await backups.open(names[0] ?? '', null)).takeover?.isKnown).toBe(true)
   })
 
-  it('are made by the schedule, also where the clock was ahead at first, and go to the folder once that is there', async () => {
+  it('follow the schedule even if the clock started ahead, and reach the backup folder once it exists', async () => {
     const folder = join(temporary(), 'usb')
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 86_400_000 })
     const { backups } = ground({ schedule: { everyMs: 60_000, atMs: 0 }, folder })
@@ -243,7 +243,7 @@ describe('the backups of a server', () => {
   })
 })
 
-it('a cluster that was founded with this release is backed up unasked, and an older one hears how that is done', async () => {
+it('a newly formed cluster has scheduled backups by default, and an older cluster gets a hint to enable them', async () => {
   const unsaid = { usesDefault: true }
   const founded = ground(unsaid, 'k3s', temporary(), { isNew: true }).backups
   const older = ground(unsaid).backups
@@ -265,8 +265,8 @@ it('a cluster that was founded with this release is backed up unasked, and an ol
   expect(founded.problems()).toEqual([])
 })
 
-describe('a person', () => {
-  it('hears that no backup was made in time, and why', () => {
+describe('the status', () => {
+  it('reports an overdue backup with the reason', () => {
     expect(backupProblems(null, 'the disk is full', new Map())).toEqual([])
     const [late] = backupProblems(26 * 3_600_000, 'the disk is full', new Map())
     expect(late).toMatchObject({ code: 'backup.too-old', message: expect.stringContaining('26 h old') })

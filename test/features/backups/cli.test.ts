@@ -28,7 +28,7 @@ const BACKUP: ListedBackup = {
 }
 
 describe('snapshot', () => {
-  it('save says how large the backup is, and where', async () => {
+  it('save prints the backup’s size and locations', async () => {
     await lab().start()
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     const { code, stdout } = await run(at('save', 'first'))
@@ -42,7 +42,7 @@ describe('snapshot', () => {
     expect(lab().daemon.backupsAsked).toEqual(['first', null])
   })
 
-  it('save fails where a place did not get it, and says where it is and is not', async () => {
+  it('save fails if a location did not receive the backup, and lists which did', async () => {
     await lab().start()
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     lab().daemon.missing = [{ name: '/mnt/usb', why: 'it is full', hint: 'make room there' }]
@@ -57,7 +57,7 @@ describe('snapshot', () => {
     })
   })
 
-  it('list shows what is where, and names places that do not answer', async () => {
+  it('list shows each backup’s locations, and names unreachable locations', async () => {
     await lab().start()
     expect((await run(at('list'))).stdout).toContain('no backups')
     lab().daemon.found = {
@@ -75,7 +75,7 @@ describe('snapshot', () => {
     })
   })
 
-  it('list on an agent says where backups are', async () => {
+  it('list on an agent refers to the servers', async () => {
     await lab().start()
     const found = await listBackups([], [{ name: 'rack-1' }, { name: 'rack-2' }])
     lab().daemon.found = found
@@ -84,7 +84,7 @@ describe('snapshot', () => {
     )
   })
 
-  it('restore says what would be lost, and orders nothing without a yes', async () => {
+  it('restore shows what would be lost, and requires confirmation', async () => {
     await lab().start()
     lab().daemon.found = { backups: [BACKUP], silent: [], unreadable: [] }
     const declined = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
@@ -99,7 +99,7 @@ describe('snapshot', () => {
     ])
   })
 
-  it('restore says what becomes of the manifests before it asks, and how to follow it', async () => {
+  it('restore shows the manifest changes before it prompts, and how to follow its progress', async () => {
     await lab().start()
     const { daemon } = lab()
     const manifest = (name: string, sum: string) => ({ name, url: null, sha256: sum.repeat(64) })
@@ -144,7 +144,7 @@ describe('snapshot', () => {
     )
   })
 
-  it('restore warns where Kubernetes may not read what another version wrote', async () => {
+  it('restore warns if the backup comes from an incompatible Kubernetes version', async () => {
     await lab().start()
     const { daemon } = lab()
     const warned = async (made: string, running: string): Promise<string> => {
@@ -165,7 +165,7 @@ describe('snapshot', () => {
     )
   })
 
-  it('says why there is none, and wants --yes where nobody can answer', async () => {
+  it('commands report a missing datastore or backup, and restore requires --yes when it cannot prompt', async () => {
     await lab().start()
     expect((await run(at('save'))).stderr).toContain('there is no datastore here')
     expect((await run(at('restore', 'second', '--yes'))).stderr).toContain('no backup is called second')

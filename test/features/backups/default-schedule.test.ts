@@ -5,8 +5,8 @@ import { DefaultSchedule } from '../../../src/features/backups/default-schedule.
 import { eventually } from '../../eventually.ts'
 import { temporary } from './fixtures.ts'
 
-describe('a cluster backs itself up daily', () => {
-  it('on the machines that founded it with this release, also after a restart in between', async () => {
+describe('daily backups by default', () => {
+  it('are enabled on machines that form a new cluster, even across a restart', async () => {
     const directory = join(temporary(), 'backups')
     const first = new DefaultSchedule(directory, true)
     expect(first.isDaily).toBe(false)
@@ -17,7 +17,7 @@ describe('a cluster backs itself up daily', () => {
     expect(new DefaultSchedule(directory, false).isDaily).toBe(true)
   })
 
-  it('not on one that joined an older cluster, until another server says so', async () => {
+  it('are not enabled on a joining machine until another server reports them as enabled', async () => {
     const directory = join(temporary(), 'backups')
     const habit = new DefaultSchedule(directory, true)
     await habit.noteCluster(false)
@@ -26,7 +26,7 @@ describe('a cluster backs itself up daily', () => {
     expect(new DefaultSchedule(directory, false).isDaily).toBe(true)
   })
 
-  it('not where the machine was in it before this release', async () => {
+  it('are not enabled on a machine that was already a member before the update', async () => {
     const habit = new DefaultSchedule(temporary(), false)
     await habit.noteCluster(true)
     expect(habit.isDaily).toBe(false)

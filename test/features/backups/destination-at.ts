@@ -1,4 +1,4 @@
-/** muster's backup destination at an S3 address. */
+/** Creates muster's backup destination for an S3 URL. */
 import { S3_REGION } from '../../../lab/s3/bucket.ts'
 import { S3Destination } from '../../../src/features/backups/s3-destination.ts'
 

@@ -34,9 +34,9 @@ async function s3(): Promise<Ground> {
 
 describe.each([
   ['a folder', folder],
-  ['an S3 address', s3],
-])('%s', (_, make) => {
-  it('keeps backups, says when they were found whole, and gives them back', async () => {
+  ['an S3 bucket', s3],
+])('%s as a backup destination', (_, make) => {
+  it('stores, lists, returns and removes backups, and records when they were verified', async () => {
     const { place } = await make()
     expect(await place.list()).toEqual([])
     const before = Date.now() - 2_000
@@ -68,7 +68,7 @@ describe.each([
     expect((await listBackups([place, other], [])).unreadable).toEqual([])
   })
 
-  it('gives back what a disk made of a backup, for whoever fetches it to find out', async () => {
+  it('returns a corrupted backup as it is, for the caller to verify', async () => {
     const { place, spoil } = await make()
     const { path, ...backup } = await backupIn(temporary())
     await place.put(backup, path)
@@ -79,8 +79,8 @@ describe.each([
   })
 })
 
-describe('a folder', () => {
-  it('that is not there takes nothing: the disk below a missing mount is not filled', async () => {
+describe('a backup folder', () => {
+  it('is not created if it is missing, so that an unmounted path does not fill the disk', async () => {
     const directory = join(temporary(), 'not-mounted')
     const place = new BackupFolder(directory, directory, false)
     const { path, ...backup } = await backupIn(temporary())
@@ -88,7 +88,7 @@ describe('a folder', () => {
     await expect(place.list()).rejects.toThrow(/not-mounted cannot be read/)
   })
 
-  it('passes over files that are no backups', async () => {
+  it('ignores files that are not backups', async () => {
     const directory = temporary()
     writeFileSync(join(directory, 'letter.backup'), 'Dear shop')
     writeFileSync(join(directory, 'letter.txt'), 'Dear shop')

@@ -37,7 +37,7 @@ async function ground(names: readonly string[], keep = 8) {
   return { directory, place, backups, outside, told, there }
 }
 
-it('all that a place missed gets there once it is back, and a warning stays until then', async () => {
+it('an off-site location receives all missed backups when it returns, with a warning until then', async () => {
   const { directory, backups, outside, told, there } = await ground(['a', 'b', 'c'])
   for (const backup of backups) await outside.put(CLUSTER, backup)
   expect(told()).toMatchObject([
@@ -53,7 +53,7 @@ it('all that a place missed gets there once it is back, and a warning stays unti
   expect([await there(), told()]).toEqual([['a', 'b', 'c'], []])
 })
 
-it('a place gets no more of them than stay there', async () => {
+it('an off-site location receives no more backups than the retention count', async () => {
   const { directory, backups, outside, told, there } = await ground(['a', 'b', 'c'], 2)
   mkdirSync(directory)
   await outside.retryMissing(CLUSTER)
@@ -61,7 +61,7 @@ it('a place gets no more of them than stay there', async () => {
   expect([await there(), told()]).toEqual([['b', 'c'], []])
 })
 
-it('another backup of the same name stays, and does not hold up the others', async () => {
+it('a different off-site backup with the same name is kept, and does not block other copies', async () => {
   const { directory, place, outside, told, there } = await ground(['a', 'b'])
   mkdirSync(directory)
   const theirs = await backupIn(temporary(), 'b')
@@ -75,7 +75,7 @@ it('another backup of the same name stays, and does not hold up the others', asy
   rmSync(directory, { recursive: true })
 })
 
-it('the first server that is left brings the backups of one that is away', () => {
+it('the first live server copies an unreachable server’s backups off site', () => {
   const servers = [
     { name: 'rack-3', alive: true },
     { name: 'rack-2', alive: true },

@@ -18,7 +18,7 @@ export function temporary(): string {
   return directory
 }
 
-/** Like etcd's: any content, then its SHA-256. */
+/** Writes a fake etcd snapshot: random content followed by its SHA-256. */
 export function snapshotIn(directory: string, bytes = 300_000): string {
   const content = randomBytes(bytes)
   const path = join(directory, 'snapshot')

@@ -28,7 +28,7 @@ function write(path: string, text: string): void {
 
 const markerText = (marker: Marker): string => JSON.stringify({ version: 1, ...marker })
 
-describe('the data of k3s', () => {
+describe('a k3s server’s data', () => {
   function ground(marker: Marker) {
     const server = join(temporary(), 'server')
     const path = join(server, 'muster.json')
@@ -38,7 +38,7 @@ describe('the data of k3s', () => {
     return { server, path, undo, data: () => readFileSync(join(server, 'db/data'), 'utf8') }
   }
 
-  it('comes back when a restore was cut off, also for an attempt after that one', async () => {
+  it('is put back after an interrupted restore, even by a later attempt', async () => {
     const { server, undo, data } = ground({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     write(join(server, 'db/data'), 'half of a backup')
@@ -46,7 +46,7 @@ describe('the data of k3s', () => {
     expect(data()).toBe('of before')
   })
 
-  it('stays where a restore has ended, or the copy beside it is another cluster’s', async () => {
+  it('is not reverted if the restore finished or the saved copy belongs to another cluster', async () => {
     const { server, path, undo, data } = ground({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     write(join(server, 'db/data'), 'of today')
@@ -58,7 +58,7 @@ describe('the data of k3s', () => {
     expect(data()).toBe('of today')
   })
 
-  it('is not backed up by a server that has the former token still', async () => {
+  it('is not backed up while the server still uses the token from before a rotation', async () => {
     const root = temporary()
     const distro = k3sDistro({
       directory: join(root, 'state'),
@@ -82,7 +82,7 @@ describe('the data of k3s', () => {
   })
 })
 
-describe('the data of k0s', () => {
+describe('a k0s server’s data', () => {
   function ground() {
     const root = temporary()
     const paths: K0sPaths = k0sPaths({
@@ -97,7 +97,7 @@ describe('the data of k0s', () => {
     write(join(root, 'backups/open', BACKUP, 'snapshot'), 'an archive')
     write(join(root, 'backups/open', BACKUP, 'secrets.json'), '{}')
     mkdirSync(paths.state, { recursive: true })
-    // `k0s restore` brings the marker of the backup's cluster.
+    // `k0s restore` also restores the ownership marker of the backup's cluster.
     const program = join(root, 'k0s')
     const marker = markerText({ genesis: OTHER, epoch: 4 })
     const lines = [
@@ -107,7 +107,7 @@ describe('the data of k0s', () => {
     ]
     write(program, `#!/bin/sh\n${lines.join('\n')}\n`)
     chmodSync(program, 0o755)
-    /** @param steps before the power cut */
+    /** Runs a restore, and cuts the power after `steps` steps. */
     const restore = (epoch: number, steps = Number.POSITIVE_INFINITY): Promise<void> => {
       let left = steps
       const throwIfSuperseded = (): void => {
@@ -130,7 +130,7 @@ describe('the data of k0s', () => {
     return { paths, restore, data: () => readFileSync(join(paths.etcd, 'member/snap/db'), 'utf8') }
   }
 
-  it('comes back when a restore was cut off, so that another one, or a server to join, can begin', async () => {
+  it('is put back after an interrupted restore, so that another restore or a join can start', async () => {
     const { paths, restore, data } = ground()
     await expect(restore(2, 1)).rejects.toThrow(/power/)
     expect(readMarker(paths.marker)?.genesis).toBe(OTHER)

@@ -13,9 +13,9 @@ import { backupIn, temporary } from './fixtures.ts'
 let directory: string
 let asking: Streams
 let server: BackupPeer
-/** Nodes that may have backups. */
+/** The nodes that are allowed to access backups. */
 let servers: Set<NodeId>
-/** The server looks for backups that it lacks. */
+/** Called when the server searches for backups that it lacks. */
 let found: () => Promise<void>
 let isDaily = false
 
@@ -40,8 +40,8 @@ beforeEach(async () => {
   })
 })
 
-describe('a server', { timeout: 60_000 }, () => {
-  it('tells which backups it has, and gives them', async () => {
+describe('over peer RPC, a server', { timeout: 60_000 }, () => {
+  it('lists and serves its backups', async () => {
     const made = await backupIn(temporary(), 'first', 1_000, 3_000_000)
     copyFileSync(made.path, join(directory, 'first.backup'))
     expect(await server.list()).toMatchObject([{ id: made.id, about: { name: 'first' }, verifiedAt: null }])
@@ -50,20 +50,20 @@ describe('a server', { timeout: 60_000 }, () => {
     expect(readFileSync(copy).equals(readFileSync(made.path))).toBe(true)
   })
 
-  it('tells whether the cluster backs itself up daily', async () => {
+  it('reports whether daily backups are enabled', async () => {
     expect(await server.isDaily()).toBe(false)
     isDaily = true
     expect(await server.isDaily()).toBe(true)
   })
 
-  it('copies one that it is told of', async () => {
+  it('copies a backup that a peer offers', async () => {
     const made = await backupIn(temporary(), 'first')
     await expect(server.offer('first')).rejects.toThrow(/could not copy/)
     found = async () => copyFileSync(made.path, join(directory, 'first.backup'))
     await server.offer('first')
   })
 
-  it('gives nothing to an agent, and nothing that is no backup', async () => {
+  it('refuses backup requests from agents, and paths outside its backups', async () => {
     const copy = join(temporary(), 'copy')
     await expect(server.fetch('../local/first', copy)).rejects.toThrow(/does not have that file/)
     servers.clear()

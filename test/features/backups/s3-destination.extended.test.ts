@@ -8,7 +8,7 @@ import { placeAt } from './destination-at.ts'
 import { backupIn, temporary } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
-/** Like a provider's wildcard. */
+/** Resolves every host name to loopback, like a provider's wildcard DNS record. */
 function namesLeadHere(): void {
   const here = vi.spyOn(dns, 'lookup')
   here.mockImplementation(((_name: string, options: { all?: boolean }, tell: (...said: unknown[]) => void) =>
@@ -18,8 +18,8 @@ function namesLeadHere(): void {
   onTestFinished(() => here.mockRestore())
 }
 
-describe('an S3 address', () => {
-  it('says in its own words why it refuses, and what cures it', async () => {
+describe('the S3 backup destination', () => {
+  it('reports the server’s error with a matching hint', async () => {
     const { s3, keys, port } = await bucketAt()
     writeFileSync(keys, S3_CREDENTIALS.replace('lab/secret', 'another'))
     await expect(s3.list()).rejects.toMatchObject({
@@ -43,7 +43,7 @@ describe('an S3 address', () => {
     })
   })
 
-  it('is asked for the first lines of a backup once', async () => {
+  it('caches a backup’s header across listings', async () => {
     const { bucket, s3 } = await bucketAt('/backups')
     const { path, ...backup } = await backupIn(temporary())
     await s3.put(backup, path)
@@ -51,7 +51,7 @@ describe('an S3 address', () => {
     expect(bucket.asked.filter((line) => line === 'GET first.backup')).toHaveLength(2)
   })
 
-  it('takes a backup in parts where it is large, and with Object Lock, which wants checksums', async () => {
+  it('uploads a large backup in parts, with the checksums that Object Lock requires', async () => {
     const { bucket, s3 } = await bucketAt()
     bucket.isLocked = true
     const { path, ...backup } = await backupIn(temporary(), 'large', 1_000, 6 * 1024 ** 2)
@@ -60,7 +60,7 @@ describe('an S3 address', () => {
     expect(await s3.list()).toMatchObject([{ id: backup.id, verifiedAt: expect.any(Number) }])
   })
 
-  it('gets a large backup in small writes, so that a slow line does not look silent', async () => {
+  it('uploads in small writes, so that a slow uplink does not trigger the idle timeout', async () => {
     const { s3 } = await bucketAt()
     const { path, ...backup } = await backupIn(temporary(), 'large', 1_000, 6 * 1024 ** 2)
     const spies = [vi.spyOn(ClientRequest.prototype, 'write'), vi.spyOn(ClientRequest.prototype, 'end')]
@@ -72,7 +72,7 @@ describe('an S3 address', () => {
     expect(Math.max(...sizes)).toBeLessThanOrEqual(64 * 1024)
   })
 
-  it('is listed to its end where the last page has an empty token', async () => {
+  it('ends a listing at an empty continuation token', async () => {
     const { bucket, s3 } = await bucketAt()
     bucket.hasEmptyToken = true
     bucket.page = 1
@@ -82,7 +82,7 @@ describe('an S3 address', () => {
     expect(await s3.list()).toMatchObject([{ id: backup.id, verifiedAt: expect.any(Number) }])
   })
 
-  it('shows its other backups where one is archived, and leaves that one as it is', async () => {
+  it('lists the other backups if one is archived, and does not overwrite the archived one', async () => {
     const { bucket, s3, port, keys } = await bucketAt()
     const { path, ...old } = await backupIn(temporary(), 'old')
     const { path: newer, ...backup } = await backupIn(temporary(), 'new')
@@ -97,7 +97,7 @@ describe('an S3 address', () => {
     await expect(restarted.put({ ...old, bytes: 1 }, path)).rejects.toThrow(/archived backup called old/)
   })
 
-  it('passes over a backup that another server removes while they are listed, and takes one of its name', async () => {
+  it('skips a backup that is deleted during a listing, and allows its name to be reused', async () => {
     const { bucket, s3, port, keys } = await bucketAt()
     const { path, ...old } = await backupIn(temporary(), 'old')
     const { path: newer, ...backup } = await backupIn(temporary(), 'new')
@@ -117,7 +117,7 @@ describe('an S3 address', () => {
     expect((await namesIn()).sort()).toEqual(['new', 'old'])
   })
 
-  it('gives a backup back over a line that breaks', async () => {
+  it('retries a download when the connection breaks, up to a limit', async () => {
     const { bucket, s3 } = await bucketAt()
     const { path, ...backup } = await backupIn(temporary())
     await s3.put(backup, path)
@@ -130,18 +130,15 @@ describe('an S3 address', () => {
     await expect(s3.fetch('first', back)).rejects.toThrow(/connection broke|aborted/)
   })
 
-  it.each(['/backups/shop-12', '/shop-12'])(
-    'finds a bucket that is reached by a host name of its own: %s',
-    async (path) => {
-      namesLeadHere()
-      const host = path === '/shop-12' ? 'backups.s3.example' : 's3.example'
-      const { bucket, s3 } = await bucketAt(path, host)
-      bucket.isByHost = true
-      const { path: file, ...backup } = await backupIn(temporary())
-      await s3.put(backup, file)
-      expect([...bucket.objects.keys()]).toEqual(['shop-12/first.backup', 'shop-12/first.backup.verified'])
-      expect(await s3.nameIn('s3://backups/shop-12/first')).toBe('first')
-      expect(await s3.nameIn('s3://shop-12/first')).toBeNull()
-    },
-  )
+  it.each(['/backups/shop-12', '/shop-12'])('supports virtual-hosted buckets: %s', async (path) => {
+    namesLeadHere()
+    const host = path === '/shop-12' ? 'backups.s3.example' : 's3.example'
+    const { bucket, s3 } = await bucketAt(path, host)
+    bucket.isByHost = true
+    const { path: file, ...backup } = await backupIn(temporary())
+    await s3.put(backup, file)
+    expect([...bucket.objects.keys()]).toEqual(['shop-12/first.backup', 'shop-12/first.backup.verified'])
+    expect(await s3.nameIn('s3://backups/shop-12/first')).toBe('first')
+    expect(await s3.nameIn('s3://shop-12/first')).toBeNull()
+  })
 })

@@ -22,8 +22,8 @@ const backup = (time: string, more: Partial<BackupSeen> = {}): BackupSeen => ({
   ...more,
 })
 
-describe('a schedule', () => {
-  it('has its moments at the same time on every day, and between', () => {
+describe('the backup schedule', () => {
+  it('is due at the same time every day, and at each interval in between', () => {
     expect(lastDue(NIGHTLY, at('20T02:59'))).toBe(at('19T03:00'))
     expect(lastDue(NIGHTLY, at('20T03:00'))).toBe(at('20T03:00'))
     const sixHourly = { everyMs: 6 * HOUR, atMs: 21 * HOUR }
@@ -33,7 +33,7 @@ describe('a schedule', () => {
     )
   })
 
-  it('is content with a backup since its last moment, whoever made it, and with none that was not verified', () => {
+  it('is satisfied by any verified backup since the last due time, but not by an unverified one', () => {
     const now = at('20T10:00')
     expect(dueSince(NIGHTLY, [backup('20T03:00')], now)).toBeNull()
     expect(dueSince(NIGHTLY, [backup('20T09:00', { isScheduled: false })], now)).toBeNull()
@@ -41,7 +41,7 @@ describe('a schedule', () => {
       expect(dueSince(NIGHTLY, seen, now)).toBe(at('20T03:00'))
   })
 
-  it('gives each server its turn, one after the other, and another one the first each day', () => {
+  it('gives each server its own time window, and rotates the first server daily', () => {
     const servers = ['c', 'a', 'b'].map(nodeId)
     const turnsOn = (due: number, since: number, afterMs: number): string[] =>
       servers.filter((self) =>
@@ -53,12 +53,12 @@ describe('a schedule', () => {
     expect(new Set(first.flat()).size).toBe(3)
     expect(turnsOn(at('20T03:00'), 0, BACKUP_WINDOW_MS)).toHaveLength(2)
     expect(turnsOn(at('20T03:00'), 0, 2 * BACKUP_WINDOW_MS)).toHaveLength(3)
-    // All have just started, long after it was due.
+    // All servers have just started, long after the backup was due.
     expect(turnsOn(at('20T03:00'), at('20T12:00'), 0)).toEqual(first[2])
     expect(isOwnWindow(NIGHTLY, 0, 0, nodeId('d'), servers, at('20T03:00'))).toBe(false)
   })
 
-  it('is late only after every server had its turn, and says by how much', () => {
+  it('is overdue only after every server’s window has passed, and reports by how much', () => {
     const old = [backup('19T03:01')]
     const due = at('20T03:00')
     expect(overdueMs(NIGHTLY, old, 0, due + BACKUP_LATE_MS - 1)).toBeNull()
@@ -67,7 +67,7 @@ describe('a schedule', () => {
     expect(overdueMs(NIGHTLY, [], 0, due + BACKUP_LATE_MS)).toBe(Number.POSITIVE_INFINITY)
   })
 
-  it('stays late when the next moment comes, and also where its moments are closer than the turns', () => {
+  it('stays overdue at the next due time, even with a very short interval', () => {
     const now = at('20T03:00')
     expect(overdueMs(NIGHTLY, [backup('18T03:01')], 0, now)).toBe(now - at('18T03:01'))
     const often = { everyMs: 10 * 60_000, atMs: 0 }
@@ -75,7 +75,7 @@ describe('a schedule', () => {
     expect(overdueMs(often, [backup('20T02:41')], 0, now)).toBeNull()
   })
 
-  it('is not content with a backup of a wrong clock, which is dated in the future', () => {
+  it('is not satisfied by a backup dated in the future', () => {
     const future = backup('25T03:00')
     const now = at('20T10:00')
     expect(dueSince(NIGHTLY, [future], now)).toBe(at('20T03:00'))
@@ -83,11 +83,11 @@ describe('a schedule', () => {
   })
 })
 
-describe('old backups', () => {
+describe('backup retention', () => {
   const days = ['17T03:00', '18T03:00', '19T03:00', '20T03:00']
   const now = at('20T10:00')
 
-  it('go when as many newer ones were verified, and never all', () => {
+  it('deletes a backup only when enough newer ones are verified, and never deletes all', () => {
     expect(
       outdatedBackups(
         days.map((day) => backup(day)),
@@ -107,25 +107,25 @@ describe('old backups', () => {
     expect(outdatedBackups([], 3, now)).toEqual([])
   })
 
-  it('are counted once, however many places have them, and those of a wrong clock do not push others out', () => {
+  it('counts copies of one backup once, and ignores backups dated in the future', () => {
     const copies = days.flatMap((day) => [backup(day), backup(day, { isVerified: false }), backup(day)])
     expect(outdatedBackups(copies, 3, now)).toEqual(['17T03:00'])
     expect(outdatedBackups([...copies, backup('25T03:00')], 4, now)).toEqual([])
   })
 
-  it('before rollouts push out only each other, and three are kept', () => {
+  it('keeps three pre-rollout backups, separately from the others', () => {
     const changes = ['01', '02', '03', '04'].map((hour) =>
       backup(`20T${hour}:30`, { occasion: 'before-change' }),
     )
     expect(outdatedBackups([...changes, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
   })
 
-  it('for new volumes push out no daily one', () => {
+  it('does not let backups for new volumes displace daily backups', () => {
     const extra = ['01', '02', '03', '04'].map((hour) => backup(`20T${hour}:30`, { occasion: 'new-volume' }))
     expect(outdatedBackups([...extra, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
   })
 
-  it('of people are counted apart from those of the schedule', () => {
+  it('counts manual backups separately from scheduled ones', () => {
     const own = backup('01T12:00', { isScheduled: false })
     expect(outdatedBackups([own, ...days.map((day) => backup(day))], 1, now)).not.toContain(own.id)
   })

@@ -1,4 +1,4 @@
-/** An S3 server, and muster's destination there. */
+/** A fake S3 server, and a backup destination that uses it. */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'

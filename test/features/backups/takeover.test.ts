@@ -16,25 +16,28 @@ describe('a restore in another cluster', () => {
     [[], ['--service-cidr=10.53.0.0/16'], '--service-cidr=10.43.0.0/16'],
     [['--secrets-encryption'], [], '--secrets-encryption=true'],
     [[], ['--secrets-encryption'], '--secrets-encryption=false'],
-  ])('is refused where the backup was founded with %j, and this one with %j', (then, now, cure) => {
-    expect(() => takeoverOf(saved(...then), cluster(...now), 'last')).toThrow(
-      expect.objectContaining({ hint: expect.stringContaining(`again with ${cure} in distribution.args`) }),
-    )
-  })
+  ])(
+    'is refused if the backup’s cluster was created with %j, and this cluster with %j',
+    (then, now, cure) => {
+      expect(() => takeoverOf(saved(...then), cluster(...now), 'last')).toThrow(
+        expect.objectContaining({ hint: expect.stringContaining(`again with ${cure} in distribution.args`) }),
+      )
+    },
+  )
 
-  it('has nothing to remark where the same flags are written differently', () => {
+  it('gives no warning if the same flags are only written differently', () => {
     const then = saved('--secrets-encryption=true', '--cluster-cidr=10.42.0.0/16', '--disable', 'traefik')
     expect(takeoverOf(then, cluster('--disable=traefik', '--secrets-encryption'), 'last').remarks).toEqual([])
   })
 
-  it('names other arguments that differ', () => {
+  it('warns about other k3s arguments that differ', () => {
     const { remarks } = takeoverOf(saved('--disable=traefik'), cluster('--disable=servicelb'), 'last')
     expect(remarks).toEqual([
       expect.stringMatching(/cluster had --disable=traefik, and only this one has --disable=servicelb/),
     ])
   })
 
-  it('names the flags that a backup does not tell, but not in the cluster that made it', () => {
+  it('warns about immutable flags that the backup does not record, unless it is the same cluster', () => {
     const imported = { manifests: [], fixed: { 'secrets-encryption': 'false' }, args: null }
     expect(takeoverOf(imported, cluster(), 'last').remarks).toEqual([
       expect.stringMatching(/: --cluster-cidr=10.42.0.0\/16 --service-cidr=10.43.0.0\/16$/),
@@ -45,7 +48,7 @@ describe('a restore in another cluster', () => {
     expect(takeoverOf(null, { ...cluster(), isSame: true }, 'last').remarks).toEqual([])
   })
 
-  it('leaves out a manifest whose text the backup lacks, and says so', () => {
+  it('skips a manifest whose content the backup lacks, with a warning', () => {
     const manifests = [{ name: 'shop', url: null, sha256: 'cd'.repeat(32), packed: null }]
     expect(takeoverOf({ ...saved(), manifests }, cluster(), 'last')).toMatchObject({
       manifests: [],

@@ -28,7 +28,7 @@ const imageFor = (arch: string, version = 'v2'): Partial<SystemFile> => ({
   ...{ arch, name: `${arch}-${version}.img`, source: `https://files.test/${arch}/${version}.img` },
 })
 
-it('brings the images for all kinds of machines out with one command', () => {
+it('a bundle’s summary suggests one `muster upgrade` command for all architectures', () => {
   const wordFor = (arch: string, version: string) =>
     `${arch}=https://files.test/${arch}/${version}.img@sha256:${SUM}`
   expect(
@@ -42,7 +42,7 @@ it('brings the images for all kinds of machines out with one command', () => {
   ])
 })
 
-it('names one image by its name, which stays one word', () => {
+it('a bundle’s summary refers to a single OS image by its shell-quoted name', () => {
   expect(linesOf(imageFor('arm64'), {})).toEqual([
     'muster upgrade bundle:arm64-v2.img',
     'muster upgrade bundle:os.img',

@@ -31,7 +31,7 @@ const SYSTEM = Buffer.from('an operating system'.repeat(5_000))
 
 const lab = useDaemon()
 let server: Server
-/** What the internet has. */
+/** The files that the fake download server offers. */
 let files: Map<string, Buffer>
 let asked: string[]
 let content: Content | null
@@ -148,7 +148,7 @@ describe('muster bundle make', () => {
     ])
   })
 
-  it('names everything that is missing at once, and then fetches nothing twice', async () => {
+  it('lists all failed downloads at once, and does not repeat successful downloads on retry', async () => {
     const gone = ['/images.tar', '/os-v2.img'].map(
       (path) => [path, files.get(path) ?? Buffer.alloc(0)] as const,
     )
@@ -164,7 +164,7 @@ describe('muster bundle make', () => {
     expect((await make(...words)).stderr).toContain('already exists')
   })
 
-  it('takes files that a person has already, by their checksums', async () => {
+  it('finds local files by checksum with --from', async () => {
     const config = configure({ images: [{ name: 'shop.tar', checksum: digestOf(IMAGES) }] })
     const without = await make(config)
     expect(without).toMatchObject({ code: 1, stderr: expect.stringContaining('no URL for shop.tar') })
@@ -175,14 +175,14 @@ describe('muster bundle make', () => {
     expect(await make(config, '--from', folder)).toMatchObject({ code: 0 })
   })
 
-  it('says what the configuration does not name', async () => {
+  it('warns about images and binaries that the configuration does not specify', async () => {
     const { code, stderr } = await make(configure({ images: [] }), '--arch', ARCH, '--arch', 'arm')
     expect(code).toBe(0)
     expect(stderr).toContain('container images are missing')
     expect(stderr).toContain('k3s for arm is missing')
   })
 
-  it('takes the file that a link names, and no link', async () => {
+  it('stores a symlink’s target instead of the symlink', async () => {
     const link = join(lab().directory, 'latest.img')
     writeFileSync(join(lab().directory, 'os-v2.img'), SYSTEM)
     symlinkSync('os-v2.img', link)
@@ -190,20 +190,20 @@ describe('muster bundle make', () => {
     expect(execFileSync('tar', ['-xOf', bundlePath(), 'os/latest.img'])).toEqual(SYSTEM)
   })
 
-  it('refuses a kind of machine that it does not know, and says what it is called', async () => {
+  it('rejects the architecture x86_64, and suggests amd64', async () => {
     const { code, stderr } = await make(configure(), '--arch', 'x86_64')
     expect(code).toBe(2)
     expect(stderr).toContain('x86_64 is amd64')
   })
 
-  it('refuses a name that no site would take, before it fetches anything', async () => {
+  it('rejects an overlong file name before it downloads anything', async () => {
     const { code, stderr } = await make(configure(), '--os', `${'long'.repeat(60)}.img`)
     expect(code).toBe(1)
     expect(stderr).toContain('a name can have up to 200 characters')
     expect(asked).toEqual([])
   })
 
-  it('brings muster itself, of the release that makes it, from beside the configuration', async () => {
+  it('includes this release’s muster package if it is next to the configuration', async () => {
     const config = configure({ arch: 'amd64' })
     expect((await make(config)).stderr).toContain(
       `muster itself is missing for amd64: put muster-${VERSION}-linux-x64.tar.gz beside`,
@@ -216,13 +216,13 @@ describe('muster bundle make', () => {
     expect(stdout).toMatch(/muster itself +muster_7.8.9_amd64.deb/)
     const { files: others, muster } = listOf(bundlePath())
     expect(muster?.map(({ path }) => path)).toEqual([`muster/${tarball}`, `muster/${debian}`])
-    // Releases that know no muster in a bundle refuse others here, and look at no other list.
+    // Older releases reject unknown file kinds in this list, and ignore all other lists.
     expect(others.map(({ what }) => what)).toEqual(['program', 'images'])
     expect(execFileSync('tar', ['-xOf', bundlePath(), `muster/${debian}`], { encoding: 'utf8' })).toBe(debian)
     expect(await run(['bundle', 'check', bundlePath()])).toMatchObject({ code: 0 })
   })
 
-  it('leaves out of the list what lets people in at an address', async () => {
+  it('omits URL credentials from the bundle’s index', async () => {
     files.set('/os-v2.img?signature=abc', SYSTEM)
     const system = `${at('/os-v2.img?signature=abc')}@sha256:${digestOf(SYSTEM)}`
     expect(await make(configure(), '--os', system)).toMatchObject({ code: 0 })
@@ -231,14 +231,14 @@ describe('muster bundle make', () => {
     expect(list).not.toContain('signature')
   })
 
-  it('wants no files on this computer that the machines have', async () => {
+  it('does not require local copies of files that only the machines need', async () => {
     const registry = { username: 'shop', password_file: '/etc/os/password', ca_file: '/etc/os/ca.pem' }
     const config = configure({ os: { registries: [{ host: 'registry.example.org', ...registry }] } })
     const { code, stderr } = await make(config)
     expect(code, stderr).toBe(0)
   })
 
-  it('says what keeps it from writing', async () => {
+  it('reports an unwritable output path', async () => {
     writeFileSync(join(lab().directory, 'file'), '')
     const output = join(lab().directory, 'file/bundle.tar')
     const { code, stderr } = await run(['bundle', 'make', configure(), '--output', output])
@@ -246,7 +246,7 @@ describe('muster bundle make', () => {
     expect(stderr).toContain('cannot write beside')
   })
 
-  it('brings an operating system that is a container image, without a registry at the site', {
+  it('includes a container OS image, so that the site needs no registry', {
     tags: ['e2fsprogs'],
   }, async () => {
     await using registry = await startRegistry(lab().directory, 'r.test')
@@ -284,7 +284,7 @@ describe('muster bundle make', () => {
 })
 
 describe('muster bundle load', () => {
-  it('gives the machine all of it, for as long as it may be wanted', async () => {
+  it('stores all files on the machine, and keeps them until newer bundles replace them', async () => {
     await lab().start()
     const config = configure()
     await make(config)
@@ -292,7 +292,7 @@ describe('muster bundle load', () => {
     const { code, stdout, stderr } = await load()
     expect(code, stderr).toBe(0)
     expect(stdout).toContain('download these files from this machine')
-    // The machine's other needs say nothing of these files.
+    // No other component refers to these files.
     await content?.keep([], 'os')
     await content?.keep([], 'distribution')
     await content?.keep([], 'apps')
@@ -301,7 +301,7 @@ describe('muster bundle load', () => {
       files.set('/os-v2.img', Buffer.from(name))
       const system = `${at('/os-v2.img')}@sha256:${digestOf(Buffer.from(name))}`
       await run(['bundle', 'make', configure({ images: [] }), '--os', system, '--output', bundlePath(name)])
-      // As after a restart.
+      // Simulate a daemon restart.
       await startMachine(config, true)
       expect((await load(bundlePath(name))).code).toBe(0)
     }
@@ -310,9 +310,9 @@ describe('muster bundle load', () => {
   })
 
   it.each<[string, string, () => void]>([
-    ['whose end is missing', 'is incomplete', () => truncateSync(bundlePath(), 100_000)],
+    ['that is truncated', 'is incomplete', () => truncateSync(bundlePath(), 100_000)],
     [
-      'with another byte in it',
+      'with a corrupted byte',
       'has the SHA-256',
       () => {
         const bytes = readFileSync(bundlePath())
@@ -321,7 +321,7 @@ describe('muster bundle load', () => {
       },
     ],
     [
-      'with more in it than its list says',
+      'with more content than its index lists',
       'is damaged',
       () => {
         const folder = join(lab().directory, 'spoilt')
@@ -332,10 +332,10 @@ describe('muster bundle load', () => {
         execFileSync('tar', ['-cf', bundlePath(), '-C', folder, ...names])
       },
     ],
-    ['that is something else', 'is not a muster bundle', () => writeFileSync(bundlePath(), PROGRAM)],
+    ['that is not a bundle', 'is not a muster bundle', () => writeFileSync(bundlePath(), PROGRAM)],
     ['that is empty', 'is not a muster bundle', () => writeFileSync(bundlePath(), '')],
-    ['that is not there', 'cannot be read', () => execFileSync('rm', [bundlePath()])],
-  ])('refuses a file %s, and so does check', async (_, why, spoil) => {
+    ['that does not exist', 'cannot be read', () => execFileSync('rm', [bundlePath()])],
+  ])('and `bundle check` reject a file %s', async (_, why, spoil) => {
     await lab().start()
     const config = configure()
     await make(config)
@@ -347,7 +347,7 @@ describe('muster bundle load', () => {
     expect(documentOf(checked)).toMatchObject({ error: { message: expect.stringContaining(why) } })
   })
 
-  it('refuses what would leave the machine waiting, and takes it once there is a cluster', async () => {
+  it('rejects a bundle without the configured k3s before bootstrap, but accepts it afterwards', async () => {
     await lab().start()
     const other = Buffer.from('a later release')
     await make(configure())
@@ -363,7 +363,7 @@ describe('muster bundle load', () => {
     expect((await load()).stdout).toContain('muster config apply FILE')
   })
 
-  it('refuses programs for other machines', async () => {
+  it('rejects binaries for another architecture', async () => {
     await lab().start()
     await make(configure({ arch: 'arm' }))
     await startMachine(configure())
@@ -372,7 +372,7 @@ describe('muster bundle load', () => {
 })
 
 describe('muster bundle fetch', () => {
-  it('has a file of a bundle that was loaded, by its name or its checksum, and overwrites nothing', async () => {
+  it('extracts a loaded bundle’s file by name or checksum, and never overwrites a file', async () => {
     await lab().start()
     const config = configure()
     const name = `muster_${VERSION}_${ARCH}.deb`
@@ -402,7 +402,7 @@ const listOf = (path: string): BundleManifest =>
     execFileSync('tar', ['-xOf', path, 'muster-bundle.json'], { encoding: 'utf8' }),
   ) as BundleManifest
 
-it('begins with a list of what is in it', async () => {
+it('a bundle starts with an index of its contents', async () => {
   await make(configure())
   const { network, distribution, files: all } = listOf(bundlePath())
   expect({ network, distribution }).toEqual({

@@ -13,10 +13,7 @@ import { noSpace } from '../../../src/host/downloads/errors.ts'
 
 const SIZE = 100_000
 
-/**
- * @param bytes room for bundles
- * @param taken called after each file that is loaded
- */
+/** Starts a store with `bytes` of space for bundles. `taken` is called after each loaded file. */
 async function startSmall(
   bytes: number,
   taken: (bundles: Bundles) => Promise<unknown> = async () => null,
@@ -76,7 +73,7 @@ async function bundleOf(directory: string, name: string, size = SIZE): Promise<s
   return path
 }
 
-it('lets the oldest bundle go for a third, and keeps it where that would not help', async () => {
+it('the oldest bundle is evicted to make space for a new one, unless the new one still would not fit', async () => {
   const { directory, content, bundles } = await startSmall(2.5 * SIZE)
   const load = async (name: string, size?: number) =>
     await bundles.load(await bundleOf(directory, name, size), new AbortController().signal)
@@ -89,7 +86,7 @@ it('lets the oldest bundle go for a third, and keeps it where that would not hel
   expect(await content.find(sumOf(textOf('second')))).not.toBeNull()
 })
 
-it('keeps what has arrived of a bundle while a person fetches a file of another', async () => {
+it('a partly loaded bundle keeps its files while a file of another bundle is fetched', async () => {
   const signal = new AbortController().signal
   const { directory, content, bundles } = await startSmall(3 * SIZE, (bundles) =>
     bundles.get({ name: 'first', sha256: sumOf(textOf('first')) }, signal),

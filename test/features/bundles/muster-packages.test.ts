@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { packInstalled } from '../../../src/features/bundles/build/muster-packages.ts'
 
-it('belongs to root there, whoever unpacked it here', async () => {
+it('the files in a repackaged muster tarball belong to root, whoever owns the local installation', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-installed-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const files = ['bin/muster', 'lib/muster/muster.mjs']

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 
 const at = (path: string): string => JSON.stringify(join(import.meta.dirname, path))
 
-/** Waits for another program, as a verb that unpacks something, and then cleans up. */
+/** A command that waits for a child process, and cleans up when it is interrupted. */
 const verb = (cleaning: string): string => `
 import { execa } from 'execa'
 import { processIo } from ${at('../../../src/cli/terminal/io.ts')}
@@ -40,7 +40,7 @@ async function started(
 }
 
 it.each(['SIGINT', 'SIGTERM', 'SIGHUP'] as const)(
-  'leaves time to clean up after %s, though another program runs, and though it comes twice at once',
+  'a command with a child process can clean up after %s, even if the signal arrives twice at once',
   async (signal) => {
     // The child's clock stands still, and its cleanup lasts until the test closes its input.
     const { child, said } = await started(`performance.now = () => 0
@@ -55,7 +55,7 @@ it.each(['SIGINT', 'SIGTERM', 'SIGHUP'] as const)(
   },
 )
 
-it('ends at once for who asks again', async () => {
+it('a later second SIGINT ends a command immediately, without waiting for cleanup', async () => {
   const { child, said } = await started('await new Promise((resolve) => setTimeout(resolve, 600_000))')
   const ended = once(child, 'exit')
   child.kill('SIGINT')

@@ -14,7 +14,7 @@ afterEach(async () => {
   for (const close of closing.splice(0)) await close()
 })
 
-/** The page in Chromium, after so much virtual time. */
+/** Returns the dashboard's DOM in Chromium after this much virtual time. */
 async function lookAt(port: number, afterMs: number): Promise<string> {
   const profile = mkdtempSync(join(tmpdir(), 'muster-browser-'))
   closing.push(() => rmSync(profile, { recursive: true, force: true }))
@@ -35,15 +35,15 @@ async function serve(daemon: FakeDaemon): Promise<number> {
   return port
 }
 
-describe('in a real browser, the page', () => {
-  it('is shown with its looks, and runs nothing of what people wrote', async () => {
+describe('in a real browser, the dashboard', () => {
+  it('renders, and escapes user-supplied HTML', async () => {
     const port = await serve(new FakeDaemon(busyStatus()))
     const shown = await lookAt(port, 500)
     expect(shown).toContain('<title>shop-12 (degraded)</title>')
     expect(shown).toContain('&lt;img src=x')
   })
 
-  it('follows the cluster without being loaded again', async () => {
+  it('updates without a page reload', async () => {
     const daemon = new FakeDaemon(busyStatus())
     const { status } = daemon
     let asked = 0

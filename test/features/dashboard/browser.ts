@@ -1,4 +1,4 @@
-/** A real Chromium, used like a person: by text, clicks and keys. */
+/** Drives a real Chromium like a user, by visible text, clicks and key presses. */
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -14,11 +14,11 @@ export interface Browser {
   /** Evaluates a script in the page. */
   ask<T>(script: string): Promise<T>
   see(text: string | RegExp): Promise<void>
-  /** The first link or button of this name. */
+  /** Clicks the first link or button with this name. */
   click(name: string, part?: string): Promise<void>
   type(text: string): Promise<void>
   press(key: 'Tab' | 'Enter'): Promise<void>
-  /** No JavaScript from now on. */
+  /** Disables JavaScript. */
   withoutScripts(): Promise<void>
   resize(width: number, scheme: 'light' | 'dark'): Promise<void>
   /** Captures the whole page as a PNG image. */

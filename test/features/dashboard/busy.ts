@@ -1,4 +1,4 @@
-/** A cluster where everything happens at once, and whose people write markup. */
+/** A status fixture with many simultaneous problems and operations, and with HTML in its user-supplied text. */
 import type { HistoryEntry, StatusDocument } from '../../../src/core/status/status.ts'
 import { historyOfThree, node, readyStatus } from '../../host/api/fixtures.ts'
 

@@ -31,7 +31,7 @@ const open = async (...argv: string[]): Promise<Visitor> => {
 }
 
 describe('muster dashboard', () => {
-  it('offers for each machine what can be done with it', async () => {
+  it('offers the actions that apply to each machine’s role', async () => {
     const { read, home } = await open()
     lab().daemon.current = {
       ...readyStatus(),
@@ -48,7 +48,7 @@ describe('muster dashboard', () => {
     ['remove', 'rack-1 leaves the cluster permanently.'],
     ['revoke', 'rack-1 is banned permanently, and from now on new machines need `muster node approve`.'],
   ])(
-    'asks before %s what the command asks, and changes nothing before the answer',
+    'shows the CLI’s confirmation text for %s, and changes nothing before it is confirmed',
     async (verb, question) => {
       const { home, read, send } = await open()
       const path = `${home}do/node-${verb}?node=rack-1`
@@ -69,7 +69,7 @@ describe('muster dashboard', () => {
     },
   )
 
-  it('asks for what an order lacks, and says a refusal as the command does', async () => {
+  it('asks for an action’s missing arguments, and shows a refusal with its hint', async () => {
     const { home, read, send } = await open()
     expect(await read(`${home}do/node-replace?old=rack-1`)).toMatch(/new the new node.* Next/)
     lab().daemon.answer = {
@@ -83,7 +83,7 @@ describe('muster dashboard', () => {
     expect(wordsOf(answer)).toContain('see the list')
   })
 
-  it('steers rollouts, ends acts, and saves backups', async () => {
+  it('can control rollouts, break the disruption lock, and save backups', async () => {
     const { home, read, send } = await open()
     lab().daemon.current = busyStatus()
     expect(await read(home)).toMatch(/break the lock Rollout 3 .* resume abort roll back/)
@@ -98,7 +98,7 @@ describe('muster dashboard', () => {
     )
   })
 
-  it('shows the order of an upgrade and what is in its way, before it begins', async () => {
+  it('previews an upgrade’s order and blockers before starting it', async () => {
     const { home, read, send } = await open()
     const image = `https://files.example/os.img@sha256:${'ab'.repeat(32)}`
     const path = `${home}do/upgrade?${new URLSearchParams({ image, named: 'v2', canary: '1' })}`
@@ -126,7 +126,7 @@ describe('muster dashboard', () => {
     expect(ticked?.by).toHaveProperty('allowUnchecked', true)
   })
 
-  it('gives one order for a double click', async () => {
+  it('sends only one command for a double click', async () => {
     const { home, fill } = await open()
     const press = await fill(`${home}do/node-remove?node=rack-4`)
     const answers = await Promise.all([press(), press()])
@@ -135,7 +135,7 @@ describe('muster dashboard', () => {
     expect(lab().daemon.orders).toHaveLength(1)
   })
 
-  it('gives a backup the name that the person wrote', async () => {
+  it('saves a backup under the name that the user entered', async () => {
     const { home, get, send } = await open()
     expect(await (await get(`${home}do/snapshot-save`)).text()).toContain('<input name="name"')
     await send(`${home}do/snapshot-save`, { name: 'before-the-move' })
@@ -143,7 +143,7 @@ describe('muster dashboard', () => {
     expect(lab().daemon.backupsAsked).toEqual(['before-the-move', null])
   })
 
-  it('ends with Ctrl-C also an upgrade whose image is still being made', async () => {
+  it('cancels an upgrade’s image conversion on Ctrl-C', async () => {
     const { home, send } = await open()
     const asked = Promise.withResolvers<void>()
     const givenUp = Promise.withResolvers<void>()
@@ -165,7 +165,7 @@ describe('muster dashboard', () => {
     ])
   })
 
-  it('makes buttons of the commands that a hint names, where they are orders', async () => {
+  it('turns the commands in a hint into buttons if they change the cluster', async () => {
     const { home, read, get } = await open()
     const hint = 'see `muster status`; `muster node approve rack-9 --server` or `muster rollout resume --os`'
     const problem = {
@@ -182,7 +182,7 @@ describe('muster dashboard', () => {
     expect(page).toContain('do/rollout-resume?os=on"')
   })
 
-  it('says so where the daemon does not answer any more, and shows the cluster once it does', async () => {
+  it('shows an error while the daemon is down, and recovers when it returns', async () => {
     const { home, read } = await open()
     await lab().stop()
     expect(await read(home)).toMatch(/^This page cannot be shown no daemon answers at/)
@@ -190,7 +190,7 @@ describe('muster dashboard', () => {
     expect(await read(home)).toContain('4 of 4 machines alive')
   })
 
-  it('lists several clusters with their health, and leads to each', async () => {
+  it('lists several clusters with their health, and links to each', async () => {
     const here = laptop(lab().directory)
     const key = await here.newKey('me.pem')
     const members = [await startMember(), await startMember()]
@@ -225,7 +225,7 @@ describe('muster dashboard', () => {
     expect(await read(`${home}in/shop-2/`)).toMatch(/^There is no such page/)
   })
 
-  it('begins with the cluster of this machine where it has one and no other is chosen', async () => {
+  it('opens the local cluster if there is one and no context is selected', async () => {
     const here = () => connectTo(lab().socket)
     expect(await showsClusterList(1, null, here)).toBe(true)
     await lab().start()
@@ -236,8 +236,8 @@ describe('muster dashboard', () => {
   })
 })
 
-describe('the page of muster dashboard is closed to', () => {
-  it('whoever has no cookie, and to a second use of the address', async () => {
+describe('muster dashboard rejects', () => {
+  it('requests without the cookie, and a second use of the login URL', async () => {
     await lab().start()
     const page = await serveDashboard(['--socket', lab().socket])
     served.push(page)
@@ -252,7 +252,7 @@ describe('the page of muster dashboard is closed to', () => {
     expect((await (await visit(page.address())).get(home)).status).toBe(200)
   })
 
-  it('whoever calls it by another name, even with the cookie', async () => {
+  it('requests with a foreign Host header, even with the cookie', async () => {
     const { home, cookie } = await open()
     const { port } = new URL(served[0]?.address() ?? '')
     const statusAs = async (host: string): Promise<number | undefined> => {
@@ -266,7 +266,7 @@ describe('the page of muster dashboard is closed to', () => {
     expect(await statusAs(`localhost:${port}`)).toBe(200)
   })
 
-  it('forms of other pages, even with the cookie and the token', async () => {
+  it('cross-origin form posts, even with the cookie and the CSRF token', async () => {
     const { home, cookie, get } = await open()
     const address = new URL(`${home}do/node-remove?node=rack-1`, served[0]?.address())
     const token =
@@ -288,6 +288,6 @@ describe('the page of muster dashboard is closed to', () => {
   })
 })
 
-it('muster dashboard says that no daemon answers before anybody opens a browser', async () => {
+it('muster dashboard exits with 3 and prints no URL if no daemon responds', async () => {
   expect(await run(['page', '--socket', lab().socket])).toMatchObject({ code: 3, stdout: '' })
 })

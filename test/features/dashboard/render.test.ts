@@ -13,7 +13,7 @@ const page = async (
   history = historyOfThree(),
   health: ClusterHealth | null = null,
 ) => String(await renderDashboard({ status, health, history }, NOW))
-/** Visible text of a part. */
+/** Returns the visible text of a section. */
 const words = (text: string, id: string) =>
   (new RegExp(`id="${id}".*?</(?:section|header)>`, 's').exec(text)?.[0] ?? '')
     .replace(/^[^>]*>/, '')
@@ -21,8 +21,8 @@ const words = (text: string, id: string) =>
     .replaceAll(/\s+/g, ' ')
     .trim()
 
-describe('the page', () => {
-  it('shows all its other parts when one cannot be made', async () => {
+describe('the dashboard', () => {
+  it('renders all other sections if one section throws', async () => {
     const parts: string[] = []
     const status = { ...readyStatus(), waitingFor: null as never }
     const shown = {
@@ -37,7 +37,7 @@ describe('the page', () => {
     expect(words(text, 'machines')).toBe(words(await page(), 'machines'))
   })
 
-  it('says first how the cluster is', async () => {
+  it('starts with a summary of the cluster’s health', async () => {
     expect(words(await page(), 'head')).toBe(
       'shop-12 formed The cluster works. 4 of 4 machines alive rack-2 is the leader. Reported by rack-1, which is ready.',
     )
@@ -47,14 +47,14 @@ describe('the page', () => {
     expect(words(await page(formingStatus()), 'head')).toContain('2 of 3 machines were found')
   })
 
-  it('shows every problem with what to do, and for how long it has been there', async () => {
+  it('shows every problem with its hint and duration', async () => {
     expect(words(await page(busyStatus()), 'problems')).toMatch(
       /two servers are silent .* for 2 min.*switch them on/,
     )
     expect(words(await page(), 'problems')).toBe('Problems None.')
   })
 
-  it('folds what is only worth knowing, and does not call it a problem', async () => {
+  it('collapses informational notes, and does not list them as problems', async () => {
     const info = { code: 'config.differs', severity: 'info', since: '2026-01-02T03:04:05Z' } as const
     const problems = [{ ...info, message: 'a file differs', hint: '' }]
     const text = await page({ ...readyStatus(), problems })
@@ -62,7 +62,7 @@ describe('the page', () => {
     expect(text).toMatch(/<details id="notes-all"><summary>1 note<\/summary>.*a file differs/s)
   })
 
-  it('shows what is under way only while something is', async () => {
+  it('shows the section for current operations only while there are any', async () => {
     expect(await page()).toContain('<section id="work" aria-labelledby="work-title" hidden>')
     const busy = await page(busyStatus())
     expect(busy).toContain('<section id="work" aria-labelledby="work-title">')
@@ -70,7 +70,7 @@ describe('the page', () => {
     expect(words(busy, 'work')).toContain('waiting for rack-2 to answer, for 2 min')
   })
 
-  it('says whether each app is up, and names apps only to who has a key', async () => {
+  it('shows app health, and reveals app names only to authenticated users', async () => {
     const shown = { status: readyStatus(), health: healthOf(TILL_DOWN, STOCK), history: [] }
     const all = String(await renderDashboard(shown, NOW))
     expect(words(all, 'head')).toContain(
@@ -84,7 +84,7 @@ describe('the page', () => {
     )
   })
 
-  it('names what is at risk or does not answer only to who has a key', async () => {
+  it('reveals risks and unresponsive Ingresses only to authenticated users', async () => {
     const remarks = {
       unanswered: ['the Ingress shop/till'],
       risks: ['rack-2 alone runs shop/stock'],
@@ -140,14 +140,14 @@ describe('the page', () => {
     }
   })
 
-  it('shows how full each machine is that answers, and says of others that it is not known', async () => {
+  it('shows each machine’s resource usage, or that it is unknown', async () => {
     const text = words(await page(readyStatus(), [], healthOf()), 'machines')
     expect(text).toMatch(
       /rack-1 server ready 20 % 50 % 97 % \/var 10.86.0.1 rack-2 server, leader ready usage unknown/,
     )
   })
 
-  it('leaves people’s text a text', async () => {
+  it('escapes user-supplied HTML', async () => {
     const text = await page(busyStatus(), longHistory())
     expect(text).not.toContain('<img')
     expect(
@@ -155,7 +155,7 @@ describe('the page', () => {
     ).toBeGreaterThan(10)
   })
 
-  it('draws no more machines than can be read, and lists all of them', async () => {
+  it('omits the mesh diagram for a large cluster, but lists all machines', async () => {
     const nodes = Array.from({ length: 300 }, (_, at) => node(at))
     const text = await page({ ...readyStatus(), nodes })
     expect(text).not.toContain('<svg')

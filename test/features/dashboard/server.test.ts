@@ -20,7 +20,7 @@ function open(port: number, listen: readonly string[] = [], view = new FakeDaemo
 
 const get = (address: string, port: number, path = '/metrics', init = {}) =>
   fetch(`http://${address}:${port}${path}`, init)
-/** Null if nobody listens. */
+/** Returns the HTTP status, or null if nothing listens. */
 const statusAt = (address: string, port: number) =>
   get(address, port).then(
     (answer) => answer.status,
@@ -31,8 +31,8 @@ const opened = (address: string, port: number) =>
 const closed = (address: string, port: number) =>
   eventually(async () => expect(await statusAt(address, port)).toBeNull())
 
-describe('the page', () => {
-  it('is at the address in the mesh, for as long as there is one', async () => {
+describe('the daemon’s public dashboard', () => {
+  it('listens on the mesh address, and follows changes to it', async () => {
     const port = await freePort()
     const page = open(port)
     await closed('127.0.0.1', port)
@@ -45,14 +45,14 @@ describe('the page', () => {
     await closed('127.0.0.2', port)
   })
 
-  it('is at the addresses that the configuration names, too', async () => {
+  it('also listens on the configured addresses', async () => {
     const port = await freePort()
     open(port, ['127.0.0.3']).follow('127.0.0.1')
     await opened('127.0.0.3', port)
     await opened('127.0.0.1', port)
   })
 
-  it('shows no words of a command or a manifest, and no token that a machine’s problem quotes', async () => {
+  it('hides command lines, manifest text, and tokens quoted in problems', async () => {
     const [port, view] = [await freePort(), new FakeDaemon()]
     const rollout = {
       kind: 'os',
@@ -87,7 +87,7 @@ describe('the page', () => {
     }
   })
 
-  it('gives status, history and figures, and neither a secret nor an ear for commands', async () => {
+  it('serves status, history and metrics, but no secrets or commands', async () => {
     const port = await freePort()
     open(port, ['127.0.0.1'])
     await opened('127.0.0.1', port)
@@ -101,7 +101,7 @@ describe('the page', () => {
     expect(reset.status).toBe(404)
   })
 
-  it('does not answer a name, which a page of the internet could have pointed at it', async () => {
+  it('rejects requests by host name, to prevent DNS rebinding', async () => {
     const port = await freePort()
     open(port, ['127.0.0.1'])
     await opened('127.0.0.1', port)
@@ -116,7 +116,7 @@ describe('the page', () => {
     expect(answer.statusCode).toBe(421)
   })
 
-  it('says which port is taken, and opens once it is free', async () => {
+  it('reports that its port is in use, and starts once the port is free', async () => {
     const other = createServer().listen(0, '127.0.0.1')
     await once(other, 'listening')
     const { port } = other.address() as AddressInfo
@@ -130,7 +130,7 @@ describe('the page', () => {
     expect(page.problems()).toEqual([])
   })
 
-  it('refuses an address that asks too often, and answers the others', async () => {
+  it('rate-limits each client address separately', async () => {
     const port = await freePort()
     open(port, ['0.0.0.0'])
     await opened('127.0.0.1', port)

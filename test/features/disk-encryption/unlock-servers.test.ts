@@ -38,8 +38,8 @@ const bound = (slot: number, id: string, owner = 'a'): Binding => ({
 const [B, C, ROUTER] = [bound(8, 'b'), bound(9, 'c'), bound(10, TANG.id)]
 const left = (id: string, why: 'revoked' | 'removed' | 'dead') => ({ departed: [{ id, why }] })
 
-describe('a disk', () => {
-  it('wants the servers, and three agents: those that it has, then the nearest that are encrypted', () => {
+describe('an encrypted disk', () => {
+  it('binds to the servers and three agents, preferring existing bindings and then nearby encrypted machines', () => {
     const agents = [{ isUnencrypted: true }, { isAlive: false }, {}, {}, {}, {}].map((more, rttMs) =>
       member(`${rttMs}`, { isServer: false, rttMs, ...more }),
     )
@@ -47,12 +47,12 @@ describe('a disk', () => {
     expect(wanted.map(({ id }) => id)).toEqual(['b', '5', '2', '3'])
   })
 
-  it('wants no machine beside a named server, and nobody once it is revoked', () => {
+  it('binds only to a configured Tang server if there is one, and to nothing once its machine is revoked', () => {
     expect(wantedUnlockServers(around({ tang: [TANG] }), [B])).toEqual([TANG])
     expect(wantedUnlockServers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
   })
 
-  it('keeps its clear key until a binding holds, to an unlock server that has not left meanwhile', () => {
+  it('keeps its clear key until it has a tested binding to an unlock server that is still a member', () => {
     const header = { bindings: [B], hasClearKey: true }
     expect(settle(around(), header, []).hasClearKey).toBe(true)
     expect(settle(around(left('b', 'removed')), header, [B]).hasClearKey).toBe(true)
@@ -64,7 +64,7 @@ describe('a disk', () => {
     ['changes nothing while all unlock servers are unreachable', {}, [B, C], [], [], false],
     ['keeps an unreachable unlock server', {}, [B, C], [B], [], false],
     ['changes nothing while it is in no cluster', { others: [] }, [OLD], [], [], false],
-    ['drops what the revocation of its new self would miss', {}, [OLD, B], [B], [OLD], false],
+    ['drops a binding that was made under the machine’s previous identity', {}, [OLD, B], [B], [OLD], false],
     [
       'drops a revoked unlock server, even if the other is unreachable',
       left('c', 'revoked'),
@@ -73,18 +73,32 @@ describe('a disk', () => {
       [C],
       false,
     ],
-    ['opens by itself when its last unlock server is revoked', left('b', 'revoked'), [B], [], [B], true],
-    ['drops all when it is revoked', left('a', 'revoked'), [B, C], [B], [B, C], false],
-    ['gets no clear key once it has left', left('a', 'removed'), [], [], [], false],
-    ['keeps the machines until a named server works', { tang: [TANG] }, [B], [], [], false],
-    ['drops them then', { tang: [TANG] }, [B, ROUTER], [ROUTER], [B], false],
+    ['gets a clear key when its last unlock server is revoked', left('b', 'revoked'), [B], [], [B], true],
+    ['drops all bindings when its machine is revoked', left('a', 'revoked'), [B, C], [B], [B, C], false],
+    ['gets no clear key after its machine has left the cluster', left('a', 'removed'), [], [], [], false],
+    [
+      'keeps its bindings to machines until a configured Tang server works',
+      { tang: [TANG] },
+      [B],
+      [],
+      [],
+      false,
+    ],
+    [
+      'drops its bindings to machines once a configured Tang server works',
+      { tang: [TANG] },
+      [B, ROUTER],
+      [ROUTER],
+      [B],
+      false,
+    ],
     ['drops an unlock server’s older key', {}, [B, bound(12, 'b')], [bound(12, 'b')], [B], false],
   ])('%s', (_, more, bindings, best, drop, hasClearKey) => {
     expect(settle(around(more), { bindings, hasClearKey: false }, best)).toEqual({ drop, hasClearKey })
   })
 })
 
-it('an unlock server deletes a key when its owner is revoked, or when it has itself left for good', () => {
+it('an unlock server deletes a key when the key’s owner is revoked, or when the server itself is removed', () => {
   const cases = [
     left('b', 'revoked'),
     left('a', 'removed'),
@@ -108,20 +122,26 @@ it.each([
   [report({ b: false, c: false }), ['disk.locked-out.a']],
   [report({ b: false, c: true }), ['disk.keeper-fails.a']],
   [report({ b: true, c: false }), []],
-])('with only b alive, %j shows %j', (given, codes) => {
+])('with only unlock server b alive, the disk report %j causes the problems %j', (given, codes) => {
   expect(diskProblems('a', given, new Set('b')).map(({ code }) => code)).toEqual(codes)
 })
 
 it.each([
-  ['c opens a too', report({ b: true, c: true }), ['a'], ['a'], 'allowed'],
-  ['c has just become unreachable', report({ b: true, c: true }), ['a'], null, 'vetoed'],
-  ['c does not open a', report({ b: true, c: false }), ['a'], ['a'], 'vetoed'],
-  ['a is off, and c came later', null, ['a'], [], 'vetoed'],
-  ['a is off, and c has its key', null, ['a'], ['a'], 'unknown'],
-  ['b is dead anyway', report({ b: true }), null, [], 'allowed'],
-  ['a is about to drop its clear key', report({ b: true }, true), ['a'], [], 'unknown'],
-  ['a cannot reach b, its only unlock server', report({ b: false }), ['a'], [], 'unknown'],
-])('whether b may leave if %s', (_, ofA, keptByB, keptByC, verdict) => {
+  ['is allowed if c also unlocks a', report({ b: true, c: true }), ['a'], ['a'], 'allowed'],
+  ['is vetoed if c has just become unreachable', report({ b: true, c: true }), ['a'], null, 'vetoed'],
+  ['is vetoed if c fails to unlock a', report({ b: true, c: false }), ['a'], ['a'], 'vetoed'],
+  ['is vetoed if a is off and c has no key for it', null, ['a'], [], 'vetoed'],
+  ['cannot be verified if a is off and c has a key for it', null, ['a'], ['a'], 'unknown'],
+  ['is allowed if b is already dead', report({ b: true }), null, [], 'allowed'],
+  ['cannot be verified if a is about to drop its clear key', report({ b: true }, true), ['a'], [], 'unknown'],
+  [
+    'cannot be verified if a cannot reach b, its only unlock server',
+    report({ b: false }),
+    ['a'],
+    [],
+    'unknown',
+  ],
+])('removing unlock server b, which disk a uses, %s', (_, ofA, keptByB, keptByC, verdict) => {
   const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
     { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
     { id: 'c', name: 'c', report: null, keeps: keptByC },
@@ -136,15 +156,18 @@ it.each([
   ['b and c, which is down', report({ b: true, c: false }), null],
   ['only a tang server', report({ [TANG.id]: false }), null],
   ['unknown machines', 'unknown', 'disk of a could not be checked'],
-] as const)('the warning when b leaves, and a is unlocked by %s', (_, disk, warning) => {
-  const remaining = [
-    { id: 'a', name: 'a', disk },
-    { id: 'c', name: 'c', disk: report({ a: true }) },
-  ]
-  expect(departureWarnings(remaining, 'unencrypted')).toEqual(
-    warning === null ? [] : [expect.stringContaining(warning)],
-  )
-})
+] as const)(
+  'removing unlock server b warns only if a disk may lose its protection: the disk uses %s',
+  (_, disk, warning) => {
+    const remaining = [
+      { id: 'a', name: 'a', disk },
+      { id: 'c', name: 'c', disk: report({ a: true }) },
+    ]
+    expect(departureWarnings(remaining, 'unencrypted')).toEqual(
+      warning === null ? [] : [expect.stringContaining(warning)],
+    )
+  },
+)
 
 it('does not warn about unreachable machines in a cluster without encryption', () => {
   expect(departureWarnings([{ id: 'a', name: 'a', disk: 'unknown' }], 'unencrypted')).toEqual([])

@@ -29,7 +29,7 @@ beforeEach(async () => {
 })
 
 describe('muster node reset', () => {
-  it('names the volumes and asks, and after a no has prepared nothing', async () => {
+  it('lists the volumes to be erased, and prepares nothing if the user declines', async () => {
     const { code, stderr } = await reset(['rack-2'], 'n\n')
     expect(stderr).toMatch(
       /ALL ITS DATA IS ERASED.*they are erased with it:\n {2}shop\/till: \/data\/till \(no backup\)\nContinue/s,
@@ -37,21 +37,21 @@ describe('muster node reset', () => {
     expect([code, marks, lab().daemon.orders]).toEqual([1, [], []])
   })
 
-  it('removes the machine with the mark that it gave it', async () => {
+  it('removes the machine with the same reset marker that it sent to the machine', async () => {
     expect((await reset(['rack-2', '--why', 'full'], 'y\n')).code).toBe(0)
     expect(lab().daemon.orders).toMatchObject([
       { command: { verb: 'remove', node: id }, by: { why: `factory reset ${marks[0]}: full` } },
     ])
   })
 
-  it('puts the mark into the command from format level 16 on', async () => {
+  it('sends the reset marker in its own field from format level 16 on', async () => {
     const { daemon } = lab()
     daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: 16 } }
     await reset(['rack-2', '--yes'])
     expect(daemon.orders).toMatchObject([{ command: { reset: marks[0] }, by: { why: 'factory reset' } }])
   })
 
-  it('removes no machine that refuses, and says what works', async () => {
+  it('does not remove a machine that refuses the reset, and suggests `node remove`', async () => {
     lab().daemon.prepareResetOf = async () => ({
       ok: false,
       message: 'it cannot',

@@ -57,7 +57,7 @@ async function start(files: readonly string[], bootId = 'first boot'): Promise<F
     status: () => ({ ...readyStatus(), act: null, turns: [] }),
     resetMark: () => removedWith,
     configured: CONFIGURED,
-    // A server that has left knows the cluster's secrets no more.
+    // A removed server no longer knows the cluster's secrets.
     cluster: () => (removedWith === null ? { id: CLUSTER, token: ROTATED } : null),
     reboot: async () => void done.push('reboot'),
     log: () => undefined,
@@ -79,15 +79,18 @@ async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null
 }
 
 describe('a machine that was prepared for a factory reset', () => {
-  it.each([null, MARK_FORGOTTEN, '12345678'])('erases nothing if its removal is %j', async (why) => {
-    const reset = await start(OWN)
-    await reset.prepare(MARK)
-    removedWith = why
-    await reset.reconcileOnce()
-    expect([done, inOem()]).toEqual([[], ['muster-cluster']])
-  })
+  it.each([null, MARK_FORGOTTEN, '12345678'])(
+    'erases nothing if its removal has the non-matching marker %j',
+    async (why) => {
+      const reset = await start(OWN)
+      await reset.prepare(MARK)
+      removedWith = why
+      await reset.reconcileOnce()
+      expect([done, inOem()]).toEqual([[], ['muster-cluster']])
+    },
+  )
 
-  it('says so if the plan no longer tells why it was removed', async () => {
+  it('reports reset.failed if the plan no longer records its reset marker', async () => {
     const reset = await start(OWN)
     await reset.prepare(MARK)
     removedWith = MARK_FORGOTTEN
@@ -95,14 +98,14 @@ describe('a machine that was prepared for a factory reset', () => {
     expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
   })
 
-  it('leaves the order and reboots once it has left for this reset, also after a restart', async () => {
+  it('writes the reset request and reboots once it is removed, even after a restart', async () => {
     await (await start(OWN)).prepare(MARK)
     removedWith = MARK
     await (await start([], 'second boot')).reconcileOnce()
     expect([done, inOem()]).toEqual([['reboot'], ['factory-reset', 'muster-cluster', 'muster-rejoin']])
   })
 
-  it('takes the order back if it has booted without being erased, and does not reboot again', async () => {
+  it('withdraws the request if it boots without being erased, and does not reboot again', async () => {
     await ordered(OWN)
     const reset = await start([], 'second boot')
     await reset.reconcileOnce()
@@ -110,7 +113,7 @@ describe('a machine that was prepared for a factory reset', () => {
     expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
   })
 
-  it('has Kairos do it, and afterwards removes what that needed', async () => {
+  it('uses Kairos’ state reset on Kairos, and cleans up afterwards', async () => {
     await ordered(KAIROS)
     expect(done).toEqual(['kairos-agent bootentry --select statereset', 'reboot'])
     expect(inOem()).toEqual(['95_muster_reset.yaml', 'muster-cluster', 'muster-rejoin'])
@@ -120,7 +123,7 @@ describe('a machine that was prepared for a factory reset', () => {
     expect(inOem()).toEqual(['muster-cluster'])
   })
 
-  it('joins with the newest token, pinned, unless a person has configured another one since', async () => {
+  it('rejoins with the newest token, pinned, unless another token was configured since', async () => {
     await ordered(OWN)
     expect(await rejoinToken(CONFIGURED, { root, stateDirectory: stateDirectory(), isNew: false })).toBeNull()
     for (const _ of ['first start', 'second start'])
@@ -130,11 +133,15 @@ describe('a machine that was prepared for a factory reset', () => {
 })
 
 it.each([
-  ['a system with packages', [], /no factory reset.*deletes nothing/],
-  ['the image of 0.1', ['run/cos/active_mode'], /upgrade the machine/],
+  ['a package-based system', [], /no factory reset.*deletes nothing/],
+  ['an OS image from muster 0.1', ['run/cos/active_mode'], /upgrade the machine/],
   ['recovery', [...OWN, 'run/cos/recovery_mode'], /boot menu/],
-  ['Kairos on a disk of 0.1', [...KAIROS, 'run/initramfs/cos-state/grub.cfg'], /reinstall the machine/],
-])('%s refuses a factory reset, and says what works', async (_, files, said) => {
+  [
+    'Kairos on a disk built by muster 0.1',
+    [...KAIROS, 'run/initramfs/cos-state/grub.cfg'],
+    /reinstall the machine/,
+  ],
+])('%s refuses a factory reset, and suggests an alternative', async (_, files, said) => {
   const refusal = await (await start(files)).prepare(MARK).catch(({ message, hint }) => `${message}: ${hint}`)
   expect(refusal).toMatch(said)
   expect(existsSync(join(stateDirectory(), 'factory-reset'))).toBe(false)

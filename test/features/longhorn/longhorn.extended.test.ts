@@ -15,7 +15,7 @@ import { lackingIn } from '../../../src/host/distribution/kubernetes/short-apps.
 const metadata = (name: string) => ({ name, namespace: 'shop', resourceVersion: '1', uid: name })
 const STATES = { good: { healthyAt: 'then' }, failed: { healthyAt: 'then', failedAt: 'now' }, rebuilding: {} }
 
-/** Its replicas are on rack-1, rack-2 and so on. */
+/** Builds a Longhorn volume with replicas on rack-1, rack-2 and so on. */
 const longhorn = (robustness: string, states: readonly (keyof typeof STATES)[], nodeID = 'rack-1') => ({
   volumes: [
     {
@@ -49,7 +49,7 @@ function kubernetes(objects: Record<string, object>) {
   return { request, deletions }
 }
 
-it('a rollout waits for the replicas of a volume in use, but not for those that nothing rebuilds', async () => {
+it('a rollout waits for a degraded Longhorn volume that is in use, but not for replicas that are not being rebuilt', async () => {
   expect(
     await lackingIn(kubernetes(longhorn('degraded', ['good', 'failed', 'rebuilding'])), readLonghornVolumes),
   ).toEqual({
@@ -68,10 +68,24 @@ it.each([
   ['a StatefulSet moves', 'StatefulSet', ['till'], 'good', UNREACHABLE, 1],
   ['a Deployment moves', 'ReplicaSet', ['till'], 'good', UNREACHABLE, 1],
   ['nothing moves before Kubernetes has noticed', 'ReplicaSet', ['till'], 'good', 'gpu', 0],
-  ['a pod stays that also has a local volume', 'ReplicaSet', ['till', 'local'], 'good', UNREACHABLE, 0],
-  ['a pod stays with its last good replica', 'ReplicaSet', ['till'], 'rebuilding', UNREACHABLE, 0],
-  ['an operator’s pod stays', 'Cluster', ['till'], 'good', UNREACHABLE, 0],
-] as const)('in a failover %s', async (_, kind, claims, other, key, count) => {
+  [
+    'a pod that also has a local volume is not moved',
+    'ReplicaSet',
+    ['till', 'local'],
+    'good',
+    UNREACHABLE,
+    0,
+  ],
+  [
+    'a pod is not moved if the lost machine has the last good replica',
+    'ReplicaSet',
+    ['till'],
+    'rebuilding',
+    UNREACHABLE,
+    0,
+  ],
+  ['a pod owned by a Kubernetes operator is not moved', 'Cluster', ['till'], 'good', UNREACHABLE, 0],
+] as const)('in a failover with Longhorn volumes, %s', async (_, kind, claims, other, key, count) => {
   const api = kubernetes({
     ...longhorn('degraded', ['good', other]),
     'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
@@ -86,7 +100,7 @@ it.each([
   expect(api.deletions).toMatchObject(Array(count).fill({ gracePeriodSeconds: 1 }))
 })
 
-it('a shutdown waits for a volume whose pod has ended, unless its machine is away', async () => {
+it('a shutdown waits for a volume to detach after its pod has stopped, unless its machine is unreachable', async () => {
   const objects = {
     volumeattachments: [{ spec: { nodeName: 'rack-1', source: { persistentVolumeName: 'pvc-1' } } }],
     persistentvolumes: [{ metadata: metadata('pvc-1'), spec: { claimRef: metadata('till') } }],
@@ -98,7 +112,7 @@ it('a shutdown waits for a volume whose pod has ended, unless its machine is awa
   ).toBe(0)
 })
 
-it('replicas become synchronous, old and new ones, once they are on a file system that can do it', {
+it('existing and new Longhorn replica files get synchronous writes once the file system supports that', {
   tags: ['root'],
 }, async () => {
   const scratch = mkdtempSync('/var/tmp/muster-longhorn-')

@@ -1,4 +1,4 @@
-/** Longhorn's last replica, through the real API server, the daemon's vetoes and the real feature. */
+/** Tests the protection of Longhorn's last replica through the real API server, vetoes and feature. */
 
 import { Readable } from 'node:stream'
 import { beforeEach, expect, it } from 'vitest'
@@ -61,7 +61,7 @@ beforeEach(async () => {
 })
 
 it.each([REMOVE, REPLACE, ERASE])(
-  'the API refuses %j for the last replica, even with the override',
+  'the API refuses %j for a machine with the last Longhorn replica, even with allowUnchecked',
   async (command) => {
     replicasOn('rack-2', 'removed-long-ago')
     expect((await post(command, { allowUnchecked: true })).message).toContain(
@@ -94,14 +94,14 @@ it('without Kubernetes, a machine that never ran Longhorn can be removed but not
   expect((await post(REMOVE)).ok).toBe(true)
 })
 
-it('a stolen machine can be revoked, and an unreachable one removed, with the last replica', async () => {
+it('a machine with the last Longhorn replica can be revoked, and can be removed if it is unreachable', async () => {
   replicasOn('rack-2')
   expect((await post({ verb: 'revoke', node: 'rack-2' })).ok).toBe(true)
   lab().daemon.current = { ...lab().daemon.current, nodes: [node(0), node(1, { alive: false })] }
   expect([(await post(REMOVE)).ok, (await post(ERASE)).ok]).toEqual([true, false])
 })
 
-it('a feature whose check throws stops a departure and a reboot', async () => {
+it('an exception in a feature’s veto check blocks both node removal and reboot', async () => {
   features = [{ veto: () => Promise.reject(new Error('disk error')) }]
   expect(await post(REMOVE)).toMatchObject({ ok: false, message: expect.stringContaining('disk error') })
   await expect(requireRebootAllowed(features, RACK_2, new AbortController().signal)).rejects.toThrow(

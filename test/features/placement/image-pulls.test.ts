@@ -30,7 +30,7 @@ const tillWith = (imagePullPolicy: string, more = {}) => ({
 })
 const TILL = tillWith('IfNotPresent')
 
-it('an image is pulled where it is missing, and tried again after an hour', async () => {
+it('an app’s image is pre-pulled on a machine that lacks it, and retried after an hour', async () => {
   const index = await indexOf(TILL)
   let tried: TriedPulls = new Map()
   const machines = [0, 1, 59, 60].map((minutes) => {
@@ -44,9 +44,9 @@ it('an image is pulled where it is missing, and tried again after an hour', asyn
 const crowdedNode = nodeWith('rack-3', ...Array.from({ length: 49 }, (_, n) => `large-${n}`))
 
 it.each([
-  ['a usual image', TILL, 'begin', 'images are missing on rack-3'],
-  ['an image that is never pulled', tillWith('Never'), 'none', 'images are missing on rack-3'],
-  ['an image that is always pulled', tillWith('Always'), 'none', 'set `imagePullPolicy: IfNotPresent`'],
+  ['the default pull policy', TILL, 'begin', 'images are missing on rack-3'],
+  ['imagePullPolicy: Never', tillWith('Never'), 'none', 'images are missing on rack-3'],
+  ['imagePullPolicy: Always', tillWith('Always'), 'none', 'set `imagePullPolicy: IfNotPresent`'],
   ['a volume', tillWith('IfNotPresent', claiming('data')), 'none', undefined],
   [
     'a machine that lists only some images',
@@ -55,7 +55,7 @@ it.each([
     undefined,
   ],
 ])(
-  'an app with %s is pulled only where that helps, and named only if it is sure to need the registry',
+  'with %s, an image is pre-pulled only if that helps, and a risk is reported only if the registry is certainly needed',
   async (_, lists, kind, why) => {
     const index = await indexOf(lists)
     expect(nextPull(new Map(), index, true, 0).action.kind).toBe(kind)
@@ -64,12 +64,12 @@ it.each([
 )
 
 it.each([
-  ['is waited for', waiting('ContainerCreating'), true, [], 'wait'],
-  ['ends with its pod', { phase: 'Failed' }, true, [], 'end'],
-  ['ends if the registry is away', waiting('ErrImagePull'), true, [], 'end'],
-  ['ends with its machine', waiting('ContainerCreating'), true, ['rack-3'], 'end'],
-  ['gives way to a rollout', waiting('ContainerCreating'), false, [], 'end'],
-])('a pull, also of a former leader, %s', async (_, status, mayPull, silent, kind) => {
+  ['is awaited', waiting('ContainerCreating'), true, [], 'wait'],
+  ['ends when its pod fails', { phase: 'Failed' }, true, [], 'end'],
+  ['ends if the registry is unreachable', waiting('ErrImagePull'), true, [], 'end'],
+  ['ends if its machine is unreachable', waiting('ContainerCreating'), true, ['rack-3'], 'end'],
+  ['is cancelled for a rollout', waiting('ContainerCreating'), false, [], 'end'],
+])('a running image pre-pull, even a previous leader’s, %s', async (_, status, mayPull, silent, kind) => {
   const pulling = pod('pull', 'rack-3', { status, metadata: { name: PULL_POD, ownerReferences: [] } })
   const index = await indexOf({ ...TILL, pods: [...TILL.pods, pulling] }, ...silent)
   expect(nextPull(new Map(), index, mayPull, 0).action.kind).toBe(kind)
@@ -86,6 +86,6 @@ it.each([
   ['shop/till:3@sha256:5c2f', 'docker.io/shop/till@sha256:5c2f'],
   ['registry:5000/till', 'registry:5000/till:latest'],
   ['localhost/till:3', 'localhost/till:3'],
-])('containerd calls %s %s', (image, name) => {
+])('the image name %s is normalised to %s, as in containerd', (image, name) => {
   expect(fullImageName(image)).toBe(name)
 })

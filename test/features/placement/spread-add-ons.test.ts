@@ -43,7 +43,7 @@ describe('Traefik', () => {
   const spec = { failurePolicy: 'retry', valuesContent: JSON.stringify({ tolerations }) }
   const withChart = (more = {}) => kubernetes({ [CHART]: { metadata: ownedBy('traefik'), spec }, ...more })
 
-  it('follows the number of servers, and is written only when that changes', async () => {
+  it('scales with the number of servers, and is updated only when that changes', async () => {
     const api = withChart()
     expect(await spreadIngress(api, nodes(1, 4))).toEqual([])
     expect(await spreadIngress(api, nodes(3))).toEqual([{ name: 'traefik', replicas: 2 }])
@@ -66,7 +66,7 @@ describe('Traefik', () => {
     expect(values()).toContain('initialDelaySeconds: 8')
   })
 
-  it('keeps a person’s configuration, whether it came first or replaced muster’s', async () => {
+  it('keeps a user’s HelmChartConfig, whether it predates or replaces muster’s', async () => {
     const own = { spec: { valuesContent: 'logs: {access: {enabled: true}}' } }
     const [first, later] = [withChart({ [CONFIG]: own }), withChart()]
     await spreadIngress(later, nodes(3))
@@ -92,7 +92,7 @@ describe('Traefik', () => {
     expect(api.objects.has(CONFIG)).toBe(isBound)
   })
 
-  it('has the chart’s failure policy, also where an earlier release left it out, unless a person said abort', async () => {
+  it('gets the chart’s failure policy even if an earlier release omitted it, unless the user chose abort', async () => {
     const api = withChart()
     await spreadIngress(api, nodes(3))
     expect(api.objects.get(CONFIG)).toMatchObject({ spec: { failurePolicy: 'retry' } })
@@ -103,7 +103,7 @@ describe('Traefik', () => {
     }
   })
 
-  it('of a person’s own chart gets no values, and loses those that were for k3s’ chart', async () => {
+  it('from a user’s own chart gets no values from muster, and earlier values are removed', async () => {
     const [first, later] = [withChart(), withChart()]
     await spreadIngress(later, nodes(3))
     for (const api of [first, later]) {
@@ -113,7 +113,7 @@ describe('Traefik', () => {
     }
   })
 
-  it('is left out where a person has disabled it, or no server has a kubelet', async () => {
+  it('is not configured if it is disabled or no server has a kubelet', async () => {
     expect(await spreadIngress(kubernetes({}), nodes(3))).toEqual([])
     expect(await spreadIngress(withChart(), nodes(0, 3))).toEqual([])
   })
@@ -126,7 +126,7 @@ describe('CoreDNS', () => {
   const withDns = (replicas: number, owner = 'coredns') =>
     kubernetes({ [COREDNS]: { metadata: ownedBy(owner), spec: { replicas, template } } })
 
-  it('gets a second pod once there is a second machine, and notices a dead API server soon', async () => {
+  it('gets a second replica with a second machine, and short HTTP/2 health-check timeouts', async () => {
     const api = withDns(1)
     expect(await spreadDns(api, nodes(1))).toEqual([])
     expect(await spreadDns(api, nodes(1, 1))).toEqual([{ name: 'coredns', replicas: 2 }])
@@ -137,12 +137,12 @@ describe('CoreDNS', () => {
     })
   })
 
-  it('gets no pod that no machine would take', async () => {
+  it('gets no replica that could not be scheduled', async () => {
     expect(await spreadDns(withDns(1), [...nodes(1), ...tainted(nodes(0, 1), 'gpu')])).toEqual([])
     expect(await spreadDns(withDns(1), tainted(nodes(3), CONTROL_PLANE))).toMatchObject([{ replicas: 2 }])
   })
 
-  it('is spread without regard to the pods that an update ends, also where an earlier release scaled it', async () => {
+  it('is spread per pod-template-hash, even if an earlier release scaled it', async () => {
     const earlier = withDns(2)
     earlier.change(COREDNS, { metadata: { annotations: { 'muster.dev/written': '2' } } })
     for (const api of [withDns(1), earlier]) {
@@ -153,7 +153,7 @@ describe('CoreDNS', () => {
     }
   })
 
-  it('stays as a person has scaled it, even back to one, and if it is not k3s’ own', async () => {
+  it('is left alone if a user has scaled or replaced it', async () => {
     const back = withDns(1)
     await spreadDns(back, nodes(3))
     back.change(COREDNS, { spec: { replicas: 1 } })

@@ -15,7 +15,7 @@ import {
   workload,
 } from '../../host/observe/health/kubernetes.ts'
 
-/** A higher number is younger. */
+/** Builds a replica's pod. A higher `n` gives a younger pod. */
 const replica = (app: string, n: number, on = 'rack-1', more: Parameters<typeof pod>[2] = {}) =>
   pod(app, on, {
     age: 1_000 - n,
@@ -34,7 +34,7 @@ class Leader {
   state = NOT_SPREADING
   now = 0
 
-  /** Looks every ten seconds, and returns what it has done meanwhile. */
+  /** Checks the pods every ten seconds, and returns the actions taken. */
   async sees(seconds: number, lists: Lists = {}, ...silent: string[]): Promise<string[]> {
     const index = await indexOf({ ...CROWDED, ...lists }, ...silent)
     const done: string[] = []
@@ -47,7 +47,7 @@ class Leader {
   }
 }
 
-it('a pod is evicted once another machine has been back for a minute on end', async () => {
+it('one of two co-located replicas is evicted once another machine has been up for a full minute', async () => {
   const leader = new Leader()
   expect(await leader.sees(50)).toEqual([])
   expect(await leader.sees(10, {}, 'rack-2', 'rack-3')).toEqual([])
@@ -56,7 +56,7 @@ it('a pod is evicted once another machine has been back for a minute on end', as
   expect(await leader.sees(600, { pods: [replica('shop', 1), replica('shop', 3, 'rack-2')] })).toEqual([])
 })
 
-it('the next app waits for the new pod, but not for ever, and an app never loses a second pod', async () => {
+it('pod spreading waits a limited time for a replacement pod before the next app, and never evicts an app’s second pod', async () => {
   const leader = new Leader()
   expect(await leader.sees(70, { pods: [...pair('shop'), ...pair('till')] })).toEqual(['evict shop-2'])
   const pods = [replica('shop', 1), replica('shop', 3, 'rack-2', { status: UNREADY }), ...pair('till')]
@@ -64,12 +64,12 @@ it('the next app waits for the new pod, but not for ever, and an app never loses
   expect(new Set(await leader.sees(600, { pods }))).toEqual(new Set(['evict till-2']))
 })
 
-it('an app whose budget refuses is tried again, and holds up no other', async () => {
+it('an eviction that a PodDisruptionBudget refuses is retried, and does not block other apps', async () => {
   const pods = [...pair('shop', noted('refused')), ...pair('till')]
   expect(await new Leader().sees(140, { pods })).toEqual(['evict shop-2', 'evict till-2', 'evict shop-2'])
 })
 
-it('where the pod comes back, all leaders give up until another machine becomes ready', async () => {
+it('if an evicted pod returns to the same machine, spreading stops until another machine becomes ready', async () => {
   const leader = new Leader()
   await leader.sees(70)
   expect(await leader.sees(10, { pods: [replica('shop', 1), replica('shop', 3)] })).toEqual([
@@ -109,17 +109,17 @@ it.each<[string, Lists, string]>([
   ],
   ['a node selector', { deployments: [selecting] }, 'no other machine'],
   [
-    'only cordoned machines beside it',
+    'only cordoned machines to move to',
     { nodes: othersWith('node.kubernetes.io/unschedulable') },
     'no other machine',
   ],
-  ['only machines whose kubelet is not back', { nodes: othersWith('muster.dev/lost') }, 'no other machine'],
-])('an app with %s stays, and its hint says why', async (_, lists, hint) => {
+  ['only failed machines to move to', { nodes: othersWith('muster.dev/lost') }, 'no other machine'],
+])('an app with %s is not spread, and its hint gives the reason', async (_, lists, hint) => {
   expect(await new Leader().sees(600, lists)).toEqual([])
   const apps = judgeApps(await indexOf({ ...CROWDED, ...lists }), Date.now())
   expect(apps.find(({ name }) => name === 'shop')?.risk?.hint).toContain(hint)
 })
 
-it('no pod is evicted towards a witness', async () => {
+it('no pod is evicted if the only other machines are witnesses', async () => {
   expect(await new Leader().sees(600, { nodes: othersWith('witness') })).toEqual([])
 })

@@ -4,7 +4,7 @@ import { letBalancersTolerate, repellingKeys } from '../../../src/features/place
 
 const TOLERATIONS = 'svccontroller.k3s.cattle.io/tolerations'
 
-it('only the lasting taints count that k3s’ load balancer does not tolerate by itself', () => {
+it('k3s’ load balancer needs extra tolerations only for permanent taints that it does not already tolerate', () => {
   const keys = [
     'witness',
     'CriticalAddonsOnly',
@@ -19,7 +19,7 @@ it('only the lasting taints count that k3s’ load balancer does not tolerate by
   ])
 })
 
-it('LoadBalancers follow the taints, but a person’s own tolerations stay', async () => {
+it('LoadBalancer Services get tolerations for the nodes’ taints, unless the user has set their own', async () => {
   const service = (name: string, type: string, annotations = {}): [string, unknown] => [
     `/api/v1/namespaces/shop/services/${name}`,
     { metadata: { name, namespace: 'shop', resourceVersion: '1', annotations }, spec: { type } },

@@ -47,7 +47,7 @@ function running(version: string): void {
   daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, version } }
 }
 
-it('shows what comes back and what does not before it asks', async () => {
+it('`snapshot recover` lists what will and will not be restored before it prompts', async () => {
   running('v1.33.10+k3s1')
   expect(await recover(await preview(), { stdin: 'n\n' })).toMatch(
     /address: not set → 192\.0\.2\.10.*shop:1.*Will not come back:.*till:1.*Continue\?/s,
@@ -59,6 +59,6 @@ it('refuses a backup that this version of Kubernetes cannot read', async () => {
   expect(await recover(await preview(), { stdin: 'y\n' })).toContain('upgrade this cluster')
 })
 
-it('fails with a list of what did not come back if an app stays down', async () => {
+it('`snapshot recover` fails with a list of what was not restored if an app stays down', async () => {
   expect(await recover(null)).toMatch(/is incomplete.*shop\/till: it crashes.*till:1: it is lost/s)
 })

@@ -24,7 +24,7 @@ const merge = (oldFile: Some, backup: Some, newFile: Some, more: Partial<MergeIn
     ...more,
   })
 
-describe('the settings of a recovery', () => {
+describe('in a disaster recovery, the cluster settings', () => {
   const [one, two] = [{ address: '192.0.2.1' }, { address: '192.0.2.2' }]
 
   it('come from the backup if the configuration file is unchanged or does not set them', () => {
@@ -51,7 +51,7 @@ describe('the settings of a recovery', () => {
   })
 })
 
-describe('the keys of a recovery', () => {
+describe('in a disaster recovery, the operator keys', () => {
   const keys = (...names: string[]) => ({ operators: names.map(nodeId) })
 
   it('lose a removed key that the configuration file still lists, and keep a new key', () => {
@@ -95,7 +95,7 @@ it.each([
   ['restore restored restore', 'running'],
   ['restore restored act-broken', 'done'],
   ['restore act-broken restored', 'cancelled'],
-])('after the history "%s", the last restore is %s', (causes, state) => {
+])('after the plan history "%s", the state of the last restore is %s', (causes, state) => {
   const history = causes
     .split(' ')
     .map((cause, index) => ({ cause, index, term: 1, node: null, at: 0, by: null }))

@@ -125,7 +125,7 @@ async function setUp(limits: Partial<Limits> = {}) {
 const failure = (code: number, text: RegExp) => ({ code, stderr: expect.stringMatching(text) })
 const SUCCESS = { code: 0, stderr: '' }
 
-it('the context of an image reaches its site after a token rotation, and then trusts only the members', async () => {
+it('a context from `image build` reaches its site after a token rotation, and then trusts only members', async () => {
   const { startServer, status, context, token } = await setUp()
   expect(await status()).toMatchObject(failure(3, /shop is offline: it is not connected/))
   token.rotate({ generation: 1, genesis: digest('0'.repeat(64)), secret: new Secret(randomBytes(32)) })
@@ -190,7 +190,7 @@ it('errors distinguish a removed key from a cluster that has not formed', async 
   await eventually(async () => expect(await status()).toMatchObject(failure(3, /have not formed a cluster/)))
 })
 
-it('a stranger cannot register for a site, accept a connection, or use up the connections of a site', async () => {
+it('an unauthorized client of the rendezvous cannot register for a site, accept its connections or exhaust its quota', async () => {
   const { startServer, status, at } = await setUp({ maxConnectionsPerSite: 4 })
   const server = await startServer()
   const { credentials } = await newIdentity()
@@ -306,7 +306,7 @@ it('any command refreshes an old member list', async () => {
   expect(context()?.members).toHaveProperty(id)
 })
 
-it('a refusal names the limit, and one key does not lock out another', async () => {
+it('the rendezvous limits connections per key, and names the limit in its refusal', async () => {
   const { startServer, status, connect, at, warnings } = await setUp({ maxConnectionsPerKey: 4 })
   const reader = await newIdentity()
   const { id } = await startServer([reader.id])
@@ -326,7 +326,7 @@ it('a site stays reachable while another site uses all connections of the rendez
   expect((await connect(modest.id)).readyState).toBe('open')
 })
 
-it('a server reports the limit that keeps it out, until the limit is raised', async () => {
+it('a server reports the rendezvous limit that blocks its registration, until the limit is raised', async () => {
   const { startServer, stopRendezvous, startRendezvous, connect } = await setUp({ maxMachinesPerAddress: 1 })
   await startServer()
   const { registration, id } = await startServer()
@@ -341,7 +341,7 @@ it('a server reports the limit that keeps it out, until the limit is raised', as
   await eventually(() => expect(registration.problems()).toEqual([]))
 })
 
-it('--operator admits a site although strangers from many networks have filled the rendezvous', async () => {
+it('a rendezvous with --operator admits that operator’s site even if other networks have filled it', async () => {
   const { startServer, status, registerFrom, operators, me } = await setUp({ maxMachines: 3 })
   for (const host of [1, 2, 3]) expect(await registerFrom(`127.0.0.${host}`)).toEqual({ kind: 'ok' })
   const server = await startServer()
@@ -358,7 +358,7 @@ it('--operator admits a site although strangers from many networks have filled t
   expect(await status()).toMatchObject(failure(3, /last seen/))
 })
 
-it('--operator gives a site its own connections, even if a stranger shares its address', async () => {
+it('a rendezvous with --operator reserves connections for that operator’s site, even if another site shares its IP address', async () => {
   const { startServer, connect, at, operators, me } = await setUp({ maxConnections: 5 })
   operators.push(me.id)
   const stranger = await newIdentity()

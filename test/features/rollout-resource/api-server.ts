@@ -12,7 +12,7 @@ import { NODES, type ObjectStore, Objects } from '../../../lab/kubernetes/object
 import { createAuthority, type Pair, sign } from '../../../lab/kubernetes/pki.ts'
 import { respond } from '../../../lab/kubernetes/response.ts'
 
-/** With revisions and a history. */
+/** An in-memory object store with revisions and a change history. */
 class MemoryStore implements ObjectStore {
   readonly #entries = new Map<string, EtcdEntry & { readonly created: string }>()
   #changes: EtcdChange[] = []
@@ -68,7 +68,7 @@ class MemoryStore implements ObjectStore {
     return 'ended'
   }
 
-  /** Compaction, as in etcd: earlier watches must list again. */
+  /** Compacts the history as etcd does, so that older watches must list again. */
   forget(): void {
     this.#changes = []
     this.#forgotten = this.#revision
@@ -142,7 +142,7 @@ export class ApiServerFake {
     return stringify({ clusters: [{ name: 'own', cluster }], users: [{ name: 'admin', user }] })
   }
 
-  /** With administrator's rights, like kubectl. */
+  /** Sends a request as the cluster administrator. */
   ask(method: string, path: string, body?: object): Promise<HttpsReply> {
     return call(`${this.#url}${path}`, {
       method,

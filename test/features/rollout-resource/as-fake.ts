@@ -1,2 +1,2 @@
-/** What `installFake` writes into a fake's first line. Import it before the fake's parts. */
+/** Defines the globals that `installFake` normally writes into a fake. Import this file before the fake's modules. */
 Object.assign(globalThis, { FAKE: { version: 'v1.33.10+k3s1', commit: '0badcafe', tempo: 0.1 } })

@@ -1,4 +1,4 @@
-/** The controller and its client of Kubernetes, over real TLS. */
+/** Tests the controller and its Kubernetes client over real TLS. */
 
 import { describe, expect, it, type TestContext } from 'vitest'
 import { until } from '../../../lab/machines/until.ts'
@@ -22,7 +22,7 @@ import { ApiServerFake } from './api-server.ts'
 const IMAGE = `https://files.example/os-v2.img@sha256:${'a'.repeat(64)}`
 const PATIENCE = { timeoutMs: 120_000, everyMs: 50 }
 
-/** What all servers of a cluster agree on. */
+/** The replicated state that all servers share. */
 class Cluster {
   readonly orders: { readonly command: Command; readonly by: CommandIssuer }[] = []
   readonly history: HistoryEntry[] = []
@@ -30,7 +30,7 @@ class Cluster {
   index = 7
   leader = 'a'
 
-  /** Each command once, by its number, like the plan. */
+  /** Runs each command once per idempotency key, as the real plan does. */
   order(command: Command, by: CommandIssuer): CommandAnswer {
     const isKnown = this.orders.some(({ by: { once } }) => JSON.stringify(once) === JSON.stringify(by.once))
     if (!isKnown) {
@@ -110,8 +110,8 @@ async function untilPhase(api: ApiServerFake, name: string, phase: string): Prom
   return until(`${name} is ${phase}`, look, { ...PATIENCE, describe: () => last })
 }
 
-describe('a server that leads a Kubernetes', () => {
-  it('makes Rollouts known, and carries out each once, whoever leads', async (test) => {
+describe('the Rollout controller', () => {
+  it('installs the CRD, and runs each Rollout once, even across a leader change', async (test) => {
     await using api = await ApiServerFake.start()
     const cluster = new Cluster()
     const said = serverOf(cluster, api, 'a', test)
@@ -141,7 +141,7 @@ describe('a server that leads a Kubernetes', () => {
   })
 })
 
-describe('a watch', () => {
+describe('a Kubernetes watch', () => {
   async function listed(server: ApiServerFake, { onTestFinished }: TestContext) {
     const { server: url, credentials } = parseKubeconfig(server.kubeconfig())
     const api = connectKubernetes(url, credentials)
@@ -155,7 +155,7 @@ describe('a watch', () => {
   }
   const event = (type: string) => ({ value: { type, object: { metadata: { name: 'os' } } } })
 
-  it('tells each change since the list, until the caller leaves', async (test) => {
+  it('yields every change since the list, until it is aborted', async (test) => {
     await using server = await ApiServerFake.start()
     const { watch, leaving } = await listed(server, test)
     const events = watch()
@@ -183,8 +183,8 @@ describe('a watch', () => {
   })
 })
 
-describe('the API server', () => {
-  it('refuses by the definition what is wrong, and counts as a generation what is not status', async (test) => {
+describe('the fake API server', () => {
+  it('validates Rollouts against the CRD, and increments the generation only for changes outside the status', async (test) => {
     await using api = await ApiServerFake.start()
     const cluster = new Cluster()
     serverOf(cluster, api, 'a', test)

@@ -27,7 +27,7 @@ const rolloutOf = (number: number, more: Partial<StatusRollout> = {}): StatusRol
   ...more,
 })
 
-/** A cluster with one Rollout, whose spec a person changes. */
+/** A cluster with one Rollout resource, whose spec the test changes. */
 class Stage {
   resource: RolloutResource
   seen: RolloutClusterState = { index: 40, rollout: null, history: [], at: '2026-12-18T00:00:00Z' }
@@ -38,14 +38,14 @@ class Stage {
     this.resource = { metadata, spec: { images: [IMAGE], ...spec }, status: {} }
   }
 
-  /** Writes the status. */
+  /** Reconciles once, and writes the status. */
   step(): ReconcileStep {
     const step = reconcileRollout(this.resource, this.seen, this.known)
     this.resource = { ...this.resource, status: step.status }
     return step
   }
 
-  /** Until there is a command, or nothing left to do. */
+  /** Reconciles until there is a command to send or nothing changes. */
   settle(): ReconcileStep {
     for (;;) {
       const before = JSON.stringify(this.resource.status)
@@ -69,7 +69,7 @@ class Stage {
     this.seen = { ...this.seen, index: this.seen.index + 1, rollout, history }
   }
 
-  /** This generation's command has led to this rollout. */
+  /** Simulates that the current generation's command produced this rollout. */
   obeyed(rollout: StatusRollout): void {
     this.known = { ...this.known, answer: { ok: true, message: 'done', hint: null, later: false } }
     this.see(rollout)
@@ -80,7 +80,7 @@ class Stage {
   }
 }
 
-/** Its first rollout, number 4, is running. */
+/** Returns a resource whose first rollout, number 4, is running. */
 function begun(spec: object = {}): Stage {
   const stage = new Stage(spec)
   stage.settle()
@@ -99,8 +99,8 @@ const lineOf = (stage: Stage, index: number): HistoryEntry => ({
   by: { who: orderedBy(stage.resource), where: 'rack-1', why: null },
 })
 
-describe('a new resource', () => {
-  it('notes the plan’s index, and only then is the upgrade ordered, under its own name', () => {
+describe('a new Rollout resource', () => {
+  it('records the plan index first, and then requests the upgrade with its own idempotency key', () => {
     const stage = new Stage({ version: 'v2', canary: 1, healthDeadline: '90s', why: 'a new kernel' })
     expect(stage.step()).toMatchObject({
       status: { phase: 'Pending', order: { generation: 1, index: 40 } },
@@ -120,7 +120,7 @@ describe('a new resource', () => {
     })
   })
 
-  it('whose command was obeyed under another leader is not ordered again', () => {
+  it('does not repeat a command that a previous leader already ran', () => {
     const stage = new Stage()
     stage.step()
     stage.see(rolloutOf(4), lineOf(stage, 41))
@@ -130,13 +130,13 @@ describe('a new resource', () => {
     })
   })
 
-  it('of which the history tells from before its time, by the same name, is ordered', () => {
+  it('starts its upgrade even if an older resource of the same name is in the history', () => {
     const stage = new Stage()
     stage.see(null, lineOf(stage, 12))
     expect(stage.settle().next?.kind).toBe('order')
   })
 
-  it('with a container image has it made first, once', () => {
+  it('with a container image first converts that image, once', () => {
     const stage = new Stage({ images: ['docker://registry.example/os:v2'], architectures: ['arm64'] })
     const { next, status } = stage.settle()
     expect(next).toEqual({
@@ -154,13 +154,13 @@ describe('a new resource', () => {
     })
   })
 
-  it('with the words of a system’s own has them looked at first, too', () => {
+  it('with an OS-specific `ref:` image first resolves that reference', () => {
     const stage = new Stage({ images: ['ref:dup'] })
     const wanted = { source: 'ref:dup', architectures: [], signature: null }
     expect(stage.settle().next).toEqual({ kind: 'image', wanted })
   })
 
-  it('waits for a machine that is on its way, and for a rollout of the distribution', () => {
+  it('waits for a machine that is mid-step, and for a Kubernetes rollout', () => {
     const stage = new Stage()
     stage.see(rolloutOf(3, { nodes: [node('rack-1', 'changing')] }))
     expect(stage.settle()).toMatchObject({
@@ -174,7 +174,7 @@ describe('a new resource', () => {
     expect(stage.settle().next?.kind).toBe('order')
   })
 
-  it('that is refused says why, and is not given again', () => {
+  it('shows the reason for a permanent refusal, and does not retry', () => {
     const stage = new Stage()
     stage.settle()
     const answer = {
@@ -199,7 +199,7 @@ describe('a new resource', () => {
     expect(stage.settle().next).toBeNull()
   })
 
-  it('that is refused for now is given again, as the same command', () => {
+  it('retries the same command after a temporary refusal', () => {
     const stage = new Stage()
     const first = stage.settle().next
     stage.known = { ...NOTHING, answer: { ok: false, message: 'no leader', hint: null, later: true } }
@@ -209,18 +209,18 @@ describe('a new resource', () => {
 
   it.each([
     ['no images', { images: [] }, /images/],
-    ['what is no image', { images: ['https://files.example/os.img'] }, /images/],
-    ['a deadline of a second', { healthDeadline: '1s' }, /healthDeadline/],
-    ['hours that never come', { window: '02:00-02:00' }, /must not begin and end.*\n.*window/],
+    ['an image URL without a digest', { images: ['https://files.example/os.img'] }, /images/],
+    ['a one-second health deadline', { healthDeadline: '1s' }, /healthDeadline/],
+    ['an empty maintenance window', { window: '02:00-02:00' }, /must not begin and end.*\n.*window/],
     ['two container images', { images: ['docker://a/b', 'docker://a/c'] }, /must be the only one/],
-    ['a signature too many', { signatures: ['a', 'b'] }, /one signature per image/],
-  ])('with %s is refused in words', (_, spec, words) => {
+    ['more signatures than images', { signatures: ['a', 'b'] }, /one signature per image/],
+  ])('with %s is refused with an explanation', (_, spec, words) => {
     const { status, next } = new Stage(spec).settle()
     expect(next).toBeNull()
     expect(status).toMatchObject({ phase: 'Refused', message: expect.stringMatching(words) })
   })
 
-  it('that is paused begins nothing until it runs', () => {
+  it('in state Paused starts nothing until it is set to Running', () => {
     const stage = new Stage({ state: 'Paused' })
     expect(stage.settle()).toMatchObject({ status: { phase: 'Paused', observedGeneration: 1 }, next: null })
     stage.change({ state: 'Running' })
@@ -228,8 +228,8 @@ describe('a new resource', () => {
   })
 })
 
-describe('a resource whose rollout runs', () => {
-  it('shows how far it is, those first that are not done', () => {
+describe('a running Rollout resource', () => {
+  it('shows its progress, with unfinished nodes first', () => {
     const { status } = begun()
     expect(status).toMatchObject({ phase: 'Running', done: '1/2', rollout: 4, target: 'the image v2' })
     expect(status.nodes).toEqual([
@@ -238,7 +238,7 @@ describe('a resource whose rollout runs', () => {
     ])
   })
 
-  it('is ready when everyone has it who can, and names who cannot', () => {
+  it('is Ready when all eligible nodes are upgraded, and lists skipped nodes', () => {
     const stage = begun()
     const nodes = [node('rack-1', 'done'), node('rack-2', 'skipped', 'has no A/B slots')]
     stage.see(rolloutOf(4, { state: 'done', nodes }))
@@ -248,7 +248,7 @@ describe('a resource whose rollout runs', () => {
     expect(status.conditions?.[0]).toMatchObject({ type: 'Ready', status: 'True' })
   })
 
-  it('says when a condition changed, not when it was looked at', () => {
+  it('updates lastTransitionTime only when a condition changes', () => {
     const stage = begun()
     const since = (): (string | undefined)[] =>
       stage.status.conditions?.map(({ lastTransitionTime }) => lastTransitionTime) ?? []
@@ -266,7 +266,7 @@ describe('a resource whose rollout runs', () => {
     ['Paused', 'pause'],
     ['Aborted', 'abort'],
     ['RolledBack', 'rollback'],
-  ])('and that is to be %s orders the %s, once', (state, to) => {
+  ])('that is set to %s sends the %s command once', (state, to) => {
     const stage = begun()
     stage.change({ state })
     expect(stage.settle().next).toMatchObject({ command: { verb: 'rollout', to }, once: { name: 'u-1 2' } })
@@ -278,7 +278,7 @@ describe('a resource whose rollout runs', () => {
     ['Paused', 'pause'],
     ['Aborted', 'abort'],
     ['RolledBack', 'rollback'],
-  ])('and that is to be %s while the distribution’s goes round orders the %s afterwards', (state, to) => {
+  ])('that is set to %s during a Kubernetes rollout sends the %s command afterwards', (state, to) => {
     const stage = begun()
     stage.see(rolloutOf(3, { kind: 'distribution' }))
     stage.change({ state })
@@ -290,7 +290,7 @@ describe('a resource whose rollout runs', () => {
     expect(stage.settle().next).toMatchObject({ command: { verb: 'rollout', to } })
   })
 
-  it('halts with the reason, and goes on when a person has raised `resume`', () => {
+  it('shows the reason for a halt, and resumes when `resume` is incremented', () => {
     const stage = begun()
     stage.see(rolloutOf(4, { state: 'halted', reason: 'rack-2: died' }))
     expect(stage.settle().status).toMatchObject({
@@ -302,7 +302,7 @@ describe('a resource whose rollout runs', () => {
     expect(stage.settle().next).toMatchObject({ command: { verb: 'rollout', to: 'resume' } })
   })
 
-  it('begins another with other images, and goes on at another pace', () => {
+  it('updates the rollout when its limits change, and starts a new one when its images change', () => {
     const stage = begun()
     stage.change({ maxUnavailable: 3, window: '02:00-05:00' })
     const limits = {
@@ -318,7 +318,7 @@ describe('a resource whose rollout runs', () => {
     expect(stage.settle().next).toMatchObject({ command: { verb: 'upgrade' }, once: { name: 'u-1 3' } })
   })
 
-  it('says that another came after it, and does not touch that one', () => {
+  it('becomes Superseded by a later rollout, and does not affect that rollout', () => {
     const stage = begun()
     stage.see(rolloutOf(5))
     expect(stage.settle().status).toMatchObject({ phase: 'Superseded', nodes: [] })
@@ -335,7 +335,7 @@ describe('a resource whose rollout runs', () => {
     expect(stage.settle().next).toMatchObject({ command: { verb: 'upgrade' } })
   })
 
-  it('goes on when its next wish makes no sense, and says both', () => {
+  it('reports an invalid spec change while its rollout continues', () => {
     const stage = begun()
     stage.change({ images: ['nonsense'] })
     expect(stage.settle().status).toMatchObject({ phase: 'Refused', rollout: 4, done: '1/2' })
@@ -344,11 +344,11 @@ describe('a resource whose rollout runs', () => {
   })
 })
 
-describe('a resource whose rollout is held up', () => {
+describe('a halted or paused Rollout resource', () => {
   const HALTED = { state: 'halted', reason: 'rack-2: died' } as const
   const CANARY = { state: 'paused', reason: 'rack-1 runs it: look at it' } as const
 
-  /** The command that this change of the spec gives, by the rollout's phase. */
+  /** Returns the command that this spec change produces. */
   const orderedBy = (stage: Stage, spec: object): unknown => {
     stage.settle()
     stage.change(spec)
@@ -357,7 +357,7 @@ describe('a resource whose rollout is held up', () => {
     return next.command.verb === 'rollout' ? next.command.to : next.command.verb
   }
 
-  it.each([HALTED, CANARY])('goes on by no other change than a raised `resume`: $state', (held) => {
+  it.each([HALTED, CANARY])('resumes only when `resume` is incremented: $state', (held) => {
     const stage = begun()
     stage.see(rolloutOf(4, held))
     expect(orderedBy(stage, { why: 'a better text' })).toBeNull()
@@ -372,7 +372,7 @@ describe('a resource whose rollout is held up', () => {
     expect(orderedBy(stage, { resume: 1 })).toBe('resume')
   })
 
-  it('by a machine that stays down says how to end its turn, where everyone is to go back', () => {
+  it('suggests `muster lock break` if a machine that is down blocks the rollback', () => {
     const stage = begun()
     const nodes = [node('rack-2', 'changing', 'is down: it is rebooting, or does not come up')]
     stage.see(rolloutOf(4, { ...HALTED, nodes }))
@@ -380,7 +380,7 @@ describe('a resource whose rollout is held up', () => {
     expect(stage.settle().status.message).toMatch(/^waiting for rack-2 .*`muster lock break`$/)
   })
 
-  it('by its own `state` goes on when that is Running again', () => {
+  it('that was paused by `state` resumes when that is set to Running', () => {
     const stage = begun()
     expect(orderedBy(stage, { state: 'Paused' })).toBe('pause')
     stage.obeyed(rolloutOf(4, { state: 'paused' }))
@@ -388,7 +388,7 @@ describe('a resource whose rollout is held up', () => {
     expect(orderedBy(stage, { state: 'Running' })).toBe('resume')
   })
 
-  it('by a failure does not go on because it is no longer to be paused, but by what was raised meanwhile', () => {
+  it('that failed is not resumed by toggling `state`, unless `resume` was incremented too', () => {
     const stage = begun()
     stage.see(rolloutOf(4, HALTED))
     expect(orderedBy(stage, { state: 'Paused' })).toBeNull()
@@ -397,7 +397,7 @@ describe('a resource whose rollout is held up', () => {
     expect(orderedBy(stage, { state: 'Running' })).toBe('resume')
   })
 
-  it('begins again where it was given up here, not where somebody else did that', () => {
+  it('restarts after an abort through its own spec, but not after an external abort', () => {
     const stage = begun()
     stage.see(rolloutOf(4, { state: 'aborted' }))
     expect(orderedBy(stage, { why: 'a better text' })).toBeNull()
@@ -405,7 +405,7 @@ describe('a resource whose rollout is held up', () => {
     expect(orderedBy(stage, { state: 'Running' })).toBe('upgrade')
   })
 
-  it('on the way back goes on by a raised `resume`, and begins again where it was given up here', () => {
+  it('resumes a rollback when `resume` is incremented, and restarts it after an abort through its spec', () => {
     const stage = begun()
     expect(orderedBy(stage, { state: 'RolledBack' })).toBe('rollback')
     stage.obeyed(rolloutOf(5, { ...HALTED, isBack: true }))
@@ -420,7 +420,7 @@ describe('a resource whose rollout is held up', () => {
   })
 })
 
-it('names the resource and its generation in the history, in the space that there is', () => {
+it('the history names the Rollout resource and its generation, truncated to 64 characters', () => {
   const { resource } = new Stage()
   expect(orderedBy(resource)).toBe('Kubernetes, Rollout os (1)')
   const long = { ...resource, metadata: { ...resource.metadata, name: 'x'.repeat(253) } }

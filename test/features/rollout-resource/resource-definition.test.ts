@@ -14,11 +14,11 @@ const example = z
 
 const [{ schema }] = DEFINITION.spec.versions
 const { spec: structure } = schema.openAPIV3Schema.properties
-/** By nothing but the definition, like the API server. */
+/** Validates against the CRD's schema only, as the API server does. */
 const asServer = z.fromJSONSchema(JSON.parse(JSON.stringify(structure)))
 
-describe('the definition of Rollouts', () => {
-  it('is one that the API server takes', () => {
+describe('the Rollout CRD', () => {
+  it('passes the fake API server’s validation', () => {
     expect(() => checkDefinition(Kube.parse(DEFINITION))).not.toThrow()
     const { spec, ...rest } = DEFINITION
     expect(() => checkDefinition(Kube.parse({ ...rest, spec: { ...spec, group: 'muster' } }))).toThrow(
@@ -26,14 +26,14 @@ describe('the definition of Rollouts', () => {
     )
   })
 
-  it('explains every key', () => {
+  it('has a description for every spec field', () => {
     const { properties } = z
       .object({ properties: z.record(z.string(), z.looseObject({ description: z.string() })) })
       .parse(structure)
     expect(Object.keys(properties).sort()).toEqual(Object.keys(specSchema.shape).sort())
   })
 
-  it('lets the example in', () => {
+  it('accepts the example resource', () => {
     expect(example).toMatchObject({ apiVersion: API_VERSION, kind: DEFINITION.spec.names.kind })
     expect(specSchema.strict().parse(example.spec)).toMatchObject({ version: 'v2', canary: 1 })
     expect(asServer.parse(example.spec)).toMatchObject(example.spec)
@@ -42,12 +42,12 @@ describe('the definition of Rollouts', () => {
   it.each([
     ['no images', { images: [] }],
     ['an image without a digest', { images: ['https://files.example.org/os-v2.img'] }],
-    ['a file of the leading server', { images: ['dir:/root'] }],
-    ['a state that there is not', { state: 'Gone' }],
-    ['no agent at once', { maxUnavailable: 0 }],
-    ['half a canary', { canary: 0.5 }],
+    ['a local path on the leader', { images: ['dir:/root'] }],
+    ['an unknown state', { state: 'Gone' }],
+    ['maxUnavailable: 0', { maxUnavailable: 0 }],
+    ['a fractional canary count', { canary: 0.5 }],
     ['a deadline without a unit', { healthDeadline: '90' }],
-  ])('keeps out what has %s, as muster does', (_, wrong) => {
+  ])('rejects a spec with %s, as muster does', (_, wrong) => {
     const spec = { ...example.spec, ...wrong }
     expect(asServer.safeParse(spec).success).toBe(false)
     expect(specSchema.safeParse(spec).success).toBe(false)

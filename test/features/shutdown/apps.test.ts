@@ -26,8 +26,8 @@ function kubernetes(nodes: readonly Partial<KubernetesNode>[], pods: Record<stri
   return { api: api as KubernetesApi, changes }
 }
 
-describe('the apps', () => {
-  it('stop once every Node is cordoned, but not those that others need, nor those on dead machines', async () => {
+describe('in a cluster shutdown, apps', () => {
+  it('are stopped after all Nodes are cordoned, except system pods and pods on dead machines', async () => {
     const { api, changes } = kubernetes(
       [{ name: 'on' }, { name: 'dead' }, { name: 'kept', isCordoned: true }],
       {
@@ -47,7 +47,7 @@ describe('the apps', () => {
     ])
   })
 
-  it('count as stopped although a pod that tolerates the cordon is back', async () => {
+  it('count as stopped even if a pod that tolerates the cordon is re-created', async () => {
     const pods = { on: [pod('default', 'web')] }
     const { api } = kubernetes([{ name: 'on' }], pods)
     const asked = new Set<string>()
@@ -56,7 +56,7 @@ describe('the apps', () => {
     expect(await stopApps(api, ['on'], asked)).toBe(0)
   })
 
-  it('start when all machines that were on are ready, or after two minutes', () => {
+  it('restart when all previously running machines are ready, or after two minutes', () => {
     const status = {
       ...readyStatus(),
       nodes: [node(0), node(1, { stage: 'meshing' }), node(2, { alive: false })],
@@ -67,7 +67,7 @@ describe('the apps', () => {
     expect(mayStartApps(['rack-1', 'rack-3'], status, APPS_WAIT_MS)).toBe(true)
   })
 
-  it('do not start on a machine that is being drained', async () => {
+  it('do not restart on a machine that is being drained', async () => {
     const { api, changes } = kubernetes(
       [{ name: 'drained', annotations: { [SHUT_DOWN]: 'on', [CORDONED]: '' } }],
       {},

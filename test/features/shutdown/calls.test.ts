@@ -12,13 +12,13 @@ import { GOING, ORDER, planWith, TIMEOUT_MS } from '../../core/shutdown/fixtures
 
 const REPORT = { boot: 'theirs', now: 7_000, stage: null, isServing: false, stays: null }
 
-test('only a server of the plan may give the order', () => {
+test('only a server in the plan may order a shutdown', () => {
   const plan = planWith(['server', 'agent'].map((role) => ({ id: role, name: role, role })))
   expect(['server', 'agent', 'stranger'].filter((id) => mayOrder(plan, id as NodeId))).toEqual(['server'])
   expect(mayOrder(null, 'server' as NodeId)).toBe(false)
 })
 
-test('the first call asks for the member’s time, and the second follows at once with the order in that time', () => {
+test('a shutdown first requests a member’s clock, then immediately sends the deadline in that member’s time', () => {
   expect(orderFor(UNCALLED, GOING)).toBeNull()
   const { callee, againMs } = afterCall(UNCALLED, REPORT, 2_000)
   expect([callee.answer, againMs]).toEqual(['awaited', 0])
@@ -28,7 +28,7 @@ test('the first call asks for the member’s time, and the second follows at onc
   expect(afterCall(told, null, 9_000).callee).toEqual({ ...told, answer: 'none' })
 })
 
-test('a member says why it stays on, but only to a call with the order', () => {
+test('a member reports why it stays on only in reply to a shutdown order', () => {
   expect(answerToCall(GOING, ORDER, true)).toEqual({ stage: 'announce', stays: null })
   expect(answerToCall(null, null, true)).toEqual({ stage: null, stays: null })
   expect(answerToCall(null, ORDER, false).stays).toBe('it does not know the requesting server')

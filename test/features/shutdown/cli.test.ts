@@ -27,7 +27,7 @@ beforeEach(async () => {
 })
 
 describe('muster shutdown', () => {
-  it('asks first, and names the machines', async () => {
+  it('prompts first, and lists the machines', async () => {
     expect((await type([])).code).toBe(2)
     const declined = await type([], { isInteractive: true, stdin: 'n\n' })
     expect(declined.stderr).toContain('powers off rack-1, rack-2, rack-3, rack-4 within 5m')
@@ -35,7 +35,7 @@ describe('muster shutdown', () => {
     expect((await type([], { isInteractive: true, stdin: 'y\n' })).code).toBe(0)
   })
 
-  it('tells each step once', async () => {
+  it('prints each step once', async () => {
     const { code, stdout } = await type(['--yes', '--timeout', '2m', '--why', 'UPS'])
     expect(lab().daemon.shutdowns).toMatchObject([{ timeoutMs: 120_000, why: 'UPS' }])
     expect(stdout.split('\n').slice(1, 5)).toEqual([
@@ -51,7 +51,7 @@ describe('muster shutdown', () => {
     expect((await type(['--yes', '--timeout', timeout])).code).toBe(2)
   })
 
-  it('fails if a machine stays on, but only mentions one that was silent', async () => {
+  it('fails if a machine stays on, but only notes an unreachable machine', async () => {
     lab().daemon.shutdownProgress = [progress('off', 'older')]
     expect(await type(['--yes'])).toMatchObject({
       code: 1,
@@ -65,7 +65,7 @@ describe('muster shutdown', () => {
     })
   })
 
-  it('fails if the server refuses, or falls silent too early', async () => {
+  it('fails if the server refuses, or stops responding too early', async () => {
     lab().daemon.shutdownProgress = [progress('agents', 'going')]
     expect(await type(['--yes'])).toMatchObject({
       code: 1,

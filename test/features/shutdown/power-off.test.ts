@@ -16,7 +16,7 @@ afterEach(() => rmSync(root, { recursive: true }))
 const ran = (): string => readFileSync(join(root, 'ran'), 'utf8')
 const limits = (): string[] => globSync(join(root, 'run/**/*.conf')).map((path) => readFileSync(path, 'utf8'))
 
-it('gives systemd no more time than is left, and takes that back if the machine stays on', async () => {
+it('powering off caps systemd’s stop timeouts at the remaining time, and reverts that if the machine stays on', async () => {
   mkdirSync(join(root, 'run/systemd/system'), { recursive: true })
   const power = powerSwitch({ PATH: root }, root)
   expect(await power.off(30_000)).toBeNull()
@@ -28,7 +28,7 @@ it('gives systemd no more time than is left, and takes that back if the machine 
   expect(limits()).toEqual([])
 })
 
-it('runs `poweroff` elsewhere, or the program that a person names, and tells why that fails', async () => {
+it('without systemd, powering off runs `poweroff` or MUSTER_POWEROFF, and reports a failure', async () => {
   await powerSwitch({ PATH: root }, root).off(30_000)
   await powerSwitch({ PATH: root, MUSTER_POWEROFF: 'own' }, root).off(30_000)
   expect(ran()).toBe('poweroff\nown\n')

@@ -14,7 +14,7 @@ const stage = await formed({ count: 1 })
 const status = statusIn(stage, stage.actor(0))
 const BACK: ShutdownRecord = { ...GOING, phase: 'returning' }
 
-/** The shutdown powered off a. The other one was off before. */
+/** The shutdown powered off machine a. The other machine was already off. */
 const seeing = (a: Partial<StatusNode> = {}): StatusDocument => ({
   ...status,
   nodes: status.nodes.flatMap((node) => [
@@ -23,13 +23,13 @@ const seeing = (a: Partial<StatusNode> = {}): StatusDocument => ({
   ]),
 })
 
-test('all are back when there is a leader, and those that were on are ready', () => {
+test('a cluster has returned from a shutdown when it has a leader and all previously running machines are ready', () => {
   expect([areAllBack(BACK, seeing()), mayStartApps(['a'], seeing(), 0)]).toEqual([true, true])
   expect(areAllBack(BACK, { ...seeing(), cluster: { ...status.cluster, leader: null } })).toBe(false)
 })
 
 test.each([{ alive: false }, { stage: 'joining' }] as const)(
-  'the apps wait two minutes for a machine with %j',
+  'after a shutdown, apps wait up to two minutes for a machine with %j',
   (a) => {
     expect(areAllBack(BACK, seeing(a))).toBe(false)
     expect([APPS_WAIT_MS - 1, APPS_WAIT_MS].map((ms) => mayStartApps(['a'], seeing(a), ms))).toEqual([
@@ -47,7 +47,7 @@ test.each<[string, ShutdownRecord | null, StatusDocument | null]>([
   ['this machine did not power off with the cluster: denied', { ...BACK, failure: 'denied' }, null],
   ['the cluster is starting after a shutdown', BACK, null],
   ['the cluster is starting after a shutdown, and waits for a', BACK, seeing({ alive: false })],
-])('people read "%s"', (text, record, seen) => {
+])('the status message for a shutdown record is "%s"', (text, record, seen) => {
   expect(
     shutdownProblems(record, seen)
       .map(({ message }) => message)
@@ -59,6 +59,6 @@ test.each([
   [null, 'power on the other machines;'],
   [seeing({ alive: false }), 'power on a;'],
   [seeing({ stage: 'joining' }), 'all machines are on'],
-])('people are asked to power on only what is off (%#)', (seen, hint) => {
+])('the hint after a shutdown asks to power on only the machines that are off (%#)', (seen, hint) => {
   expect(shutdownProblems(BACK, seen)[0]?.hint).toContain(hint)
 })

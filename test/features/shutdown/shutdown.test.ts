@@ -16,10 +16,10 @@ interface Machine {
   disk: ShutdownRecord | null
   boots: number
   uptimeMs: number
-  /** What `poweroff` says. `ignored`: it succeeds, and nothing happens. */
+  /** The error from `poweroff`. With `ignored`, the command succeeds but has no effect. */
   fault: string | null
   backUp(): Promise<string>
-  /** Its questions to the agent wait for this. */
+  /** This machine's calls to the agent wait for this promise. */
   wayToAgent?: Promise<void>
 }
 
@@ -108,7 +108,7 @@ function boot(...those: Machine[]): void {
   }
 }
 
-/** Three servers, and an agent. */
+/** Starts three servers and an agent. */
 function cluster(distribution: typeof kind = 'etcd'): void {
   happened = []
   kind = distribution
@@ -127,7 +127,7 @@ async function shutDown(server: Machine, timeoutMs = TIMEOUT_MS): Promise<Shutdo
   return (await Array.fromAsync(begun)).at(-1)
 }
 
-/** The shutdown stands at its backup from then on. */
+/** Starts a shutdown that then hangs in its backup stage. */
 async function untilBackupHangs(): Promise<void> {
   const begun = Promise.withResolvers<void>()
   for (const each of machines)
@@ -139,8 +139,8 @@ async function untilBackupHangs(): Promise<void> {
   await begun.promise
 }
 
-describe('a shutdown', () => {
-  it('stops the apps only once the server that does so has heard from every machine', async () => {
+describe('a cluster shutdown', () => {
+  it('stops the apps only after the coordinating server has heard from every machine', async () => {
     cluster('k3s')
     const way = Promise.withResolvers<void>()
     at(0).wayToAgent = way.promise
@@ -162,7 +162,7 @@ describe('a shutdown', () => {
     expect(happened).toHaveLength(5)
   })
 
-  it('is one, if each server’s UPS orders it', async () => {
+  it('runs only once if every server’s UPS requests it', async () => {
     cluster()
     await Promise.all([0, 1, 2].map((index) => shutDown(at(index))))
     await expect.poll(isAllOff).toBe(true)
@@ -177,7 +177,7 @@ describe('a shutdown', () => {
     expect(happened).toEqual(['rack-4', 'rack-1'])
   })
 
-  it('leaves the servers the last quarter of the time, whatever hangs', async () => {
+  it('reserves the last quarter of the timeout for the servers, even if the backup hangs', async () => {
     cluster()
     await untilBackupHangs()
     pass(0.75 * TIMEOUT_MS)
@@ -185,7 +185,7 @@ describe('a shutdown', () => {
     expect(at(0).disk?.remarks.backup).toBe('no backup was complete in time')
   })
 
-  it('is hurried by a second order with less time', async () => {
+  it('is shortened by a second request with a lower timeout', async () => {
     cluster()
     await untilBackupHangs()
     void shutDown(at(2), 10_000)
@@ -194,7 +194,7 @@ describe('a shutdown', () => {
     await expect.poll(isAllOff).toBe(true)
   })
 
-  it('goes on without the server that began it, and after a restart of a daemon', async () => {
+  it('continues without the server that started it, and across a daemon restart', async () => {
     cluster()
     await untilBackupHangs()
     for (const each of machines) each.backUp = async () => 'the-second'
@@ -216,7 +216,7 @@ describe('a shutdown', () => {
     expect(codesOf(at(0))).toEqual(['shutdown.failed'])
   })
 
-  it('is not for an agent to order, here or by a call', () => {
+  it('cannot be ordered by an agent, locally or by RPC', () => {
     cluster()
     expect(at(3).daemon?.begin({ who: 'root', why: null, timeoutMs: TIMEOUT_MS })).toMatchObject({
       ok: false,
@@ -226,8 +226,8 @@ describe('a shutdown', () => {
   })
 })
 
-describe('an old order', () => {
-  it('means nothing to another boot, or after its end', () => {
+describe('a stale shutdown order', () => {
+  it('is ignored after a reboot or after its deadline', () => {
     cluster()
     boot(at(3))
     expect(at(3).daemon?.answer(ORDER, idOf(0)).stage).toBeNull()
@@ -235,7 +235,7 @@ describe('an old order', () => {
     expect(at(2).daemon?.answer(ORDER, idOf(0)).stage).toBeNull()
   })
 
-  it('leaves a machine on that is back before the others are off, and that stays quiet', async () => {
+  it('does not power off a machine that has already rebooted, whose alerts stay suppressed', async () => {
     cluster()
     await untilBackupHangs()
     boot(at(3))
@@ -249,7 +249,7 @@ describe('an old order', () => {
     expect(at(3).daemon?.isQuiet('machines')).toBe(true)
   })
 
-  it('is dropped by a server that stood still until long after it', async () => {
+  it('is dropped by a server that was frozen until long after the deadline', async () => {
     cluster()
     await untilBackupHangs()
     pass(TIMEOUT_MS + OVERDUE_MS)
@@ -258,10 +258,10 @@ describe('an old order', () => {
   })
 })
 
-describe('the quiet after a shutdown', () => {
+describe('alert suppression after a shutdown', () => {
   const areQuiet = (): boolean[] => machines.flatMap(({ daemon }) => daemon?.isQuiet('machines') ?? [])
 
-  it('ends when all are back, and later for the apps, which have to start', async () => {
+  it('ends for machines when all are back, and later for apps', async () => {
     cluster()
     await shutDown(at(0))
     await expect.poll(isAllOff).toBe(true)
@@ -272,7 +272,7 @@ describe('the quiet after a shutdown', () => {
     expect(at(0).daemon?.isQuiet('apps')).toBe(false)
   })
 
-  it('ends after ten minutes if some stay away', async () => {
+  it('ends after ten minutes if some machines do not return', async () => {
     cluster()
     await shutDown(at(0))
     await expect.poll(isAllOff).toBe(true)
@@ -283,7 +283,7 @@ describe('the quiet after a shutdown', () => {
     await expect.poll(areQuiet).toEqual([false, false])
   })
 
-  it('ends if no machine went off at all', async () => {
+  it('ends if no machine actually powered off', async () => {
     cluster()
     for (const each of machines) each.fault = 'ignored'
     void shutDown(at(0))

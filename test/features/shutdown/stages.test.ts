@@ -1,4 +1,4 @@
-/** The order has 100 s, and the server that decides is m. */
+/** The shutdown has a timeout of 100 s, and the deciding server is m. */
 import { describe, expect, test } from 'vitest'
 import type { ShutdownStage } from '../../../src/core/shutdown/order.ts'
 import {
@@ -41,11 +41,11 @@ test.each<[string, Partial<ShutdownPeer>]>([
   ['off', GONE],
   ['silent', { ...GONE, reported: null }],
   ['stays', STAYS],
-])('a member is %s with %j', (state, changes) => {
+])('a member’s shutdown state is %s with %j', (state, changes) => {
   expect(stateOfPeer(server(changes))).toBe(state)
 })
 
-describe('a server', () => {
+describe('during a shutdown, a server', () => {
   test.each<[ShutdownStage, number, ShutdownPeer]>([
     ['announce', 10, agent(UNTOLD)],
     ['apps', 40, server()],
@@ -66,7 +66,7 @@ describe('a server', () => {
     expect(from(stage, 0, [peer, agent(GONE), agent(STAYS)]).stage).toBe(next)
   })
 
-  test('without a majority of the servers neither stops apps nor backs up, whatever agents are on', () => {
+  test('skips stopping apps and the backup without a majority of the servers', () => {
     expect(from('apps', 0, [server(GONE), server()]).stage).toBe('apps')
     expect(from('apps', 0, [server(GONE), agent(STAYS)])).toMatchObject({
       stage: 'off',
@@ -74,12 +74,12 @@ describe('a server', () => {
     })
   })
 
-  test('begins no backup in its last five seconds', () => {
+  test('starts no backup in the last five seconds of the backup stage', () => {
     expect(from('agents', 66, []).remarks.backup).toBe('no backup: there was no time')
   })
 
   test.each([0, 90])(
-    'has nothing to wait for or to say after %i s, without apps and a datastore',
+    'without apps or a datastore powers off directly, with no warnings, at %i s',
     (seconds) => {
       expect(from('announce', seconds, [], { hasApps: false, hasDatastore: false })).toEqual({
         ...GOING,
@@ -89,7 +89,7 @@ describe('a server', () => {
   )
 })
 
-test('an agent powers off in its stage, or when the apps’ time is over', () => {
+test('in a shutdown, an agent powers off in the agents stage, or when the time for apps has run out', () => {
   const self = { id: 'm', role: 'agent', isServing: false } as const
   const records = [
     from('apps', 39, [], { self }),
@@ -99,15 +99,15 @@ test('an agent powers off in its stage, or when the apps’ time is over', () =>
   expect(records.map(({ stage }) => stage)).toEqual(['apps', 'off', 'off'])
 })
 
-describe('the work is done', () => {
-  test('by the first server that answers, has the order, and serves', () => {
+describe('in a shutdown, apps are stopped', () => {
+  test('by the first server that is reachable, has the order and is serving', () => {
     const unfit = [{ id: 'z' }, { answer: 'none' } as const, STAYS, reported('apps', { isServing: false })]
     expect(isWorker(viewOf(unfit.map(server)))).toBe(true)
     expect(isWorker(viewOf([server()]))).toBe(false)
     expect(isWorker(viewOf([], { self: { id: 'm', role: 'server', isServing: false } }))).toBe(false)
   })
 
-  test('once that server has heard from all, or has waited for a tenth of the time', () => {
+  test('once all machines have responded, or after a tenth of the timeout', () => {
     const may = (peer: ShutdownPeer, now: number): boolean => mayStopApps(GOING, viewOf([peer]), now)
     expect([may(agent(), 0), may(agent(UNTOLD), 10_000)]).toEqual([true, true])
     expect([may(server(), 0), may(agent(UNTOLD), 9_999)]).toEqual([false, false])

@@ -49,13 +49,13 @@ beforeEach(async () => {
   }
 })
 
-it('list calls a live copy so, and names what is not saved', async () => {
+it('`volume list` flags live copies, and names volumes that are not backed up', async () => {
   expect((await muster('volume list')).stdout).toMatch(
     /shop\/till +rack-2 +41 MB +\d+ days ago +live, may be corrupt +rack-3\nnot saved: shop\/logs: it is a hostPath/,
   )
 })
 
-it('restore says first how old the backup is, and then takes the very one that was agreed to', async () => {
+it('`volume restore` shows the backup’s age, and restores exactly the confirmed backup', async () => {
   expect((await muster('volume restore shop/till', 'n\n')).stderr).toMatch(
     /^The backup is \d+ days old.*\nThe backup is a live copy/,
   )
@@ -77,7 +77,7 @@ it('node remove offers to move the volumes, and removes nothing if that fails', 
   expect((await muster('node revoke rack-2', 'n\n')).stderr).not.toContain('Move it')
 })
 
-it('--at takes ages and times as people write them', () => {
+it('--at accepts relative ages and absolute times, and rejects invalid ones', () => {
   const read = (text: string) =>
     new Date(parseTime(text, new Date('2026-12-20T12:00Z'))).toISOString().slice(8, 19)
   expect(
@@ -87,7 +87,7 @@ it('--at takes ages and times as people write them', () => {
     expect(() => read(text)).toThrow('is not a time')
 })
 
-it('list marks the backups of an earlier claim, and those of a volume that has shrunk', async () => {
+it('`volume list` marks backups of an earlier claim, and of a volume that has shrunk', async () => {
   const old = {
     ...BACKUP,
     id: 'a'.repeat(64),

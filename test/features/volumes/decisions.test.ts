@@ -72,8 +72,8 @@ const jobs = (volume: LocalVolume, silent = '', more: Partial<ClusterView> = {},
     })
     .join(', ')
 
-describe('a backup', () => {
-  it('is made by one other server, at once and then every hour', () => {
+describe('a volume backup', () => {
+  it('is made by one other server, immediately and then hourly', () => {
     expect([on('a'), on('c'), on('a', savedAgo(0.9)), on('a', savedAgo(1))].map((one) => jobs(one))).toEqual([
       'b: back up',
       'a: back up',
@@ -82,7 +82,7 @@ describe('a backup', () => {
     ])
   })
 
-  it('goes where the last one went while that server lives, and to its own machine only as the last resort', () => {
+  it('stays on the same backup server while that is alive, and uses the volume’s machine only as a last resort', () => {
     expect(
       ['', 'b', 'ab'].map((silent) => backupServerOf(on('c', savedAgo(1)), view('c', silent))?.id),
     ).toEqual(['b', 'a', 'c'])
@@ -96,12 +96,12 @@ describe('a backup', () => {
     expect([keeper(''), keeper('c')]).toEqual(['c', 'b'])
   })
 
-  it('comes early after a failure, after its server has left, and after a clock was ahead', () => {
+  it('is made early after a failure, after its server has left, or if the last one is dated in the future', () => {
     for (const more of [{ fault: { message: '', hint: '' } }, { keeper: 'gone' }, savedAgo(-48)])
       expect(jobs(on('a', { ...savedAgo(0.1), ...more }))).toBe('b: back up')
   })
 
-  it('is not made if it is switched off, or the machine is silent', () => {
+  it('is skipped if backups are disabled or the machine is unreachable', () => {
     expect(
       jobs(on('a', null, { [HOW]: 'none' })) +
         jobs(on('d'), 'd') +
@@ -110,7 +110,7 @@ describe('a backup', () => {
     ).toBe('')
   })
 
-  it('is not made of a volume that is not back after a fire: the leader restores that', () => {
+  it('is skipped for a volume that awaits disaster recovery, which the leader restores instead', () => {
     expect(jobs(on('a', { cluster: 'burnt' }), '', { everyMs: null })).toBe('a: recover')
     expect(jobs(on('a', { cluster: 'burnt' }))).toBe('a: recover')
   })
@@ -123,28 +123,31 @@ it.each([
   ['stop', 0, 'b', 'a: undo, c: undo'],
   ['swap', 0, 'b', 'a: finish, c: finish'],
   ['bind', 0, '', 'b: finish'],
-] as const)('an order that b left at %s, %d h ago, with "%s" silent: %s', (step, hours, silent, expected) => {
-  const order: Order = {
-    id: '',
-    kind: 'restore',
-    step,
-    by: 'b',
-    // The owner's clock is wrong, which must not matter.
-    at: 0,
-    cluster: 'ours',
-    to: 'd',
-    snapshot: null,
-    object: {},
-    progress: '',
-  }
-  expect(jobs(on('d', { order }), silent, {}, hours * HOUR)).toBe(expected)
-})
+] as const)(
+  'a restore job of server b at step %s, idle for %d h, with "%s" unreachable, leads to: %s',
+  (step, hours, silent, expected) => {
+    const order: Order = {
+      id: '',
+      kind: 'restore',
+      step,
+      by: 'b',
+      // The owner's clock is wrong, which must not matter.
+      at: 0,
+      cluster: 'ours',
+      to: 'd',
+      snapshot: null,
+      object: {},
+      progress: '',
+    }
+    expect(jobs(on('d', { order }), silent, {}, hours * HOUR)).toBe(expected)
+  },
+)
 
-it('volumes of one lost machine stay together, and those of two stay apart', () => {
+it('volumes of one lost machine are restored together, and volumes of different machines separately', () => {
   const [second, other] = [on('x'), on('y')]
   const all = [on('a', { cameFrom: 'x' }), second, other]
   expect([second, other].map((one) => homeFor(one, all, ['a', 'b']))).toEqual(['a', 'b'])
-  // It is on its way from x, and shared y with the other only long ago.
+  // The volume is being moved from x. It shared machine y with the other volume only in the past.
   const order: Order = {
     id: '',
     kind: 'restore',
@@ -169,11 +172,11 @@ it.each([
   [{ [HOW]: 'Live\n' }, { kind: 'live' }, false],
   [{ [COMMAND]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
   [{ [COMMAND]: 'dump', [HOW]: 'none' }, null, false],
-])('the annotations %j mean %j', (annotations, method, isMistake) => {
+])('the volume annotations %j select the backup method %j', (annotations, method, isMistake) => {
   expect(policyOf(annotations)).toEqual({ method, mistake: isMistake ? expect.any(String) : null })
 })
 
-describe('of many backups', () => {
+describe('among a volume’s backups', () => {
   const made = (hours: number, more: Partial<Snapshot> = {}): Snapshot => ({
     id: '',
     at: NOW - hours * HOUR,
@@ -187,14 +190,14 @@ describe('of many backups', () => {
   const hourly = (count: number, more: Partial<Snapshot> = {}) =>
     Array.from({ length: count }, (_, hours) => made(hours, more))
 
-  it('a restore takes the newest sound one of this cluster, unless a person says otherwise', () => {
+  it('a restore picks this cluster’s newest consistent backup by default', () => {
     const all = [made(4), made(3), made(2, { kind: 'unfit' }), made(1, { cluster: 'drill' })]
     const chosen = (hours: number | null, live = false) =>
       chooseSnapshot(all, { at: hours && NOW - hours * HOUR, live }, 'ours', NOW)
     expect([chosen(null), chosen(null, true), chosen(4), chosen(5)]).toEqual([all[1], all[2], all[0], null])
   })
 
-  it('a day of hours, a week of days and eight weeks stay, if they are thinned out daily', () => {
+  it('daily pruning keeps hourly backups for a day, daily for a week, and weekly for eight weeks', () => {
     let kept: Snapshot[] = []
     for (const [count, next] of hourly(2_401).reverse().entries()) {
       const gone = count % 24 === 0 ? expiredSnapshots([...kept, next]) : []
@@ -204,7 +207,7 @@ describe('of many backups', () => {
     expect(ages).toEqual([...Array(24).keys(), 37, 61, 85, 109, 133, 253, 421, 589, 757, 925, 1_093])
   })
 
-  it('no sound one gives way to unfit ones, or within eight weeks to those of a new volume', () => {
+  it('a consistent backup is never pruned for inconsistent ones, nor within eight weeks for those of a new volume', () => {
     const [old, recent] = [made(3_000), made(30.5)]
     expect(expiredSnapshots([old, ...hourly(2_000, { kind: 'unfit' })])).not.toContain(old)
     expect(expiredSnapshots([recent, ...hourly(31, { volume: 'pvc-2' })])).not.toContain(recent)
@@ -232,7 +235,7 @@ describe('of many backups', () => {
   })
 })
 
-it('problems name their cure, and go with it', () => {
+it('volume problems are reported by code, and disappear once their cause is fixed', () => {
   const codes = (volume: LocalVolume, more: Partial<ClusterView> = {}) =>
     volumeProblems([volume], view('a', '', more)).map(({ code }) => code)
   expect([codes(on('d', savedAgo(1.6))), codes(on('d', savedAgo(1.4)))]).toEqual([
@@ -266,7 +269,7 @@ it('problems name their cure, and go with it', () => {
   expect(volumeProblems([], view('a', '', { everyMs: null }))).toEqual([])
 })
 
-it('a volume is off site only where an undamaged copy and its app are, and it is a problem if that is overdue', () => {
+it('a volume counts as off site only where an undamaged copy and its app both are, and an overdue copy is a problem', () => {
   const copy = (place: string, damage: string | null = null) => ({
     place,
     fault: null,

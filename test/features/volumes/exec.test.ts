@@ -40,7 +40,7 @@ async function exec(
 const result = (status: string, message = ''): Buffer =>
   Buffer.from(`\x03${JSON.stringify({ status, message })}`)
 
-it('runs the command with pipefail, counts its output, and reads a fragmented result', async () => {
+it('pod exec runs the command with pipefail, counts its output, and reads a fragmented result', async () => {
   let request: string[] = []
   const printed = await exec((socket, url) => {
     request = [socket.protocol, ...new URLSearchParams(url.split('?')[1]).getAll('command')]
@@ -56,24 +56,24 @@ it('runs the command with pipefail, counts its output, and reads a fragmented re
   expect([printed, run('false | true'), run('true | true')]).toEqual([10, 1, 0])
 })
 
-it('reports the exit code, but not the command', async () => {
+it('a failed pod exec reports the exit code, but not the command line', async () => {
   const failure = result('Failure', 'error executing command [dump --password=x], exit code 3')
   await expect(exec((socket) => socket.send(failure))).rejects.toThrow(/in db: exit code 3$/)
 })
 
-it('fails if the connection closes without a result', async () => {
+it('pod exec fails if the connection closes without a result', async () => {
   await expect(exec((socket) => socket.close())).rejects.toThrow('the connection')
 })
 
-it('reports the HTTP status of a rejected request', async () => {
+it('pod exec reports the HTTP status of a rejected request', async () => {
   await expect(exec(() => undefined, { name: 'other' })).rejects.toThrow('status 400')
 })
 
-it('rejects an oversized message', async () => {
+it('pod exec rejects an oversized WebSocket message', async () => {
   await expect(exec((socket) => socket.send(Buffer.alloc(1024 ** 2 + 1)))).rejects.toThrow('payload size')
 })
 
-it('disconnects when it is aborted, before or after the handshake', async () => {
+it('pod exec disconnects when it is aborted, before or after the handshake', async () => {
   const controller = new AbortController()
   const { signal } = controller
   await expect(exec(() => controller.abort(), { signal })).rejects.toThrow('aborted')

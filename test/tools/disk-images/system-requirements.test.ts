@@ -14,7 +14,7 @@ const NOTHING: SystemRequirements = { program: null, blocks: {}, others: [], mac
 const K3S: SystemRequirements = { ...NOTHING, program: { name: 'k3s', path: null } }
 const HOOK = 'etc/initramfs-tools/scripts/slots'
 const SERVICE = 'etc/systemd/system/multi-user.target.wants/muster.service'
-/** Of an image from config/debian/Dockerfile. */
+/** The files of an image built from config/debian/Dockerfile. */
 const DEBIAN = [HOOK, SERVICE, 'usr/bin/muster']
 const KAIROS = ['etc/kairos-release', 'usr/bin/muster']
 
@@ -29,7 +29,7 @@ async function imageOf(files: readonly string[], text: string | Buffer = 'someth
   for (const file of files) {
     const path = join(tree, file)
     mkdirSync(dirname(path), { recursive: true })
-    // systemctl's symlink leads out of the image here.
+    // systemctl's symlink is absolute, so on this machine it points outside the image.
     if (file === SERVICE) symlinkSync('/lib/systemd/system/muster.service', path)
     else writeFileSync(path, text)
   }
@@ -41,16 +41,20 @@ async function imageOf(files: readonly string[], text: string | Buffer = 'someth
 it.each([
   ['Debian’s', DEBIAN, NOTHING],
   ['Kairos’', KAIROS, NOTHING],
-  ['one with k3s', [...DEBIAN, 'usr/bin/k3s'], K3S],
-  ['one with k3s elsewhere', [...KAIROS, 'opt/k3s'], { ...K3S, program: { name: 'k3s', path: '/opt/k3s' } }],
-])('takes a system that boots: %s', async (_, files, wanted) => {
+  ['with k3s', [...DEBIAN, 'usr/bin/k3s'], K3S],
+  [
+    'with k3s at a custom path',
+    [...KAIROS, 'opt/k3s'],
+    { ...K3S, program: { name: 'k3s', path: '/opt/k3s' } },
+  ],
+])('the OS image check accepts a bootable system: %s', async (_, files, wanted) => {
   expect(await checkSystemRequirements(await imageOf(files), wanted)).toEqual([])
 })
 
 const without = (file: string): string[] => DEBIAN.filter((each) => each !== file)
 it.each([
   [
-    'an initrd that mounts no slots',
+    'an initrd that cannot mount A/B slots',
     without(HOOK),
     NOTHING,
     /its initrd lacks muster’s script for mounting A\/B slots/,
@@ -58,7 +62,7 @@ it.each([
   ],
   ['no muster', without('usr/bin/muster'), NOTHING, /it does not contain muster/, /below \/usr/],
   [
-    'muster where the machine’s own partition will be',
+    'muster in /usr/local, which the persistent partition hides',
     [...without('usr/bin/muster'), 'usr/local/bin/muster'],
     NOTHING,
     /muster is installed in \/usr\/local\/bin, which .* hides/,
@@ -66,7 +70,7 @@ it.each([
   ],
   ['no service', without(SERVICE), NOTHING, /the muster service is not enabled/, /systemctl enable muster/],
   [
-    'keys of one machine',
+    'a baked-in machine identity',
     [...DEBIAN, 'var/lib/muster/identity'],
     NOTHING,
     /muster’s keys .* share/,
@@ -81,13 +85,13 @@ it.each([
     /\/usr\/bin/,
   ],
   [
-    'k3s where the machine’s own partition will be',
+    'k3s in /usr/local, which the persistent partition hides',
     [...DEBIAN, 'usr/local/bin/k3s'],
     { ...K3S, program: { name: 'k3s', path: '/usr/local/bin/k3s' } },
     /\/usr\/local\/bin\/k3s, but .* is mounted over/,
     /remove distribution\.bin from/,
   ],
-] as const)('refuses %s', async (_, files, wanted, message, hint) => {
+] as const)('the OS image check rejects %s', async (_, files, wanted, message, hint) => {
   const refused = checkSystemRequirements(await imageOf(files), wanted)
   await expect(refused).rejects.toMatchObject({
     code: 'MUSTER_E_DISK_SYSTEM',
@@ -96,7 +100,7 @@ it.each([
   })
 })
 
-it('refuses a Kairos whose own provider would act on the configuration, beside which muster does not start', async () => {
+it('the OS image check rejects a Kairos image whose own provider would also act on the configuration', async () => {
   const image = await imageOf([...KAIROS, 'system/providers/agent-provider-kairos'])
   expect(await checkSystemRequirements(image, { ...NOTHING, blocks: { muster: {} } })).toEqual([])
   await expect(checkSystemRequirements(image, { ...NOTHING, blocks: { p2p: {} } })).rejects.toMatchObject({
@@ -105,13 +109,13 @@ it('refuses a Kairos whose own provider would act on the configuration, beside w
   })
 })
 
-it('takes a system without k3s, and says that its machines must download that', async () => {
+it('the OS image check accepts a system without k3s, and notes that machines must download it', async () => {
   expect(await checkSystemRequirements(await imageOf(DEBIAN), K3S)).toEqual([
     expect.stringMatching(/has no k3s .* need internet access or an offline bundle/),
   ])
 })
 
-it('refuses a k3s for another processor', async () => {
+it('the OS image check rejects a k3s binary for another CPU architecture', async () => {
   const program = readFileSync(process.execPath).subarray(0, 4_096)
   expect(programArchitecture(program)).toBe(process.arch)
   const [other, machine] = process.arch === 'arm64' ? ['x64', 62] : ['arm64', 183]
@@ -122,17 +126,24 @@ it('refuses a k3s for another processor', async () => {
 
 it.each([
   ['', DEBIAN, /build accounts and settings into the image$/],
-  [', cloud-init neither', [...DEBIAN, 'usr/bin/cloud-init'], /cloud-init does not read \/oem, .*nocloud/],
-] as const)('says which settings nobody in the system reads%s', async (_, files, how) => {
-  const [said] = await checkSystemRequirements(await imageOf(files), {
-    ...NOTHING,
-    others: ['users', 'hostname'],
-  })
-  expect(said).toContain('reads users, hostname from the cloud-config')
-  expect(said).toMatch(how)
-})
+  [
+    ', even if it has cloud-init',
+    [...DEBIAN, 'usr/bin/cloud-init'],
+    /cloud-init does not read \/oem, .*nocloud/,
+  ],
+] as const)(
+  'the OS image check warns about cloud-config keys that nothing in the image reads%s',
+  async (_, files, how) => {
+    const [said] = await checkSystemRequirements(await imageOf(files), {
+      ...NOTHING,
+      others: ['users', 'hostname'],
+    })
+    expect(said).toContain('reads users, hostname from the cloud-config')
+    expect(said).toMatch(how)
+  },
+)
 
-it('says only what muster’s own Debian leaves out of the cloud-config', async () => {
+it('for muster’s Debian image, the OS image check reports only invalid and build-only cloud-config keys', async () => {
   const image = await imageOf([...DEBIAN, 'usr/lib/muster/cloud-config'])
   const wanted = { ...NOTHING, others: ['users', 'packages'], machineErrors: ['a fault'] }
   expect(await checkSystemRequirements(image, wanted)).toEqual([
@@ -141,7 +152,7 @@ it('says only what muster’s own Debian leaves out of the cloud-config', async 
   ])
 })
 
-it('refuses a configuration whose files machines would not find', async () => {
+it('the OS image check rejects a configuration that refers to files that the machines would lack', async () => {
   const image = await imageOf([...DEBIAN, 'etc/muster/password', 'usr/local/password'])
   const naming = (file: string) => checkSystemRequirements(image, { ...NOTHING, files: [file] })
   expect(await naming('/etc/muster/password')).toEqual([])

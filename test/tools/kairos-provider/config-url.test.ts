@@ -11,7 +11,7 @@ import { muster, TOKEN } from '../../config/config-files.ts'
 let root: string
 let server: Server
 let url: string
-/** Content at that URL; null: no answer. */
+/** The document at `config_url`, or null if the URL is unreachable. */
 let there: string | null
 
 beforeEach(async () => {
@@ -30,7 +30,7 @@ afterEach(() => {
   rmSync(root, { recursive: true, force: true })
 })
 
-/** With an empty /run. @param fetched other parts of Kairos' configuration */
+/** Boots with an empty /run. `fetched` contains the other parts of Kairos' merged configuration. */
 async function boot(...fetched: string[]): Promise<PluginResponse> {
   rmSync(join(root, 'run/muster.told'), { recursive: true, force: true })
   const config = ['#cloud-config', `config_url: ${url}`, ...fetched].join('\n')
@@ -52,24 +52,27 @@ const write = (...lines: string[]): void => {
 }
 const read = () => readConfig({ files: [], env: {}, flags: {}, root }).settings
 
-it('starts after a power cut with what Kairos said last, where the router is up later than the machine', async () => {
+it('the Kairos provider starts muster with the cached configuration if `config_url` is unreachable at boot', async () => {
   expect(await boot(muster())).toMatchObject({ state: 'success' })
   expect(await boot()).toMatchObject({ state: 'success', error: '' })
   expect(read().expect).toBe(3)
 })
 
-it('takes what the address says by now, where Kairos was too early', async () => {
+it('the Kairos provider fetches `config_url` itself if Kairos failed to fetch it', async () => {
   there = `#cloud-config\n${muster()}`
   expect(await boot()).toMatchObject({ state: 'success' })
   expect(read().expect).toBe(3)
 })
 
-it.each([null, '<html>Please log in</html>'])('stays off where nothing was ever said: %j', async (page) => {
-  there = page
-  expect(await boot()).toMatchObject({ state: '', error: '' })
-})
+it.each([null, '<html>Please log in</html>'])(
+  'the Kairos provider does not start muster if `config_url` never returned a configuration: %j',
+  async (page) => {
+    there = page
+    expect(await boot()).toMatchObject({ state: '', error: '' })
+  },
+)
 
-it('stays off, for good, where the address has no cluster any more', async () => {
+it('the Kairos provider stops starting muster once the `config_url` document has no cluster settings', async () => {
   expect(await boot(muster())).toMatchObject({ state: 'success' })
   there = '#cloud-config\nusers: []\n'
   expect(await boot('users: []')).toMatchObject({ state: '', error: '' })
@@ -77,7 +80,7 @@ it('stays off, for good, where the address has no cluster any more', async () =>
   expect(await boot()).toMatchObject({ state: '', error: '' })
 })
 
-it('keeps what only the address says, and nothing that a person has changed in a file', async () => {
+it('the Kairos provider caches settings that appear only in the `config_url` document, but not those from local files', async () => {
   write(muster())
   expect(await boot(muster('max_nodes: 7'))).toMatchObject({ state: 'success' })
   expect(await boot(muster())).toMatchObject({ state: 'success' })

@@ -39,7 +39,7 @@ const make = (path: string, text = ''): void => {
   mkdirSync(dirname(join(root, path)), { recursive: true })
   writeFileSync(join(root, path), text)
 }
-/** Calls it like go-pluggable. */
+/** Calls the provider as go-pluggable does. */
 const ask = (name: string, data: unknown = null): Promise<PluginResponse> =>
   answerEvent(
     name,
@@ -49,9 +49,9 @@ const ask = (name: string, data: unknown = null): Promise<PluginResponse> =>
 const bootstrap = (config: string): Promise<PluginResponse> =>
   ask('agent.bootstrap', { api: 'http://127.0.0.1:8080', config, logfile: '/tmp/log' })
 
-describe('agent.bootstrap', () => {
+describe('the Kairos provider’s agent.bootstrap', () => {
   it.each([WITH_TOKEN, 'muster: {token: muster1abc}', 'muster: {token_file: /oem/token}'])(
-    'starts the service that the image brings, for %j',
+    'starts the image’s systemd unit for %j',
     async (config) => {
       make('run/systemd/system/x')
       make('usr/lib/systemd/system/muster.service')
@@ -61,7 +61,7 @@ describe('agent.bootstrap', () => {
     },
   )
 
-  it('makes a unit for this boot alone where the image has none', async () => {
+  it('creates a runtime systemd unit if the image has none', async () => {
     make('run/systemd/system/x')
     expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: 'success' })
     expect(ran).toEqual(['systemctl daemon-reload', 'systemctl start --no-block muster.service'])
@@ -72,7 +72,7 @@ describe('agent.bootstrap', () => {
     expect(existsSync(join(root, 'etc'))).toBe(false)
   })
 
-  it('tells the unit where the program is, for /usr/local of the image is not seen on Kairos', async () => {
+  it('overrides the unit’s binary path if Kairos hides the image’s /usr/local', async () => {
     make('run/systemd/system/x')
     make('usr/lib/systemd/system/muster.service', '[Service]\nExecStart=/usr/local/bin/muster up\n')
     const dropIn = join(root, 'run/systemd/system/muster.service.d/program.conf')
@@ -85,7 +85,7 @@ describe('agent.bootstrap', () => {
     expect(existsSync(dropIn)).toBe(false)
   })
 
-  it('leaves the service that muster brings as it is, for that finds the program by its name', async () => {
+  it('does not modify muster’s own service files, which find the binary by name', async () => {
     make('usr/bin/muster')
     make('run/systemd/system/x')
     make('usr/lib/systemd/system/muster.service', readFileSync('config/muster.service', 'utf8'))
@@ -98,7 +98,7 @@ describe('agent.bootstrap', () => {
     expect(existsSync(join(root, 'etc/conf.d'))).toBe(false)
   })
 
-  it('starts the service of OpenRC, which the image brings, or the tarball in it', async () => {
+  it('starts the OpenRC service from the image or from muster’s tarball', async () => {
     make('run/openrc/softlevel')
     expect((await bootstrap(WITH_TOKEN)).error).toMatch(/etc\/init\.d\/muster/)
     make('usr/share/muster/muster.initd', readFileSync('config/muster.initd', 'utf8'))
@@ -108,7 +108,7 @@ describe('agent.bootstrap', () => {
     expect(readFileSync(join(root, 'etc/init.d/muster'), 'utf8')).toMatch(/^#!\/sbin\/openrc-run/)
   })
 
-  it('renews that service after an update of the image, for Kairos keeps /etc/init.d; not a person’s own', async () => {
+  it('refreshes muster’s OpenRC script after an image update, but keeps a user’s own script', async () => {
     make('run/openrc/softlevel')
     const service = readFileSync('config/muster.initd', 'utf8')
     const there = (): string => readFileSync(join(root, 'etc/init.d/muster'), 'utf8')
@@ -123,7 +123,7 @@ describe('agent.bootstrap', () => {
   })
 
   it.each([WITH_TOKEN, 'muster: {token: muster1abc}\nk3s: {enabled: true}\n'])(
-    'does not start beside Kairos’ own provider, which acts on the same file: %j',
+    'refuses to start if Kairos’ own provider would act on the same configuration: %j',
     async (config) => {
       make('run/systemd/system/x')
       make('system/providers/agent-provider-kairos')
@@ -134,7 +134,7 @@ describe('agent.bootstrap', () => {
     },
   )
 
-  it('does not start beside it either where the image enables muster’s own unit', () => {
+  it('conflict with Kairos’ own provider is also detected when the image starts muster directly', () => {
     const read = () => readConfig({ files: [], env: {}, flags: {}, root })
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\n${muster()}`)
@@ -143,7 +143,7 @@ describe('agent.bootstrap', () => {
     expect(read).toThrow(/agent-provider-kairos.*use a \*core\* image/s)
   })
 
-  it('does not let a newcomer join beside it either, whose token is pinned to a cluster', () => {
+  it('conflict with Kairos’ own provider also stops a new node with a pinned token', () => {
     const pinned = encodeToken(pinToken(parseToken(TOKEN), 'ab'.repeat(32)))
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\nmuster: {token: ${pinned}}\nk3s: {enabled: true}\n`)
@@ -153,7 +153,7 @@ describe('agent.bootstrap', () => {
     ])
   })
 
-  it('does not start beside the provider of another Kubernetes that would act on the file', async () => {
+  it('refuses to start if another Kubernetes provider would act on the configuration', async () => {
     make('run/systemd/system/x')
     make('usr/bin/agent-provider-rke2')
     make('usr/bin/agent-provider-muster')
@@ -163,7 +163,7 @@ describe('agent.bootstrap', () => {
     expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: 'success', error: '' })
   })
 
-  it('hands on what Kairos fetched, for the daemon reads files', async () => {
+  it('writes the configuration that Kairos fetched to a file for the daemon', async () => {
     make('run/systemd/system/x')
     const fetched = `config_url: https://files.example.org/x\n${muster()}`
     make('oem/90_custom.yaml', '#cloud-config\nconfig_url: https://files.example.org/x\n')
@@ -173,7 +173,7 @@ describe('agent.bootstrap', () => {
     expect(warnings).toEqual([])
   })
 
-  it('hands on a path beside the file that Kairos had it from', async () => {
+  it('resolves a relative path against the original configuration file', async () => {
     make('run/systemd/system/x')
     const text = '#cloud-config\nconfig_url: https://files.example.org/x\nmuster: {token_file: token}\n'
     make('oem/90_custom.yaml', text)
@@ -188,13 +188,13 @@ describe('agent.bootstrap', () => {
     'p2p: {network_id: x}\n',
     'p2p: {network_token: ""}\n',
     'muster: {expect: 3}\n',
-  ])('does nothing where the configuration wants no cluster: %j', async (config) => {
+  ])('does nothing if the configuration has no cluster: %j', async (config) => {
     expect(await bootstrap(config)).toMatchObject({ state: '', error: '' })
     expect(ran).toEqual([])
   })
 
   it.each(['k3s', 'k3s-agent', 'k0s', 'k0s-worker'])(
-    'fails for %s without a token, which nobody would start, and says what to write',
+    'fails with a hint if %s is enabled without a token',
     async (name) => {
       const { error } = await bootstrap(`${name}: {enabled: true}\n`)
       expect(error).toContain(`\`${name}:\` is enabled`)
@@ -206,13 +206,16 @@ describe('agent.bootstrap', () => {
     },
   )
 
-  it.each(['live_mode', 'uki_install_mode', 'autoreset_mode'])('stays off in %s', async (mode) => {
-    make(`run/cos/${mode}`)
-    expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: '', error: '' })
-    expect(ran).toEqual([])
-  })
+  it.each(['live_mode', 'uki_install_mode', 'autoreset_mode'])(
+    'does not start muster in %s',
+    async (mode) => {
+      make(`run/cos/${mode}`)
+      expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: '', error: '' })
+      expect(ran).toEqual([])
+    },
+  )
 
-  it('is not called in the recovery system under systemd, where the image starts muster by a stage of its own', () => {
+  it('is replaced by a boot stage in the recovery system under systemd', () => {
     const dockerfile = readFileSync('config/kairos/Dockerfile', 'utf8').replaceAll('\\\n', '')
     const command = /^RUN (.*91_muster\.yaml)$/m.exec(dockerfile)?.[1] ?? ''
     execFileSync('sh', ['-c', command.replaceAll('/system/', `${root}/system/`)])
@@ -229,7 +232,7 @@ describe('agent.bootstrap', () => {
     })
   })
 
-  it('starts it in the recovery system under OpenRC, where it reports', async () => {
+  it('starts muster in the recovery system under OpenRC', async () => {
     make('run/cos/recovery_mode')
     make('run/openrc/softlevel')
     make('usr/share/muster/muster.initd', readFileSync('config/muster.initd', 'utf8'))
@@ -237,14 +240,14 @@ describe('agent.bootstrap', () => {
     expect(ran).toEqual(['rc-service muster start'])
   })
 
-  it('says what went wrong, so that the agent tries again', async () => {
+  it('returns errors, so that the Kairos agent retries', async () => {
     make('run/systemd/system/x')
     exitCode = 5
     expect((await bootstrap(WITH_TOKEN)).error).toMatch(/systemctl daemon-reload exited with code 5/)
     expect((await bootstrap('p2p: [unclosed')).error).toMatch(/^muster: agent\.bootstrap/)
   })
 
-  it('reads data that is too long for the pipe from the file that is named', async () => {
+  it('reads a large event payload from the referenced file', async () => {
     make('run/systemd/system/x')
     make('data.json', JSON.stringify({ config: `${WITH_TOKEN}# ${'x'.repeat(10_000)}` }))
     const text = JSON.stringify({ name: 'agent.bootstrap', data: '', file: join(root, 'data.json') })
@@ -252,19 +255,19 @@ describe('agent.bootstrap', () => {
   })
 })
 
-it('gives the token for a QR code, and refuses to pair', async () => {
+it('the Kairos provider returns the token for the QR code, and refuses pairing', async () => {
   expect((await ask('agent.install.challenge', { config: WITH_TOKEN })).data).toBe('secret-token')
   expect((await ask('agent.install', { token: 'x', config: '' })).error).toMatch(/does not pair/)
 })
 
-it('while an image is built: is asked by its name alone', async () => {
+it('during an image build, the Kairos provider responds only to install events for the provider muster', async () => {
   expect((await ask('init.provider.install', { provider: 'k3s' })).state).toBe('non-applicable')
   expect((await ask('init.provider.install', { provider: 'muster' })).state).toBe('success')
   // The last provider's answer wins, and should name the image's k3s.
   expect(await ask('init.provider.info')).toMatchObject({ state: 'non-applicable', data: '' })
 })
 
-it('answers every other event with empty texts, and anything at all with one document', async () => {
+it('the Kairos provider returns an empty response for other events, and a well-formed response for any input', async () => {
   const empty = { state: '', data: '', error: '', log: '' }
   for (const event of [
     'agent.boot',

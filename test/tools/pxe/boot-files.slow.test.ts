@@ -1,4 +1,4 @@
-/** Which boot programs a system gives its machines. test/boot/secure-boot.test.ts boots the real ones. */
+/** Tests which boot loaders an OS image offers to machines. test/boot/secure-boot.test.ts boots the real ones. */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -12,7 +12,7 @@ const SHIM = 'usr/lib/shim/shimx64.efi.signed'
 const NETWORK_GRUB = 'usr/lib/grub/x86_64-efi-signed/grubnetx64.efi.signed'
 const CARD = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
 
-/** The headers of a UEFI program for x86-64, and this text. */
+/** Builds the headers of an x86-64 UEFI executable, followed by this text. */
 function program(text: string, certificateBytes = 1_472): Buffer {
   const head = Buffer.alloc(512)
   head.write('MZ')
@@ -47,22 +47,30 @@ async function programsOf(files: Files): Promise<BootPrograms> {
 }
 
 it.each([
-  ['Debian 13 beside a DHCP server', DEBIAN_13, false, null],
+  ['Debian 13 with an existing DHCP server', DEBIAN_13, false, null],
   ['Debian 12 with --dhcp', DEBIAN_12, true, null],
-  ['Debian 12 beside a DHCP server', DEBIAN_12, false, /beside a DHCP server.*next-server 192\.0\.2\.1/],
+  [
+    'Debian 12 with an existing DHCP server',
+    DEBIAN_12,
+    false,
+    /beside a DHCP server.*next-server 192\.0\.2\.1/,
+  ],
   ['a system without shim', { ...DEBIAN_13, [SHIM]: null }, true, /switch Secure Boot off/],
   ['a kernel that is not signed', { ...DEBIAN_13, [KERNEL]: program('', 0) }, true, /switch Secure Boot off/],
-])('firmware is offered shim, or the person hears why not: %s', async (_, files, isDhcp, why) => {
-  const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
-  const installer = { kernel: any, initrd: any, mark: '', programs: await programsOf(files) }
-  const offer = await writeBootPrograms(tftp, installer, { nic: CARD, isDhcp, isUnsigned: false })
-  const offered = readFileSync(join(tftp, offer.files.get(7) ?? ''))
-  expect(offer.unsignedBecause).toEqual(why === null ? null : expect.stringMatching(why))
-  expect(offered.equals(program('shim'))).toBe(why === null)
-  expect(offered.includes('set root=(tftp,192.0.2.1)')).toBe(why !== null)
-})
+])(
+  'network boot offers shim for Secure Boot, or explains why it cannot: %s',
+  async (_, files, isDhcp, why) => {
+    const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
+    const installer = { kernel: any, initrd: any, mark: '', programs: await programsOf(files) }
+    const offer = await writeBootPrograms(tftp, installer, { nic: CARD, isDhcp, isUnsigned: false })
+    const offered = readFileSync(join(tftp, offer.files.get(7) ?? ''))
+    expect(offer.unsignedBecause).toEqual(why === null ? null : expect.stringMatching(why))
+    expect(offered.equals(program('shim'))).toBe(why === null)
+    expect(offered.includes('set root=(tftp,192.0.2.1)')).toBe(why !== null)
+  },
+)
 
-it('a system for another kind of processor is refused', async () => {
+it('network boot rejects an OS image for an unsupported CPU architecture', async () => {
   const riscv = program('kernel').fill(Buffer.from([0x64, 0x50]), 0x84, 0x86)
   await expect(programsOf({ [KERNEL]: riscv })).rejects.toThrow('unsupported architecture: riscv64')
 })

@@ -1,6 +1,6 @@
 // @module-tag busybox-static
 // @module-tag e2fsprogs
-/** The installer's own shell functions, on disks that are files. */
+/** Tests the installer's real shell functions, with files in place of disks. */
 import { execFileSync } from 'node:child_process'
 import {
   closeSync,
@@ -37,7 +37,7 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(root, { recursive: true }))
 
-/** @param at where the kernel shows the disk */
+/** Adds a fake disk. `at` is its path in sysfs. */
 function addDisk(name: string, content: string, { at = `sys/block/${name}`, offset = 3 } = {}): void {
   for (const folder of ['device', 'queue']) mkdirSync(join(root, at, folder), { recursive: true })
   const facts = { size: SECTORS, ro: 0, removable: 1, 'queue/rotational': 1, 'queue/logical_block_size': 512 }
@@ -64,7 +64,7 @@ function addExt4(disk: string, number: number, label: string): void {
   execFileSync('mke2fs', ['-q', '-F', '-t', 'ext4', '-L', label, join(root, 'dev', `${disk}${number}`)])
 }
 
-/** @param system what the third partition begins with */
+/** Adds a Windows disk. `system` is the file system signature of its third partition. */
 function addWindows(disk: string, system = 'NTFS    '): void {
   addDisk(disk, 'EFI PART', { offset: 512 })
   write(`dev/${disk}`, 1_024, Buffer.from('28732ac11ff8d211ba4b00a0c93ec93b', 'hex'))
@@ -86,7 +86,7 @@ const run = (script: string): string =>
     encoding: 'utf8',
   })
 
-it('nothing is written unasked where a disk with something on it comes seconds after a blank one', () => {
+it('the installer writes nothing unconfirmed if a disk with data appears seconds after a blank disk', () => {
   addDisk('sda', '')
   expect(run('choose && echo "takes $disk"')).toBe('takes sda\n')
   addDisk('sdb', 'NTFS    ', { at: 'late' })
@@ -96,7 +96,7 @@ it('nothing is written unasked where a disk with something on it comes seconds a
   )
 })
 
-it('the hidden path to an NVMe drive with several controllers is no disk', () => {
+it('the installer ignores the hidden multipath device of an NVMe drive', () => {
   addDisk('nvme0n1', '')
   addDisk('nvme0c0n1', '')
   rmSync(join(root, 'dev/nvme0c0n1'))
@@ -104,7 +104,7 @@ it('the hidden path to an NVMe drive with several controllers is no disk', () =>
   expect(run('choose && echo "takes $disk"')).toBe('takes nvme0n1\n')
 })
 
-it('a stick that comes late is found, and is no disk of the machine', () => {
+it('the installer finds a USB stick that appears late, and does not treat it as a target disk', () => {
   addDisk('sdb', '', { at: 'late' })
   mkdirSync(join(root, 'late/sdb2'))
   writeFileSync(join(root, 'late/sdb2/uevent'), 'DEVNAME=sdb2\nPARTNAME=muster-image\n')
@@ -114,7 +114,7 @@ it('a stick that comes late is found, and is no disk of the machine', () => {
   )
 })
 
-it('who names the machine loses the disk that was named to them, and none that came later', () => {
+it('--wipe with a MAC address erases the disk that the installer reported, not one that appeared later', () => {
   addDisk('sda', 'photos')
   addDisk('nvme0n1', 'letters', { at: 'late' })
   const named = `named=${CARD}; choose && echo "takes $disk"`
@@ -123,7 +123,7 @@ it('who names the machine loses the disk that was named to them, and none that c
   )
 })
 
-/** @param answers of the server, one after the other @returns the questions, the reports, and how it ended */
+/** Runs the installer with these server responses, and returns its questions, reports and outcome. */
 function askServer(...answers: readonly string[]): readonly string[] {
   writeFileSync(join(root, 'answers'), answers.map((answer) => `${answer}\n`).join(''))
   const machine = `
@@ -134,10 +134,10 @@ function askServer(...answers: readonly string[]): readonly string[] {
   return run(`${machine}; choose || ask_server; cat said; echo "takes $disk"`).trim().split('\n')
 }
 
-describe('beside a server', () => {
+describe('in a network installation', () => {
   const WINDOWS = 'Windows on sda (4 MB). Delete it?'
 
-  it('a machine installs after a yes', () => {
+  it('a machine installs after the user confirms', () => {
     addWindows('sda')
     expect(askServer('wait', 'yes')).toEqual([WINDOWS, 'waits', WINDOWS, 'takes sda'])
   })
@@ -148,13 +148,13 @@ describe('beside a server', () => {
     [['nobody', 'nobody'], 'asks'],
     [['wait', ''], 'waits'],
     [['wait', 'yes, all of them'], 'waits'],
-  ])('a machine boots what it has after the answers %j', (answers, report) => {
+  ])('a machine boots its existing OS after the answers %j', (answers, report) => {
     addWindows('sda')
     const said = askServer(...answers).filter((line) => line !== WINDOWS)
     expect(said.slice(-2)).toEqual([report, 'boots what it has'])
   })
 
-  it('a no for one disk leads to the next, so that Windows can stay', () => {
+  it('declining one disk offers the next, so that Windows can be kept', () => {
     addWindows('nvme0n1')
     addDisk('sda', '')
     expect(askServer('no', 'yes')).toEqual([
@@ -164,14 +164,14 @@ describe('beside a server', () => {
     ])
   })
 
-  it('a machine that has muster’s system, and that nobody named, boots it at once', () => {
+  it('a machine that already has muster’s OS boots it immediately unless --wipe names it', () => {
     addDisk('sda', 'EFI PART', { offset: 512 })
     addExt4('sda', 1, 'COS_STATE')
     expect(askServer('yes')).toEqual(['asks', 'boots what it has'])
   })
 })
 
-it('a yes does not hold for another disk under the same name', () => {
+it('the installer’s confirmation does not apply to a different disk with the same device name', () => {
   addWindows('sda')
   const swap = (serial: string): string => `echo ${serial} >sys/block/sda/serial`
   expect(run(`${swap('ONE')}; choose; ${swap('TWO')}; take yes || echo "$question"`)).toBe(
@@ -179,7 +179,7 @@ it('a yes does not hold for another disk under the same name', () => {
   )
 })
 
-it('--wipe installs the same image again, once, and on the disk that has it', () => {
+it('--wipe reinstalls the same image once, on the disk that already has it', () => {
   addCopyOfImage('sda')
   addDisk('nvme0n1', '')
   writeFileSync(join(root, 'sys/block/nvme0n1/serial'), 'FAST\n')
@@ -189,18 +189,18 @@ it('--wipe installs the same image again, once, and on the disk that has it', ()
   )
 })
 
-it('a disk whose node is gone cannot be written, and no file takes its place', () => {
+it('the installer fails if a disk’s device node is gone, and creates no regular file in its place', () => {
   expect(run('put sda 0 if=/dev/zero count=1 || echo failed; ls dev')).toBe('failed\n')
 })
 
-it('a SATA disk is named by its serial number, without the head of its page', () => {
+it('the installer identifies a SATA disk by its serial number, without the VPD page header', () => {
   addWindows('nvme0n1')
   addDisk('sda', 'photos')
   writeFileSync(join(root, 'sys/block/sda/device/vpd_pg80'), `\0\x80\x000${'WD-WX12'.padStart(48)}`, 'latin1')
   expect(run('named=wd-wx12; choose && about "$disk"')).toBe('sda (4 MB, WD-WX12)\n')
 })
 
-it('Windows is called so, and hides neither BitLocker nor a system beside it', () => {
+it('the installer’s disk summary names Windows, BitLocker and other file systems on the same disk', () => {
   addWindows('sda', '-FVE-FS-')
   addExt4('sda', 4, 'home')
   expect(run('summary_of sda; echo; describe sda').split('\n')).toEqual([
@@ -210,7 +210,7 @@ it('Windows is called so, and hides neither BitLocker nor a system beside it', (
   ])
 })
 
-it('NTFS is Windows only on a disk that boots', () => {
+it('the installer describes NTFS as Windows only on a bootable disk', () => {
   addDisk('sda', '')
   addPartition('sda', 1, '', 'NTFS    ')
   expect(run('summary_of sda')).toBe('NTFS')
@@ -231,7 +231,7 @@ it.each([
   ['btrfs', '_BHRfS_M', 65_600],
   ['swap', 'SWAPSPACE2', 4_086],
   ['no partitions, but not zeros', 'letters', 3],
-])('a person reads that there is %s on a disk', (name, content, offset) => {
+])('the installer recognises %s on a disk', (name, content, offset) => {
   addDisk('sda', content, { offset })
   expect(run('describe sda')).toBe(`${name}\n`)
 })

@@ -1,4 +1,4 @@
-/** The machines themselves are in test/boot. */
+/** test/boot covers installations on virtual machines. */
 import { createHash, randomUUID } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -22,7 +22,7 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(directory, { recursive: true }))
 
-/** All zeros but these mebibytes. */
+/** Builds a disk image that is all zeros except for these mebibytes. */
 function disk(size: number, filled: readonly number[]): Buffer {
   const bytes = Buffer.alloc(size * MIB)
   for (const at of filled) bytes.fill(at + 1, at * MIB, (at + 1) * MIB)
@@ -30,7 +30,7 @@ function disk(size: number, filled: readonly number[]): Buffer {
   return bytes
 }
 
-it('a disk is sent without its zeros, its two ends apart, which are written last', async () => {
+it('a disk image is split into chunks that skip zeros, with separate first and last chunks', async () => {
   const bytes = disk(50, [0, 1, 2, 40, 49])
   const sumOf = (at: number, size: number): string =>
     createHash('sha256')
@@ -46,7 +46,7 @@ it('a disk is sent without its zeros, its two ends apart, which are written last
   ])
 })
 
-it('a driver comes with what it wants to be loaded before it, softly too', () => {
+it('the installer includes a kernel module’s hard and soft dependencies', () => {
   const dep = [
     'kernel/drivers/net/ethernet/r8169.ko.xz: kernel/drivers/net/libphy.ko.xz',
     'kernel/drivers/net/phy/realtek-phy.ko.xz: kernel/drivers/net/libphy.ko.xz',
@@ -61,7 +61,7 @@ it('a driver comes with what it wants to be loaded before it, softly too', () =>
   expect(needs.get('kernel/drivers/net/libphy.ko.xz')).toEqual([])
 })
 
-it('a driver comes with what its libraries want by an alias, in the form that every processor runs', () => {
+it('the installer resolves a module dependency by alias to the generic variant that runs on every CPU', () => {
   const dep = 'net/bnx2x.ko: lib/libcrc32c.ko\nlib/libcrc32c.ko:\ncrc32c_generic.ko:\ncrc32c-intel.ko:\n'
   const needs = needsIn(
     dep,
@@ -75,11 +75,14 @@ it.each([
   ['192.0.2.1', '255.255.255.0', ['192.0.2.2', '192.0.2.254']],
   ['192.0.2.254', '255.255.255.0', ['192.0.2.1', '192.0.2.253']],
   ['10.1.0.9', '255.255.0.0', ['10.1.0.10', '10.1.3.241']],
-])('a computer at %s gives out addresses beside its own', (address, netmask, range) => {
-  expect(rangeBeside(address, netmask)).toEqual(range)
-})
+])(
+  'the DHCP range of an install server at %s excludes the server’s own address',
+  (address, netmask, range) => {
+    expect(rangeBeside(address, netmask)).toEqual(range)
+  },
+)
 
-it('no machine gets the address that the servers will share, or one that an earlier run gave out', () => {
+it('the install server’s DHCP reserves the shared address, and keeps leases across runs', () => {
   const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
   const options = { nic, isDhcp: true, files: new Map(), directory: '/tmp', reserved: '192.0.2.10' }
   const args = dnsmasqArguments({ ...options, leases: '/srv/shop.img.leases' })
@@ -92,12 +95,15 @@ it.each([
   ['2001:db8::10', null],
   ['192.0.2.1', expect.stringContaining('is in use by this computer (eth0)')],
   ['192.0.2.130', expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)')],
-])('a person hears before the first machine is installed if %s cannot be shared there', (shared, remark) => {
-  const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
-  expect(sharedAddressWarning(shared, nic)).toEqual(remark)
-})
+])(
+  'the install server warns in advance only if %s cannot be the shared address on its network',
+  (shared, remark) => {
+    const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
+    expect(sharedAddressWarning(shared, nic)).toEqual(remark)
+  },
+)
 
-describe('a machine is followed', () => {
+describe('network boot tracking', () => {
   const follow = () => {
     const said: Pick<Machine, 'state' | 'address' | 'percent'>[] = []
     const machines = new Machines([0, 7, 9], ({ state, address, percent }) =>
@@ -117,7 +123,7 @@ describe('a machine is followed', () => {
     `dnsmasq-dhcp[7]: 1365568864 PXE(br0) ${CARD} proxy`,
   ]
 
-  it('from its first request until it is installed', () => {
+  it('follows a machine from its first DHCP request until it is installed', () => {
     const { said, machines, hear } = follow()
     hear(0, ...asks('00000'))
     hear(
@@ -143,7 +149,7 @@ describe('a machine is followed', () => {
     ])
   })
 
-  it('and named where it takes no offer, or is of another kind', () => {
+  it('reports a machine that ignores the offer or has an unsupported architecture', () => {
     const { said, machines, hear } = follow()
     hear(0, ...asks('00007'))
     machines.expire(10_000)
@@ -154,7 +160,7 @@ describe('a machine is followed', () => {
     expect(said.at(-1)?.state).toBe('unfit')
   })
 
-  it('and named where GRUB finds another processor, or the installer never speaks', () => {
+  it('reports a machine whose CPU GRUB rejects, or whose installer never reports', () => {
     const { said, machines, hear } = follow()
     hear(0, ...asks('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} bios.0`)
     hear(1_000, loads('processor.cfg'))
@@ -168,7 +174,7 @@ describe('a machine is followed', () => {
 
   const loads = (file: string) => `dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/${file} to 192.0.2.87`
 
-  it('and Secure Boot is named, not the DHCP server, where it loads the boot program and nothing more', () => {
+  it('suggests Secure Boot as the cause if a machine loads only the boot loader', () => {
     const { machines, hear } = follow()
     hear(0, ...asks('00007'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} uefi.efi`, loads('uefi.efi'))
     machines.expire(60_000)
@@ -178,7 +184,7 @@ describe('a machine is followed', () => {
     })
   })
 
-  it('and boots what it has from then on after a no, but only once after no answer', () => {
+  it('skips a declined machine permanently, but an unanswered machine only once', () => {
     const { machines, hear } = follow()
     const leavesAfter = (state: string) => {
       machines.reported({ card: CARD, address: '192.0.2.87', state, text: state }, 0)
@@ -191,7 +197,7 @@ describe('a machine is followed', () => {
     expect(leavesAfter('writing')).toEqual(['no', 'no'])
   })
 
-  it('and other computers that ask for an address are not', () => {
+  it('ignores ordinary DHCP clients', () => {
     const { said, hear } = follow()
     hear(
       0,
@@ -202,7 +208,7 @@ describe('a machine is followed', () => {
   })
 })
 
-it('machines get pieces of this image, and nothing else', async () => {
+it('the install server serves only chunks of its own disk image', async () => {
   const bytes = disk(4, [1, 2])
   const reports: unknown[] = []
   const image = {

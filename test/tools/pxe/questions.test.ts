@@ -1,4 +1,7 @@
-/** From a machine's question to the keys that answer it. The real terminal is in test/boot/install.test.ts. */
+/**
+ * Tests the installer's prompts, from a machine's question to the key presses. test/boot/install.test.ts uses a real
+ * terminal.
+ */
 import { PassThrough } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
@@ -33,12 +36,12 @@ function laptop() {
       input.write(keys)
       await setImmediate()
     },
-    /** Of each row what is left after it was last erased. */
+    /** Returns each row's text since the row was last erased. */
     screen: () => written.split(/\r*\n/).map((row) => stripVTControlCharacters(row.split('\r').at(-1) ?? '')),
   }
 }
 
-it('machines are asked about one after another, and progress scrolls above what is being typed', async () => {
+it('install prompts appear one machine at a time, and progress output scrolls above the input line', async () => {
   const { answerTo, type, print, screen } = laptop()
   expect([FIRST, SECOND].map(answerTo)).toEqual(['wait', 'wait'])
   await type('y')
@@ -55,14 +58,14 @@ it.each([
   { boot: 'b' },
   { address: '192.0.2.66' },
   { card: SECOND.card },
-])('a yes does not hold for a question with %j', async (other) => {
+])('a confirmed install prompt does not apply to a question that differs in %j', async (other) => {
   const { answerTo, type } = laptop()
   answerTo(FIRST)
   await type('y\r')
   expect(answerTo({ ...FIRST, ...other })).toBe('wait')
 })
 
-it('keys that were meant for one machine do not answer for the next', async () => {
+it('key presses meant for one install prompt do not answer the next', async () => {
   const { answerTo, type, screen } = laptop()
   for (const question of [FIRST, SECOND]) answerTo(question)
   await type('y\ry\r')
@@ -71,7 +74,7 @@ it('keys that were meant for one machine do not answer for the next', async () =
   expect(screen()).toContain('This question is new: read it, and answer again.')
 })
 
-it('the question of a machine that was switched off goes, with half its answer', async () => {
+it('the install prompt of a powered-off machine is removed together with any partial input', async () => {
   const { answerTo, type, screen } = laptop()
   answerTo(FIRST)
   await type('y', 30_000)
@@ -82,7 +85,7 @@ it('the question of a machine that was switched off goes, with half its answer',
   expect(answerTo(SECOND)).toBe('no')
 })
 
-it('other words are no answer, Ctrl-C ends the verb, and Ctrl-D is a no', async () => {
+it('an install prompt ignores invalid input, exits on Ctrl-C, and treats Ctrl-D as no', async () => {
   const { answerTo, type, interrupt } = laptop()
   answerTo(FIRST)
   await type('yy\r')
@@ -93,6 +96,6 @@ it('other words are no answer, Ctrl-C ends the verb, and Ctrl-D is a no', async 
   expect(answerTo(FIRST)).toBe('no')
 })
 
-it('without a terminal a machine hears that nobody can be asked', () => {
+it('without a terminal, an installing machine is told that nobody can confirm', () => {
   expect(new Questions(null).answerTo(FIRST, 0)).toBe('nobody')
 })

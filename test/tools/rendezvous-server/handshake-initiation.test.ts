@@ -5,7 +5,7 @@ import {
 } from '../../../src/tools/rendezvous-server/handshake-initiation.ts'
 import { INITIATION, initiationTo, RECEIVER } from '../../host/net/mesh/initiation.ts'
 
-it('an initiation of a real WireGuard shows for which key it is, and for no other', () => {
+it('a real WireGuard handshake initiation matches only its recipient’s public key', () => {
   expect(isHandshakeInitiation(INITIATION)).toBe(true)
   expect(initiationFor(RECEIVER)(INITIATION)).toBe(true)
   const other = Buffer.from(RECEIVER).fill(1, 31)
@@ -13,7 +13,7 @@ it('an initiation of a real WireGuard shows for which key it is, and for no othe
   expect(initiationFor(other)(initiationTo(other))).toBe(true)
 })
 
-it('one that was changed on its way is for nobody', () => {
+it('a modified WireGuard handshake initiation does not match its recipient', () => {
   for (const at of [4, 60, 115, 116, 131]) {
     const changed = Buffer.from(INITIATION)
     changed[at] = (changed[at] ?? 0) ^ 1
@@ -21,7 +21,7 @@ it('one that was changed on its way is for nobody', () => {
   }
 })
 
-it('nothing of another size or type is one', () => {
+it('a packet of another size or type is not a WireGuard handshake initiation', () => {
   const ofType = (type: number): Buffer => Buffer.concat([Buffer.of(type), INITIATION.subarray(1)])
   const others = [
     Buffer.alloc(0),

@@ -20,11 +20,11 @@ afterEach(points.end)
 
 const newToken = (): Token => makeToken(randomBytes(32), 3, 'shop-12', null)
 const heard = (peer: TestPeer): string[] => peer.received.map((each) => text(each.bytes))
-/** It listens nowhere. */
+/** Starts a machine that accepts no incoming connections. */
 const home = (token: Token, rendezvous: readonly string[]): Promise<RendezvousMachine> =>
   points.machine(token, rendezvous, { listen: [] })
 
-it('machines that cannot reach each other are connected by the rendezvous, those with one token only', async () => {
+it('the rendezvous relays between machines that cannot reach each other, but only if they share a token', async () => {
   const rendezvous = [addressOf(await points.open())]
   const token = newToken()
   const [a, b, c] = [
@@ -33,7 +33,7 @@ it('machines that cannot reach each other are connected by the rendezvous, those
     await home(token, rendezvous),
   ]
   const ours = [a, b, c]
-  // It knows the swarm's key: only the room keeps it out.
+  // This machine knows the libp2p pre-shared key, so only the separate room keeps it out.
   const stranger = await home(newToken(), rendezvous)
   await eventually(() => {
     for (const { id, network } of ours)
@@ -60,7 +60,7 @@ it('a rendezvous configured with several addresses relays if one of them works',
   await eventually(() => expect(a.network.connected()).toEqual([b.id]))
 })
 
-it('the room’s name without the token gets no connection', async () => {
+it('knowing a rendezvous room’s name without the token yields no connection', async () => {
   const rendezvous = [addressOf(await points.open())]
   const token = newToken()
   const one = await home(token, rendezvous)
@@ -71,7 +71,7 @@ it('the room’s name without the token gets no connection', async () => {
   expect([one, liar].map(({ network }) => network.connected())).toEqual([[], []])
 })
 
-it('a member takes the place of the rendezvous as soon as it is connected with both', async () => {
+it('a member takes over relaying from the rendezvous once it is connected to both peers', async () => {
   const rendezvous = [addressOf(await points.open())]
   const token = newToken()
   const member = await points.machine(token, [])
@@ -83,7 +83,7 @@ it('a member takes the place of the rendezvous as soon as it is connected with b
   await eventually(() => expect(ways()).toEqual([member.id, member.id]))
 })
 
-it('a token rotation disconnects nobody, and keeps out neither newcomers nor members that missed it', async () => {
+it('a token rotation drops no rendezvous connection, and locks out neither new nodes nor members that missed it', async () => {
   const rendezvous = [addressOf(await points.open())]
   const [former, newest] = [newToken(), newToken()]
   let tokens: readonly [Token, ...Token[]] = [former]
@@ -101,7 +101,7 @@ it('a token rotation disconnects nobody, and keeps out neither newcomers nor mem
   expect(ended.filter((peer) => peer === a.id || peer === b.id)).toEqual([])
 })
 
-it('they find each other again when the rendezvous was away', async () => {
+it('machines reconnect after the rendezvous restarts', async () => {
   const place = [`127.0.0.1:${await freePort()}`, points.directory()] as const
   const first = await points.open(...place)
   const rendezvous = [addressOf(first)]
@@ -117,7 +117,7 @@ it('they find each other again when the rendezvous was away', async () => {
   })
 })
 
-it('of several rendezvous, another one takes over when theirs is gone', async () => {
+it('machines switch to a second rendezvous when the first goes down', async () => {
   const [first, second] = [await points.open(), await points.open()]
   const rendezvous = [first, second].map(addressOf)
   const token = newToken()
@@ -130,7 +130,7 @@ it('of several rendezvous, another one takes over when theirs is gone', async ()
   })
 })
 
-it('datagrams pass the rendezvous by UDP beside a connection, and none without', async () => {
+it('the rendezvous relays UDP datagrams only for machines with an established connection', async () => {
   const rendezvous = [addressOf(await points.open())]
   const token = newToken()
   const [a, b] = [await home(token, rendezvous), await home(token, rendezvous)]
@@ -152,7 +152,7 @@ it('datagrams pass the rendezvous by UDP beside a connection, and none without',
   expect(await a.network.relayTicket(a.id)).toBeNull()
 })
 
-it('one room leaves capacity for others', () => {
+it('one rendezvous room cannot use up the relay capacity of other rooms', () => {
   const tolls = new RelayQuotas(DEFAULT_LIMITS)
   const now = performance.now()
   const takeAll = (names: readonly string[]): number => {
@@ -174,7 +174,7 @@ it('one room leaves capacity for others', () => {
   expect(takeAll(['greedy', '192.0.2.3'])).toBe(0)
 })
 
-it('a machine reports the limit that keeps it out, until the limit is raised', async () => {
+it('a machine reports the rendezvous limit that blocks its registration, until the limit is raised', async () => {
   const place = [`127.0.0.1:${await freePort()}`, points.directory()] as const
   const full = await points.open(...place, { maxMachines: 0 })
   const { rendezvous } = await home(newToken(), [addressOf(full)])

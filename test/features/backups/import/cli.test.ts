@@ -22,11 +22,11 @@ async function imported(...files: readonly string[]): Promise<string> {
   return stderr
 }
 
-it('finds no server of k3s, and says where to look', async () => {
+it('importing from k3s suggests --data-dir if it finds no k3s server', async () => {
   expect(await imported()).toMatch(/there is no k3s server in .*k3s\/server\n.*--data-dir/)
 })
 
-it('leaves a database elsewhere alone, and names another way', async () => {
+it('importing from k3s refuses an external database, and suggests an alternative', async () => {
   const said = await imported('server/tls/server-ca.key')
   expect(said).toContain('an external database')
   expect(said).toContain('as manifests')

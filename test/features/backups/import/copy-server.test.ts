@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { copyServer } from '../../../../src/features/backups/import/copy-server.ts'
 import { temporary } from '../fixtures.ts'
 
-/** Each file contains its own path. @param links from a path to its target */
+/** Creates files that each contain their own path, and symlinks from `links`, which maps paths to targets. */
 function disk(files: readonly string[], links: Readonly<Record<string, string>>): (path: string) => string {
   const directory = temporary()
   const at = (path: string): string => join(directory, path)
@@ -16,8 +16,8 @@ function disk(files: readonly string[], links: Readonly<Record<string, string>>)
 
 const KEYS = ['server/tls/server-ca.crt', 'server/cred/passwd', 'server/token']
 
-describe('the copy of an existing server', () => {
-  it('has what links point to, so that nothing written into it reaches the original', async () => {
+describe('copying an existing k3s server’s data', () => {
+  it('dereferences symlinks, so that writes to the copy never reach the original', async () => {
     const files = [
       'ssd/member/snap/db',
       'nvme/0.wal',
@@ -41,7 +41,7 @@ describe('the copy of an existing server', () => {
     expect(files.map((path) => readFileSync(at(path), 'utf8'))).toEqual(files)
   })
 
-  it('has SQLite’s latest writes, which lie beside the file that a link points to', async () => {
+  it('includes the SQLite write-ahead log next to a symlink’s target', async () => {
     const at = disk([...KEYS, 'ssd/k3s.db', 'ssd/k3s.db-wal', 'ssd/other'], {
       'server/db/state.db': 'ssd/k3s.db',
     })
@@ -50,7 +50,7 @@ describe('the copy of an existing server', () => {
     expect(readFileSync(at('copy/db/state.db-wal'), 'utf8')).toBe('ssd/k3s.db-wal')
   })
 
-  it('is refused where a link points to a disk that is not there', async () => {
+  it('fails with a hint if a symlink points to an unmounted disk', async () => {
     const at = disk([...KEYS, 'server/db/etcd/member/snap/db'], { 'server/db/etcd/member/wal': 'unmounted' })
     await expect(copyServer(at('server'), at('copy'), false)).rejects.toMatchObject({
       message: expect.stringMatching(/cannot be copied: .*member\/wal/),

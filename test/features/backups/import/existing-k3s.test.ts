@@ -8,22 +8,22 @@ import {
 
 const KEY = 'k3s.io/node-args'
 
-/** Between other entries, in Kubernetes' encoding. */
+/** Encodes the arguments annotation between other entries, in Kubernetes' protobuf format. */
 const stored = (words: readonly string[]): Uint8Array => {
   const entry = new BinaryWriter().tag(1, 2).string(KEY).tag(2, 2).string(JSON.stringify(words)).finish()
   const all = new BinaryWriter().tag(1, 2).string('before').tag(12, 2).bytes(entry).tag(13, 2).string('after')
   return Buffer.concat([Buffer.from('k8s\0'), all.finish()])
 }
 
-describe('the words of an existing k3s', () => {
+describe('the arguments of an existing k3s', () => {
   const words = ['--cluster-cidr', '10.52.0.0/16', `--kubelet-arg`, 'x'.repeat(300)]
 
-  it('are those of a server, not of an agent', () => {
+  it('are read from a server’s Node, not an agent’s', () => {
     expect(serverArgumentsIn([stored(['agent', '--v', '3']), stored(['server', ...words])])).toEqual(words)
     expect(serverArgumentsIn([stored(['agent'])])).toBeNull()
   })
 
-  it('are found in Nodes that are kept as JSON, and not in those that have none', () => {
+  it('are found in JSON-encoded Nodes, skipping Nodes without the annotation', () => {
     const node = (annotations: object): Uint8Array =>
       Buffer.from(JSON.stringify({ metadata: { annotations } }))
     expect(serverArgumentsIn([node({}), node({ [KEY]: JSON.stringify(['server', ...words]) })])).toEqual(
@@ -33,8 +33,8 @@ describe('the words of an existing k3s', () => {
   })
 })
 
-describe('what a new cluster needs', () => {
-  it('is what all servers were told, without what muster decides and what is of one machine', () => {
+describe('the settings derived from an existing k3s', () => {
+  it('keep the server arguments, except muster-managed and per-machine flags', () => {
     const words = [
       ...[
         '--cluster-init',
@@ -66,7 +66,7 @@ describe('what a new cluster needs', () => {
     })
   })
 
-  it('has keys of muster for the network of pods and for shared images', () => {
+  it('translate the flannel and embedded-registry flags to muster keys', () => {
     const words = ['--flannel-backend', 'none', '--embedded-registry', 'true', '--disable-network-policy']
     expect(neededSettings(words, false)).toEqual({
       flannel: 'none',
@@ -76,7 +76,7 @@ describe('what a new cluster needs', () => {
     expect(neededSettings(['--flannel-backend', 'wireguard-native'], false)).toEqual({})
   })
 
-  it('includes the files that arguments name, but not logs and sockets', () => {
+  it('list the files that arguments refer to, except logs and sockets', () => {
     const server = '/var/lib/rancher/k3s/server'
     expect(
       filesNamed([
@@ -90,7 +90,7 @@ describe('what a new cluster needs', () => {
     ).toEqual([`${server}/audit.yaml`, '/etc/k3s-resolv.conf'])
   })
 
-  it('is encryption wherever k3s has a key for Secrets', () => {
+  it('enable secrets encryption if k3s has an encryption key', () => {
     expect(neededSettings([], true)).toEqual({ args: ['--secrets-encryption'] })
     expect(neededSettings(['--secrets-encryption', 'true'], true)).toEqual({
       args: ['--secrets-encryption=true'],
