@@ -1,6 +1,6 @@
 /**
- * `npm run demo`: N machines with the same configuration become one cluster, live. As root on a Debian-like
- * machine it installs what it needs; elsewhere it shows what it can.
+ * `npm run demo` forms a cluster from N identically configured machines and shows the progress. As root on a
+ * Debian-like host, it installs what it needs. Elsewhere it runs with fewer features.
  */
 
 import { runCommand } from '../sim/campaign/flags.ts'
@@ -21,10 +21,10 @@ import { cleanStale } from './machines/registry.ts'
 import { hasContact, isDistributed, isFounded, isMeshed, isReady } from './machines/view.ts'
 import { StatusWatch } from './machines/watch.ts'
 
-/** Of `--json`. Times since the first daemon's start; null where it did not happen. */
+/** The `--json` output. Times count from the first daemon's start, and are null for events that did not occur. */
 interface Report {
   readonly nodes: number
-  /** As its leader sees it at the end. */
+  /** The leader's final status. */
   readonly status: StatusDocument | null
   readonly timings: Timings
   readonly checks: readonly Check[]
@@ -32,9 +32,9 @@ interface Report {
 }
 
 interface Timings {
-  /** A node first saw another. */
+  /** When a node first discovered another node. */
   firstContactMs: number | null
-  /** All nodes held the genesis. */
+  /** When all nodes had the genesis. */
   foundedMs: number | null
   /** Every node had a mesh path to every other; null where there is no mesh. */
   meshMs: number | null

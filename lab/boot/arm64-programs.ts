@@ -10,7 +10,7 @@ import { until } from '../machines/until.ts'
 const BINFMT = '/proc/sys/fs/binfmt_misc'
 
 export interface Arm64Programs extends AsyncDisposable {
-  /** Runs the command that follows it in there. */
+  /** The command prefix that enters these namespaces. */
   readonly inside: readonly [string, ...string[]]
 }
 

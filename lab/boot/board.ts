@@ -37,7 +37,7 @@ const GUARDED = ['-machine', 'q35,smm=on', '-global', 'driver=cfi.pflash01,prope
 
 export const qemuFor = ({ arch = 'x64' }: Board): string => ARCHITECTURES[arch].program
 
-/** @param directory the machine's own: the firmware's variables stay there from one boot to the next */
+/** @param directory the machine's directory, where the firmware variables persist across boots */
 export function boardArguments(board: Board, directory: string, disk: string): readonly string[] {
   const { machine, screen } = ARCHITECTURES[board.arch ?? 'x64']
   const drive = `file=${disk},format=qcow2`

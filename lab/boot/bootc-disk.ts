@@ -42,7 +42,7 @@ export interface BootcDisk {
 
 /**
  * @param tools the files of a bootc image, with GRUB 2.14 or later
- * @param directory has the image to install in `layout`, and in `data` what the machine finds at /var/data
+ * @param directory contains the image to install in `layout`, and the contents of /var/data in `data`
  */
 export async function makeBootcDisk(tools: string, directory: string): Promise<BootcDisk> {
   const at = (name: string): string => join(directory, name)

@@ -13,11 +13,11 @@ import { startSwitch } from './switch.ts'
 const SSH_PORT = 22
 const PATIENCE_MS = 1_800_000
 
-/** The number is the last of the machine's address on the LAN, whose DHCP server gives out 192.0.2.1 first. */
+/** Each number is the last octet of the machine's LAN address. The DHCP server assigns 192.0.2.1 first. */
 const CARDS = {
-  /** A static address; on the bare switch a bond with a VLAN, and a card without an entry. */
+  /** A static address on the LAN. The second switch has a bond with a VLAN, and an unconfigured interface. */
   named: { lan: 3, bare: ['01:01', '01:02', '01:03'] },
-  /** No entry matches. */
+  /** No network entry in the cloud-config matches this interface. */
   unnamed: { lan: 1, bare: [] },
 } as const
 
@@ -76,7 +76,7 @@ export interface CloudConfigSite extends AsyncDisposable {
   captured(filter: string): Promise<string>
 }
 
-/** @param root a system that is built already; null builds one */
+/** @param root a prebuilt root file system, or null to build one */
 export async function makeSite(
   directory: string,
   [program, ...first]: readonly [string, ...string[]],
@@ -143,7 +143,7 @@ export async function makeSite(
     },
     async captured(filter) {
       const files = readdirSync(directory).filter((name) => name.endsWith('.pcap'))
-      // The last frame of a running capture may be cut.
+      // The last frame of a running capture may be truncated.
       const read = (name: string) =>
         execa('tcpdump', ['-enr', '-', filter], { inputFile: at(name), reject: false })
       return (await Promise.all(files.map(read))).flatMap(({ stdout }) => stdout || []).join('\n')

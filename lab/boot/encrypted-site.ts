@@ -1,4 +1,4 @@
-/** Machines in QEMU with encrypted disks, on a LAN in a network namespace. Its router has DHCP and tang, and no way out. */
+/** QEMU machines with encrypted disks, on an isolated LAN in a network namespace. The router runs DHCP and Tang. */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'

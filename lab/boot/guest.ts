@@ -74,7 +74,7 @@ async function carryOut(order: GuestOrder): Promise<void> {
   }
 }
 
-/** Simulates a person or a failing disk; no step of muster's. */
+/** Damages a slot, as a user error or a failing disk would. */
 function spoil({ slot, how }: Extract<GuestOrder, { verb: 'spoil' }>): void {
   if (how === 'panics') {
     writeFileSync(`/oem/panics-${slot}`, '')

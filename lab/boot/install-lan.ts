@@ -1,7 +1,4 @@
-/**
- * A LAN for network boot: a switch, the site's DHCP server, and a laptop on which a person runs the command,
- * all in their own network namespaces.
- */
+/** A LAN for network boot in its own network namespaces, with a switch, a DHCP server and the operator's laptop. */
 import { copyFileSync, mkdtempSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
@@ -66,11 +63,11 @@ export class InstallLan implements AsyncDisposable {
     return [...this.card(number), ...uefi(this.#directory)]
   }
 
-  /** QEMU's arguments for its network card alone; by default for UEFI. */
+  /** Returns QEMU's arguments for the network interface only, by default for UEFI. */
   card(number: number, option = 'romfile='): readonly string[] {
     const lan = ['-netdev', `tap,id=lan,ifname=tap${number},script=no,downscript=no`]
-    // OVMF has its own network stack, so the card needs none. A blank disk it passes over by itself. Given a bootindex, it
-    // deletes all boot entries but QEMU's, and so the one that the installer writes.
+    // OVMF has its own network stack, so the interface needs no boot ROM, and it skips a blank disk by itself.
+    // With a bootindex, OVMF would delete all boot entries except QEMU's, including the installer's.
     return [...lan, '-device', `virtio-net-pci,netdev=lan,mac=${InstallLan.interfaceOf(number)},${option}`]
   }
 
@@ -89,7 +86,7 @@ export class InstallLan implements AsyncDisposable {
     return this.#ready(beginToServe(this.pid, image, '--interface', CARD, ...more))
   }
 
-  /** The same at a terminal. */
+  /** Runs `muster image serve` on a pseudo-terminal. */
   serveAtTerminal(image: string): Promise<Session> {
     return this.#ready(beginSession(serving(this.pid, image, '--interface', CARD), 'terminal'))
   }
@@ -113,7 +110,7 @@ export class InstallLan implements AsyncDisposable {
 export const beginToServe = (pid: number, ...args: readonly string[]): Session =>
   beginSession(serving(pid, ...args), 'pipe')
 
-/** Its list of clusters lies beside the image, and is not that of whoever runs the tests. */
+/** Keeps the contexts file next to the image, so that the contexts of the user who runs the tests stay unchanged. */
 const serving = (pid: number, ...args: readonly string[]): readonly string[] => [
   ...['nsenter', '--target', String(pid), '--net', '--'],
   ...['env', '-u', 'SUDO_USER', `MUSTER_CONTEXTS=${join(dirname(args[0] ?? ''), 'contexts.yaml')}`],

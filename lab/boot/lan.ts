@@ -18,15 +18,15 @@ export const REGISTRY = '192.0.2.100'
 const REMOTE_PORT = 7948
 
 export interface Lan extends AsyncDisposable {
-  /** QEMU's arguments for the network card of a machine; numbers start at 1. */
+  /** Returns QEMU's arguments for a machine's network interface. Machine numbers start at 1. */
   card(machine: number): readonly string[]
   /** Forwarded addresses of the machines, in order. */
   readonly doors: readonly string[]
 }
 
 /**
- * @param registryPort local port of the machines' registry; null for none
- * @param port the machines' port behind the doors
+ * @param registryPort the local port of the machines' registry, or null for none
+ * @param port the port on the machines to which connections are forwarded
  */
 export async function startLan(
   machines: number,

@@ -1,5 +1,5 @@
 /**
- * The laptop of a person who is not root, but has sudo: this computer with muster's package and her account laid over it,
+ * The laptop of a non-root user with sudo. It is the test host with muster's package and the user's account overlaid
  * in a mount namespace.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -23,7 +23,7 @@ exec cat`
 export class Laptop implements Disposable {
   readonly #owner: ChildProcess
   readonly #transcript: string
-  /** A process in the network that its cable is in; null: this computer's, with Debian's mirror. */
+  /** A process in the network namespace to use. Null selects the host's network, which reaches the Debian mirror. */
   pluggedInto: number | null = null
 
   private constructor(owner: ChildProcess, transcript: string) {
@@ -31,7 +31,10 @@ export class Laptop implements Disposable {
     this.#transcript = transcript
   }
 
-  /** @param deb muster's package @param transcript gets all that is typed and shown */
+  /**
+   * @param deb muster's package
+   * @param transcript the file that records all input and output
+   */
   static async with(deb: string, directory: string, transcript: string): Promise<Laptop> {
     for (const name of ['etc', 'work', 'home']) mkdirSync(join(directory, name), { recursive: true })
     for (const name of ['etc', 'home']) chmodSync(join(directory, name), 0o755)
@@ -58,7 +61,7 @@ export class Laptop implements Disposable {
     return (await execa(program, args, { input })).stdout
   }
 
-  /** Types a line at a terminal, in her home. */
+  /** Starts a command on a terminal, in the user's home directory. */
   begin(line: string): Session {
     const session = beginSession(this.#asPerson(line), 'terminal')
     void session.ended.then(() => appendFileSync(this.#transcript, `$ ${line}\n${session.text}\n`))

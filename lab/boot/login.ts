@@ -1,14 +1,14 @@
-/** A person at a machine's serial login prompt, on its third port. */
+/** Logs in through a machine's third serial port. */
 import { once } from 'node:events'
 import { createServer, type Server, type Socket } from 'node:net'
 import { stripVTControlCharacters } from 'node:util'
 import { until } from '../machines/until.ts'
 
-/** A whole Debian that boots five times, on a busy computer. */
+/** Allows for five full Debian boots on a busy host. */
 const PATIENCE_MS = 3_600_000
 
 export class SerialLogin implements Disposable {
-  /** For the system, by their paths. On a busy computer udev takes longer than systemd waits for a port. */
+  /** Files for the guest, by path. On a busy host, udev takes longer than systemd waits for a serial port. */
   static readonly FILES = {
     'etc/systemd/system/getty.target.d/line.conf': '[Unit]\nWants=serial-getty@ttyS2.service\n',
     'etc/systemd/system.conf.d/slow.conf': '[Manager]\nDefaultDeviceTimeoutSec=1h\n',
@@ -27,7 +27,7 @@ export class SerialLogin implements Disposable {
       line.on('data', (bytes) => {
         this.#unread += bytes.toString()
       })
-      // The power is cut.
+      // A power cut resets the connection.
       line.on('error', () => undefined)
     }).listen(path)
   }
@@ -48,10 +48,7 @@ export class SerialLogin implements Disposable {
     this.#unread = ''
   }
 
-  /**
-   * Logs in, and becomes root by sudo.
-   * @param notice first waits for this above the prompt @returns what was shown between the two
-   */
+  /** Logs in and becomes root with sudo. Returns the output between `notice` and the login prompt. */
   async logIn(user: string, password: string, notice = /^/): Promise<string> {
     await this.#read(notice)
     const shown = await this.#read(/ login: /)
@@ -75,7 +72,7 @@ export class SerialLogin implements Disposable {
     this.#line?.write(`${line}\n`)
   }
 
-  /** @returns what came before it */
+  /** Waits for the pattern, and returns the output before it. */
   async #read(pattern: RegExp): Promise<string> {
     const text = (): string => stripVTControlCharacters(this.#unread).replaceAll('\r', '')
     await until(String(pattern), () => pattern.test(text()), { timeoutMs: PATIENCE_MS, describe: text })

@@ -1,11 +1,11 @@
-/** Makes last month's system of today's: Debian's mirror still has earlier kernels and versions. */
+/** Derives an older system from a current one, using the earlier kernels and packages on the Debian mirror. */
 import { execa } from 'execa'
 import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
 import { SUITE } from '../../src/tools/system/mmdebstrap.ts'
 
 export const MIRROR = 'http://deb.debian.org/debian'
 
-/** Of the ten largest packages that have another version, that one is only unpacked: the system need not run. */
+/** Unpacks another version of the ten largest packages that have one. The result does not have to boot. */
 const INSIDE = `export DEBIAN_FRONTEND=noninteractive
 printf 'deb %s main non-free-firmware\\n' '${MIRROR} ${SUITE}' '${MIRROR}-security ${SUITE}-security' >/etc/apt/sources.list
 apt-get update >&2
@@ -29,7 +29,7 @@ chroot . sh -ec "$3"
 for deb in tmp/*.deb; do dpkg-deb --fsys-tarfile "$deb" | tar -x --keep-directory-symlink; done
 rm -r tmp/*`
 
-/** @returns what it has in other versions */
+/** @returns a description of the packages whose versions differ */
 export async function makeOlderSystem(system: string, older: string): Promise<string> {
   const root = `${older}.root`
   const { stdout } = await execa('unshare', ['--mount', 'sh', '-ec', OUTSIDE, 'sh', system, root, INSIDE])

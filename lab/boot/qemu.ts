@@ -32,9 +32,9 @@ export interface Hardware extends Board {
   readonly diskGiB: number | null
   /** A process whose network namespace it joins; by default this one's. */
   readonly networkOf?: number
-  /** By default the real one. */
+  /** The guest's clock. The default is real time. */
   readonly time?: SlowTime
-  /** A reboot starts QEMU anew. With the last boot's translated code in memory it may take minutes. */
+  /** Whether a reboot restarts QEMU. With the previous boot's translated code in memory, a reboot can take minutes. */
   readonly rebootsCold?: boolean
 }
 /**
@@ -100,7 +100,7 @@ export class QemuMachine implements AsyncDisposable {
     return exitCode === 0
   }
 
-  /** Those of the texts that a thief would find on the disk. The machine must be off. */
+  /** Returns the texts that appear unencrypted on the raw disk. The machine must be off. */
   async readableOf(texts: readonly string[]): Promise<string[]> {
     const raw = join(this.#directory, 'disk.raw')
     await execa('qemu-img', ['convert', '-U', '-O', 'raw', this.#disk, raw])
@@ -119,7 +119,7 @@ export class QemuMachine implements AsyncDisposable {
     return statSync(this.#disk).size
   }
 
-  /** Until the power is cut. For the default disk. */
+  /** Limits the write rate of the default disk until the next power cut. */
   async limitWrites(bytesPerSecond: number): Promise<void> {
     await this.#monitor(`block_set_io_throttle virtio0 0 0 ${bytesPerSecond} 0 0 0`)
   }
@@ -155,7 +155,7 @@ export class QemuMachine implements AsyncDisposable {
     return this.#hear()
   }
 
-  /** @throws if the order fails */
+  /** Sends a command to the guest program, and throws if it fails. */
   async order(order: GuestOrder): Promise<Extract<GuestMessage, { kind: 'done' }>['status']> {
     const word = await this.ask(order)
     if (word.kind !== 'done') throw new Error(`${order.verb}: ${JSON.stringify(word)}`)
@@ -173,7 +173,7 @@ export class QemuMachine implements AsyncDisposable {
     await this.cutPower()
   }
 
-  /** Waits until the serial console has shown this. @param from how much of `console` to pass over */
+  /** Waits until the serial console shows the text after offset `from`. */
   async shows(text: string, from = 0): Promise<void> {
     await until(text, () => this.console.includes(text, from), {
       timeoutMs: BOOT_MS,
@@ -277,7 +277,7 @@ export class QemuMachine implements AsyncDisposable {
     const socket = await this.#connect(at('line'), process)
     this.#line = socket
     const lines = createInterface({ input: socket })
-    // A destroyed socket has no end, and who listens through a power cut would wait on.
+    // A destroyed socket emits no `end`, so a reader would wait forever after a power cut.
     socket.once('close', () => lines.close())
     this.#words = lines[Symbol.asyncIterator]()
   }

@@ -1,4 +1,4 @@
-/** The disk that a release gave its machines: its own Debian system, muster, GRUB and grub.cfg, by its own `image make`. */
+/** Builds the disk image of an earlier release with that release's own `image make`, Debian system and GRUB. */
 import { join } from 'node:path'
 import { execa } from 'execa'
 import type { Released } from '../machines/released.ts'

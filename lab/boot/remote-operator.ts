@@ -37,8 +37,9 @@ export class RemoteOperator {
   }
 
   /**
-   * @param os the content of `os:` @param more other keys
-   * @returns the content of `muster:` for machines of a new network that obey this operator
+   * Returns the `muster:` block for a new cluster that authorizes this operator.
+   * @param os the contents of `os:`
+   * @param more additional keys
    */
   async settings(expect: number, os: object = {}, more: object = {}): Promise<string> {
     const token = await this.muster('token', 'new', '--expect', String(expect), '--network', CLUSTER)

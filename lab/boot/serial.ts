@@ -17,7 +17,7 @@ export const orderSchema = z.discriminatedUnion('verb', [
   z.strictObject({
     verb: z.literal('spoil'),
     slot: z.enum(['active', 'passive']),
-    /** GRUB cannot read it, the initrd finds no root, or its init ends. */
+    /** The kind of damage: GRUB cannot read the image, the initrd finds no root, or init exits. */
     how: z.enum(['unreadable', 'rootless', 'panics']),
   }),
   z.strictObject({ verb: z.literal('reboot') }),

@@ -1,15 +1,15 @@
-/** A command that a person watches and answers while it runs. */
+/** An interactive command whose output a test reads and answers. */
 import { stripVTControlCharacters } from 'node:util'
 import { execa } from 'execa'
 import { shellWord } from '../../src/core/base/shell-quoted.ts'
 import { until } from '../machines/until.ts'
 
 export interface Session extends AsyncDisposable {
-  /** Its output so far, without what it has erased again. */
+  /** The output so far, without erased lines. */
   readonly text: string
-  /** With the exit code. */
+  /** Resolves with the exit code. */
   readonly ended: Promise<number | undefined>
-  /** Waits until it has printed this. @throws at once if it ends without */
+  /** Waits until the command prints the text. Throws immediately if it exits first. */
   until(text: string): Promise<unknown>
   /** Waits for this question, and types the answer until the command has taken it. */
   answer(question: string, answer: string): Promise<void>
@@ -17,7 +17,7 @@ export interface Session extends AsyncDisposable {
   end(): Promise<number | undefined>
 }
 
-/** Emulated machines take their time on a busy computer. */
+/** Emulated machines are slow on a busy host. */
 const PATIENCE_MS = 1_800_000
 /** Exceeds the time during which a new prompt ignores input. */
 const READING_MS = 3_000

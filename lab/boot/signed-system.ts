@@ -1,6 +1,6 @@
 /**
- * A minimal system with Debian 13's signed shim, GRUB and kernel. Its initrd says whether Secure Boot is on, and does
- * nothing else. No program of its architecture runs here, so it can be of any.
+ * A minimal system with Debian 13's signed shim, GRUB and kernel. Its initrd only prints whether Secure Boot is on.
+ * Building it runs none of its programs, so any architecture works.
  */
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,18 +1,17 @@
 /**
- * Time dilation, by libfaketime: a program whose clocks run at a quarter of their speed has a computer four
- * times as fast. In real time, three emulated servers on two cores answer each other after seconds, and lose
- * their leader and their leases again and again.
+ * Slows clocks with libfaketime. At a quarter of the clock speed, the CPU appears four times as fast. In real time,
+ * three emulated servers on two cores take seconds to respond, and keep losing their leader and their leases.
  */
 export class SlowTime {
   readonly #factor: number
   readonly #begun = Date.now()
 
-  /** @param factor real seconds in one of its own */
+  /** @param factor the number of real seconds per slowed second */
   constructor(factor: number) {
     this.#factor = factor
   }
 
-  /** Wraps a command line to run in this time. */
+  /** Wraps a command line to run with the slowed clock. */
   inside(argv: readonly string[]): readonly [string, ...string[]] {
     // The dynamic linker knows $LIB.
     const library = 'LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1'

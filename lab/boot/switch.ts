@@ -1,6 +1,6 @@
 /**
- * An Ethernet switch for QEMU machines, whose network cards send each frame with its length first (QEMU:
- * net/socket.c). Frames go only to their destination, because QEMU's router answers for any address.
+ * An Ethernet switch for QEMU machines, which prefix each frame with its length (QEMU: net/socket.c). Frames go only
+ * to their destination, because QEMU's router answers for any address.
  */
 import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'

@@ -1,4 +1,4 @@
-/** A disk as PCs are sold with: the partitions of Windows, each with the signature of its file system and nothing else. */
+/** A disk with the partitions of a preinstalled Windows. Each partition contains only its file system signature. */
 import { open } from 'node:fs/promises'
 import { execa } from 'execa'
 

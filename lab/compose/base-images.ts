@@ -1,6 +1,6 @@
 /**
- * The base images of the Dockerfile, under its names for them, for an engine that reaches no registry: a small
- * Debian, and the same with Node and npm. They already have the packages that the Dockerfile would download.
+ * Builds substitutes for the Dockerfile's base images, for a Docker engine without registry access: a small Debian,
+ * with and without Node and npm. They already contain the packages that the Dockerfile would download.
  */
 import { copyFileSync, cpSync, mkdirSync, readFileSync, realpathSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -17,7 +17,7 @@ const LEFT_OUT = ['/usr/share/doc/*', '/usr/share/info/*', '/usr/share/man/*', '
 const read = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
 
 export async function makeBaseImages({ env }: Engine): Promise<void> {
-  // npm's cache knows a package by its address.
+  // npm's cache identifies a package by its URL.
   const { stdout: registry } = await execa('npm', ['config', 'get', 'registry', '--no-json'])
   const [debian, node] = await Promise.all([
     debianRoot(),

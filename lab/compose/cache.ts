@@ -1,4 +1,4 @@
-/** Keeps between runs what takes long to make, in the user's cache directory. */
+/** Caches slow build results between runs, in the user's cache directory. */
 import { hash } from 'node:crypto'
 import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { homedir } from 'node:os'
@@ -6,7 +6,7 @@ import { join } from 'node:path'
 
 const CACHE = join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'muster')
 
-/** @param recipe all that the result depends on. @returns the path of the file or folder that `make` made */
+/** Returns the path of the file or folder that `make` creates. `recipe` is the cache key. */
 export async function cached(
   name: string,
   recipe: string,
@@ -15,7 +15,7 @@ export async function cached(
   const path = join(CACHE, `${hash('sha256', recipe).slice(0, 12)}-${name}`)
   if (existsSync(path)) return path
   mkdirSync(CACHE, { recursive: true })
-  // Another run may be making it too. The rename keeps it whole.
+  // Another run may be building the same entry. The rename makes it appear atomically.
   const scratch = mkdtempSync(join(CACHE, 'making-'))
   try {
     await make(join(scratch, name), scratch)

@@ -26,7 +26,7 @@ export class Checks {
     process.stdout.write(`${verdict.padEnd(6)}  ${name}${seen === null ? '' : `: ${seen}`}  (${time} s)\n`)
   }
 
-  /** @returns whether all claims held */
+  /** Prints the totals, and returns whether all checks passed. */
   end(): boolean {
     process.stdout.write(`\n${this.#passed} passed, ${this.#failed} failed\n`)
     return this.#failed === 0

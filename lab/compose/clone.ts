@@ -1,4 +1,4 @@
-/** A fresh clone with Windows' line ends, and a person who types the commands of docs/compose.md in it. */
+/** A fresh clone with CRLF line endings, in which the test runs the commands of docs/compose.md. */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
@@ -8,14 +8,14 @@ import type { Engine } from './engine.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 export const PAGE = 'docs/compose.md'
-/** Not `muster`: the test ends with `down --volumes`, and the machine's own Docker may have a person's cluster. */
+/** The project is not named `muster`, because the final `down --volumes` could delete a user's own cluster. */
 export const PROJECT = 'muster-test'
-/** For a build and k3s' own intervals, beside other load. */
+/** Allows for an image build and the retry intervals of k3s on a busy host. */
 export const PATIENCE_MS = 900_000
 
 export class Clone {
   readonly directory: string
-  /** The commands of the page that were typed. */
+  /** The documented commands that have been run. */
   readonly typed = new Set<string>()
   readonly #engine: Pick<Engine, 'env' | 'enter'>
 
@@ -24,7 +24,7 @@ export class Clone {
     this.#engine = engine
   }
 
-  /** With changes that are not committed yet. No file is executable, as on Windows. */
+  /** Copies the checkout, including uncommitted changes. No file is executable, as on Windows. */
   async checkOut(): Promise<void> {
     const { stdout } = await execa(
       'git',

@@ -7,17 +7,17 @@ import type { StatusDocument } from '../../src/core/status/status.ts'
 import { type Identity, loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 
 const COMPOSE_FILE = join(import.meta.dirname, '../compose.yaml')
-/** Laid over the other for k3s. */
+/** The override file for k3s. */
 const K3S_FILE = join(import.meta.dirname, '../compose.k3s.yaml')
 const STATE = '/var/lib/muster'
 
 const Inspected = z.array(z.object({ Config: z.record(z.string(), z.unknown()) }))
 
 export interface ProjectOptions {
-  /** For Docker's commands. */
+  /** The environment for Docker commands. */
   readonly env: Readonly<Record<string, string>>
   readonly name: string
-  /** On the first day. */
+  /** The initial number of nodes. */
   readonly nodes: number
   readonly tokenFile: string
   /** Null for etcd. */
@@ -29,7 +29,7 @@ export interface ProjectOptions {
 export class Project {
   readonly #options: ProjectOptions
   readonly #env: Readonly<Record<string, string>>
-  /** All that compose printed, to look for secrets in it. */
+  /** All Compose output, which is searched for secrets. */
   readonly printed: string[] = []
 
   constructor(options: ProjectOptions) {
@@ -55,7 +55,7 @@ export class Project {
     return stdout
   }
 
-  /** The one output of compose that is secret. */
+  /** Creates a token. This is the only Compose output that may contain a secret. */
   async newToken(): Promise<string> {
     const token = await this.compose('run', '--rm', '-T', 'token')
     this.printed.pop()
@@ -93,7 +93,7 @@ export class Project {
     return (await this.docker('inspect', '--format', '{{.State.Health.Status}}', container)).trim()
   }
 
-  /** Without the container's name. */
+  /** Returns the container's configuration, without its name. */
   async configuration(container: string): Promise<string> {
     const [inspected] = Inspected.parse(JSON.parse(await this.docker('inspect', container)))
     const { Hostname: _, Labels: __, ...rest } = inspected?.Config ?? {}
@@ -101,7 +101,7 @@ export class Project {
     return `${JSON.stringify(rest)} ${file}`
   }
 
-  /** To look for its keys where they must not be. */
+  /** Reads the node's identity, so that the test can search for leaks of its keys. */
   async identity(container: string): Promise<Identity> {
     const directory = mkdtempSync(join(this.#options.scratch, 'identity-'))
     try {

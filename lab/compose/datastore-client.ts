@@ -1,4 +1,4 @@
-/** Keys and values of what the nodes run, by one-line programs inside their containers. */
+/** Reads and writes test keys in etcd or k3s, with small scripts that run inside the containers. */
 import type { Project } from './containers.ts'
 
 /** Writes through one node and reads through the other. Each asks the other's mesh address. */
@@ -7,7 +7,7 @@ export type Through = (project: Project, first: string, second: string) => Promi
 const addressOf = async (project: Project, container: string): Promise<string> =>
   (await project.status(container)).self.address ?? ''
 
-/** With the credentials that muster made in the container. */
+/** Calls etcd with the credentials that muster created in the container. */
 const ASK_ETCD = `
 const { readFileSync } = require('node:fs')
 const { request } = require('node:https')
@@ -32,7 +32,7 @@ export const throughEtcd: Through = async (project, first, second) => {
   return (await ask(second, first, 'range', { key })).includes(value)
 }
 
-/** With the administrator's kubeconfig that k3s left in the container. */
+/** Calls Kubernetes with the admin kubeconfig in the container. */
 const ASK_K3S = `
 const { readFileSync } = require('node:fs')
 const { request } = require('node:https')

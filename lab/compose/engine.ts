@@ -1,7 +1,7 @@
 /**
- * A Docker engine of our own, with its own data, sockets, mounts, processes and network. Its first process
- * reads a pipe that we hold open: whatever ends us, even SIGKILL, ends it with all containers, bridges and mounts.
- * The machine's own engine never hears of it, and neither builds nor containers have a way out.
+ * A private Docker engine with its own data, sockets, mounts, processes and network. Its init reads a pipe from this
+ * process, so even SIGKILL removes the engine with all containers, bridges and mounts. The host's engine is
+ * unaffected, and builds and containers have no external network access.
  */
 import { spawn } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync } from 'node:fs'
@@ -10,9 +10,9 @@ import { execa } from 'execa'
 import { until } from '../machines/until.ts'
 
 export interface Engine {
-  /** For Docker's commands. */
+  /** The environment for Docker commands. */
   readonly env: Readonly<Record<string, string>>
-  /** The words before a command that is to reach the published ports at localhost. */
+  /** The command prefix for reaching the published ports on localhost. */
   readonly enter: readonly string[]
   stop(): Promise<void>
 }
@@ -27,8 +27,8 @@ rm -rf "$directory"
 `
 
 /**
- * $1: cgroup, $2: directory. Names in /run are fixed, so the engine has its own. The machine's
- * daemon.json and name servers do not count.
+ * $1: cgroup, $2: directory. The engine gets a private /run, because its paths there are fixed. It ignores the
+ * host's daemon.json and name servers.
  */
 const FIRST_PROCESS = `
 set -e
@@ -48,7 +48,7 @@ dockerd --config-file /run/daemon.json --exec-root /run/docker --pidfile /run/do
 read -r _
 `
 
-/** @param directory absolute, on a real file system, and for this engine alone, which deletes it at its end */
+/** @param directory an absolute path on disk, used only by this engine and deleted when it stops */
 export async function startEngine(directory: string): Promise<Engine> {
   mkdirSync(directory, { recursive: true })
   const own = [`muster-compose-${process.pid}`, directory]
@@ -56,7 +56,7 @@ export async function startEngine(directory: string): Promise<Engine> {
   const inner = ['unshare', ...namespaces, '--fork', '--kill-child', 'bash', '-c', FIRST_PROCESS, 'engine']
   const parent = spawn('bash', ['-c', OUTER, 'engine', ...own, ...inner, ...own], {
     stdio: ['pipe', 'ignore', 'pipe'],
-    // Ctrl-C reaches only this process, which then decides.
+    // Only this process gets Ctrl-C, so that it controls the clean-up.
     detached: true,
   })
   const said: string[] = []

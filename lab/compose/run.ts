@@ -23,9 +23,9 @@ import { playPage } from './walkthrough.ts'
 import { doWithoutInternet, NODE_IN_IMAGE } from './without-internet.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
-/** Not in memory: muster refuses a state directory there. */
+/** Must be on disk, because muster refuses a state directory on tmpfs. */
 const PARENT = '/var/tmp'
-/** Most systems' first user. */
+/** The UID of the first regular user on most systems. */
 const SOMEONE = 1_000
 
 async function main(options: ComposeOptions): Promise<boolean> {

@@ -1,4 +1,4 @@
-/** What compose.yaml promises, in the order in which a user would try it. */
+/** End-to-end scenarios for the lab's compose.yaml. */
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { until } from '../machines/until.ts'
 import { commonLeader, geneses, isDistributed, isReady, type LabView } from '../machines/view.ts'
@@ -7,7 +7,7 @@ import type { Project } from './containers.ts'
 import type { Through } from './datastore-client.ts'
 import { found, type Needle, needleOfBytes, needleOfText, ProcessWatch } from './secrets.ts'
 
-/** For k3s' own intervals, beside other load. */
+/** Allows for the retry intervals of k3s on a busy host. */
 const READY_MS = 300_000
 
 /** Three nodes form, one is killed and comes back, one joins, all are killed. No secret may show. */
@@ -162,7 +162,7 @@ async function keepsSecrets(project: Project, token: string, processes: readonly
     const { privateKeyProtobuf, sealKey, wireguard } = await project.identity(id)
     const of = id.slice(0, 12)
     needles.push(
-      // The key ends in its private half and its public half.
+      // The encoded key ends with the private key, followed by the public key.
       needleOfBytes(`the identity of ${of}`, privateKeyProtobuf.reveal().subarray(-64, -32)),
       needleOfBytes(`the sealing key of ${of}`, sealKey.privateKey.reveal()),
       needleOfBytes(`the WireGuard key of ${of}`, wireguard.privateKey.reveal()),

@@ -11,7 +11,7 @@ export interface Needle {
 
 const LOOK_EVERY_MS = 50
 
-/** Hex, base64 of both alphabets, and base64 of something longer around it. */
+/** Builds search patterns for hex, both base64 alphabets, and base64 at any offset in a longer value. */
 export function needleOfBytes(what: string, bytes: Uint8Array): Needle {
   const base64 = [0, 1, 2].flatMap((offset) => {
     const whole = Math.floor((bytes.length - offset) / 3) * 3

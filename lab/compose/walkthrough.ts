@@ -1,4 +1,4 @@
-/** What docs/compose.md promises, in its order and by its commands. */
+/** Runs the commands of docs/compose.md in order, and checks the documented results. */
 import assert from 'node:assert/strict'
 import { statSync, writeFileSync } from 'node:fs'
 import { loadavg } from 'node:os'
@@ -313,7 +313,7 @@ class Scenario {
     )
   }
 
-  /** From now until the last request that fails is sent. One answer proves nothing: most pods are alive. */
+  /** Measures the time until the last failed request. One success proves nothing, because most pods are still alive. */
   async #outage(): Promise<number> {
     const start = performance.now()
     const quietMs = this.#options.hasPods ? OUTAGE_MAX_MS : 3_000

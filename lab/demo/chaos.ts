@@ -1,6 +1,6 @@
 /**
- * Kills the leader and brings it back, cuts another host off and heals the cut. Shows what the others notice,
- * what goes on meanwhile, and that both come back as themselves.
+ * Kills and restarts the leader, then partitions another host and heals the partition. Shows that the cluster keeps
+ * serving, and that both machines return with their identities.
  */
 import type { LabHost } from '../machines/host.ts'
 import type { KeyValueClient } from '../machines/key-value.ts'
@@ -118,7 +118,7 @@ async function waitForAll(ground: Ground, watch: StatusWatch): Promise<void> {
   )
 }
 
-/** Repeats what fails, as clients do: while etcd elects a leader, requests are lost. */
+/** Retries failed requests as a client would, because requests are lost during an etcd election. */
 async function serves(
   ground: Ground,
   among: readonly LabHost[],

@@ -1,4 +1,4 @@
-/** What the demo proves at its end. */
+/** The final checks of the demo. */
 import { errorText } from '../../src/core/base/error-text.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import type { LabHost } from '../machines/host.ts'
@@ -13,7 +13,7 @@ export interface Check {
   readonly seen?: string
 }
 
-/** One that throws has failed, with its error as the reason. */
+/** Runs a check. An exception counts as a failure, with its message as the reason. */
 export async function check(
   name: string,
   look: () => boolean | string | Promise<boolean | string>,
@@ -119,7 +119,7 @@ function only(values: readonly string[], what: string): string {
   return value
 }
 
-/** The leader's, else the first node's. */
+/** Returns the leader's status, or else the first node's. */
 export function spokesman(view: LabView): StatusDocument | null {
   const documents = [...view.entries()].sort(([a], [b]) => a - b).map(([, status]) => status)
   return documents.find((status) => status.cluster.leader === status.self.id) ?? documents[0] ?? null

@@ -31,7 +31,7 @@ export const configMaps: KeyValueClient = {
 
 const nameOf = (key: string): string => key.replaceAll('/', '-')
 
-/** With the administrator's kubeconfig that k3s left on that host. */
+/** Calls Kubernetes with the admin kubeconfig on that host. */
 async function ask(
   host: LabHost,
   [address = '127.0.0.1']: readonly string[],

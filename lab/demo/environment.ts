@@ -1,7 +1,4 @@
-/**
- * What the demo plays on: machines in namespaces, where we are root and there is TUN, else loopback
- * addresses.
- */
+/** The demo's machines: namespaces if root and TUN are available, and otherwise loopback addresses. */
 import { join } from 'node:path'
 import { installK3s } from '../k3s/install.ts'
 import { withKubelets } from '../k3s/provision.ts'
@@ -24,17 +21,17 @@ export interface Ground {
   readonly distribution: 'k3s' | 'etcd' | 'none'
   readonly hosts: readonly LabHost[]
   readonly notChecked: readonly string[]
-  /** Through the datastore's members, or the API of k3s. */
+  /** A client for etcd or for the Kubernetes API. */
   readonly keys: KeyValueClient
-  /** Before giving up. A real Kubernetes on a busy machine takes minutes, etcd does not. */
+  /** The timeout of each wait. A real Kubernetes on a busy host takes minutes longer than etcd. */
   readonly patienceMs: number
   /** Set where the machines boot from slots. */
   readonly slots: Slotted | null
-  /** The first start. What the machine runs starts the daemon. */
+  /** Starts the machine's daemon for the first time. */
   start(host: LabHost): Promise<void>
-  /** The whole machine dies. */
+  /** Kills everything on the machine. */
   kill(host: LabHost): Promise<void>
-  /** After `kill`. Does not start the daemon. */
+  /** Powers the machine on after `kill`, without starting the daemon. */
   revive(host: LabHost): Promise<void>
   cutOff(host: LabHost): Promise<void>
   heal(host: LabHost): Promise<void>

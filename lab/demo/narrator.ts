@@ -1,4 +1,4 @@
-/** Turns changes of status into lines for people: time, host, what happened. */
+/** Prints status changes as readable lines with the time, the host and the event. */
 import { styleText } from 'node:util'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import type { LabHost } from '../machines/host.ts'
@@ -16,23 +16,23 @@ const HOST_STYLES: readonly Style[] = [
   'magentaBright',
 ]
 
-/** Longer lists become a number. */
+/** Longer lists of names are shown as a count. */
 const NAMES_MAX = 4
-/** Shorter states are not told: they pass by themselves. */
+/** States that last less than this are transient, and are not printed. */
 const LASTING_MS = 2_500
 
 export class Narrator {
   readonly #stream: NodeJS.WritableStream
   /** Hosts by node ID. Machines without a name of their own would all look the same. */
   readonly #names = new Map<string, string>()
-  /** Kept when a host falls silent. */
+  /** The last status of each host, which is kept while the host is unreachable. */
   readonly #last = new Map<number, StatusDocument>()
   #leader = ''
-  /** States by host and kind: since when, and whether told. */
+  /** For each host and kind of state: when it began, and whether it was printed. */
   readonly #lasting = new Map<string, { text: string; sinceMs: number; isTold: boolean }>()
-  /** Told and not over: by code, with the hosts. */
+  /** The printed problems that are still active, by code, with the affected hosts. */
   readonly #problems = new Map<string, Set<number>>()
-  /** Last told, of any host: mostly all wait for the same. */
+  /** The last printed wait reason. Usually all hosts wait for the same thing. */
   #waits = ''
 
   constructor(stream: NodeJS.WritableStream) {
@@ -59,7 +59,7 @@ export class Narrator {
   warn = (text: string): string => this.#style('yellow', text)
   strong = (text: string): string => this.#style('bold', text)
 
-  /** Called at every look, even without a change: that is how it knows what lasts. */
+  /** Must be called on every poll, even without a change, to measure how long states last. */
   tell({ host, before, after, atMs }: StatusChange): void {
     if (after === null) {
       this.event(atMs, host, this.warn('does not answer'))
@@ -126,7 +126,7 @@ export class Narrator {
     this.event(atMs, null, `waits for ${text}`)
   }
 
-  /** When the first host knows it. */
+  /** Prints a new leader when the first host reports it. */
   #tellLeader({ cluster, nodes }: StatusDocument, atMs: number): void {
     const leader = nodes.find((node) => node.id === cluster.leader)
     const key = `${cluster.term} ${leader?.id}`
@@ -135,7 +135,7 @@ export class Narrator {
     this.event(atMs, null, this.strong(`the leader is ${this.#nameOf(leader)} (term ${cluster.term})`))
   }
 
-  /** When the first host has had it for a while, and again when the last is rid of it. */
+  /** Prints a problem once it has lasted on any host, and again when it has cleared on all hosts. */
   #tellProblems(host: LabHost, { problems }: StatusDocument, atMs: number): void {
     const now = new Map(problems.map((problem) => [problem.code, problem]))
     for (const { code, severity, message } of now.values()) {
@@ -159,7 +159,7 @@ export class Narrator {
     this.event(atMs, null, `${code} is over`)
   }
 
-  /** True once, when `text` has lasted. Another text under the same key begins anew. */
+  /** Returns true once when `text` has lasted long enough. A different text for the key restarts the timer. */
   #lasts(key: string, text: string, atMs: number): boolean {
     const entry = this.#lasting.get(key)
     if (entry === undefined || entry.text !== text) {
@@ -183,7 +183,7 @@ export class Narrator {
 
 export const shortId = (id: string): string => `…${id.slice(-8)}`
 
-/** Null while paths are missing, because every look would be news. */
+/** Returns null while paths are missing, to avoid printing a line on every poll. */
 function describePaths({ self, nodes }: StatusDocument): string | null {
   const peers = nodes.filter((node) => node.id !== self.id && node.address !== null)
   if (self.address === null || peers.length === 0) return null

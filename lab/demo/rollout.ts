@@ -1,6 +1,6 @@
 /**
- * An upgrade of the operating system, live: machines that boot from slots get another image one by one, while
- * a client writes to the datastore. If one of them does not start with it, the upgrade halts there.
+ * Demonstrates an OS upgrade. Machines get a new image one at a time while a client writes to the datastore. The
+ * rollout halts if a machine fails to boot the image.
  */
 import { join } from 'node:path'
 import type { LabHost } from '../machines/host.ts'
@@ -17,7 +17,7 @@ import { type Check, check, servers, spokesman } from './checks.ts'
 import type { Ground } from './environment.ts'
 import type { Narrator } from './narrator.ts'
 
-/** What a ground also has where machines boot from slots. */
+/** The additional parts of a demo whose machines boot from slots. */
 export interface Slotted {
   readonly machines: SlotMachines
   readonly origin: OriginServer
@@ -185,7 +185,7 @@ function teller(
   }
 }
 
-/** Tells an image's progress four times, not twenty. */
+/** Rounds the download progress, so that it is printed four times instead of twenty. */
 const withoutFractions = (text: string): string =>
   text.replace(/has ([\d.]+) of ([\d.]+) MiB/, (_, bytes: string, size: string) =>
     String(Math.floor((4 * Number(bytes)) / Number(size))),

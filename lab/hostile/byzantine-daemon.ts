@@ -17,12 +17,9 @@ import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 import { answerTo, createLies, type Knowledge, learn } from './forgeries.ts'
 import { breakFrames } from './frames.ts'
 
-/** For each peer: far too slow to count as a flood. */
+/** The interval between messages to each peer, far below the flood limit. */
 const EVERY_MS = 50
-/**
- * Between attacks by identities that are then kept out. Each costs this computer the flood that it costs
- * others.
- */
+/** The interval between frame attacks, each of which gets its identity blocked and also loads the test host. */
 const FRAMES_EVERY_MS = 10_000
 
 const { values } = parseArgs({
@@ -65,7 +62,7 @@ const network: Network = await startNetwork({
   mdns: true,
   dht: true,
   isInside: () => false,
-  // Nobody checks what the liar answers to look-ups.
+  // The malicious peer does not validate the DHT records that it serves.
   rules: { validate: () => null, newest: () => 0 },
   onMessage: (from, bytes) => {
     const message = decodeMessage(bytes)
@@ -87,7 +84,7 @@ setInterval(() => {
   const lie = lies[turn++ % lies.length]
   for (const peer of network.connected()) {
     if (lie !== undefined) send(peer, lie(peer))
-    // Bytes that are no message.
+    // Also send bytes that are not a valid message.
     if (turn % lies.length === 0) network.send(peer, Buffer.from(`${random.word()} is no message`))
   }
   if (turn % lies.length === 1) publishLeadership()

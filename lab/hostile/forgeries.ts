@@ -1,7 +1,7 @@
 /**
- * What the lab's liar says: well-formed messages of the real protocol, nothing of them proven. Its own record
- * is honest, so it has a place among the founders, and candidates ask it. It tells no lies that only delay:
- * any machine that may found can do that.
+ * The messages of the lab's malicious peer: well-formed protocol messages without valid proofs. Its own record is
+ * genuine, so it counts as a founder and candidates contact it. It does not try to merely delay the cluster, which
+ * any founder can do.
  */
 
 import { boast, inventPlan, inventProposal } from '../../sim/actors/forgeries.ts'
@@ -85,7 +85,7 @@ function inventedGenesis(keys: Keys, random: Random, known: Knowledge): Message 
   return { kind: 'genesis.share', certified: { genesis, certificate: { term: 1, acceptances } } }
 }
 
-/** Every peer is told them in this order, again and again. */
+/** Returns the forged messages, which are sent to every peer in a loop. */
 export function createLies(
   keys: Keys,
   random: Random,

@@ -1,4 +1,4 @@
-/** Traffic that is no message: too large frames, bytes that are no frames, and floods. */
+/** Sends invalid traffic: oversized frames, malformed frames and floods. */
 import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import { multiaddr } from '@multiformats/multiaddr'
 import { encode } from 'it-length-prefixed'
@@ -45,7 +45,7 @@ async function attack(peer: string, psk: Uint8Array, bytes: Uint8Array): Promise
   try {
     const stream = await swarm.dialProtocol(multiaddr(`/ip4/${peer}/tcp/${DEFAULT_PORT}`), MESSAGE_PROTOCOL)
     stream.send(bytes)
-    // Ends when the peer has had enough, or has read everything.
+    // This returns when the peer resets the stream or has read everything.
     await stream.close({ signal: AbortSignal.timeout(2_000) }).catch(() => undefined)
   } finally {
     await swarm.stop()

@@ -1,6 +1,6 @@
 /**
- * k0s' applier (pkg/applier), which runs on the leading controller only. Each directory in `manifests` is a
- * stack. It makes no events, and a stack that has failed ten times rests until one of its files changes.
+ * The k0s applier (pkg/applier), which runs only on the leading controller. Each directory in `manifests` is a
+ * stack. The applier emits no events. After ten failures, a stack is not retried until one of its files changes.
  */
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -70,7 +70,7 @@ export class Applier {
     }
   }
 
-  /** It goes on after a refusal, but then prunes nothing. Objects without a namespace come first. */
+  /** Continues after a rejected object, but then prunes nothing. Cluster-scoped objects are applied first. */
   async #apply(name: string, wanted: readonly Written[]): Promise<void> {
     const objects = this.#objects
     const owner: Owner = {

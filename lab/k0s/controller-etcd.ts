@@ -1,6 +1,6 @@
 /**
- * The etcd of a controller (pkg/component/controller/etcd.go). Joiners are added as learners through the join
- * API; the first controller founds the cluster.
+ * The etcd of a controller (pkg/component/controller/etcd.go). The first controller creates the cluster. Others are
+ * added as learners through the join API.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,7 +16,7 @@ import type { NodeConfig, Vars } from './settings.ts'
 import type { K0sStages } from './stages.ts'
 import type { JoinToken } from './tokens.ts'
 
-/** k0s' own test. */
+/** Uses the same check as k0s. */
 export const hasJoined = ({ etcd }: Vars): boolean => existsSync(join(etcd, 'member/snap/db'))
 
 const Joined = z.object({
@@ -58,7 +58,7 @@ export class ControllerEtcd {
     this.#run(cluster)
   }
 
-  /** Until promoted: k0s' readiness check asks etcd what a learner cannot answer. */
+  /** Waits until the member is promoted, because a learner cannot answer the k0s readiness check. */
   async untilReady(): Promise<void> {
     const patience = performance.now() + scaled(5 * 60_000)
     for (;;) {

@@ -1,7 +1,7 @@
 /**
- * Background work of controllers. Each announces its API server in the datastore. The one whose etcd leads
- * (k0s has a lease for that) also promotes started learners (EtcdMemberReconciler), and marks silent nodes as
- * unknown. Deleting a node leaves its etcd member.
+ * The background work of controllers. Each registers its API server in the datastore. The etcd leader (k0s uses a
+ * lease instead) also promotes started learners (EtcdMemberReconciler), and marks unresponsive Nodes as Unknown.
+ * Deleting a Node does not remove its etcd member.
  */
 import { join } from 'node:path'
 import { announce, every } from '../kubernetes/api-servers.ts'

@@ -37,7 +37,7 @@ export class K0sKubelet {
   /** URLs; the first is in use. */
   #servers: readonly string[] = []
 
-  /** @param isController talks to its own API server only */
+  /** @param isController whether the kubelet uses only the local API server */
   constructor(vars: Vars, node: K0sNodeSettings, isController: boolean) {
     this.#vars = vars
     this.#node = node
@@ -81,7 +81,7 @@ export class K0sKubelet {
     if (!this.#isController) this.#follow(reach.url, ca, cert)
   }
 
-  /** For a controller's own kubelet. */
+  /** Creates a token for a controller's own kubelet. */
   async ownToken({ objects, vars }: K0sControllerState): Promise<JoinToken> {
     const { token, secret } = randomSecret('worker')
     await objects.create(SECRETS, 'kube-system', secret).catch((error: unknown) => {

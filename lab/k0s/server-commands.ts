@@ -37,8 +37,8 @@ export async function backup(flags: K0sFlags): Promise<void> {
 }
 
 /**
- * Only while k0s is stopped, and without a datastore. The member gets the address of the machine that made
- * the backup: k0s reads it from the archive's configuration.
+ * Requires a stopped k0s without a datastore. The member gets the address of the machine that made the backup,
+ * because k0s reads it from the archived configuration.
  */
 export async function restore(flags: K0sFlags): Promise<void> {
   const vars = varsOf(flags)

@@ -109,7 +109,7 @@ export interface K0sNodeSettings {
   readonly taints: readonly string[]
 }
 
-/** By the kubelet's own flags (cmd/worker, GetNodeName). */
+/** Reads the node settings from the kubelet flags (cmd/worker, GetNodeName). */
 export function nodeSettings(flags: K0sFlags): K0sNodeSettings {
   const kubelet = new Map(
     flags

@@ -3,16 +3,19 @@ import type { IncomingMessage } from 'node:http'
 import { type Caller, certified } from '../kubernetes/access.ts'
 
 export interface K3sPasswords {
-  /** Of the user `server`, which may fetch the CAs and join as server. */
+  /** The password of the user `server`, which may fetch the CAs and join as a server. */
   readonly server: string
-  /** Of the user `node`, which may join as agent. */
+  /** The password of the user `node`, which may join as an agent. */
   readonly node: string
 }
 
 export const SERVER = 'k3s:server'
 export const AGENT = 'k3s:agent'
 
-/** `wrong`: an invalid password or certificate. Null: neither. The password is checked first. */
+/**
+ * Returns `wrong` for an invalid password or certificate, and null if there is neither. The password is checked
+ * first.
+ */
 export function callerOf(request: IncomingMessage, passwords: K3sPasswords): Caller | 'wrong' | null {
   const { authorization } = request.headers
   if (authorization === undefined) return certified(request)

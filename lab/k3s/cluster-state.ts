@@ -18,7 +18,7 @@ export interface K3sServerState {
   readonly settings: ServerSettings
   readonly stages: K3sStages
   readonly authorities: Authorities
-  /** Rotations change them. */
+  /** A token rotation changes these passwords. */
   passwords: K3sPasswords
   /** Null with an external datastore, or one that no server can join. */
   readonly member: EmbeddedEtcd | null

@@ -17,7 +17,7 @@ export class K3sFlags {
   readonly #values = new Map<string, string[]>()
   /** Positional arguments. */
   readonly rest: string[] = []
-  /** With all flags, as k3s notes them at the Node. */
+  /** All arguments, as k3s records them in the Node's annotation. */
   readonly told: readonly string[]
 
   constructor(told: readonly string[]) {
@@ -103,7 +103,7 @@ function configPath(args: readonly string[], env: NodeJS.ProcessEnv): string {
 const Value = z.union([z.string(), z.number(), z.boolean(), z.null()])
 const Config = z.record(z.string(), z.union([Value, z.array(Value)])).nullable()
 
-/** As flags, in order of appearance. `key+` adds to earlier files. */
+/** Converts the configuration files to flags, in order. `key+` appends to the values of earlier files. */
 function flagsOfConfig(path: string): string[] {
   const dropIns = existsSync(`${path}.d`)
     ? readdirSync(`${path}.d`)

@@ -1,6 +1,6 @@
 /**
- * Background work of servers. The one whose etcd leads also promotes or removes learners, labels voters,
- * marks silent nodes as unknown, and cleans up after deleted ones.
+ * The background work of servers. The etcd leader also promotes or removes learners, labels voters, marks
+ * unresponsive Nodes as Unknown, and cleans up after deleted Nodes.
  */
 import { hostname } from 'node:os'
 import { join } from 'node:path'
@@ -62,7 +62,7 @@ export class K3sControllers {
     every(ms, duty, (error) => log('error', wordsOf(error)))
   }
 
-  /** Ends the program if the datastore refuses, as without a quorum. */
+  /** Renews the lease, and exits if the datastore fails, for example without a quorum. */
   async #renew(): Promise<void> {
     try {
       const leads = await this.#leads()
@@ -155,7 +155,7 @@ export class K3sControllers {
     }))
   }
 
-  /** First the etcd member, by the name and address in the Node's annotations, then the password. */
+  /** Removes a deleted Node's etcd member, found through its annotations, and then its node password. */
   async #bury(node: Kube): Promise<void> {
     const { etcd, objects, member } = this.#state
     const { name: nodeName, annotations = {} } = node.metadata

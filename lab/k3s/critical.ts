@@ -6,10 +6,10 @@ import { isSince } from '../kubernetes/baked.ts'
 import { Fatal, log } from '../kubernetes/log.ts'
 import type { K3sFlags } from './command-line.ts'
 
-/** By k3s' names. */
+/** The settings, keyed by their names in k3s. */
 export type Critical = Readonly<Record<string, string>>
 
-/** As k3s' message names them. */
+/** The flag names that the k3s error message uses. */
 const FLAGS: Readonly<Record<string, string>> = {
   ClusterDNS: 'cluster-dns',
   ClusterDomain: 'cluster-domain',

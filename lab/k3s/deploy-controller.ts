@@ -118,7 +118,7 @@ export class DeployController {
     }))
   }
 
-  /** Like wrangler, it goes on after a refusal, and prunes all the same. */
+  /** Like wrangler, this continues after a rejected object and still prunes. */
   async #apply({ metadata }: Kube, wanted: readonly Written[]): Promise<void> {
     const objects = this.#objects
     const owner = {

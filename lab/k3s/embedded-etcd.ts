@@ -68,7 +68,7 @@ export class EmbeddedEtcd {
       this.#run({ as: 'existing' })
     } else if (isOnSqlite(this.#settings)) {
       const isNew = !existsSync(sqliteFile(this.#settings))
-      // It stays open, as in the real program.
+      // The file stays open, as in the real k3s.
       openSync(sqliteFile(this.#settings), 'a', 0o600)
       this.#run({ as: isNew ? 'new' : 'existing' })
     } else if (introduction === null) {

@@ -24,7 +24,7 @@ export function etcdArguments(place: EtcdPlace, start: EtcdStart): string[] {
   const peerUrl = `https://${address}:2380`
   const isReset = start.as === 'reset'
   const own = `${name}=${peerUrl}`
-  // During a reset etcd listens on the loopback only.
+  // During a reset, etcd listens only on loopback.
   const clientUrls = isReset ? LOOPBACK_CLIENT : `${LOOPBACK_CLIENT},https://${address}:2379`
   return [
     `--name=${name}`,

@@ -14,7 +14,7 @@ import type { K3sNodeSettings } from './settings.ts'
 
 const PASSWORD_FILE = '/etc/rancher/node/password'
 
-/** Directly, or through the agent's load balancer. */
+/** How the kubelet reaches the supervisor: directly, or through the agent's load balancer. */
 export interface SupervisorAccess {
   readonly url: string
   readonly ca: string
@@ -74,7 +74,7 @@ export class K3sKubelet {
       [INTERNAL]: address,
       [HOSTNAME]: name,
       'k3s.io/node-args': JSON.stringify(told),
-      // Without the flag the Node keeps an earlier one.
+      // Without the flag, the Node keeps its previous external address.
       ...(externalAddresses.length > 0 ? { [EXTERNAL]: externalAddresses.join() } : {}),
     }
     return new Registration(

@@ -16,7 +16,7 @@ export type StoredPasswd = z.infer<typeof StoredPasswd>
 
 const pathIn = (directory: string): string => join(directory, 'cred/passwd')
 
-/** Only if the passwords differ, as in k3s. */
+/** Like k3s, writes the file only if the passwords have changed. */
 export function writePasswd(directory: string, { server, node }: K3sPasswords): void {
   const path = pathIn(directory)
   const content = `${node},node,node,k3s:agent\n${server},server,server,k3s:server\n`
@@ -28,7 +28,7 @@ export function readPasswd(directory: string): StoredPasswd {
   return { content: readFileSync(path, 'utf8'), atMs: statSync(path).mtimeMs }
 }
 
-/** For differences between the servers' clocks. */
+/** The tolerance for clock skew between servers. */
 const SKEW_MS = 3_000
 
 export function reconcilePasswd(directory: string, kept: StoredPasswd): void {

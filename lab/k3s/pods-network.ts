@@ -12,7 +12,7 @@ import type { K3sNodeSettings } from './settings.ts'
 
 const NAME = 'flannel.1'
 
-/** Since flannel 0.27.4. */
+/** flannel recreates its device since version 0.27.4. */
 const makesItAgain = isSince({ 31: 14, 32: 10, 33: 6, 34: 2 })
 
 export function makePodsNetwork(
@@ -42,8 +42,8 @@ export function makePodsNetwork(
 }
 
 /**
- * flannel makes its device again once the interface below is back. Without IPv6 it then panics, and k3s exits
- * (flannel: `reCreateVxlan`, which takes the first of no addresses).
+ * flannel recreates its device once the underlying interface is back. Without IPv6 it then panics, and k3s exits
+ * (flannel's `reCreateVxlan` indexes an empty address list).
  */
 function watch(below: string): void {
   let wasThere = false

@@ -128,7 +128,7 @@ function secret(flags: K3sFlags, name: 'token' | 'agent-token'): string {
   }
 }
 
-/** Without its interface flannel ends the whole program. */
+/** k3s exits if flannel's interface is missing. */
 export function checkFlannel(settings: K3sNodeSettings, backend: string): void {
   const { flannelInterface } = settings
   if (flannelInterface === '' || backend === 'none' || networkInterfaces()[flannelInterface] !== undefined)

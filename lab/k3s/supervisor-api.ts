@@ -103,7 +103,7 @@ async function rotate(state: K3sServerState, body: string): Promise<HttpAnswer> 
   return text('')
 }
 
-/** Only with the password of the node's name. */
+/** Issues a certificate only if the request has the right node password. */
 async function nodeCertificate(
   state: K3sServerState,
   request: IncomingMessage,

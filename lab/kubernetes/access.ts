@@ -12,7 +12,7 @@ export interface Caller {
 export const ADMIN = 'system:masters'
 export const NODE = 'system:nodes'
 
-/** Null without a valid one. */
+/** Returns null without a valid client certificate. */
 export function certified({ socket }: IncomingMessage): Caller | null {
   if (!(socket instanceof TLSSocket) || !socket.authorized) return null
   const { subject } = socket.getPeerCertificate()

@@ -25,10 +25,7 @@ export interface AdminResponse {
   readonly text: string
 }
 
-/**
- * By curl: tests poll a few times a second, and each start of kubectl or Node costs half a second of CPU
- * time.
- */
+/** Uses curl, because tests poll several times a second and each start of kubectl or Node costs 0.5 s of CPU time. */
 export async function callAs(
   host: LabHost,
   { certificate, key, authority }: Admin,

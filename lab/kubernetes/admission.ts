@@ -1,4 +1,4 @@
-/** The API server's common refusals of an object from a manifest, in its words. */
+/** Common validation errors of the API server, with its original messages. */
 import * as z from 'zod'
 import { checkDefinition } from './custom-resources.ts'
 import {

@@ -14,7 +14,7 @@ export async function announce(etcd: EtcdGatewayClient, address: string, port: n
   await etcd.put(`${API_SERVERS}${address}`, `${address}:${port}`, lease)
 }
 
-/** Even after an error. */
+/** Runs the task periodically, and continues after errors. */
 export function every(ms: number, duty: () => Promise<void>, failed: (error: unknown) => void): void {
   const round = (): void => {
     duty()

@@ -18,12 +18,12 @@ export const baked: Baked = Baked.parse(FAKE)
 /** An interval of the real program, at this copy's speed. */
 export const scaled = (ms: number): number => Math.max(20, Math.round(ms * baked.tempo))
 
-/** Whether this copy plays an older release than this minor version of Kubernetes 1. */
+/** Whether this fake imitates a release before Kubernetes 1.`minor`. */
 export const isBefore = (minor: number): boolean => minorOf(baked.version) < 1_000 + minor
 
 /**
- * Whether this copy plays a release with what these patch releases introduced.
- * @param patches by minor version; later minors have it, too
+ * Whether this fake imitates one of these patch releases or a later release.
+ * @param patches the first patch release for each minor version
  */
 export function isSince(patches: Readonly<Record<number, number>>): boolean {
   const [, minor = '', patch = ''] = /^v1\.(\d+)\.(\d+)/.exec(baked.version) ?? []
@@ -32,7 +32,7 @@ export function isSince(patches: Readonly<Record<number, number>>): boolean {
   return Number(minor) > Math.max(...Object.keys(patches).map(Number))
 }
 
-/** As one comparable number. */
+/** Returns the major and minor version as one comparable number. */
 export function minorOf(version: string): number {
   const [, major, minor] = /^v(\d+)\.(\d+)\./.exec(version) ?? []
   return Number(major) * 1000 + Number(minor)

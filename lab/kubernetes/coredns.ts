@@ -25,7 +25,7 @@ const COREFILES: Readonly<Record<KubernetesKind, string>> = {
   k0s: OWN,
 }
 
-/** Keeps others' changes. */
+/** Creates the ConfigMap without overwriting later changes. */
 export async function makeCoreDns(objects: Objects, kind: KubernetesKind): Promise<void> {
   const metadata = { name: 'coredns', namespace: 'kube-system' }
   try {

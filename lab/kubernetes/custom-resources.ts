@@ -60,7 +60,7 @@ const Definition = z.strictObject({
   versions: z.array(Version).min(1),
 })
 
-/** With the API server's message. */
+/** Rejects an invalid CRD with the API server's message. */
 export function checkDefinition({ metadata, spec }: Kube): void {
   const read = Definition.safeParse(spec)
   const about = `CustomResourceDefinition.apiextensions.k8s.io "${metadata.name}" is invalid`

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { call } from './https-client.ts'
 import type { Pair } from './pki.ts'
 
-/** With etcd's message, such as `etcdserver: too many learner members in cluster`. */
+/** An error with etcd's message, such as `etcdserver: too many learner members in cluster`. */
 export class EtcdRefusal extends Error {
   override readonly name = 'EtcdRefusal'
 }
@@ -23,7 +23,7 @@ export interface GatewayMember {
 export interface EtcdEntry {
   readonly key: string
   readonly value: string
-  /** Of the last change, decimal. */
+  /** The revision of the last change, in decimal. */
   readonly revision: string
 }
 
@@ -80,7 +80,7 @@ export class EtcdGatewayClient {
     return (await this.listed(prefix)).entries
   }
 
-  /** With the revision of the answer. */
+  /** Lists the entries, together with the revision of the response. */
   async listed(prefix: string): Promise<{ readonly entries: EtcdEntry[]; readonly revision: string }> {
     const { kvs, header } = Range.parse(await this.#ask('/v3/kv/range', within(prefix)))
     return { entries: kvs, revision: header.revision }

@@ -6,7 +6,7 @@ const ETCD = '/usr/bin/etcd'
 
 const COMMON = [
   '--snapshot-count=10000',
-  // 500 ms and 5 s in k3s. Two busy cores need some minimum.
+  // k3s uses 500 ms and 5 s. The lower bounds allow for a busy host.
   `--heartbeat-interval=${Math.max(100, scaled(500))}`,
   `--election-timeout=${Math.max(1_000, scaled(5_000))}`,
   '--logger=zap',
@@ -20,7 +20,7 @@ export class EtcdProcess {
   #isRemoved = false
   #isEnding = false
 
-  /** @param onRemoved the cluster has removed this member for good */
+  /** @param onRemoved called when the cluster has permanently removed this member */
   constructor(args: readonly string[], onRemoved: () => void, onFailure: () => void) {
     this.#child = spawn('setpriv', ['--pdeathsig', 'KILL', '--', ETCD, ...args, ...COMMON], {
       stdio: ['ignore', 'ignore', 'pipe'],
@@ -32,7 +32,7 @@ export class EtcdProcess {
     this.#child.stderr?.on('data', (chunk: Buffer) => {
       process.stderr.write(chunk)
       this.#last = (this.#last + chunk.toString()).slice(-4_000)
-      // From the log: etcd 3.4 panics if asked for its status while it leaves.
+      // Detect the removal in the log, because etcd 3.4 panics on a status request while it leaves.
       this.#isRemoved ||= /member has been permanently removed|removed from the cluster/.test(this.#last)
     })
     // By this event all output has been read.

@@ -110,7 +110,7 @@ export async function endPod(objects: Objects, namespace: string, name: string):
   }))
 }
 
-/** A kubelet may list no others. */
+/** Lists the pods of a Node, which are the only pods that its kubelet may list. */
 export async function podsOf(objects: Objects, node: string): Promise<Kube[]> {
   return (await objects.list(PODS, '')).filter((found) => Pod.parse(found).spec.nodeName === node)
 }

@@ -1,6 +1,6 @@
 /**
- * Lets a year pass for k3s. Go's programs cannot be given another clock, so each certificate is signed again by its
- * own CA, with dates of the past.
+ * Simulates certificate expiry for k3s. The clock of a Go program cannot be faked, so each certificate is re-signed
+ * by its CA with past dates.
  */
 import 'reflect-metadata'
 import { createPrivateKey } from 'node:crypto'
@@ -12,7 +12,7 @@ const DAY_MS = 24 * 3_600_000
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' } as const
 
-/** @param authorities where the CAs are: an agent has no keys of them */
+/** @param authorities the directory of the CAs, whose keys an agent does not have */
 async function expired(pem: string, authorities: string): Promise<string> {
   const old = new x509.X509Certificate(CERTIFICATE.exec(pem)?.[0] ?? '')
   const issuer = globSync(join(authorities, '**/*-ca.crt')).find(
@@ -39,12 +39,14 @@ async function expired(pem: string, authorities: string): Promise<string> {
   return pem.replace(CERTIFICATE, made.toString('pem'))
 }
 
-/** For the `data` of a Secret. */
+/** Expires a base64 certificate from the `data` of a Secret. */
 export async function expiredBase64(crt: string, authorities: string): Promise<string> {
   return Buffer.from(await expired(Buffer.from(crt, 'base64').toString(), authorities)).toString('base64')
 }
 
-/** All of one machine, and the copy of the Secret that its port 6443 shows. @returns their paths */
+/**
+ * Expires all certificates of a machine, including the cached serving certificate of port 6443. Returns their paths.
+ */
 export async function expireAll(data: string, authorities: string): Promise<string[]> {
   const changed: string[] = []
   for (const path of globSync([join(data, 'server/tls/**/*.crt'), join(data, 'agent/*.crt')])) {

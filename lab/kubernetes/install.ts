@@ -34,7 +34,7 @@ async function program(kind: 'k3s' | 'k0s'): Promise<string> {
   return made
 }
 
-/** Atomically, even while the file runs. @returns `path` */
+/** Replaces the file atomically, even while it is running, and returns `path`. */
 export async function installFake(
   kind: 'k3s' | 'k0s',
   path: string,

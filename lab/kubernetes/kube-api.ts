@@ -29,7 +29,7 @@ export interface ApiState {
   readonly etcd: Pick<EtcdGatewayClient, 'get' | 'list'>
   readonly objects: Objects
   readonly port: number
-  /** Of Kubernetes. */
+  /** The Kubernetes version. */
   readonly version: string
   readonly isApiUp: boolean
   deleteNode(name: string): Promise<Kube>

@@ -57,7 +57,7 @@ function ask(
   })
 }
 
-/** Then the writer tries another server. */
+/** The timeout after which the writer tries another server. */
 const NEXT_MS = 5_000
 /** A single call has no other server to try. */
 const PATIENCE_MS = 60_000

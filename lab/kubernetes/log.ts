@@ -12,7 +12,7 @@ export class Fatal extends Error {
   override readonly name = 'Fatal'
 }
 
-/** As Go words it: `dial tcp 10.0.0.1:6443: connect: connection refused`. */
+/** Formats an error as Go does: `dial tcp 10.0.0.1:6443: connect: connection refused`. */
 export function wordsOf(error: unknown): string {
   if (error instanceof AggregateError) return error.errors.map(wordsOf).join('; ')
   if (!(error instanceof Error)) return String(error)

@@ -1,4 +1,4 @@
-/** Marks silent nodes as unknown, like Kubernetes' node controller. For the server that leads. */
+/** Marks unresponsive Nodes as Unknown, like the Kubernetes node controller. Runs on the leading server. */
 import { scaled } from './baked.ts'
 import { type Kube, KubeError, NODES, NodeStatus, type Objects } from './objects.ts'
 

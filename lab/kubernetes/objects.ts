@@ -12,7 +12,7 @@ export const Kube = z.looseObject({
     resourceVersion: z.string().optional(),
     creationTimestamp: z.string().optional(),
     deletionTimestamp: z.string().optional(),
-    /** A deleted object stays until the last is gone. */
+    /** A deleted object remains until its last finalizer is removed. */
     finalizers: z.array(z.string()).optional(),
     labels: z.record(z.string(), z.string()).optional(),
     annotations: z.record(z.string(), z.string()).optional(),
@@ -272,7 +272,7 @@ const keyOf = (kind: ResourceKind, namespace: string, name: string): string =>
     ? `/registry/${kind.place}/${namespace}/${name}`
     : `/registry/${kind.place}/${name}`
 
-/** Without a version, which is the revision of the key. */
+/** Serialises the object without its resourceVersion, which is the revision of the etcd key. */
 function stored(object: Kube): string {
   const { resourceVersion, ...metadata } = object.metadata
   return JSON.stringify({ ...object, metadata })

@@ -41,7 +41,7 @@ export class Pods {
     })
   }
 
-  /** Undefined unless it runs. */
+  /** Returns the pod's IP address, or undefined if it is not running. */
   async addressOf(name: string): Promise<string | undefined> {
     const { server, admin } = this.#of
     const { text } = await callAs(server, admin, 'GET', `${NAMESPACE}/pods/${name}`)

@@ -15,7 +15,7 @@ export interface NodeIdentity {
   readonly externalAddresses: readonly string[]
   readonly labels: readonly string[]
   readonly taints: readonly string[]
-  /** Of Kubernetes, shown at the Node. */
+  /** The Kubernetes version that the Node reports. */
   readonly version: string
   readonly annotations: Readonly<Record<string, string>>
   /** A cloud provider sets Nodes' addresses, not the kubelet. */
@@ -108,7 +108,7 @@ export class Registration {
     this.#syncPods()
   }
 
-  /** According to the cluster; null where it has none. */
+  /** Returns the Node's address according to the API server, or null if it has none. */
   async address(): Promise<string | null> {
     const reply = await this.#api('GET', `/api/v1/nodes/${this.#node.name}`)
     this.#expect(reply)
@@ -116,7 +116,7 @@ export class Registration {
     return addresses.find(({ type }) => type === 'InternalIP')?.address ?? null
   }
 
-  /** With the address, if the kubelet sets that. */
+  /** Updates the Node's status, including the address if the kubelet manages it. */
   async #report(change: { readonly status: object }): Promise<void> {
     const addresses = this.#addresses()
     const { isInCloud, address } = this.#node

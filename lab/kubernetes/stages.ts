@@ -38,7 +38,7 @@ export class StartStages<Stage extends string = string> {
   readonly #file: string
   readonly #done: string
 
-  /** @param file instead of the one in the data directory */
+  /** @param file overrides the file in the data directory */
   constructor(dataDirectory: string, file: string | undefined) {
     this.#file = file ?? join(dataDirectory, 'fake.json')
     this.#done = this.#file.replace(/(\.json)?$/, '.done')

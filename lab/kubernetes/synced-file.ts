@@ -1,7 +1,7 @@
 import { closeSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 
-/** For what the real program syncs, or keeps in etcd: a power cut leaves the old text or the new one. */
+/** Writes atomically and durably. Use it for data that the real program syncs or stores in etcd. */
 export function writeSynced(path: string, text: string): void {
   writeFileSync(`${path}.new`, text, { mode: 0o600, flush: true })
   renameSync(`${path}.new`, path)

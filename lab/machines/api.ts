@@ -6,7 +6,7 @@ export async function ask(socketPath: string, path: string, timeoutMs = 2_000): 
   return JSON.parse(await askText(socketPath, path, timeoutMs))
 }
 
-/** Waits longer, because only running daemons are asked this. */
+/** Has a longer timeout than `ask`, because it is used only on running daemons. */
 export function askText(socketPath: string, path: string, timeoutMs = 60_000): Promise<string> {
   return new Promise((resolve, reject) => {
     const call = request({ socketPath, path, timeout: timeoutMs, agent: false }, (answer) => {

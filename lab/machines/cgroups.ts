@@ -39,15 +39,15 @@ export function hierarchiesIn(mounts: string, groups: string): readonly Hierarch
 }
 
 export interface Groups {
-  /** For the machine's init, once its /sys is its own: it then sees only its own groups. */
+  /** Mount commands for the machine's init, to run once it has a private /sys. It then sees only its own cgroups. */
   readonly mounts: string
   /** Runs `argv` in new groups, which it removes afterwards. */
   run(argv: readonly string[]): [string, ...string[]]
   /** Runs `argv` in the existing groups. */
   enter(argv: readonly string[]): [string, ...string[]]
-  /** Priority over other machines for CPU time. */
+  /** Gives the machine CPU priority over other machines. */
   favour(): void
-  /** On the real host, with those of containers. */
+  /** Lists the machine's processes, including containers, by their PIDs on the test host. */
   processes(): number[]
 }
 
@@ -76,7 +76,7 @@ function processesIn(group: string): number[] {
     const below = readdirSync(group, { withFileTypes: true }).filter((entry) => entry.isDirectory())
     return [...own, ...below.flatMap(({ name }) => processesIn(join(group, name)))]
   } catch {
-    // Its container has just ended.
+    // The cgroup's container has just exited.
     return []
   }
 }

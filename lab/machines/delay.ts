@@ -1,10 +1,10 @@
 /**
- * Latency on a lab's cable, as to another continent. Many kernels lack netem, so a program forwards frames
- * late between two TAP interfaces. It is in Perl, which every Debian has: Node cannot create such interfaces.
+ * Adds latency to a lab link. Many kernels lack netem, so a program forwards frames between two TAP interfaces with
+ * a delay. It is written in Perl, because Node cannot create TAP interfaces.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 
-/** In steps of 10 ms. Exits with its stdin, or with an interface. */
+/** The delay has a resolution of 10 ms. The program exits when its stdin closes or an interface disappears. */
 const PROGRAM = `
 use strict; use POSIX ();
 my ($delay, @names) = @ARGV;

@@ -39,7 +39,7 @@ export class Disk {
     this.#image = `${this.#directory}.img`
   }
 
-  /** Mounts a new one at an empty directory. Returns null, with a warning, where there are no loop devices. */
+  /** Mounts a new disk on an empty directory. Returns null, with a warning, if loop devices are unavailable. */
   static async create(directory: string): Promise<Disk | null> {
     const disk = new Disk(directory)
     try {
@@ -61,7 +61,7 @@ export class Disk {
     return this.#runOnOwn(STOP)
   }
 
-  /** Mounts it anew, which replays its journal. The machine must be gone. */
+  /** Remounts the disk, which replays its journal. The machine must be off. */
   async recover(): Promise<void> {
     const { dev } = statSync(this.#directory)
     await execa('umount', ['--lazy', this.#directory])
@@ -72,7 +72,7 @@ export class Disk {
     await this.#mount()
   }
 
-  /** Every write waits, as on a busy SD card. Resolves when the disk writes again. */
+  /** Blocks all writes for a while, like a busy SD card. Resolves when writes resume. */
   stall(seconds: number): Promise<void> {
     // The shell thaws the disk even if the lab is killed: nothing could end a process that waits for it.
     return this.#runOnOwn(`fsfreeze --freeze /dev/stdin && sleep ${seconds}; fsfreeze --unfreeze /dev/stdin`)
@@ -83,8 +83,8 @@ export class Disk {
   }
 
   /**
-   * If the disk were not mounted, the script would stop this computer's own file system. So it gets no path, but as
-   * its standard input the very descriptor that was checked.
+   * If the disk were not mounted, the script would shut down the host's file system. It therefore gets the verified
+   * file descriptor as its stdin, instead of a path.
    */
   async #runOnOwn(script: string): Promise<void> {
     const root = openSync(this.#directory, 'r')

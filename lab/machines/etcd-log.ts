@@ -1,9 +1,9 @@
-/** What a power cut may leave of the write-ahead log of a young etcd. */
+/** Simulates the damage that a power cut can do to the write-ahead log of a new etcd member. */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 const SEGMENT = 'member/wal/0000000000000000-0000000000000000.wal'
-/** Before each record, with its length. */
+/** The size of the length field before each record. */
 const FRAME_BYTES = 8
 /** Checksum, metadata and an empty snapshot. */
 const HEAD_RECORDS = 3
@@ -14,7 +14,7 @@ function endOfHead(log: Buffer): number {
   return end
 }
 
-/** As in the few milliseconds between etcd's making the log and writing the members into it. */
+/** Resets the log to its state just after creation, before etcd has written the members. */
 export function blankLog(etcdDirectory: string): void {
   const path = join(etcdDirectory, SEGMENT)
   const log = readFileSync(path)
@@ -22,7 +22,7 @@ export function blankLog(etcdDirectory: string): void {
   rmSync(join(etcdDirectory, 'member/snap/db'))
 }
 
-/** A record fails its checksum. Garbage that hits a length would pass for a torn write, which etcd mends. */
+/** Corrupts a record so that its checksum fails. A corrupt length would look like a torn write, which etcd repairs. */
 export function spoilLog(etcdDirectory: string): void {
   const path = join(etcdDirectory, SEGMENT)
   const log = readFileSync(path)

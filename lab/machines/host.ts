@@ -11,13 +11,13 @@ import { until } from './until.ts'
 /** What differs between kinds of labs. */
 export interface HostAccess {
   readonly name: string
-  /** From 1. */
+  /** The host's number, starting at 1. */
   readonly index: number
-  /** On the lab's network. May change. */
+  /** The host's current address on the lab's network. */
   address(): string
   /** Daemon's stdout and stderr, on the real host. */
   readonly logFile: string
-  /** On the real host. */
+  /** The path of the state directory on the test host. */
   readonly stateDirectory: string
   readonly upArguments: readonly string[]
   /** Wraps a command line to run on the host. */
@@ -25,9 +25,9 @@ export interface HostAccess {
   /** Whether `inside` adds a process between us and the command. */
   readonly wrapped: boolean
   beforeDaemon?(): Promise<void>
-  /** The daemon's API, as seen from here. */
+  /** The path of the daemon's API socket on the test host. */
   socket(): string
-  /** Translates the host's PIDs into ours. */
+  /** Translates PIDs in the machine's namespace to PIDs on the test host. */
   outer(inside: ReadonlySet<number>): number[]
   /** Null for a host without an interface of its own. */
   bytes(): InterfaceBytes | null
@@ -52,25 +52,25 @@ export interface ExecOptions {
 }
 
 export interface StartOptions {
-  /** Instead of the default ones. */
+  /** Replaces the default arguments of `muster up`. */
   readonly upArguments?: readonly string[]
   readonly env?: Readonly<Record<string, string>>
 }
 
 interface RunningDaemon {
   readonly process: ChildProcess
-  /** On the real host. */
+  /** The PID on the test host. */
   readonly pid: number
   readonly ended: Promise<number>
 }
 
-/** Complete, so that nothing else of ours influences daemons and commands. */
+/** The complete environment of daemons and commands, which inherit nothing from the test process. */
 const ENVIRONMENT: Readonly<Record<string, string>> = {
   PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin',
   HOME: '/root',
   // A host on loopback would power off this computer.
   MUSTER_POWEROFF: '/bin/false',
-  // Saves a quarter of each start.
+  // The compile cache shortens each start by a quarter.
   ...(process.env.NODE_COMPILE_CACHE === undefined
     ? {}
     : { NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE }),
@@ -108,7 +108,7 @@ export class LabHost {
     return { stdout: result.stdout, stderr: result.stderr, exitCode: result.exitCode ?? -1 }
   }
 
-  /** Another release, for the next daemon and all commands. */
+  /** Switches to another muster release for the next daemon and all later commands. */
   install(program: MusterProgram): void {
     this.#program = program
   }
@@ -117,7 +117,7 @@ export class LabHost {
     return this.exec([...this.#program.argv, ...args], options)
   }
 
-  /** In the background. Ends with the machine at the latest. */
+  /** Starts a background process, which is killed with the machine at the latest. */
   spawn(argv: readonly string[]): ChildProcess {
     const [file, ...args] = this.place.inside(argv)
     return spawn(file, args, { stdio: 'ignore', detached: true, env: ENVIRONMENT })
@@ -182,7 +182,7 @@ export class LabHost {
     await this.#end('SIGTERM')
   }
 
-  /** The daemon alone: its children live on, as without a service manager. */
+  /** Kills only the daemon. Its child processes keep running, as they would without a service manager. */
   async kill9(): Promise<void> {
     await this.#end('SIGKILL')
   }
@@ -201,7 +201,7 @@ export class LabHost {
     return (await ask(this.place.socket(), '/v1/status').catch(() => null)) as StatusDocument | null
   }
 
-  /** A timeout's error shows the last status. */
+  /** Waits for a matching status. The timeout error shows the last status. */
   async untilStatus(
     what: string,
     want: (status: StatusDocument) => boolean,
@@ -223,7 +223,7 @@ export class LabHost {
     )
   }
 
-  /** Over all its starts. */
+  /** Returns the daemon's log, including earlier runs. */
   log(): string {
     try {
       return readFileSync(this.place.logFile, 'utf8')

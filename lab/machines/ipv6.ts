@@ -9,7 +9,7 @@ const networkOf = (site: number): string => `2a0e:77:${site + 1}::`
 /** The letter keeps routers apart from machines, which have only digits. */
 const routerOf = (site: number): string => `${INTERNET}f${site}`
 
-/** @param site null on the internet itself */
+/** @param site null for a machine that is directly on the lab's internet */
 export const sixOf = (machine: number, site: number | null): string =>
   `${site === null ? INTERNET : networkOf(site)}${machine}`
 
@@ -19,7 +19,7 @@ const tell = (pid: number, lines: readonly string[]): Promise<void> =>
 const waysTo = (sites: readonly number[]): string[] =>
   sites.map((site) => `route replace ${networkOf(site)}/64 via ${routerOf(site)}`)
 
-/** @param sites those with a router and IPv6 */
+/** @param sites the sites that have a router and IPv6 */
 export async function plugSix(
   pid: number,
   machine: number,

@@ -23,7 +23,7 @@ export async function etcdctl(
     { env: { ETCDCTL_API: '3' }, timeoutMs: 8_000 },
   )
   if (result.exitCode !== 0) {
-    // The others are not for people.
+    // Only the last line of stderr is a readable error message.
     throw new Error(`etcdctl ${args[0]} on ${host.name}: ${result.stderr.trim().split('\n').at(-1)}`)
   }
   return result.stdout

@@ -1,6 +1,6 @@
 /**
- * One machine of a lab, made of namespaces. Its init reads a pipe that the lab holds open: however the lab
- * ends, even by SIGKILL, the machine ends with all its processes, mounts and interfaces.
+ * One lab machine, built from namespaces. Its init reads a pipe from the lab process, so even SIGKILL of the lab
+ * removes the machine with all its processes, mounts and interfaces.
  */
 import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
@@ -14,7 +14,7 @@ export interface MachineOptions {
   readonly hostName: string
   /** The machine's disk, on the real host; survives power-off. */
   readonly directory: string
-  /** On the real host. All machines see it read-only as {@link SHARED_PATH}. */
+  /** A directory on the test host that all machines see read-only as {@link SHARED_PATH}. */
   readonly shared: string
   /**
    * Kept on the machine's disk, for programs with fixed paths: k3s keeps a password in /etc/rancher. /etc is
@@ -33,7 +33,7 @@ export const SHARED_PATH = '/run/lab/shared'
 export const DISK_PATH = '/run/lab/disk'
 
 export interface LabMachine {
-  /** Its init, on the real host. */
+  /** The PID of the machine's init on the test host. */
   readonly pid: number
   /** Wraps a command line to run on the machine. */
   inside(argv: readonly string[]): [string, ...string[]]
@@ -42,10 +42,10 @@ export interface LabMachine {
   outside(path: string): string
   /** The machine outlives the lab's process. */
   keep(): void
-  /** Its programs stand still from now on. Unlike in a frozen cgroup, they still end with the lab. */
+  /** Stops all processes of the machine. Unlike in a frozen cgroup, they can still be killed with the lab. */
   freeze(): void
   kill(): Promise<void>
-  /** For exit handlers. */
+  /** Kills the machine synchronously, for exit handlers. */
   killNow(): void
 }
 
@@ -67,9 +67,9 @@ done
 `
 
 /**
- * The machine's init. With its own /run it has its own sockets, also WireGuard's; with its own /sys it sees
- * its own interfaces. With the same machine-id and boot ID all machines would look like one. /etc/hosts,
- * which muster writes, is a copy unless the machine has its own /etc.
+ * The machine's init script. A private /run isolates its sockets, including WireGuard's, and a private /sys shows
+ * its own interfaces. Each machine gets its own machine-id and boot ID. muster writes /etc/hosts, so that file is a
+ * copy unless the machine has its own /etc.
  */
 const firstProcess = ({ mounts }: Groups): string => `
 set -e
@@ -121,7 +121,7 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
   const [file, ...args] = groups.run(['unshare', ...namespaces, '--fork', '--kill-child', ...script])
   const parent = spawn(file, args, {
     stdio: ['pipe', 'pipe', 'pipe'],
-    // Ctrl-C reaches the lab, and the lab decides.
+    // Only the lab process gets Ctrl-C, so that it controls the clean-up.
     detached: true,
   })
   const said: string[] = []
@@ -197,7 +197,7 @@ function uptimeFromNow(): string[] {
   return ['--time', '--boottime', String(-upSeconds)]
 }
 
-/** On the real host. */
+/** Lists the children of a process, by their PIDs on the test host. */
 export function childrenOf(pid: number): number[] {
   try {
     const text = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
@@ -227,7 +227,7 @@ export function outerPids(machinePid: number, inside: ReadonlySet<number>): numb
     })
 }
 
-/** In each nested namespace, ours first. Empty if the process is gone. */
+/** Returns the process's PID in each nested namespace, outermost first, or an empty list if it has exited. */
 function numbersOf(pid: number): number[] {
   try {
     const numbers = /^NSpid:\s+(.*)$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]

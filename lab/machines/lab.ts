@@ -16,7 +16,7 @@ export interface LabOptions {
   /** A plain word for directory names. */
   readonly name: string
   readonly hosts: number
-  /** The same for all. */
+  /** The configuration that all hosts share. */
   readonly config: string
   readonly program: MusterProgram
   /** `node-<index>` by default. */
@@ -24,7 +24,7 @@ export interface LabOptions {
   readonly ownDirectories?: readonly string[]
   /** Runs on each machine after its first boot, and again after the boot that follows a wipe. */
   readonly provision?: ((host: LabHost) => Promise<void>) | undefined
-  /** Ends with the lab; by default one switch. */
+  /** The network, which is destroyed with the lab. The default is a single switch. */
   readonly wires?: Wires
 }
 
@@ -32,9 +32,9 @@ export interface Lab {
   readonly name: string
   readonly directory: string
   readonly hosts: readonly LabHost[]
-  /** Switched on, without a daemon. */
+  /** Adds a powered-on host without starting its daemon. */
   addHost(): Promise<LabHost>
-  /** For all hosts. @returns the path there */
+  /** Shares a file with all hosts, and returns its path on them. */
   share(fileName: string, text: string): string
   /** Hosts of different groups cannot reach each other. */
   cut(...groups: readonly (readonly LabHost[])[]): Promise<void>
@@ -42,9 +42,9 @@ export interface Lab {
   /** Limits links, each way, until these machines are switched off. */
   slow(hosts: readonly LabHost[], megabits: number): Promise<void>
   heal(): Promise<void>
-  /** Priority for CPU time, until it is switched off. */
+  /** Gives the host CPU priority until it is powered off. */
   favour(host: LabHost): void
-  /** False on a computer without loop devices, where a power cut only kills. */
+  /** Whether a power cut loses unsynced data. Without loop devices, it only kills the processes. */
   readonly losesUnsynced: boolean
   /** Power cut: memory and /run are gone, and so is all that was not synced to the disk. */
   powerOff(host: LabHost): Promise<void>
@@ -55,13 +55,13 @@ export interface Lab {
    * first daemon of each boot.
    */
   sync(host: LabHost): Promise<void>
-  /** Every write waits so long. Resolves when the disk writes again. */
+  /** Blocks all disk writes for this long, and resolves when they resume. */
   stallDisk(host: LabHost, seconds: number): Promise<void>
-  /** With a new boot ID, without a daemon. */
+  /** Powers the host on with a new boot ID, without starting its daemon. */
   powerOn(host: LabHost): Promise<void>
-  /** Only while it is off. Keeps the lab's own files. */
+  /** Erases the disk of a powered-off host, except for the lab's own files. */
   wipe(host: LabHost): void
-  /** Command line of a shell there. */
+  /** Returns the command that opens a shell on the host. */
   enter(host: LabHost): string
   /** The lab outlives this process, until {@link cleanStale} with `alsoKept`. */
   keep(): void
@@ -101,7 +101,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
     await Promise.all([...machines.values()].map((machine) => machine.kill()))
     await wires?.unplugAll()
     removeLabDirectory(directory)
-    // Last: if interrupted before, destroyNow does the rest.
+    // Set this last, so that destroyNow finishes an interrupted clean-up.
     over = true
     forget()
   }
@@ -208,7 +208,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
     powerOff: async (host) => {
       const disk = disks.get(host.index)
       machineOf(host).freeze()
-      // The disk stops first: a machine's end unmounts its overlays, which would sync it.
+      // Stop the disk first. Killing the machine unmounts its overlays, which would sync the disk.
       await disk?.stop()
       await halt(host)
       await disk?.recover()

@@ -92,14 +92,14 @@ export function createLoopbackLab(options: {
       await Promise.all(hosts.map(killAll))
       killAllNow(`${directory}/`)
       removeLabDirectory(directory)
-      // Last: if interrupted before, destroyNow does the rest.
+      // Set this last, so that destroyNow finishes an interrupted clean-up.
       over = true
       forget()
     },
   }
 }
 
-/** By `path` in their command lines. @returns how many */
+/** Kills the processes whose command line contains `path`, and returns their number. */
 function killProcesses(path: string): number {
   const pids = processesNaming(path)
   for (const pid of pids) signal(pid, 'SIGKILL')

@@ -1,30 +1,30 @@
-/** The network between a lab's machines, and what can go wrong there. */
+/** The network between a lab's machines, with fault injection. */
 import { createSwitch } from './switch.ts'
 
 /** Machines are numbered from 1. */
 export interface Wires {
   plug(machine: number, machinePid: number): Promise<void>
-  /** On its own network. */
+  /** Returns the machine's address on its local network. */
   addressOf(machine: number): string
-  /** Each way. */
+  /** Limits the bandwidth in both directions. */
   slow(machine: number, machinePid: number, megabits: number): Promise<void>
   unplug(machine: number): Promise<void>
   /** Machines of different groups cannot reach each other. Those in no group reach all. */
   cut(groups: readonly (readonly number[])[]): Promise<void>
-  /** The other direction works. */
+  /** Drops traffic in one direction only. */
   cutOneWay(from: number, to: number): Promise<void>
-  /** Ends all cuts. */
+  /** Heals all partitions. */
   heal(): Promise<void>
   /** The network outlives this process. */
   keep(): void
   /** Processes that hold the namespaces. */
   pids(): number[]
   unplugAll(): Promise<void>
-  /** For exit handlers. */
+  /** Removes the network synchronously, for exit handlers. */
   unplugNow(): void
 }
 
-/** Apart from muster's default mesh, 10.86.0.0/16. */
+/** Does not overlap muster's default mesh CIDR, 10.86.0.0/16. */
 const NETWORK = '10.77.0'
 const PREFIX = 16
 

@@ -4,7 +4,7 @@ import { errorText } from '../../src/core/base/error-text.ts'
 const pending = new Set<() => void>()
 let installed = false
 
-/** Synchronous. @returns a function that removes it */
+/** Registers a synchronous clean-up, and returns a function that unregisters it. */
 export function onEnd(cleanUp: () => void): () => void {
   if (!installed) install()
   pending.add(cleanUp)

@@ -45,8 +45,8 @@ export class OriginServer {
   }
 
   /**
-   * In the layout of k3s' releases, with its list of checksums.
-   * @returns the environment of a muster that was tested with this release, and downloads from here
+   * Publishes a binary and its checksum list in the layout of a k3s release. Returns the environment that makes it
+   * muster's default release, downloaded from this server.
    */
   async publishK3s(path: string, version: string): Promise<Record<string, string>> {
     const arch = ownArchitecture() ?? 'amd64'
@@ -60,7 +60,7 @@ export class OriginServer {
     }
   }
 
-  /** So far, with headers. */
+  /** Returns the bytes sent so far, including headers. */
   sent(): number {
     return this.host.bytes()?.sent ?? 0
   }

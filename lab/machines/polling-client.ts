@@ -1,4 +1,4 @@
-/** A client that asks an address again and again, and notes when it had no answer. */
+/** A client that polls a URL and records the failed requests. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
@@ -22,7 +22,7 @@ export const SLOW: AskerPace = { timeoutS: 10, pauseS: 5 }
 export interface Answers {
   readonly asked: number
   readonly failed: number
-  /** Between two answers. */
+  /** The longest time between two successful requests. */
   readonly longestGapMs: number
 }
 
@@ -30,7 +30,7 @@ export class Asker implements AsyncDisposable {
   readonly #process: ChildProcess
   #since: { at: number; isAnswered: boolean }[] = []
 
-  /** @param inside wraps a command line to run at the client's place */
+  /** @param inside wraps a command line to run on the client's machine */
   constructor(
     url: string,
     inside: (argv: readonly string[]) => readonly [string, ...string[]],
@@ -46,7 +46,7 @@ export class Asker implements AsyncDisposable {
     })
   }
 
-  /** Answers in a row until now. */
+  /** The number of consecutive successes up to now. */
   get answeredLately(): number {
     const failed = this.#since.findLastIndex(({ isAnswered }) => !isAnswered)
     return this.#since.length - 1 - failed
@@ -76,7 +76,7 @@ export class Asker implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#process.exitCode !== null || this.#process.signalCode !== null) return
     const ended = once(this.#process, 'exit')
-    // The shell's loop ends at its next line, which nobody reads.
+    // The shell loop exits when it next writes to the closed pipe.
     this.#process.kill('SIGKILL')
     await ended
   }

@@ -10,9 +10,9 @@ import { until } from './until.ts'
 const STOPPING_MS = 90_000
 
 export interface PowerButtons {
-  /** For the daemons. */
+  /** The environment for the daemons. */
   readonly env: Readonly<Record<string, string>>
-  /** Those that have powered themselves off, in that order. Tests may empty it. */
+  /** The hosts that have powered themselves off, in order. Tests may clear the list. */
   readonly off: { readonly host: LabHost; readonly at: number }[]
   stop(): Promise<void>
 }
@@ -27,7 +27,7 @@ export function powerButtons(lab: Lab): PowerButtons {
     for (; !isStopped; await sleep(50)) {
       if (!existsSync(order)) continue
       const at = Date.now()
-      // As a real system does, this lets the command that gave the order end first.
+      // Like a real system, let the shutdown command finish first.
       const isCommandOver = async () =>
         (await host.exec(['pgrep', '--full', ' shutdow[n] --'])).exitCode !== 0
       await until('the command has ended', isCommandOver, { timeoutMs: STOPPING_MS, everyMs: 500 })

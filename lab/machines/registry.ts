@@ -50,7 +50,7 @@ function runs(mark: ProcessMark): boolean {
   return markOf(mark.pid)?.startTime === mark.startTime
 }
 
-/** By `path` in their command lines. */
+/** Lists the processes whose command line contains `path`. */
 export function processesNaming(path: string): number[] {
   return readdirSync('/proc')
     .filter((entry) => /^[0-9]+$/.test(entry))

@@ -13,7 +13,7 @@ const ROOT = join(import.meta.dirname, '../..')
 export const RELEASE_BEFORE = 'ff7c959e'
 /** 0.2.0, which runs beside this release until the cluster leaves format level 15. */
 export const LEVEL_15_RELEASE = '741021ba'
-/** 0.1.0, whose installed disks must go on taking upgrades. */
+/** 0.1.0, whose installed disks must remain upgradable. */
 export const DEBIAN_12_RELEASE = '3613af61'
 /** Its clusters must be updated all at once. Later releases open its state. */
 export const FIRST_RELEASE = '0536c11'

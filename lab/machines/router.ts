@@ -3,11 +3,11 @@ import { MESH_PORT } from '../../src/core/base/mesh-defaults.ts'
 import { inNetworkOf, type Lease, type Switch } from './switch.ts'
 
 /**
- * Who may answer a machine, and at which port it is seen.
- * full-cone: once a machine has sent from a UDP port, anybody can reach it there.
- * port-restricted: only those to whom it has sent. Others still see it at the same port.
- * port-changing: the same, but WireGuard appears at another port than the machine's own.
- * symmetric: every destination sees another port, so nobody can tell others the right one.
+ * The behaviour of a NAT.
+ * - full-cone: after a machine has sent from a UDP port, any host can reach it there.
+ * - port-restricted: only contacted endpoints can reply. All destinations see the same port.
+ * - port-changing: like port-restricted, but WireGuard's public port differs from its local port.
+ * - symmetric: each destination sees a different port.
  */
 export type NatKind = 'full-cone' | 'port-restricted' | 'port-changing' | 'symmetric'
 
@@ -17,22 +17,22 @@ export type Outward = 'all' | 'tcp' | 'https'
 export interface RouterOptions {
   readonly nat: NatKind
   readonly outward: Outward
-  /** Each way. */
+  /** The packet loss in each direction. */
   readonly lossPercent: number
-  /** On the site's network, a /24. */
+  /** The router's address in the site's /24 network. */
   readonly address: string
-  /** TCP and UDP, to a machine of the site. */
+  /** TCP and UDP port forwards to a machine of the site. */
   readonly forwards: { readonly ports: readonly number[]; readonly to: string } | null
 }
 
 export interface Router {
-  /** To the outer network, or again with another address. */
+  /** Connects the router to the outer network, or reconnects it with a new address. */
   connect(before: Switch, port: number, lease: Lease): Promise<void>
-  /** All connections, as after a power cut. */
+  /** Flushes the connection tracking table, as a power cut would. */
   forget(): Promise<void>
 }
 
-/** Where `port-changing` shows WireGuard. */
+/** The public WireGuard port behind a `port-changing` NAT. */
 export const CHANGED_PORT = 40_001
 
 const MASQUERADE: Readonly<Record<NatKind, readonly string[]>> = {
@@ -97,14 +97,14 @@ table ip6 router {
 }
 `
 
-/** Answers ARP only on the address' own interface, and takes no forgotten connection for a new one. */
+/** Answers ARP only on the interface that has the address, and does not pick up flushed connections mid-stream. */
 const SETTINGS = `
 echo 1 > /proc/sys/net/ipv4/ip_forward
 echo 1 > /proc/sys/net/ipv4/conf/all/arp_ignore
 echo 0 > /proc/sys/net/netfilter/nf_conntrack_tcp_loose
 `
 
-/** On the site's own switch. */
+/** Creates a router on the site's switch. */
 export async function createRouter(site: Switch, options: RouterOptions): Promise<Router> {
   const run = (argv: readonly string[], input?: string) => inNetworkOf(site.pid, argv, input)
   await run(['ip', 'addr', 'add', `${options.address}/24`, 'broadcast', '+', 'dev', 'br0'])

@@ -1,6 +1,6 @@
 /**
- * Machines at different sites: a small internet, and a router in front of each site. All sites use the same
- * addresses in 192.168.1.0/24, as people's homes do, and multicast stays inside.
+ * Machines at several sites, each behind a router on a simulated internet. All sites use 192.168.1.0/24, like home
+ * networks, and multicast does not leave a site.
  */
 
 import { plugSix, routeSix, sixOf } from './ipv6.ts'
@@ -15,13 +15,13 @@ export interface SiteOptions {
   /** Double NAT: the provider's carrier-grade NAT. */
   readonly carrier?: NatKind
   readonly outward?: Outward
-  /** To the first machine. */
+  /** The ports that are forwarded to the first machine. */
   readonly forwards?: readonly number[]
-  /** Between the site (or each machine without a router) and the internet, each way. */
+  /** The one-way delay between the internet and the site, or each machine if there is no router. */
   readonly delayMs?: number
-  /** Like `delayMs`, but needs a router. */
+  /** The packet loss in each direction. Requires a router. */
   readonly lossPercent?: number
-  /** Besides IPv4, or alone. Default: none. */
+  /** Enables IPv6, either with IPv4 (`too`) or without it (`alone`). */
   readonly six?: 'too' | 'alone'
 }
 
@@ -29,13 +29,13 @@ export interface SiteOptions {
 export interface LabSites extends Wires {
   publicAddressOf(site: number): string
   sixOf(machine: number): string
-  /** The router's connections, as after a power cut. */
+  /** Flushes the router's connection tracking table, as a power cut would. */
   forget(site: number): Promise<void>
-  /** A new public address, as many providers give each night. */
+  /** Gives the site a new public address, as many ISPs do every night. */
   readdress(site: number): Promise<void>
   /** Sets the MTU between a running machine and its router. */
   narrow(machine: number, mtu: number): Promise<void>
-  /** With a new address. */
+  /** Moves a running machine to another site, where it gets a new address. */
   move(machine: number, site: number): Promise<void>
 }
 
@@ -43,7 +43,7 @@ export interface LabSites extends Wires {
 const INTERNET = '44.0.0'
 const HOME = '192.168.1'
 const CARRIER = '100.64.0'
-/** Up to this number: ports and addresses of machines on the internet. Above: routers. */
+/** Switch ports and addresses up to this number belong to machines. Higher ones belong to routers. */
 const ROUTERS = 100
 const FIRST_AT_HOME = 10
 
@@ -56,14 +56,14 @@ table bridge internet {
 
 interface Site {
   readonly lan: Switch
-  /** From the inside out; empty on the internet itself. */
+  /** The site's routers, innermost first. Empty for machines directly on the internet. */
   readonly routers: readonly Router[]
   readonly delayMs: number
   readonly six: SiteOptions['six']
   readonly number: number
-  /** Machines that were ever here: addresses are not reused. */
+  /** The number of machines that have ever been at the site, because addresses are not reused. */
   seen: number
-  /** Of the outermost router on the internet; also its address' last number. */
+  /** The outermost router's port on the internet switch, which is also the last octet of its address. */
   port: number
 }
 
@@ -73,7 +73,7 @@ interface Plugged {
   readonly pid: number | null
 }
 
-/** They end with this process, or with the lab that uses them. */
+/** Creates the sites. They are removed with their lab, or when this process exits. */
 export async function createSites(options: readonly SiteOptions[]): Promise<LabSites> {
   const internet = await createSwitch()
   await inNetworkOf(internet.pid, ['nft', '-f', '-'], NO_MULTICAST)
@@ -88,7 +88,7 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     nat === null || six === undefined ? [] : [number],
   )
   let lastPort = ROUTERS
-  /** With the next public address. */
+  /** Connects the site with the next free public address. */
   const connect = async (site: Site): Promise<void> => {
     site.port = ++lastPort
     const lease = { address: `${INTERNET}.${site.port}`, prefix: 24, gateway: null }
@@ -148,7 +148,7 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     machines.set(machine, { site, address, pid })
   }
 
-  /** On their site's switch, or on the internet. */
+  /** Drops the traffic on the site's switch, or on the internet for machines at different sites. */
   const cutOneWay = async (from: number, to: number): Promise<void> => {
     const [a, b] = [whereIs(from).site, whereIs(to).site]
     if (a === b) await a.lan.cutOneWay(from, to)

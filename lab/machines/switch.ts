@@ -16,9 +16,9 @@ export interface Lease {
 }
 
 export interface Switch {
-  /** As eth0, with a default route. */
+  /** Connects the machine as eth0, with a default route. */
   plug(port: number, machinePid: number, lease: Lease): Promise<void>
-  /** Each way. */
+  /** Limits the bandwidth in both directions. */
   slow(port: number, machinePid: number, megabits: number): Promise<void>
   narrow(port: number, machinePid: number, mtu: number): Promise<void>
   delay(port: number, delayMs: number): Promise<void>
@@ -28,7 +28,7 @@ export interface Switch {
   cutOneWay(from: number, to: number): Promise<void>
   heal(): Promise<void>
   keep(): void
-  /** In the switch's network namespace. */
+  /** A process in the switch's network namespace. */
   readonly pid: number
   unplugAll(): Promise<void>
   unplugNow(): void
@@ -90,7 +90,8 @@ export async function createSwitch(): Promise<Switch> {
       )
       await run(undefined, 'tc', 'qdisc', 'replace', 'dev', `p${port}`, ...shape)
       await inNetworkOf(machinePid, ['tc', 'qdisc', 'replace', 'dev', 'eth0', ...shape])
-      // Bursts of segments, as from a network card. Otherwise each one wakes the receiver on a slow link.
+      // Send bursts of segments, as a physical interface does. Otherwise each segment wakes the receiver on a slow
+      // link.
       await inNetworkOf(machinePid, ['sh', '-c', 'echo 11 >/proc/sys/net/ipv4/tcp_min_tso_segs'])
     },
     narrow: async (port, machinePid, mtu) => {

@@ -17,8 +17,8 @@ export class NotInTime extends Error {
 }
 
 /**
- * Until `look` returns something other than null, undefined or false. An exception counts as "not yet", and
- * is reported after the timeout.
+ * Polls until the callback returns something other than null, undefined or false. An exception counts as "not yet",
+ * and is reported on timeout.
  */
 export async function until<T>(
   what: string,

@@ -1,7 +1,7 @@
-/** Evaluates the status documents of all hosts: founded, meshed, ready. Pure. */
+/** Pure predicates on the status of all hosts, such as formed, meshed and ready. */
 import type { StatusDocument, StatusNode } from '../../src/core/status/status.ts'
 
-/** By host number. Silent hosts are missing. */
+/** The status by host number. Unreachable hosts are omitted. */
 export type LabView = ReadonlyMap<number, StatusDocument>
 
 const all = (view: LabView, hosts: number, test: (status: StatusDocument) => boolean): boolean =>
@@ -11,7 +11,7 @@ export function hasContact(view: LabView): boolean {
   return [...view.values()].some((status) => status.nodes.some((node) => node.id !== status.self.id))
 }
 
-/** More than one breaks rule 1. */
+/** Lists the distinct cluster IDs. More than one violates rule 1. */
 export function geneses(view: LabView): string[] {
   return [...new Set([...view.values()].flatMap((status) => status.cluster.id ?? []))]
 }
@@ -61,7 +61,7 @@ export function isReady(view: LabView, hosts: number): boolean {
   return all(view, hosts, isDone) && commonLeader(view) !== null
 }
 
-/** By host number. */
+/** Returns the leader's host number. */
 export function leaderHost(view: LabView): number | null {
   const leader = commonLeader(view)
   for (const [index, status] of view) if (status.self.id === leader) return index

@@ -6,11 +6,11 @@ import type { LabView } from './view.ts'
 
 export interface StatusChange {
   readonly host: LabHost
-  /** Null if the host was silent. */
+  /** Null if the host was unreachable. */
   readonly before: StatusDocument | null
-  /** Null if it is silent now. */
+  /** Null if the host is unreachable now. */
   readonly after: StatusDocument | null
-  /** Since the start. */
+  /** The time since the watch started. */
   readonly atMs: number
 }
 
@@ -60,7 +60,7 @@ export class StatusWatch {
     return this.elapsedMs()
   }
 
-  /** Each host separately: a hanging one does not delay the others. */
+  /** Polls each host separately, so that a hung host does not delay the others. */
   async #follow(host: LabHost): Promise<void> {
     await this.#look(host)
     if (this.#stopped) return

@@ -14,7 +14,7 @@ export interface DatastoreServer {
 export interface Written {
   readonly acknowledged: number
   readonly failed: number
-  /** Between acknowledged writes. */
+  /** The longest time between acknowledged writes. */
   readonly longestPauseMs: number
 }
 
@@ -53,7 +53,7 @@ export class DatastoreWriter {
     }
   }
 
-  /** Only after {@link stop}. */
+  /** Lists the acknowledged writes that are missing. Call it only after {@link stop}. */
   async lost({ host, address }: DatastoreServer): Promise<string[]> {
     const content = await this.#keys.under(host, [address], `${this.#prefix}/`)
     return [...this.#acknowledged]

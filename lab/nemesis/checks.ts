@@ -1,6 +1,6 @@
 /**
- * The final checks of a nemesis run. etcd's own client checks the datastore's content and members through
- * every server; the witness judges the rules.
+ * The final checks of a nemesis run. etcdctl checks the data and the members on every server, and the log checker
+ * verifies the protocol rules.
  */
 import * as z from 'zod'
 import type { StatusDocument } from '../../src/core/status/status.ts'
@@ -17,13 +17,13 @@ export interface Evidence {
   readonly crew: Crew
   readonly view: LabView
   readonly servers: readonly DatastoreServer[]
-  /** As it was formed. */
+  /** The datastore's ID at bootstrap. */
   readonly datastoreId: string
   readonly ledger: Ledger
   readonly witness: Witness
 }
 
-/** The driver's, on every server. */
+/** The directory of the etcd credentials on every server. */
 export const CREDENTIALS = '/run/muster.run/etcd'
 /** A member may have just lost its leader. */
 const PATIENCE_MS = 60_000
@@ -66,7 +66,7 @@ export async function finalChecks(evidence: Evidence): Promise<Check[]> {
   return checks
 }
 
-/** @throws with the first faults. @returns `seen` if there are none */
+/** Throws with the first few errors, or returns `seen` if there are none. */
 function none(faults: readonly string[], seen: string): string {
   if (faults.length === 0) return seen
   const more = faults.length > TOLD ? ` and ${faults.length - TOLD} more` : ''

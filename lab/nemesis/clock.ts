@@ -18,7 +18,7 @@ const LIBRARIES = ['x86_64-linux-gnu', 'aarch64-linux-gnu'].map(
 export const OFFSETS = [3_600, -3_600, 0] as const
 export type Offset = (typeof OFFSETS)[number]
 
-/** For the daemon's answer, and for libfaketime to reread its file. */
+/** The tolerance, which allows for the daemon's response time and for libfaketime to reread its file. */
 const NEAR_MS = 60_000
 const PATIENCE_MS = 60_000
 
@@ -59,7 +59,7 @@ export class Clock {
     }
   }
 
-  /** Until the daemon itself reports that time. */
+  /** Sets the offset, and waits until the daemon reports the new time. */
   async set(offset: Offset): Promise<void> {
     this.#write(offset)
     await until(
@@ -72,7 +72,7 @@ export class Clock {
     )
   }
 
-  /** Atomically: a daemon that read half a line would stop. */
+  /** Writes the offset atomically, because a daemon that read half a line would stop. */
   #write(offset: Offset): void {
     this.#offset = offset
     this.#lab.share('clock.next', `${offset < 0 ? '' : '+'}${offset}\n`)

@@ -6,7 +6,7 @@ import type { Witness } from './witness.ts'
 
 export interface PlayedFaults {
   readonly faults: ReadonlyMap<NemesisFault, number>
-  /** With the reason. */
+  /** The skipped faults, each with the reason. */
   readonly leftOut: ReadonlyMap<NemesisFault, string>
 }
 
@@ -29,7 +29,7 @@ const OF_WIPES: ReadonlySet<string> = new Set(['node.joining', 'problem.appeared
 export const baselineOf = (witness: Witness): Baseline =>
   new Map(Object.keys(ANSWERS).map((event) => [event, witness.count(event)]))
 
-/** In order of output. */
+/** Returns the counts in the order in which they are printed. */
 export function countsOf(
   { faults, leftOut }: PlayedFaults,
   witness: Witness,
@@ -49,6 +49,6 @@ export function countsOf(
   return counts
 }
 
-/** What never happened; must be empty. */
+/** Lists the events that never occurred. A valid run has none. */
 export const unmoved = (counts: ReadonlyMap<string, number>): string[] =>
   [...counts].filter(([, count]) => count <= 0).map(([name]) => name)

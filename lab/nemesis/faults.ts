@@ -13,10 +13,10 @@ import type { Lane, NemesisStep } from './schedule.ts'
 export interface NemesisStage {
   readonly crew: Crew
   readonly lanes: Readonly<Record<Lane, readonly LabHost[]>>
-  /** If it is a host of this lane. Waits a moment for one. */
+  /** Waits briefly for a leader, and returns it if it is one of this lane's hosts. */
   leader(): Promise<LabHost | null>
   say(host: LabHost | null, text: string): void
-  /** Shorter if the run is over. */
+  /** Sleeps, but returns early when the run ends. */
   pass(ms: number): Promise<void>
 }
 

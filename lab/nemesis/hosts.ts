@@ -1,4 +1,4 @@
-/** The hosts of a nemesis run. A daemon that should run but does not has crashed, which is always a fault. */
+/** The hosts of a nemesis run. An unexpected daemon exit always fails the run. */
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { LabHost } from '../machines/host.ts'
@@ -13,7 +13,7 @@ const NO_ROOM_TO_BEGIN = /cannot (create|use) the state directory [^:]*: ENOSPC/
 
 export interface CrewOptions {
   readonly lab: Lab
-  /** Its state has its own file system, so that filling it affects no other disk. */
+  /** The host whose state is on a separate file system, which can be filled without affecting other disks. */
   readonly smallDisk: LabHost
   /** Null if clocks cannot be changed. */
   readonly clock: Clock | null
@@ -36,7 +36,7 @@ export class Crew {
     return this.lab.hosts
   }
 
-  /** Those whose daemon exited by itself. */
+  /** The hosts whose daemon exited unexpectedly. */
   get ended(): readonly string[] {
     return this.#ended
   }
@@ -62,7 +62,7 @@ export class Crew {
     await this.start(host)
   }
 
-  /** Only while it is off. */
+  /** Erases the state of a powered-off host. */
   wipe(host: LabHost): void {
     rmSync(host.place.stateDirectory, { recursive: true, force: true })
     if (host === this.smallDisk) rmSync(this.#image(), { force: true })

@@ -61,7 +61,7 @@ export class Ledger {
     return this.#staleReads
   }
 
-  /** The content of one member. */
+  /** Compares one member's data with the ledger, and returns the errors. */
   judge(content: ReadonlyMap<string, string>): string[] {
     const faults: string[] = []
     for (const [key, { acknowledged, open }] of this.#entries) {

@@ -1,6 +1,6 @@
 /**
- * Whether a cluster has recovered from all faults. Unlike in the demo, a machine with a wiped disk is a new
- * node, and its old node stays in the plan, silent, until a person removes it.
+ * Checks whether a cluster has recovered from all faults. A machine with a wiped disk is a new node. Its old node
+ * stays in the plan as unreachable until an operator removes it.
  */
 import { commonLeader, geneses, isDistributed, isReady, type LabView } from '../machines/view.ts'
 

@@ -7,7 +7,7 @@ import { type Random, randomFrom } from '../../sim/engine/random.ts'
 
 const HOST_FAULTS = ['kill', 'pause', 'power'] as const
 const SERVER_FAULTS = ['kill-etcd', 'isolate', 'groups', 'one-way', 'pair', 'blackout'] as const
-/** Only agents: a server with a wiped disk would need a person. */
+/** Faults for agents only, because a server with a wiped disk would need an operator. */
 const AGENT_FAULTS = ['wipe'] as const
 /** These need a specially prepared host. */
 const PLACED_FAULTS = ['full-disk', 'clock'] as const
@@ -19,7 +19,7 @@ export type Lane = 'servers' | 'agents'
 
 export interface NemesisStep {
   readonly kind: NemesisFault
-  /** Instead of the host that `dice` picks. */
+  /** Whether the fault targets the leader instead of a random host. */
   readonly atLeader: boolean
   readonly afterCalm: boolean
   readonly holdMs: number
@@ -29,24 +29,24 @@ export interface NemesisStep {
 }
 
 export interface ScheduleOptions {
-  /** For each lane. The first round is always completed. */
+  /** The duration of each lane. The first round is always completed. */
   readonly lengthMs: number
   readonly holdMs: readonly [number, number]
   readonly restMs: readonly [number, number]
   readonly agents: number
-  /** Of the host with the small disk; null if there is none. */
+  /** The lane of the host with the small disk, or null if there is none. */
   readonly fullDisk: Lane | null
-  /** Of the host with the clock that jumps; null if there is none. */
+  /** The lane of the host with the adjustable clock, or null if there is none. */
   readonly clock: Lane | null
 }
 
 export type Schedule = Readonly<Record<Lane, readonly NemesisStep[]>>
 
-/** Per mille of faults: the leader is one of many, and matters most. */
+/** The share of faults that target the leader, per mille. */
 const AT_LEADER = 400
-/** Per mille of steps. The others meet a cluster still busy with the last fault. */
+/** The share of steps that first wait for a healthy cluster, per mille. */
 const AFTER_CALM = 500
-/** For all servers but one, however long other faults last. */
+/** The length of an outage of all servers but one, regardless of the length of other faults. */
 const BLACKOUT_MS = 500
 
 export function drawSchedule(seed: number, options: ScheduleOptions): Schedule {

@@ -57,9 +57,9 @@ export class Witness {
     return this.#leaders.size
   }
 
-  /** The news of all hosts since the last call. */
+  /** Processes the new log lines of all hosts. */
   lines(news: readonly { readonly host: string; readonly line: LoggedEvent }[]): void {
-    // Their order between hosts is unknown, so ends count before starts.
+    // The order of lines from different hosts is unknown, so process lock releases before acquisitions.
     for (const { host, line } of news) {
       const { event, attempt } = line
       if ((event === 'act.done' || event === 'act.given-up') && typeof attempt === 'number')
@@ -160,5 +160,5 @@ export class Witness {
   }
 }
 
-/** Without the node's name. */
+/** Returns the counter name for a problem code, without the node's name. */
 const kindOf = (code: string): string => `problem.appeared ${code.split('.').slice(0, 2).join('.')}`

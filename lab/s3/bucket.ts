@@ -1,6 +1,6 @@
 /**
- * An S3 server with one bucket in memory. It requires signatures, and plays real providers' multipart
- * uploads, archived objects, Object Lock and virtual-hosted buckets.
+ * An in-memory S3 server with one bucket. It requires signatures, and simulates multipart uploads, archived objects,
+ * Object Lock and virtual-hosted buckets.
  */
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
@@ -37,13 +37,13 @@ const md5 = (bytes: Buffer, form: 'hex' | 'base64'): string => createHash('md5')
 export class S3Fake {
   readonly name: string
   readonly objects = new Map<string, Stored>()
-  /** By a lifecycle rule: listed, but unreadable. */
+  /** Objects that a lifecycle rule has archived. They are listed, but unreadable. */
   readonly archived = new Set<string>()
   /** Object Lock with a default retention, which requires a checksum of each body. */
   isLocked = false
-  /** Only `http://BUCKET.HOST/KEY`. */
+  /** Whether only virtual-hosted URLs (`http://BUCKET.HOST/KEY`) are accepted. */
   isByHost = false
-  /** So many of the next downloads break off in the middle. */
+  /** The number of upcoming downloads that are interrupted halfway. */
   breaks = 0
   /** Method and path of accepted requests. */
   readonly asked: string[] = []

@@ -12,7 +12,7 @@ export const S3_REGION = 'lab-1'
 
 const SCHEME =
   /^AWS4-HMAC-SHA256 Credential=([^/]+)\/(\d{8})\/([^/]+)\/s3\/aws4_request, ?SignedHeaders=([^,]+), ?Signature=([0-9a-f]{64})$/
-/** As in S3. */
+/** The clock skew that S3 tolerates. */
 const SKEW_MS = 15 * 60_000
 
 /** S3's error code and message; null if the signature is valid. */

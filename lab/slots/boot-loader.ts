@@ -23,7 +23,7 @@ export function installSlots(directory: string, { path, version }: SystemImage):
   writeFileSync(join(directory, 'default'), 'a')
 }
 
-/** @throws if neither slot boots, and a person must come */
+/** @throws if neither slot boots */
 export function bootSlots(directory: string, hostName: string): SlotBoot {
   const at = (name: string): string => join(directory, name)
   const trial = existsSync(at('once')) ? slotIn(at('once')) : null

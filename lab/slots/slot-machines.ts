@@ -1,7 +1,7 @@
 /**
- * Lab machines that boot from A/B slots. muster reboots them with `reboot`, as any machine without systemd. A
- * fake of that command records the order on the disk; the lab then cuts the power and switches on again.
- * The boot loader chooses a slot, and its system starts the daemon, or fails to.
+ * Lab machines that boot from A/B slots. muster runs `reboot`, as on any machine without systemd. A fake `reboot`
+ * records the request on disk, and the lab then power-cycles the machine. The boot loader chooses a slot, whose
+ * system starts the daemon or fails to boot.
  */
 import { chmodSync, existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ import type { SystemImage } from './system-image.ts'
 const TOOL = join(import.meta.dirname, 'tool.sh')
 /** Has the fake `reboot`, before the host's own in PATH. */
 const BIN_PATH = `${SHARED_PATH}/bin`
-/** Below `os:`. */
+/** The settings for the `os:` block. */
 export const SLOTS_SETTINGS = { slots: 'exec', exec: TOOL } as const
 
 const REBOOT = `#!/bin/sh
@@ -25,11 +25,11 @@ const REBOOT = `#!/bin/sh
 export interface SlotMachinesOptions {
   readonly lab: Lab
   readonly system: SystemImage
-  /** Files of this system on the machine's disk, before the daemon starts. */
+  /** Installs the files of this OS version on the machine's disk, before the daemon starts. */
   bring?(disk: string, version: string, host: LabHost): Promise<unknown>
-  /** At every boot but the first. */
+  /** Called at every boot except the first. */
   onBoot?(host: LabHost, boot: SlotBoot): void
-  /** By the machine's own order. */
+  /** Called when the machine requests a reboot. */
   onReboot?(host: LabHost): void
 }
 
@@ -71,7 +71,7 @@ export function slotMachines({ lab, system, bring, onBoot, onReboot }: SlotMachi
     const booted = await boot(host)
     onBoot?.(host, booted)
   }
-  /** Each order once. */
+  /** Handles each reboot request once. */
   const obey = async (host: LabHost): Promise<void> => {
     const order = join(diskOf(host), 'reboot')
     const { signal } = stopping

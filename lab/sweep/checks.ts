@@ -1,4 +1,4 @@
-/** What must come true after a cut, with nobody's help. Each check throws what it sees instead. */
+/** Conditions that must hold after a power cut without operator action. Each check throws with what it observed. */
 import { randomUUID } from 'node:crypto'
 import * as z from 'zod'
 import type { StatusDocument } from '../../src/core/status/status.ts'
@@ -55,7 +55,7 @@ export async function checkReady(site: Site): Promise<void> {
   if (usable.length !== hosts.length) throw new Error(`${usable.length} Nodes are ready and take pods`)
 }
 
-/** On every server, which also shows that they share one datastore. */
+/** Checks the writes on every server, which also shows that they share one datastore. */
 export async function checkWrites({ servers, confirmed }: Site): Promise<void> {
   for (const server of servers) {
     const { items } = Names.parse(await api(server, 'GET', `${DEFAULT}/configmaps`))

@@ -1,4 +1,4 @@
-/** The life of one cluster: step after step, each with its cuts, and then with all checks. */
+/** Runs the lifecycle of one cluster. Each step has its power cuts, followed by all checks. */
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../src/core/base/error-text.ts'
@@ -14,7 +14,7 @@ const WRITE_MS = 500
 
 export interface LifeOptions {
   readonly cuts: readonly Cut[]
-  /** For each thing that must come true, counted from the last cut. */
+  /** The timeout of each check, counted from the last power cut. */
   readonly patienceMs: number
   onCut(cut: Cut, where: string): void
   say(line: string): void
@@ -33,7 +33,7 @@ export class Life {
     this.#power = new Power(site.lab, site.hosts, options.onCut)
   }
 
-  /** @throws the first thing that does not come true */
+  /** @throws the error of the first failed check */
   async play(): Promise<void> {
     const powered = this.#power.run(this.#ended.signal).catch((error: unknown) => this.#ended.abort(error))
     try {
@@ -76,7 +76,7 @@ export class Life {
     this.#options.say(`ok after ${name}: ready; pods run: ${pods}; writes kept: ${site.confirmed.length}`)
   }
 
-  /** A person repeats a command only if it was not confirmed, and the cluster is ready without its effect. */
+  /** Repeats the command only if it was not confirmed and has had no effect once the cluster is ready. */
   async #order({ command, hasEffect }: Step): Promise<void> {
     if (command === undefined) return
     const { server } = this.#site
@@ -98,7 +98,7 @@ export class Life {
       if ((await hasEffect?.()) === false) throw new Error(`the step ${name} has no effect`)
   }
 
-  /** Through each server in turn. */
+  /** Writes through each server in turn. */
   async #write({ keepsWrites }: Step, signal: AbortSignal): Promise<void> {
     const { servers, confirmed } = this.#site
     for (let turn = 0; !signal.aborted; await sleep(WRITE_MS)) {

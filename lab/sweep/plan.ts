@@ -1,6 +1,6 @@
 /**
- * Where a seed cuts the power in the life of one cluster. A time alone would seldom hit the few milliseconds that
- * matter, and on a slower computer it would hit another phase. So each cut comes a drawn delay after a landmark.
+ * Derives the power cuts of one cluster from a seed. A fixed time would rarely hit the few milliseconds that matter,
+ * and would hit another phase on a slower host. Each cut therefore follows a landmark event after a random delay.
  */
 import type { Random } from '../../sim/engine/random.ts'
 
@@ -18,7 +18,7 @@ export const PHASES = [
 ] as const
 export type Phase = (typeof PHASES)[number]
 
-/** What a person does with a cluster, in this order. */
+/** The operator's actions, in order. */
 export const STEPS = ['form', 'app', 'image', 'settings', 'upgrade', 'backup', 'restore', 'shutdown'] as const
 export type StepName = (typeof STEPS)[number]
 
@@ -29,10 +29,10 @@ export interface Cut {
   readonly step: StepName
   readonly phase: Phase
   readonly after: Landmark
-  /** Of the machines in the order in which they reach the landmark, from 0. */
+  /** Selects the machine by the order in which the machines reach the landmark, starting at 0. */
   readonly rank: number
   readonly delayMs: number
-  /** All machines lose power with that one. */
+  /** Whether all machines lose power together. */
   readonly isAll: boolean
   /** The file system has just committed its journal, so unsynced files come back empty instead of missing. */
   readonly isCommitted: boolean
@@ -62,9 +62,9 @@ const RESTORE: Landmark[] = [
 ]
 const SHUTDOWN: Landmark[] = ['log:shutdown.begun', 'log:shutdown.stage apps', 'log:shutdown.stage backup']
 
-/** The longest delay in what is over within a second. */
+/** The maximum delay for phases that take less than a second. */
 const BRIEF_MS = 200
-/** Long enough for the others to notice. */
+/** An outage that is long enough for the other machines to notice. */
 const DARK_MS = 8_000
 
 export const serversAmong = (machines: number): number => (machines < 3 ? 1 : 3)

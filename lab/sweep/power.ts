@@ -1,4 +1,4 @@
-/** The power of a sweep's machines. One loop does all the switching, so that no two hands reach for one machine. */
+/** Controls the power of a sweep's machines. A single loop does all the switching, which avoids races. */
 import { chmodSync, existsSync, globSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -24,7 +24,7 @@ interface Machine {
 interface Armed {
   readonly cut: Cut
   readonly oldFiles: ReadonlySet<string>
-  /** In that order. */
+  /** The machines that have reached the landmark, in order. */
   readonly reached: Map<Machine, number>
 }
 
@@ -68,7 +68,10 @@ export class Power {
     }
   }
 
-  /** For when a step is over. A file may have come and gone between two looks. */
+  /**
+   * Triggers the remaining cuts at the end of a step, because a landmark file may have existed only between two
+   * polls.
+   */
   cutNow(): void {
     this.#isOverdue = true
   }
@@ -80,7 +83,7 @@ export class Power {
       for (const machine of this.#on()) this.#observe(machine)
       for (const armed of this.#armed) await this.#cutIfDue(armed)
       for (const machine of this.#on()) await this.#haltIfAsked(machine)
-      // Nobody switches a machine on while the others are still going down.
+      // Power no machine on while others are still shutting down.
       if (!this.#on().some(({ isShuttingDown }) => isShuttingDown))
         await Promise.all(this.#machines.map((machine) => this.#switchOnIfDue(machine)))
     }
@@ -127,13 +130,13 @@ export class Power {
     )
   }
 
-  /** A cut that comes due in the dark would hit a machine that has done nothing yet. It waits for k3s' next start. */
+  /** Postpones cuts that fall due during an outage until k3s next starts. They would otherwise hit an idle machine. */
   #postponeOthers(): void {
     for (const armed of this.#armed) {
       const machine = [...armed.reached.keys()][armed.cut.rank]
       if (machine === undefined || machine.darkUntil === null) continue
       machine.events.clear()
-      // The others count as having come before it.
+      // Treat the other machines as having reached the landmark first.
       const others = this.#machines.filter((other) => other !== machine)
       const cut: Cut = { ...armed.cut, after: 'log:datastore.started', rank: others.length }
       this.#armed.delete(armed)
@@ -149,7 +152,7 @@ export class Power {
 
   async #switchOnIfDue(machine: Machine): Promise<void> {
     if (machine.darkUntil === null || performance.now() < machine.darkUntil) return
-    // The last lines of the boot before say nothing about this one.
+    // Discard the log lines of the previous boot.
     machine.tail.news()
     await this.#lab.powerOn(machine.host)
     await machine.host.startDaemon({ env: this.#env })

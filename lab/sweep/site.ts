@@ -18,7 +18,7 @@ import type { MusterProgram } from '../machines/program.ts'
 export const BUSYBOX = '/usr/bin/busybox'
 export const DEFAULT = '/api/v1/namespaces/default'
 const FAKES = { first: 'v1.36.3+k3s1', next: 'v1.36.4+k3s1' } as const
-/** Enough for a cut to fall into its unpacking. */
+/** Large enough for a power cut to interrupt the unpacking. */
 const PAYLOAD_BYTES = 8 * 1024 * 1024
 
 /** Paths of two releases. */
@@ -32,13 +32,13 @@ export class Site {
   readonly hosts: readonly LabHost[]
   /** Null for the fake. */
   readonly real: RealK3s | null
-  /** Those that have been seen ready. */
+  /** The servers that have been ready at least once. */
   readonly servers = new Set<LabHost>()
-  /** By the name of the image in each. */
+  /** The published archives, by image name. */
   readonly archives = new Map<string, Published>()
   /** The ConfigMaps that a server has confirmed, in that order. */
   readonly confirmed: string[] = []
-  /** How many of them were confirmed before the backup began; null without a backup. */
+  /** The number of ConfigMaps that were confirmed before the backup began, or null without a backup. */
   backedUp: number | null = null
   readonly #origin: OriginServer
 
@@ -68,7 +68,7 @@ export class Site {
     return site
   }
 
-  /** Where the person types. */
+  /** The server on which commands run. */
   get server(): LabHost {
     const [first] = this.servers
     if (first === undefined) throw new Error('no server has been ready yet')
@@ -83,7 +83,7 @@ export class Site {
     return { version, download: { [ownArchitecture() ?? 'amd64']: await this.#origin.publish(path, which) } }
   }
 
-  /** One more image, whose container succeeds only if its files are whole. @returns `distribution.images` */
+  /** Publishes another image, whose container succeeds only if its files are intact. Returns `distribution.images`. */
   async publishImage(...beside: ContainerImage[]): Promise<Published[]> {
     const number = this.archives.size + 1
     const payload = join(this.lab.directory, `payload-${number}`)

@@ -1,4 +1,4 @@
-/** What a person does while the power is cut, and how one sees that it has taken effect. */
+/** The operator actions that power cuts interrupt, and the checks that they took effect. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
@@ -9,9 +9,9 @@ import type { StepName } from './plan.ts'
 import { api, BUSYBOX, DEFAULT, type Site } from './site.ts'
 
 export interface Step {
-  /** Of `muster`, typed on a server. */
+  /** The arguments of the `muster` command, which runs on a server. */
   readonly command?: readonly string[]
-  /** It must stay so for the rest of the cluster's life. */
+  /** Whether the step has taken effect. This must remain true for the rest of the run. */
   hasEffect?(): Promise<boolean>
   /** False while the step is still going to undo what this server confirms. */
   keepsWrites?(server: LabHost): Promise<boolean>
@@ -86,7 +86,7 @@ export const PREPARE: Readonly<Record<StepName, (site: Site) => Promise<Step>>> 
     return { command: SAVE, hasEffect: async () => existsSync(file) }
   },
 
-  /** Takes the backup during which the power was cut, if there is one. That shows it to be whole. */
+  /** Restores the backup that a power cut interrupted, if it exists, to prove that it is intact. */
   async restore(site) {
     const { server } = site
     if (site.backedUp === null) await type(server, SAVE)

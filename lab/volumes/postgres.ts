@@ -18,10 +18,10 @@ export const postgresWriter = (run: string): string => `${shell(run, 1)}
 
 const ROWS = `pg psql -Atc 'select sum(delta) = (select sum(abalance) from pgbench_accounts), count(*) from pgbench_history'`
 
-/** Asks the writer. Prints `t|` if the books balance, and the number of transactions. */
+/** Queries the running database. Prints `t|` if the balances add up, and the number of transactions. */
 export const postgresRows = (run: string): string => `${shell(run, 1)}; ${ROWS}`
 
-/** The same for a copy, which must also pass the checks of its tables, indexes and pages. Run it with `sh -e`. */
+/** Runs the same query on a copy, and also checks its tables, indexes and pages. Run it with `sh -e`. */
 export const postgresCheck = (run: string): string => `${shell(run, 2)}
   trap 'pg pg_ctl -s -D db -m immediate stop || true' EXIT
   start; pg pg_amcheck --install-missing --heapallindexed; ${ROWS}

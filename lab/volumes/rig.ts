@@ -92,7 +92,7 @@ export async function createRig({
       return group
     },
 
-    /** By default with a pause that the busiest computer keeps. */
+    /** Takes a backup. The default pause limit is long enough for a very busy host. */
     async save(method: Method = { kind: 'paused', pauseMs: 60_000 }) {
       const about = { at: Date.now(), machine: 'rack-1', volume: 'pvc-1', cluster: 'shop-12' }
       const { given, snapshot } = await lend(repository, TERMS, (lent, signal) =>
@@ -101,7 +101,7 @@ export async function createRig({
       return { ...given, snapshot: snapshot ?? '' }
     },
 
-    /** Beside the volume, in place of the one restored before. */
+    /** Restores next to the volume, replacing the previous restore. */
     async restore(snapshot: string): Promise<string> {
       const to = join(scratch, 'disk', 'restored')
       await sh('rm -rf disk/restored')

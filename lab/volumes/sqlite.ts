@@ -8,10 +8,10 @@ export const sqliteOf = (megabytes: number): string => `sqlite3 till.db "
 const SALE = `begin; insert into sales(at) values (julianday() * 86400000);
   update stock set n = n + 1 where id = (select 1 + abs(random()) % max(id) from stock); commit;`
 
-/** Up to a hundred a second. */
+/** Writes up to a hundred transactions per second. */
 export const sqliteWriter = (journal: 'wal' | 'delete'): string =>
   `{ echo 'pragma journal_mode = ${journal};'; while sleep 0.05; do echo '${SALE.repeat(5)}'; done; } | sqlite3 -cmd '.timeout 60000' till.db`
 
-/** Prints `ok`, 1 if no transaction is there in part, and the number of sales. */
+/** Prints `ok`, then 1 if there is no partial transaction, then the number of sales. */
 export const SQLITE_CHECK = `sqlite3 -cmd '.timeout 60000' -newline ' ' till.db "pragma integrity_check;
   select count(*) = (select sum(n) from stock) from sales; select count(*) from sales"`

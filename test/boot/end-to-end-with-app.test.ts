@@ -104,7 +104,7 @@ function play(program: string, archives: string): void {
     await using serving = laptop.begin(SCENARIO.serve.text)
     await serving.until('switch the machines on')
     time = new SlowTime(SLOWER)
-    // The BIOS tries the card's ROM only while the disk is blank.
+    // The BIOS tries the network boot ROM only while the disk is blank.
     const devices = ['-smp', '2', ...lan.card(1, 'rombar=1')]
     machine = await QemuMachine.on(directory, blank, {
       memoryMiB: 3_072,

@@ -1,6 +1,6 @@
 /**
- * Machines that install themselves, from the disk of `muster image make`, as far as their new system boots. What that
- * system then does is in from-zero.test.ts.
+ * Tests unattended installation from the disk of `muster image make`, up to the first boot of the installed system.
+ * from-zero.test.ts covers what follows.
  */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -59,7 +59,7 @@ async function zeros(name: string, size: string): Promise<string> {
   return path
 }
 
-/** A machine with a copy of this disk, that boots from the stick before it. */
+/** Creates a machine with a copy of this disk, and with the USB stick first in the boot order. */
 const machineWith = (disk: string, stick: string, more: readonly string[] = []): Promise<QemuMachine> =>
   QemuMachine.on(directory, disk, {
     memoryMiB: 512,

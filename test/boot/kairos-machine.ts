@@ -23,7 +23,7 @@ const OWN_TIME = ['-icount', 'shift=2']
 /** Where the machine has a second disk with the images. */
 const STICK = '/run/stick'
 
-/** The token is one of `kairosctl generate-token`. k3s would take an emulated machine too long. */
+/** The token comes from `kairosctl generate-token`. k3s is disabled, because it is too slow under emulation. */
 const cloudConfig = (): string => `#cloud-config
 hostname: shop-{{ trunc 4 .MachineID }}
 users: [{name: kairos, groups: [admin]}]

@@ -1,7 +1,7 @@
 /**
- * One machine with the real bootc and OSTree: upgrades, the way back, and an image that is refused. BOOTC_ROOT is a
- * directory with the files of a bootc image that takes its address by DHCP, and has GRUB 2.14 or later for BIOS. The
- * machine's LAN leads only to the test's registry.
+ * Tests upgrades, a rollback and a rejected image with the real bootc and OSTree. BOOTC_ROOT is a directory with the
+ * files of a bootc image that uses DHCP and has GRUB 2.14 or later for BIOS. The machine can reach only the test's
+ * registry.
  */
 import { constants, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'

@@ -1,6 +1,7 @@
 /**
- * The system of `muster image build` on a machine that hangs, loses its clock and its partitions. It is one scenario, for
- * each boot of Debian takes minutes. MUSTER_BOOT_DISK names a disk that was built from the same cloud-config and files.
+ * Tests the image of `muster image build` on a machine that hangs, loses its clock and loses partitions. The tests
+ * share one machine, because each Debian boot takes minutes. MUSTER_BOOT_DISK names a prebuilt disk with the same
+ * cloud-config and files.
  */
 import { globSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -21,7 +22,7 @@ muster:
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
   distribution: {kind: none}
 `
-/** A watchdog, no network card, and a clock that is in 2010 after each power cut. */
+/** A watchdog, no network interface, and a clock that resets to 2010 after each power cut. */
 const DEVICES = ['-device', 'i6300esb', '-rtc', 'base=2010-01-01']
 
 let directory: string
@@ -118,7 +119,7 @@ it('recovery repairs a lost superblock, and the system restarts with its data an
 
 it('a hanging boot times out into recovery, which keeps the machine’s identity', async () => {
   const shown = watchConsole()
-  // As after two such boots, the last of which recovery had asked for.
+  // Simulate two hung boots, of which the recovery system requested the last.
   const counts = '# GRUB Environment Block\\nmuster_active=2\\nmuster_stood_in=recovery\\n'
   await person.run('cd /run/initramfs/cos-state; mount -o remount,rw .; echo 3 >/oem/boot-deadline')
   await person.run(`printf '${counts}' | dd of=boot_assessment conv=notrunc; mount -o remount,ro .; sync`)

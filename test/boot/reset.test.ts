@@ -1,8 +1,7 @@
 /**
- * Recovery and the factory reset as the cluster sees them, on a machine that really boots the system of
- * `muster image build`. Its cluster's server is a namespace.
- * It is one scenario, for each boot of Debian takes minutes. MUSTER_BOOT_ROOT names the root of a system that is built
- * already.
+ * Tests recovery and factory reset as the cluster sees them, on a QEMU machine with the image of `muster image
+ * build`. The cluster's server runs in namespaces. The tests share one machine, because each Debian boot takes
+ * minutes. MUSTER_BOOT_ROOT names a prebuilt root file system.
  */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -111,7 +110,10 @@ async function joinsAsNew(): Promise<StatusNode> {
   return node
 }
 
-/** @param keys lead there from the menu's last entry @returns what the console shows from then on */
+/**
+ * Boots a menu entry, and returns a reader for the console output that follows.
+ * @param keys the key presses that lead from the last entry to this one
+ */
 async function choose(entry: string, ...keys: readonly string[]): Promise<() => string> {
   await machine.cutPower()
   const shown = watchConsole()
@@ -127,7 +129,8 @@ async function choose(entry: string, ...keys: readonly string[]): Promise<() => 
       },
       { timeoutMs: SLOW_MS, everyMs },
     )
-  // The menu waits one second for a key. Those before it fill the keyboard's buffer, which then drops the next ones.
+  // The menu waits one second for a key. Earlier key presses fill the keyboard buffer, which then drops further
+  // ones.
   await pressUntil('factory reset', 200, [])
   await pressUntil(entry, 3_000, keys)
   await machine.press('ret')
@@ -148,7 +151,7 @@ it('the status shows a machine in recovery, with the result of its file system c
     async () => (await server.status())?.problems.find((problem) => problem.code === code),
     { timeoutMs: SLOW_MS, everyMs: 2_000 },
   )
-  // After a power cut e2fsck may have counters to put right.
+  // After a power cut, e2fsck may have to correct counters.
   expect(message).toMatch(/is in recovery; (its file systems are intact|COS_\w+ was repaired)/)
   expect((await server.muster(['status'])).stdout).toMatch(
     new RegExp(`^${lives[0]?.name} .* in recovery`, 'm'),

@@ -1,4 +1,7 @@
-/** The steps of a scenario, as tests. Each needs those before it, so after a failure the rest fail at once. */
+/**
+ * Declares the steps of a scenario as tests. Each step depends on the earlier ones, so all steps after a failure
+ * fail immediately.
+ */
 import { expect, it } from 'vitest'
 
 export function stepsOf(timeout: number): (claim: string, play: () => Promise<void>) => void {

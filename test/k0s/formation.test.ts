@@ -54,7 +54,7 @@ describe('controllers that the distribution runs', () => {
     expect(JSON.parse(status.stdout)).toMatchObject({ Role: 'controller', Version: facts.version })
     const sum = await a.machine.host.exec(['sha256sum', '/var/lib/k0s/pki/ca.crt'])
     expect(sum.stdout).toContain(facts.clusterId)
-    // Without its data it would try to join through itself.
+    // Without its data, the controller would try to join through itself.
     await a.machine.kill()
     await a.until('down', ({ ready }) => !ready)
     await a.untilReady()

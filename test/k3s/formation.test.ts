@@ -57,7 +57,7 @@ describe('servers that the distribution runs', () => {
 
   itNeeds([], 'are configured with another server’s URL, and without cluster-init', async () => {
     for (const server of [a, b, c]) {
-      // At first the initialiser had no other server to name.
+      // The first server initially had no other server to point to.
       await eventually(async () => expect(await configOf(server)).toMatch(/^server: /m))
       const text = await configOf(server)
       expect(text).toMatch(/^server: https:\/\/10\.77\.0\.[123]:6443$/m)

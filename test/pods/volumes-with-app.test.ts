@@ -62,7 +62,7 @@ const workload = (kind: string, name: string, script: string, volumes: object[],
     },
   },
 })
-/** Allows a long pause, so that a busy host does not fail the test. The benchmark measures the actual pause. */
+/** Allows a long pause, so that a busy host does not fail the test. */
 const annotations = { 'muster.dev/backup-pause': '30s' }
 const SHOP = [
   {

@@ -65,7 +65,7 @@ export async function makeKairosRoot(root: string, tarball: string): Promise<voi
   await execa('tar', ['-xzf', tarball, '-C', join(root, 'usr'), '--strip-components=1'])
 }
 
-/** Kairos' C library, and no other. */
+/** Adds musl, the only C library in Kairos. */
 async function addMusl(root: string): Promise<void> {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-musl-'))
   // apt downloads as a user of its own.

@@ -2,13 +2,13 @@ import { describe, expect, it } from 'vitest'
 import { parseOptions } from '../../../lab/compose/options.ts'
 import { UsageError } from '../../../sim/campaign/flags.ts'
 
-describe('the command line of the test of compose.yaml', () => {
-  it('plays the page, unless a distribution is named', () => {
+describe('the command line of the Compose test', () => {
+  it('runs the documented walkthrough unless a distribution is given', () => {
     expect(parseOptions([])).toEqual({ kind: 'page', isShort: false, isOfficial: false })
     expect(parseOptions(['--short', '--official'])).toEqual({ kind: 'page', isShort: true, isOfficial: true })
   })
 
-  it('takes etcd, the fake k3s, or a k3s that is there', () => {
+  it('selects etcd, the fake k3s or a given k3s binary', () => {
     expect(parseOptions(['--distribution', 'etcd'])).toEqual({ kind: 'lab', k3s: null })
     expect(parseOptions(['--distribution', 'k3s'])).toEqual({
       kind: 'lab',

@@ -12,12 +12,12 @@ describe('the search for secrets', () => {
     expect(found(needles, randomBytes(32).toString(encoding))).toEqual([])
   })
 
-  it.each([1, 2, 3, 4])('finds a key %i bytes deep in something longer', (before) => {
+  it.each([1, 2, 3, 4])('finds a key at offset %i of a longer base64 value', (before) => {
     const whole = Buffer.concat([randomBytes(before), key, randomBytes(5)])
     expect(found(needles, whole.toString('base64'))).toEqual(['the key'])
   })
 
-  it('finds a token in a sentence, and both where both are', () => {
+  it('finds both a token and a key in one line', () => {
     const text = `token muster1Secret, key ${key.toString('hex').toUpperCase()}`
     expect(found(needles, text)).toEqual(['the key', 'the token'])
     expect(found(needles, 'muster1Other')).toEqual([])

@@ -11,14 +11,14 @@ const OPTIONS: ScheduleOptions = {
 }
 const LANES: readonly Lane[] = ['servers', 'agents']
 
-describe('a schedule', () => {
-  it('is the seed’s', () => {
+describe('a nemesis fault schedule', () => {
+  it('is determined by its seed', () => {
     const options = { ...OPTIONS, lengthMs: 60_000 }
     expect(drawSchedule(7, options)).toEqual(drawSchedule(7, options))
     expect(drawSchedule(7, options)).not.toEqual(drawSchedule(8, options))
   })
 
-  it.for(LANES)('plays every fault of the lane of %s once, however short', (lane) => {
+  it.for(LANES)('includes every fault for %s once, however short the run', (lane) => {
     const kinds = kindsOf(lane, OPTIONS)
     expect(kinds.length).toBeGreaterThan(3)
     for (let seed = 1; seed <= 20; seed++) {
@@ -27,26 +27,26 @@ describe('a schedule', () => {
     }
   })
 
-  it('goes on until the time is up, and not much longer', () => {
+  it('fills the requested duration with little overshoot', () => {
     const steps = drawSchedule(1, { ...OPTIONS, lengthMs: 120_000 }).servers
     const spent = steps.reduce((sum, { holdMs, restMs }) => sum + holdMs + restMs, 0)
     expect(spent).toBeGreaterThanOrEqual(120_000)
     expect(spent).toBeLessThan(120_000 + 2_600)
   })
 
-  it('takes the power of a leader and kills a daemon in calm in every run, and hits no server by way of an agent', () => {
+  it('always powers off a leader and kills a daemon in a healthy cluster, and keeps agent faults off the leader', () => {
     for (let seed = 1; seed <= 20; seed++) {
       const { servers, agents } = drawSchedule(seed, OPTIONS)
       expect(servers.find(({ kind }) => kind === 'power')?.atLeader).toBe(true)
       expect(servers.find(({ kind }) => kind === 'kill')?.afterCalm).toBe(true)
-      // After the last step the run itself waits for calm.
+      // After the last step, the run itself waits until the cluster is healthy.
       const next = servers[servers.findIndex(({ kind }) => kind === 'kill') + 1]
       expect(next?.afterCalm ?? true).toBe(true)
       expect(agents.filter(({ atLeader }) => atLeader)).toEqual([])
     }
   })
 
-  it('has nothing for agents where there are none', () => {
+  it('has no agent faults if there are no agents', () => {
     expect(drawSchedule(1, { ...OPTIONS, agents: 0, clock: null }).agents).toEqual([])
   })
 })

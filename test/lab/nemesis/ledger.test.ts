@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { Ledger } from '../../../lab/nemesis/ledger.ts'
 
-/** The client wrote 1 and 2, did not learn the fate of 3, then wrote 1 to its next key. */
+/** Writes 1 and 2 were acknowledged, write 3 has an unknown outcome, and the client then wrote 1 to its next key. */
 function written(): Ledger {
   const ledger = new Ledger()
   for (const value of ['1', '2', '3']) {
@@ -17,21 +17,24 @@ function written(): Ledger {
 const judge = (content: Readonly<Record<string, string>>): string[] =>
   written().judge(new Map(Object.entries(content)))
 
-describe('the end of a key', () => {
-  it.for(['2', '3'])('may be %s: acknowledged last, or of unknown fate', (value) => {
-    expect(judge({ 'nemesis/a/1': value, 'nemesis/a/2': '1' })).toEqual([])
-  })
+describe('the nemesis write ledger', () => {
+  it.for(['2', '3'])(
+    'accepts the final value %s, which was either acknowledged last or unanswered',
+    (value) => {
+      expect(judge({ 'nemesis/a/1': value, 'nemesis/a/2': '1' })).toEqual([])
+    },
+  )
 
   it.for([
     ['an older value', { 'nemesis/a/1': '1', 'nemesis/a/2': '1' }, 'nemesis/a/1 is 1'],
     ['one that was never written', { 'nemesis/a/1': '4', 'nemesis/a/2': '1' }, 'nemesis/a/1 is 4'],
     ['a lost key', { 'nemesis/a/1': '2' }, 'nemesis/a/2 is not there'],
     ['a key of nobody', { 'nemesis/a/1': '2', 'nemesis/a/2': '1', 'nemesis/b/1': '1' }, 'nobody wrote'],
-  ] as const)('is wrong with %s', ([, content, message]) => {
+  ] as const)('reports an error for %s', ([, content, message]) => {
     expect(judge(content)).toEqual([expect.stringContaining(message)])
   })
 
-  it('may be nothing where no write was acknowledged', () => {
+  it('accepts a missing key if no write was acknowledged', () => {
     const ledger = new Ledger()
     ledger.next('a')
     ledger.failed('a')
@@ -40,7 +43,7 @@ describe('the end of a key', () => {
   })
 })
 
-it('a read of anything but the last acknowledged value is stale', () => {
+it('the nemesis write ledger flags a read that differs from the last acknowledged value as stale', () => {
   const ledger = new Ledger()
   ledger.next('a')
   ledger.acknowledged('a')

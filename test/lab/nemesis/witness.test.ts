@@ -55,7 +55,7 @@ function status(nodes: readonly { readonly id: string; readonly address: string 
 const permitted = (host: string, act: string, attempt: number) => on(host, 'act.permitted', { act, attempt })
 const done = (host: string, attempt: number) => on(host, 'act.done', { act: 'join', attempt })
 
-describe('a rule that breaks in the logs is seen', () => {
+describe('the nemesis log checker', () => {
   it.for<[Rule, string, News[]]>([
     [
       'genesis',
@@ -99,12 +99,12 @@ describe('a rule that breaks in the logs is seen', () => {
       [[permitted('one', 'join', 3), done('one', 3)], [permitted('one', 'join', 2)]],
     ],
     ['ownHand', 'two servers down', [[on('one', 'datastore.ending')], [on('two', 'datastore.ending')]]],
-  ])('%s: %s', ([rule, , looks]) => {
+  ])('detects a violation of the rule "%s": %s', ([rule, , looks]) => {
     expect(broken([[started, startedToo], ...looks])).toEqual([rule])
   })
 })
 
-describe('what is right is none', () => {
+describe('the nemesis log checker', () => {
   it.for<[string, News[]]>([
     [
       'acts one after the other',
@@ -139,16 +139,16 @@ describe('what is right is none', () => {
         ],
       ],
     ],
-  ])('%s', ([, looks]) => {
+  ])('accepts %s', ([, looks]) => {
     expect(broken([[started, startedToo], ...looks])).toEqual([])
   })
 })
 
-describe('an address', () => {
+describe('the nemesis status checker', () => {
   it.for([
     ['of two nodes', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'B', address: '10.0.0.1' }]],
     ['that changes', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'A', address: '10.0.0.2' }]],
-  ] as const)('%s is seen', ([, before, after]) => {
+  ] as const)('detects an address %s', ([, before, after]) => {
     const witness = new Witness()
     witness.status('one', status(before))
     expect(witness.faults('address')).toEqual([])
