@@ -35,7 +35,7 @@ async function history(options: JsonOption & SocketOption, context: Context): Pr
   const entries = await context.connect(options).history()
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', history: entries })
   if (entries.length === 0) return context.print('no cluster yet')
-  context.print(tableText(['plan', 'term', 'when', 'what'], plainly(entries).map(row), context.terminal))
+  context.printData(tableText(['plan', 'term', 'when', 'what'], plainly(entries).map(row), context.terminal))
 }
 
 const row = ({ index, term, at, text }: HistoryEntry): string[] => [

@@ -18,6 +18,7 @@ import { COMMAND_HELP } from './framework/cluster-command.ts'
 import type { Context } from './framework/context.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
+import { retryIfOutdated } from './framework/outdated.ts'
 
 const binaryText = (kind: KubernetesKind): string =>
   `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}. A preinstalled binary, such as\n/usr/local/bin/${kind}, is left unchanged. Set distribution.bin_dir to use another directory.`
@@ -50,7 +51,9 @@ const addGroup = (kind: KubernetesKind) => (program: CliCommand, context: Contex
     .summary(`upgrade ${kind} on one machine at a time`)
     .description(`Installs another version of ${kind} on all machines, one after another.`)
     .addHelpText('after', helpOf(kind))
-    .action((words: string[], options: ChangeOptions) => upgrade(kind, words, options, context))
+    .action((words: string[], options: ChangeOptions) =>
+      retryIfOutdated(context, () => upgrade(kind, words, options, context)),
+    )
   return group
 }
 

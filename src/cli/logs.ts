@@ -57,7 +57,7 @@ export function addLogs(program: Command, context: Context): void {
 }
 
 async function logs(node: string | undefined, options: Options, context: Context): Promise<void> {
-  const { io, terminal, print, printJson } = context
+  const { io, terminal, printData, printJson } = context
   const query = queryOf(node, options)
   const lines = context.connect(options).logs(query, io.leaving())
   if (options.json && !options.follow) {
@@ -66,8 +66,8 @@ async function logs(node: string | undefined, options: Options, context: Context
     return printJson({ apiVersion: 'muster/v1', lines: all })
   }
   for await (const line of lines) {
-    if (options.json) print(jsonText(line, 0))
-    else print(logText(line, options.all === true, terminal))
+    if (options.json) printData(jsonText(line, 0))
+    else printData(logText(line, options.all === true, terminal))
   }
 }
 

@@ -114,8 +114,11 @@ describe('a remote operator', () => {
     lab().daemon.settings = () => planned.shift() ?? member.daemon.planSettings
     const words = ['operator', 'add', guest.id, '--socket', lab().socket]
     const ran = await type(words, { stdin: 'y\n', isInteractive: true })
-    expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/somebody else changed the keys/)])
-    expect(lab().daemon.orders).toEqual([])
+    expect([ran.code, ran.stderr]).toEqual([
+      0,
+      expect.stringMatching(/somebody else changed the keys.*Continue\?/s),
+    ])
+    expect(lab().daemon.orders.map(({ by }) => by.basis)).toEqual([{ settings: { operators: [boss.id] } }])
   })
 
   it('can create a key in a directory that does not exist yet', async () => {

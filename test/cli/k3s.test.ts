@@ -96,7 +96,8 @@ describe('muster k3s upgrade', () => {
     }
     const { stdout } = await muster('k3s', 'upgrade', file('k3s', program(version)), '--yes')
     expect(stdout).toContain(`the machines run k3s ${version} already: nothing to change`)
-    expect([lab().daemon.orders, lab().daemon.filesTaken]).toEqual([[], []])
+    const changes = lab().daemon.orders.filter(({ command }) => !('dryRun' in command))
+    expect([changes, lab().daemon.filesTaken]).toEqual([[], []])
   })
 
   it('prints the path of the new binary, and records the version in the history', async () => {

@@ -37,7 +37,7 @@ describe('muster reset with a daemon', () => {
     const { code, stderr } = await run(argv, { stdin: 'yes\n', isInteractive: true })
     expect(code).toBe(0)
     expect(stderr).toMatch(
-      /^rack-1 \(server, 10\.86\.0\.1\) of the network shop-12 .* Nothing is deleted\.\nContinue\? /,
+      /^rack-1 \(server, 10\.86\.0\.1\) of the network shop-12 .* Nothing is deleted\.\nCluster shop-12: Continue\? /,
     )
     expect(lab().daemon.commands).toEqual(['reset'])
   })

@@ -115,7 +115,7 @@ describe('muster config set', () => {
         '  distribution.args: with --disable=servicelb',
         '  distribution.env.UMASK: 0022 → 0077',
         'k3s restarts on the servers, one after another.',
-        'Continue? [y/N]',
+        'Cluster shop-12: Continue? [y/N]',
       ].join('\n'),
     )
     expect(ordered()).toBeUndefined()

@@ -14,7 +14,8 @@ import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { settingsWarnings } from '../framework/feature.ts'
 import { type FileToken, foreignCluster } from '../framework/foreign-token.ts'
-import { refuseLockout } from '../operator/allowed-keys.ts'
+import { retryIfOutdated } from '../framework/outdated.ts'
+import { refuseLockout, withOwnKeyOption } from '../operator/allowed-keys.ts'
 import { ask, declined, isYes, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
 import {
@@ -48,7 +49,7 @@ Examples:
   muster config apply /etc/muster/muster.yaml --why "k3s v1.34"`
 
 export function addConfigApply(config: CliCommand, context: Context): void {
-  withDowngradeOption(withChangeOptions(config.command('apply')))
+  withDowngradeOption(withOwnKeyOption(withChangeOptions(config.command('apply'))))
     .option('--keep', 'keep the current values of settings that the files omit')
     .summary('apply a configuration file to the whole cluster')
     .description(
@@ -56,15 +57,23 @@ export function addConfigApply(config: CliCommand, context: Context): void {
     )
     .argument('<file...>', 'configuration files in the format that `muster up` reads')
     .addHelpText('after', HELP)
-    .action((files: string[], options: ApplyOptions) => apply(files, options, context))
+    .action((files: string[], options: ApplyOptions) => {
+      // Read the files only once, because they may be pipes.
+      const read = readClusterFiles(files, context.io.env)
+      return retryIfOutdated(context, () => apply(read, options, context))
+    })
 }
 
 interface ApplyOptions extends ChangeOptions {
   readonly keep?: true
 }
 
-async function apply(files: readonly string[], options: ApplyOptions, context: Context): Promise<void> {
-  const { cluster, token, unsaid, manifests, advice } = readClusterFiles(files, context.io.env)
+async function apply(
+  files: ReturnType<typeof readClusterFiles>,
+  options: ApplyOptions,
+  context: Context,
+): Promise<void> {
+  const { cluster, token, unsaid, manifests, advice } = files
   if (token !== null) await refuseForeignToken(token, options, context)
   const { settings: current } = await context.connect(options).settings()
   const stays: readonly string[] = settingsWhere(
@@ -100,7 +109,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   }
   for (const each of [wanted, kept]) {
     refuseFixedKeys(changesBetween(current, each))
-    refuseLockout(current.operators, each.operators, context)
+    refuseLockout(current.operators, each.operators, options, context)
   }
   const effects = await effectLines(current, wanted, options, context)
   const ifKept = await effectLines(current, kept, options, context)

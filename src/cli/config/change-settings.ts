@@ -10,12 +10,12 @@ import { DOWNGRADE_FLAG } from '../../core/kubernetes/version-change.ts'
 import { settingsChange } from '../../core/plan/commands.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
 import {
-  type CommandOptions,
   confirmAndSend,
   levelLines,
   raiseFor,
   reasonAndKeyOf,
   requireAccepted,
+  requireCurrent,
   WHY_MAX,
   withCommandOptions,
   withYesOption,
@@ -23,7 +23,7 @@ import {
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { settingsWarnings } from '../framework/feature.ts'
-import { refuseLockout } from '../operator/allowed-keys.ts'
+import { type OwnKeyOptions, refuseLockout } from '../operator/allowed-keys.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
 import { checkVersionChange } from './going-back.ts'
@@ -31,7 +31,7 @@ import { restartLines } from './restart-text.ts'
 import { settingsCommand } from './settings-command.ts'
 import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
-export interface ChangeOptions extends CommandOptions {
+export interface ChangeOptions extends OwnKeyOptions {
   readonly dryRun?: true
   readonly acceptDowntime?: true
   readonly allowDowngrade?: true
@@ -83,11 +83,12 @@ export async function changeSettings(
   const changes = changesBetween(current, wanted)
   const preview = { ...more, settings: changes }
   if (changes.length === 0) {
+    await requireCurrent({ settings: current }, options, context)
     const answer = options.dryRun === true ? preview : { ok: true, message: unchanged }
     return options.json === true ? context.printJson(answer) : context.print(unchanged)
   }
   refuseFixedKeys(changes)
-  refuseLockout(current.operators, wanted.operators, context)
+  refuseLockout(current.operators, wanted.operators, options, context)
   const effects = await effectLines(current, wanted, options, context)
   const deletions = (
     await settingsWarnings(context, current, wanted, manifests, context.connect(options))

@@ -10,6 +10,8 @@ import { splitShellWords } from '../../config/reading/shell-words.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
+import { retryIfOutdated } from '../framework/outdated.ts'
+import { withOwnKeyOption } from '../operator/allowed-keys.ts'
 import {
   CHANGE_HELP,
   type ChangeOptions,
@@ -18,17 +20,18 @@ import {
   withChangeOptions,
   withDowngradeOption,
 } from './change-settings.ts'
+import { mergeSettings } from './merge-settings.ts'
 
 const HELP = `${COMMAND_HELP}
 The command uses $VISUAL, $EDITOR or vi, in that order. Your changes are applied after you close the editor. If the
-edited file has errors, muster keeps the file and prints its path.
+edited file has errors or is refused, muster keeps the file and prints its path.
 ${CHANGE_HELP}
 
 Example:
   EDITOR=nano muster config edit`
 
 export function addConfigEdit(config: CliCommand, context: Context): void {
-  withDowngradeOption(withChangeOptions(config.command('edit')))
+  withDowngradeOption(withOwnKeyOption(withChangeOptions(config.command('edit'))))
     .summary('change the cluster’s settings in your editor')
     .description('Opens the settings of the cluster in your editor, and applies what you changed.')
     .addHelpText('after', HELP)
@@ -49,10 +52,19 @@ async function edit(options: ChangeOptions, context: Context): Promise<void> {
   // Parse the edited file before the `try` block that deletes it, so that a typo does not lose the user's edits.
   const wanted = readClusterText(await readFile(file, 'utf8'), file, settings)
   warningAdvice(wanted.advice, context)
+  let isKept = false
   try {
-    await changeSettings(settings, wanted.settings, options, context, { manifests: wanted.manifests })
+    await retryIfOutdated(context, async () => {
+      const { settings: current } = await context.connect(options).settings()
+      const merged = mergeSettings(settings, wanted.settings, current)
+      await changeSettings(current, merged, options, context, { manifests: wanted.manifests })
+    })
+  } catch (error) {
+    isKept = !(error instanceof CliError && error.code === 'MUSTER_E_DECLINED')
+    throw error
   } finally {
-    await rm(directory, { recursive: true, force: true })
+    if (isKept) context.printNote(`Your edits are saved in ${file}.`)
+    else await rm(directory, { recursive: true, force: true })
   }
 }
 

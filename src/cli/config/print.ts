@@ -30,9 +30,14 @@ export function addConfigPrint(config: Command, context: Context): void {
     .description(
       'Prints every setting as YAML, with defaults for those that no file sets. Secrets are shown as [secret].',
     )
-    .option('--plan', 'print the cluster settings, formatted as a configuration file')
+    .option(
+      '--plan',
+      'print the cluster settings, formatted as a configuration file (default with --cluster)',
+    )
     .addHelpText('after', HELP)
-    .action((options: Options) => print(options, context))
+    .action((options: Options, command: Command) =>
+      print(options, command.optsWithGlobals().cluster !== undefined, context),
+    )
 }
 
 function lastSource(inputs: ConfigInputs): string | undefined {
@@ -44,12 +49,13 @@ function lastSource(inputs: ConfigInputs): string | undefined {
   }
 }
 
-async function print(options: Options, context: Context): Promise<void> {
+async function print(options: Options, isNamedCluster: boolean, context: Context): Promise<void> {
   const { env } = context.io
   const inputs = { files: options.config ?? [], env, flags: {} }
-  if (options.plan !== true) return context.print(printableConfig(readConfig(inputs)).trimEnd())
+  if (options.plan !== true && !(isNamedCluster && inputs.files.length === 0))
+    return context.printData(printableConfig(readConfig(inputs)).trimEnd())
   const { settings } = await context.connect(options).settings()
-  context.print(printablePlan(settings).trimEnd())
+  context.printData(printablePlan(settings).trimEnd())
   if (context.cluster() !== null) return
   const last = lastSource(inputs)
   if (last === undefined) return

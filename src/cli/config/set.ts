@@ -1,9 +1,12 @@
 /** Implements `muster config set`, `unset`, `add` and `remove`. */
+
 import type { Command as CliCommand } from 'commander'
 import { applyEdits, type SettingEdit } from '../../config/cluster/cluster-edits.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
+import { retryIfOutdated } from '../framework/outdated.ts'
+import { withOwnKeyOption } from '../operator/allowed-keys.ts'
 import {
   CHANGE_HELP,
   type ChangeOptions,
@@ -40,7 +43,7 @@ Examples:
   muster config remove distribution.images shop.tar         images and manifests are removed by name`
 
 export function addConfigSet(config: CliCommand, context: Context): void {
-  withDowngradeOption(withChangeOptions(config.command('set')))
+  withDowngradeOption(withOwnKeyOption(withChangeOptions(config.command('set'))))
     // Allow unknown options, because a setting's value may look like an option, such as --disable=traefik.
     .allowUnknownOption()
     .usage('[options] <key> <value> [<key> <value> …]')
@@ -49,7 +52,7 @@ export function addConfigSet(config: CliCommand, context: Context): void {
     .description('Changes the given settings for all machines. Other settings keep their values.')
     .addHelpText('after', SET_HELP)
     .action((words: string[], options: ChangeOptions) => change(keyValuePairs(words), options, context))
-  withDowngradeOption(withChangeOptions(config.command('unset')))
+  withDowngradeOption(withOwnKeyOption(withChangeOptions(config.command('unset'))))
     .argument('<key...>', 'keys, such as distribution.args')
     .summary('reset cluster settings to their defaults')
     .description('Resets the given cluster settings to their defaults, for all machines.')
@@ -66,7 +69,7 @@ export function addConfigSet(config: CliCommand, context: Context): void {
       kind === 'add'
         ? 'add items to a list in the cluster settings'
         : 'remove items from a list in the cluster settings'
-    const command = withChangeOptions(config.command(kind))
+    const command = withOwnKeyOption(withChangeOptions(config.command(kind)))
       // Allow unknown options, because a list item may look like an option, such as --disable=traefik.
       .allowUnknownOption()
       .allowExcessArguments()
@@ -116,12 +119,14 @@ async function change(
   options: ChangeOptions,
   context: Context,
 ): Promise<void> {
-  const { settings } = await context.connect(options).settings()
-  const release = await downloadsOfRelease(settings, edits, context)
-  const wanted = applyEdits(settings, [...edits, ...release.edits])
-  warningAdvice(wanted.advice, context)
-  await changeSettings(settings, wanted.settings, options, context, {
-    manifests: wanted.manifests,
-    ...(release.note !== null && { note: release.note }),
+  await retryIfOutdated(context, async () => {
+    const { settings } = await context.connect(options).settings()
+    const release = await downloadsOfRelease(settings, edits, context)
+    const wanted = applyEdits(settings, [...edits, ...release.edits])
+    warningAdvice(wanted.advice, context)
+    await changeSettings(settings, wanted.settings, options, context, {
+      manifests: wanted.manifests,
+      ...(release.note !== null && { note: release.note }),
+    })
   })
 }

@@ -7,6 +7,7 @@ import type { RemoteCluster } from '../sites/remote-cluster.ts'
 import type { Io } from '../terminal/io.ts'
 import { jsonText, plain } from '../terminal/plain.ts'
 import { type Terminal, terminalOf } from '../terminal/terminal.ts'
+import { withClusterOption } from './cluster-hints.ts'
 import type { CliFeature } from './feature.ts'
 
 export interface Context {
@@ -17,13 +18,18 @@ export interface Context {
   /** The version including the commit if known, such as 0.2.0+1a2b3c4d. */
   readonly build: string
   readonly terminal: Terminal
+  /** Prints a message on stdout. Suggested commands get `--cluster`, as in notes and errors. */
   print(text: string): void
+  /** Prints the user's own data, such as logs or settings, on stdout without changing it. */
+  printData(text: string): void
   /** Prints the JSON document for `--json` on stdout. */
   printJson(document: unknown): void
   /** Prints a sanitized note or warning on stderr. */
   printNote(text: string): void
   end(exitCode: number): void
   useRemoteCluster(elsewhere: RemoteCluster | null): void
+  /** Records that the command addresses a local daemon, so that prompts name that daemon's cluster. */
+  useLocalDaemon(options: SocketOption): void
   /** Returns a client for the selected remote cluster, or otherwise for the local daemon. */
   connect(options: SocketOption): DaemonClient
   /** Returns the operator key from --key, or otherwise the key of the selected remote cluster. */
@@ -56,22 +62,44 @@ export function contextOf(
   features: readonly CliFeature[],
 ): Context {
   let chosen: RemoteCluster | null = null
+  let local: SocketOption | null = null
+  const cluster = (): string | null => chosen?.name ?? null
+  const connect: Context['connect'] = ({ socket }) =>
+    chosen?.client ?? connectTo(socket ?? (io.env.MUSTER_SOCKET || DEFAULT_SOCKET))
+  const printData = (text: string): void => void io.stdout.write(`${text}\n`)
+  const labelPrompt = async (question: string): Promise<string> => {
+    // Some commands, such as `muster reset`, also work while the daemon is stopped.
+    const name =
+      cluster() ??
+      (local &&
+        (
+          await connect(local)
+            .status()
+            .catch(() => null)
+        )?.cluster.network)
+    if (!name) return question
+    return withClusterOption(question, cluster()).replace(/.*$/, (last) => `Cluster ${name}: ${last}`)
+  }
   return {
-    io,
+    io: { ...io, labelPrompt },
     features,
     version: build.replace(/\+.*/, ''),
     build,
     end,
     terminal: terminalOf(io.stdout, io.env),
-    print: (text) => void io.stdout.write(`${text}\n`),
+    print: (text) => printData(withClusterOption(text, cluster())),
+    printData,
     printJson: (document) => void io.stdout.write(`${jsonText(document)}\n`),
-    printNote: (text) => void io.stderr.write(`${plain(text)}\n`),
+    printNote: (text) => void io.stderr.write(`${withClusterOption(plain(text), cluster())}\n`),
     useRemoteCluster: (elsewhere) => {
       chosen = elsewhere
     },
-    connect: ({ socket }) => chosen?.client ?? connectTo(socket ?? (io.env.MUSTER_SOCKET || DEFAULT_SOCKET)),
+    useLocalDaemon: (options) => {
+      local = options
+    },
+    connect,
     keyFor: ({ key }) => (key === undefined ? (chosen?.key ?? null) : readOperatorKey(key)),
-    cluster: () => chosen?.name ?? null,
+    cluster,
   }
 }
 

@@ -17,13 +17,16 @@ export const refusedError = (
     ...(outdated && { outdated }),
   })
 
+export const isOutdated = (error: unknown): error is CliError =>
+  error instanceof CliError && error.data.outdated === true
+
 /** Repeats `attempt` while its basis turns out to be outdated. Each attempt must read, check and prompt again. */
 export async function retryIfOutdated<T>(context: Context, attempt: () => Promise<T>): Promise<T> {
   for (let count = 1; ; count += 1) {
     try {
       return await attempt()
     } catch (error) {
-      if (!(error instanceof CliError && error.data.outdated) || count === ATTEMPTS_MAX) throw error
+      if (!isOutdated(error) || count === ATTEMPTS_MAX) throw error
       context.printNote(`Starting again: ${error.message}.`)
     }
   }

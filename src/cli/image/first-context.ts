@@ -111,10 +111,10 @@ export class FirstContext {
         : key === null
           ? 'This computer has none of the operator keys that the image authorizes.'
           : 'These machines were not installed by this run, so they are not trusted automatically.'
-    return [why, ...this.#manualSteps(key)]
+    return [why, ...this.#manualSteps(key, known.length > 0)]
   }
 
-  #manualSteps(key: string | null): readonly string[] {
+  #manualSteps(key: string | null, replaces = false): readonly string[] {
     const all = [...this.#heard.values()]
     const own = all.filter(({ isInstalledHere }) => isInstalledHere)
     const members = (own.length > 0 ? own : all).slice(0, FIRST_MEMBERS_MAX)
@@ -122,6 +122,7 @@ export class FirstContext {
       ...['muster context add', this.#cluster.token.network, ...members.flatMap(({ ip }) => this.#at(ip))],
       ...this.#cluster.rendezvous.map((at) => `--rendezvous ${shellWord(at)}`),
       ...['--key', shellWord(key ?? 'YOUR-KEY.pem'), ...members.map(({ id }) => `--member ${id}`)],
+      ...(replaces ? ['--replace'] : []),
     ]
     return ['If the machines’ screens show these IDs, type this without sudo:', words.join(' ')]
   }

@@ -10,7 +10,7 @@ import { newRecoveryKey, recoveryName, recoveryPair } from '../../host/os/encryp
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { giveTo, makeFolderFor, type Person, personOf } from '../sites/person.ts'
-import { askFirst } from '../terminal/confirm.ts'
+import { ask } from '../terminal/confirm.ts'
 import type { Io } from '../terminal/io.ts'
 
 /** The escape sequence that clears the screen and the scrollback buffer. */
@@ -72,9 +72,9 @@ async function typedBack(network: string, io: Io): Promise<string> {
   for (;;) {
     const use =
       'This key unlocks a disk when no unlock server can, and is stored nowhere. Write it down, and press Enter.'
-    await askFirst(`The recovery key ${name} of ${network}:\n\n    ${key}\n\n${use}`, io)
+    await ask(`The recovery key ${name} of ${network}:\n\n    ${key}\n\n${use}`, io)
     io.stderr.write(CLEAR_SCREEN)
-    const typed = await askFirst('Type the recovery key, or an earlier one that you want to keep:', io)
+    const typed = await ask('Type the recovery key, or an earlier one that you want to keep:', io)
     if (typed === '')
       throw new CliError(
         'MUSTER_E_DECLINED',

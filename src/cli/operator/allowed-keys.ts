@@ -1,12 +1,15 @@
 /** Implements `muster operator add`, `remove` and `list`, which manage the authorized keys in the plan. */
-import { isDeepStrictEqual } from 'node:util'
+
 import type { Command as CliCommand } from 'commander'
+import { distance } from 'fastest-levenshtein'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
 import { type AuthorizedKeys, KEYS_MAX, writtenKeys } from '../../core/base/settings.ts'
+import type { Basis } from '../../core/plan/basis.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
   confirmSendPrint,
+  requireCurrent,
   validateReason,
   withCommandOptions,
   withYesOption,
@@ -19,10 +22,20 @@ import {
   withSocket,
 } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
-import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
+import { retryIfOutdated } from '../framework/outdated.ts'
 import { tableText } from '../terminal/table.ts'
 
-interface AddOptions extends CommandOptions {
+export interface OwnKeyOptions extends CommandOptions {
+  readonly removeOwnKey?: true
+}
+
+export const withOwnKeyOption = (command: CliCommand): CliCommand =>
+  command.option(
+    '--remove-own-key',
+    'continue even if your own key can no longer manage the cluster afterwards',
+  )
+
+interface AddOptions extends OwnKeyOptions {
   readonly readOnly?: true
 }
 
@@ -45,21 +58,27 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
 /** The maximum length of --why. A history entry is limited to 256 characters, and must also name the changed key. */
 const REASON_MAX = 200
+/** Unrelated keys differ in about 40 characters, so a key this close to an authorized key is mistyped. */
+const TYPOS_MAX = 16
 
 export function addKeySubcommands(operator: CliCommand, context: Context): void {
-  withYesOption(withCommandOptions(operator.command('add')))
+  withOwnKeyOption(withYesOption(withCommandOptions(operator.command('add'))))
     .argument('<key>', 'a public key from `muster operator new` or `muster operator public`')
     .summary('authorize a key')
     .description('Authorizes a key to manage the cluster, or only to view it.')
     .option('--read-only', 'grant read-only access')
     .addHelpText('after', HELP)
-    .action((key: string, options: AddOptions) => add(parsePublicKey(key), options, context))
-  withYesOption(withCommandOptions(operator.command('remove')))
+    .action((key: string, options: AddOptions) =>
+      retryIfOutdated(context, () => add(parsePublicKey(key), options, context)),
+    )
+  withOwnKeyOption(withYesOption(withCommandOptions(operator.command('remove'))))
     .argument('<key>', 'a public key from `muster operator list`')
     .summary('remove an authorized key')
     .description('Removes an authorized key from all members, and closes the connections that use the key.')
     .addHelpText('after', HELP)
-    .action((key: string, options: CommandOptions) => remove(key, options, context))
+    .action((key: string, options: OwnKeyOptions) =>
+      retryIfOutdated(context, () => remove(parsePublicKey(key), options, context)),
+    )
   withSocket(withJson(operator.command('list')))
     .summary('list the authorized keys')
     .description('Lists the operator keys and the read-only keys.')
@@ -82,7 +101,12 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
   const { operators, readers } = before
   const isThere = readOnly ? readers.includes(key) : operators.includes(key)
   if (isThere)
-    return printMessage(`${key} is ${readOnly ? 'a read-only key' : 'an operator'} already`, options, context)
+    return await printUnchanged(
+      before,
+      `${key} is ${readOnly ? 'a read-only key' : 'an operator'} already`,
+      options,
+      context,
+    )
   const after = {
     operators: readOnly ? operators.filter((other) => other !== key) : [...operators, key],
     readers: readOnly ? [...readers, key] : readers.filter((other) => other !== key),
@@ -94,23 +118,24 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
       'remove a key first: `muster operator list` shows all keys',
     )
   }
-  refuseLockout(operators, after.operators, context)
+  refuseLockout(operators, after.operators, options, context)
   const what = readOnly ? 'view the whole cluster, but not change it' : 'manage the whole cluster'
   await change({ before, after }, `Whoever has the key ${key} may ${what}.`, 'added', key, options, context)
 }
 
-async function remove(word: string, options: CommandOptions, context: Context): Promise<void> {
+async function remove(key: NodeId, options: OwnKeyOptions, context: Context): Promise<void> {
   const before = await authorizedKeys(options, context)
   const { operators, readers } = before
-  const key = [...operators, ...readers].find((known) => known === word.trim())
-  if (key === undefined)
-    throw new UsageError(
-      `the cluster has no key ${word} among its operator and read-only keys`,
-      '`muster operator list` shows the authorized keys',
-    )
+  const all = [...operators, ...readers]
+  if (!all.includes(key)) {
+    const absent = `the cluster has no key ${key} among its operator and read-only keys`
+    const similar = all.find((known) => distance(known, key) <= TYPOS_MAX)
+    if (similar !== undefined) throw new UsageError(absent, `did you mean ${similar}?`)
+    return await printUnchanged(before, `${absent}: nothing to remove`, options, context)
+  }
   const others = (keys: readonly NodeId[]): NodeId[] => keys.filter((other) => other !== key)
   const after = { operators: others(operators), readers: others(readers) }
-  refuseLockout(operators, after.operators, context)
+  refuseLockout(operators, after.operators, options, context)
   const question = `The key ${key} becomes invalid on all machines, and its connections are closed.`
   await change({ before, after }, question, 'removed', key, options, context)
   context.printNote(
@@ -119,15 +144,29 @@ async function remove(word: string, options: CommandOptions, context: Context): 
 }
 
 /**
- * Prevents a remote user from locking themselves out by removing the last operator key. Local commands are not
- * restricted, because root on a server can manage the cluster without a key.
+ * Prevents users from locking themselves out (rule 25 of docs/protocol.md). Unsigned commands are not restricted,
+ * because root on a server can manage the cluster without a key.
  */
-export function refuseLockout(before: readonly NodeId[], after: readonly NodeId[], context: Context): void {
-  if (context.cluster() === null || before.length === 0 || after.length > 0) return
+export function refuseLockout(
+  before: readonly NodeId[],
+  after: readonly NodeId[],
+  options: OwnKeyOptions,
+  context: Context,
+): void {
+  if (context.cluster() !== null && before.length > 0 && after.length === 0)
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      'cannot remove the last operator’s key remotely, because that would disable remote management of the cluster',
+      'add another operator first, or remove this key on a server',
+    )
+  // With --key, one key signs the command and the context's key opens the connection.
+  const own = [context.keyFor(options)?.operator, context.keyFor({})?.operator]
+  const lost = before.find((key) => own.includes(key) && !after.includes(key))
+  if (lost === undefined || options.removeOwnKey) return
   throw new CliError(
     'MUSTER_E_REFUSED',
-    'cannot remove the last operator’s key remotely, because that would disable remote management of the cluster',
-    'add another operator first, or remove this key on a server',
+    `this would remove your own key ${lost} from the operators; nothing was changed`,
+    'keep the key in `operators`, or add --remove-own-key to give up your access',
   )
 }
 
@@ -145,24 +184,11 @@ async function change(
   context: Context,
 ): Promise<void> {
   const why = `…${key.slice(-8)} ${done}${reasonIn(options)}`
-  // Load the key now, so that an invalid --key fails before the prompt.
-  context.keyFor(options)
-  if (options.yes !== true) {
-    requireTerminalOrYes(context.io)
-    await confirm(question, context.io)
-    // Refuse if the keys changed during the prompt, because sending the whole list would overwrite that change.
-    if (!isDeepStrictEqual(await authorizedKeys(options, context), before))
-      throw new CliError(
-        'MUSTER_E_REFUSED',
-        'somebody else changed the keys in the meantime',
-        'review the keys with `muster operator list`, and run the command again',
-      )
-  }
   const settings = { operators: writtenKeys(after) }
   await confirmSendPrint(
     { verb: 'config', settings, acceptDowntime: false },
-    null,
-    { ...options, why },
+    question,
+    { ...options, why, basis: basisOf(before) },
     context,
   )
 }
@@ -178,8 +204,16 @@ async function authorizedKeys(options: SocketOption, context: Context): Promise<
   return { operators, readers }
 }
 
-function printMessage(message: string, { json }: JsonOption, context: Context): void {
-  if (json) context.printJson({ ok: true, message })
+const basisOf = (keys: AuthorizedKeys): Basis => ({ settings: { operators: writtenKeys(keys) } })
+
+async function printUnchanged(
+  keys: AuthorizedKeys,
+  message: string,
+  options: CommandOptions,
+  context: Context,
+): Promise<void> {
+  await requireCurrent(basisOf(keys), options, context)
+  if (options.json) context.printJson({ ok: true, message })
   else context.print(message)
 }
 

@@ -58,7 +58,7 @@ async function output(
     const machine = await outputOf(name, client)
     machines.push(machine)
     if ('error' in machine) context.end(EXIT.failed)
-    if (!options.json) context.print(linesOf(machine, context).join('\n'))
+    if (!options.json) context.printData(linesOf(machine, context).join('\n'))
   }
   if (options.json) context.printJson({ machines })
 }

@@ -5,6 +5,7 @@ import { basename } from 'node:path'
 import { type Command as CliCommand, InvalidArgumentError } from 'commander'
 import type { ZodError } from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
+import { answerToRepeat } from '../../core/os/repeated-upgrade.ts'
 import {
   DEFAULT_POLICY,
   imageOf,
@@ -13,12 +14,12 @@ import {
   type RolloutPolicy,
   VERSION_MAX,
 } from '../../core/plan/os.ts'
-import type { StatusDocument } from '../../core/status/status.ts'
+import { osRolloutOf, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
 import { type ImageFile, openImageFile } from '../../tools/disk-images/image-file.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
-  confirmSendPrint,
+  confirmAndSend,
   sendCommand,
   withCommandOptions,
   withYesOption,
@@ -26,7 +27,9 @@ import {
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
+import { isOutdated, refusedError } from '../framework/outdated.ts'
 import { withConfig } from '../image/with-config.ts'
+import { isUnknownRoute } from '../status/daemon-away.ts'
 import { requireTerminalOrYes } from '../terminal/confirm.ts'
 import { parseDuration } from '../terminal/duration.ts'
 import { plain } from '../terminal/plain.ts'
@@ -44,6 +47,7 @@ export interface UpgradeOptions extends CommandOptions {
   readonly window?: string
   readonly acceptDowntime?: true
   readonly snapshot?: true
+  readonly retry?: true
   readonly withConfig?: true
 }
 
@@ -89,6 +93,7 @@ For other container images, muster first creates the file system image and print
 
 Servers are upgraded one at a time with the leader last, and only while the other servers form a healthy majority.
 Agents follow. If a machine is not healthy within --health-deadline, it boots its previous image and the rollout halts.
+That image is then refused unless you add --retry. Repeating an upgrade that is under way changes nothing.
 ${COMMAND_HELP}
 --dry-run uploads or converts the image, but does not start the rollout. It reports what would delay the upgrade, or why
 it would be rejected (exit code 1). Its JSON output is {"order": [{"name", "role", "runs", "canary"}], "target",
@@ -105,6 +110,7 @@ export const MAX_UNAVAILABLE_HELP = 'how many agents may be down at the same tim
 export const DEADLINE_HELP = 'how long a machine may take to become healthy after booting'
 export const SNAPSHOT_HELP =
   'take a datastore snapshot first; use this if the image changes the Kubernetes minor version'
+export const RETRY_HELP = 'roll out the image even though it has already failed in this cluster'
 export const WINDOW_HELP = 'the maintenance window for reboots, by each machine’s clock, such as 02:00-05:00'
 
 export function addUpgrade(program: CliCommand, context: Context): void {
@@ -133,6 +139,7 @@ export function addUpgrade(program: CliCommand, context: Context): void {
       'also apply the accounts, keys, time settings, files, commands and network settings from the disk image’s cloud-config',
     )
     .option('--snapshot', SNAPSHOT_HELP)
+    .option('--retry', RETRY_HELP)
     .option('--accept-downtime', DOWNTIME_HELP)
     .option(
       '--dry-run',
@@ -154,17 +161,61 @@ function parseVersionName(version: string): string {
 
 async function upgrade(words: readonly string[], options: Options, context: Context): Promise<void> {
   const { planned, config } = await withConfigs(await planUpgrade(words, options, context), options, context)
-  const { order, policy } = planned
+  const { order } = planned
   if (options.dryRun !== true && options.yes !== true) requireTerminalOrYes(context.io)
   // Validate the upgrade before uploading or converting the image, which can take minutes.
   if (planned.target.images.length === 0) await dryRun(planned, options, context)
   const target = await resolveTarget(planned, options, context)
   const lines = upgradeOrderLines({ order, target })
-  if (options.dryRun !== true)
-    return await confirmSendPrint({ verb: 'upgrade', target, policy }, lines.join('\n'), options, context)
+  if (options.dryRun !== true) {
+    const message = await startUpgrade({ ...planned, target }, lines.join('\n'), options, context)
+    return options.json === true ? context.printJson({ ok: true, message }) : context.print(plain(message))
+  }
   const message = await dryRun({ ...planned, target }, options, context)
   if (options.json === true) context.printJson({ order, target, message, config })
   else context.print([...lines, plain(message)].join('\n'))
+}
+
+/** Starts the rollout of a resolved target, unless it is already under way. Returns the message for the user. */
+export async function startUpgrade(
+  planned: PlannedUpgrade,
+  question: string | null,
+  options: UpgradeOptions,
+  context: Context,
+): Promise<string> {
+  const { target, policy, latest } = planned
+  const basis = { osRollout: latest?.number ?? 0 }
+  try {
+    return (
+      (await checkRepeat(planned, options, context)) ??
+      (await confirmAndSend({ verb: 'upgrade', target, policy }, question, { ...options, basis }, context))
+    )
+  } catch (error) {
+    // Somebody else may have just started the same upgrade.
+    const message = isOutdated(error) ? await checkRepeat(planned, options, context) : null
+    if (message === null) throw error
+    return message
+  }
+}
+
+/** Returns a message if this upgrade is already under way, and throws if its image has failed before. */
+async function checkRepeat(
+  planned: PlannedUpgrade,
+  options: UpgradeOptions,
+  context: Context,
+): Promise<string | null> {
+  const past = await context
+    .connect(options)
+    .pastUpgrades()
+    .catch((error: unknown) => {
+      if (!isUnknownRoute(error)) throw error
+      if (planned.latest !== null)
+        context.printNote('The daemon is too old to tell whether this image has failed before.')
+      return null
+    })
+  const answer = past && answerToRepeat(past, planned, options.retry === true)
+  if (answer?.ok === false) throw refusedError(answer, { order: planned.order, target: planned.target })
+  return answer?.message ?? null
 }
 
 /** For --with-config, attaches the cloud-config to each file and prints the changes before the upload. */
@@ -197,6 +248,8 @@ export interface PlannedUpgrade {
   /** The OS release to install. `images` is empty if the OS image must first be uploaded, or prepared by the daemon. */
   readonly target: Pick<OsRelease, 'version' | 'images'>
   readonly policy: RolloutPolicy
+  /** The latest OS rollout when the upgrade was planned. */
+  readonly latest: StatusRollout | null
   /**
    * An OS image reference that the daemon must resolve, such as `docker://NAME:TAG`. Null if the user gave download
    * URLs or local files instead.
@@ -230,9 +283,18 @@ export async function planUpgrade(
       'omit --arch, and write the architecture before each image file or URL, such as arm64=os.img',
     )
   const images = isGiven ? words.map((word, i) => parseImage(word, signatures[i] ?? null)) : []
-  const order = upgradeOrder(await context.connect(options).status(), policy)
+  const status = await context.connect(options).status()
+  const order = upgradeOrder(status, policy)
   const target = { version: options.named ?? source ?? files[0]?.file.name ?? null, images }
-  return { order, target, policy, source, signature: signatures[0] ?? null, files }
+  return {
+    order,
+    target,
+    policy,
+    latest: osRolloutOf(status),
+    source,
+    signature: signatures[0] ?? null,
+    files,
+  }
 }
 
 const ARCHITECTURE = /^([a-z0-9]{1,32})=/
@@ -278,15 +340,26 @@ const PLACEHOLDER_IMAGE: OsRelease = {
 
 /** Asks the leader for a dry run of the upgrade. Returns the leader's message, or throws if the upgrade is rejected. */
 export async function dryRun(
-  { order, target, policy }: PlannedUpgrade,
+  planned: PlannedUpgrade,
   options: UpgradeOptions,
   context: Context,
 ): Promise<string> {
-  const planned = target.images.length === 0 ? PLACEHOLDER_IMAGE : target
-  const asked = { verb: 'upgrade', target: planned, policy, dryRun: true } as const
-  const { ok, message, hint } = await sendCommand(asked, options, context)
-  if (ok) return message
-  throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status`', { order, target })
+  const { order, target, policy, latest } = planned
+  const isResolved = target.images.length > 0
+  const underWay = isResolved ? await checkRepeat(planned, options, context) : null
+  if (underWay !== null) return underWay
+  const asked = {
+    verb: 'upgrade',
+    target: isResolved ? target : PLACEHOLDER_IMAGE,
+    policy,
+    dryRun: true,
+  } as const
+  const answer = await sendCommand(asked, options, context)
+  if (answer.ok) return answer.message
+  // Only the image's digest tells whether the rollout in the way is this same upgrade.
+  if (!isResolved && answer.later && latest?.nodes.some(({ state }) => state === 'changing'))
+    return `the rollout of ${latest.target} is under way`
+  throw refusedError(answer, { order, target })
 }
 
 /**

@@ -47,6 +47,7 @@ export async function chooseCluster(
       '--cluster and --socket cannot be used together',
       'specify only one of these options',
     )
+  if (asksDaemon) context.useLocalDaemon(command.opts())
   if (!asksDaemon || socket !== undefined || here === 'always') return
   const file = contextsPath(context.io)
   const asked = named ?? (env.MUSTER_CLUSTER || undefined)

@@ -12,15 +12,23 @@ import { readOperatorKey } from '../operator/operator-key.ts'
 import { confirm } from '../terminal/confirm.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 import { table } from '../terminal/table.ts'
-import { type ClusterContext, CONTEXT_NAME, changeContexts, RENDEZVOUS_MAX } from './contexts-file.ts'
+import {
+  type ClusterContext,
+  type ClusterContexts,
+  CONTEXT_NAME,
+  changeContexts,
+  RENDEZVOUS_MAX,
+  readContexts,
+} from './contexts-file.ts'
 import { contextsPath, expandHome } from './contexts-path.ts'
 import { parseMemberAddress, parseRendezvous, relayedAddresses, unnamedServers } from './member-address.ts'
-import { withStatus } from './remote-cluster.ts'
+import { isSameCluster, withStatus } from './remote-cluster.ts'
 
 interface Options extends JsonOption {
   readonly key: string
   readonly member?: readonly string[]
   readonly rendezvous?: readonly string[]
+  readonly replace?: true
   readonly yes?: true
 }
 
@@ -54,6 +62,7 @@ export function addContextAdd(group: Command, context: Context): void {
       'a host in the cluster’s `remote.rendezvous`; can be repeated',
       collectValues,
     )
+    .option('--replace', 'use the name even if it belongs to another cluster, or to an earlier installation')
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
     .action((name: string, addresses: string[], options: Options) => add(name, addresses, options, context))
@@ -112,6 +121,9 @@ async function add(
     status,
     context.io.now(),
   )
+  const path = contextsPath(context.io)
+  // Refuse before the prompt, and check again while the file is locked.
+  entryFor(name, site, readContexts(path), options)
   if (!options.json) context.print(membersTable(status, id, site.reached ?? address))
   if (isAsked && context.io.stdin.isTTY !== true)
     throw new UsageError(
@@ -123,9 +135,28 @@ async function add(
       `From now on you trust these machines as ${name}, and those that they let join.`,
       context.io,
     )
-  await changeContexts(contextsPath(context.io), () => ({ sites: new Map([[name, site]]) }))
+  await changeContexts(path, (saved) => ({ sites: new Map([[name, entryFor(name, site, saved, options)]]) }))
   if (options.json) context.printJson({ ok: true, name, ...site })
   else context.print(plain(`added: try \`muster --cluster ${name} status\``))
+}
+
+/** Returns the entry to save. Throws if the name belongs to another cluster (rule 24 of docs/protocol.md). */
+function entryFor(
+  name: string,
+  site: ClusterContext,
+  { all, faulty }: ClusterContexts,
+  { replace }: Options,
+): ClusterContext {
+  const saved = all.get(name)
+  if (saved === undefined ? !faulty.has(name) : isSameCluster(saved, site)) return site
+  if (replace) return { rendezvous: undefined, site: undefined, ...site }
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    saved === undefined
+      ? `${name} already has an entry, which is invalid and may belong to another cluster`
+      : `${name} already names another cluster (network ${saved.network ?? 'unknown'}), which shares no machine with this one (network ${site.network})`,
+    'check the address and --member, or choose another name. If the cluster was reinstalled, add --replace',
+  )
 }
 
 function checkPaths(addresses: readonly string[], { rendezvous = [], member = [] }: Options): void {

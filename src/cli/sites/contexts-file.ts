@@ -107,7 +107,7 @@ const FORMS: Readonly<Record<string, string>> = {
   site: 'the ID that `muster image build` wrote, or be left out',
   key: 'the path of the file with your private key',
   network: 'the name of the network, or be left out',
-  members: 'a map from node IDs to `{name: NAME, server: true}`; `muster context add` rewrites it',
+  members: 'a map from node IDs to `{name: NAME, server: true}`; `muster context add --replace` rewrites it',
   reached: 'an address, or be left out',
   seen: 'a time, or be left out',
   entry: 'a map such as `{addresses: [192.0.2.1], key: me.pem}`',
@@ -121,7 +121,7 @@ export interface ClusterContexts {
   readonly faulty: ReadonlyMap<string, UsageError>
 }
 
-/** A partial update of contexts.yaml. A null entry removes that cluster, and omitted keys are kept. */
+/** A partial update of contexts.yaml. A null entry removes a cluster, undefined removes a key, and omitted keys are kept. */
 export interface ContextsChange {
   readonly current?: string | null
   readonly sites?: ReadonlyMap<string, Partial<ClusterContext> | null>
@@ -341,7 +341,9 @@ export async function changeContexts(
         }
         const { shared, ...keys } = site
         const entry = known.get(name) ?? new YAMLMap()
-        for (const [key, item] of Object.entries(keys)) entry.set(key, document.createNode(item))
+        for (const [key, item] of Object.entries(keys))
+          if (item === undefined) entry.delete(key)
+          else entry.set(key, document.createNode(item))
         if (shared !== undefined) setShared(addressListOf(entry, document), shared, document)
         if (!known.has(name)) document.setIn(['contexts', name], entry)
       }

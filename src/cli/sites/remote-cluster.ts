@@ -2,13 +2,16 @@
  * Creates the client for a remote cluster. It trusts only the members in contexts.yaml, and updates that list from
  * every status response.
  */
+
 import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
+import { mapTexts } from '../../core/base/redact.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { type ApiRequest, clientOver, type DaemonClient } from '../../host/api/client.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
 import { type MemberAddress, memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
 import { lookUpSite, RelayError } from '../../host/api/remote/relay-client.ts'
+import { withClusterOption } from '../framework/cluster-hints.ts'
 import { type OperatorKey, readOperatorKey } from '../operator/operator-key.ts'
 import { type ClusterContext, changeContexts } from './contexts-file.ts'
 import { expandHome } from './contexts-path.ts'
@@ -105,6 +108,7 @@ export function remoteClusterOf(
     written = known
     await saveLearnt(path, [{ name, before: site, after: () => known }], warn)
   }
+  const withHints = <T>(answer: T): T => mapTexts(answer, (text) => withClusterOption(text, name))
   /**
    * Fetches the cluster status. A member that reports no leader may be cut off from the other members, so in that case
    * the cluster's next known address is queried too.
@@ -120,16 +124,17 @@ export function remoteClusterOf(
       if (other !== null && other.cluster.leader !== null) status = other
     }
     await learn(withStatus(known, status, new Date()))
-    return status
+    return withHints(status)
   }
   /** Sends a command. If the command changes the cluster's virtual IP, also saves the new address in contexts.yaml. */
   const order: DaemonClient['order'] = async (command, by) => {
     const answer = await client.order(command, by)
-    if (answer.ok && command.verb === 'config' && command.settings.address !== undefined)
+    if (answer.ok && command.verb === 'config' && !command.dryRun && command.settings.address !== undefined)
       await learn(withShared(known, command.settings.address))
-    return answer
+    return withHints(answer)
   }
-  return { name, key, client: { ...client, status: asking, order }, learnt: () => known }
+  const health: DaemonClient['health'] = async (signal) => withHints(await client.health(signal))
+  return { name, key, client: { ...client, status: asking, order, health }, learnt: () => known }
 }
 
 export interface LearntContext {
@@ -139,6 +144,13 @@ export interface LearntContext {
   readonly after: () => ClusterContext
 }
 
+/** Compares clusters by their members, because network names need not be unique. A new context has only the name. */
+export function isSameCluster(saved: ClusterContext, other: ClusterContext): boolean {
+  const ids = Object.keys(saved.members)
+  if (ids.length === 0) return saved.network === null || saved.network === other.network
+  return ids.some((id) => Object.hasOwn(other.members, id))
+}
+
 /** Saves the clusters' latest members and addresses. A read-only contexts.yaml does not make the command fail. */
 export async function saveLearnt(
   path: string,
@@ -146,7 +158,14 @@ export async function saveLearnt(
   warn: (text: string) => void,
 ): Promise<void> {
   await changeContexts(path, ({ all }) => ({
-    sites: new Map(learnt.flatMap(({ name, after }) => (all.has(name) ? [[name, learntPart(after())]] : []))),
+    sites: new Map(
+      learnt.flatMap(({ name, before, after }) => {
+        const saved = all.get(name)
+        // The user may have pointed the name at another cluster while this command ran.
+        const isSame = saved && (isSameCluster(saved, before) || isSameCluster(saved, after()))
+        return isSame ? [[name, learntPart(after())]] : []
+      }),
+    ),
   })).catch(() => {
     for (const { name, before } of learnt)
       if (before.site !== undefined && before.seen === null)

@@ -1,7 +1,9 @@
 /** Watches the status. On a terminal it redraws the screen; otherwise it prints a block for each change. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
+import { withClusterOption } from '../framework/cluster-hints.ts'
 import type { Context } from '../framework/context.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 import { CLEAR_SCREEN, redrawn } from '../terminal/redraw.ts'
@@ -66,7 +68,7 @@ export function redrawing(context: Context): (text: string) => void {
   let isFirst = true
   return (text) => {
     const heading = context.terminal.faint(`${timeText(now())}, Ctrl-C to quit`)
-    const lines = [heading, '', ...text.split('\n')]
+    const lines = [heading, '', ...withClusterOption(text, context.cluster()).split('\n')]
     // A terminal that does not know its size reports 0 rows.
     const room = stdout.rows ? Math.max(2, stdout.rows - 1) : Number.POSITIVE_INFINITY
     const shown =

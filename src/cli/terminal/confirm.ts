@@ -27,17 +27,11 @@ export const declined = (): CliError =>
     'to confirm the operation, answer y at the prompt or add --yes',
   )
 
-/** Prompts like `ask`, but keeps stdin open for a further prompt. */
-export function askFirst(question: string, io: Io): Promise<string> {
-  const { stdin } = io
-  return ask(question, {
-    ...io,
-    stdin: stdin instanceof Readable ? stdin.iterator({ destroyOnReturn: false }) : stdin,
-  })
-}
-
-export async function ask(question: string, { stdin, stderr }: Io): Promise<string> {
-  const lines = question.split('\n').map((line) => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`)
+export async function ask(question: string, { stdin, stderr, labelPrompt }: Io): Promise<string> {
+  const text = (await labelPrompt?.(question)) ?? question
+  const lines = text.split('\n').map((line) => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`)
   stderr.write(`${lines.join('\n')} `)
-  return (await readLine(stdin)).trim()
+  // Keep a terminal open for a further prompt.
+  const isKept = stdin instanceof Readable && stdin.isTTY === true
+  return (await readLine(isKept ? stdin.iterator({ destroyOnReturn: false }) : stdin)).trim()
 }

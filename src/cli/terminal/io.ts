@@ -19,6 +19,8 @@ export interface Io {
   readonly stdout: Output
   readonly stderr: Output
   readonly env: Readonly<Record<string, string | undefined>>
+  /** Adds the name of the cluster that the command addresses to a prompt (rule 24 of docs/protocol.md). */
+  readonly labelPrompt?: (question: string) => Promise<string>
   readonly now: () => Date
   readonly timeout: (ms: number) => AbortSignal
   /**

@@ -93,7 +93,7 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
   const { facts } = state.os
   if (facts === null) return []
   const problems = unprepared(state, plan)
-  const isBack = plan.os?.isBack === true && bootsWantedImage(plan.os, facts.booted)
+  const isWanted = plan.os !== null && bootsWantedImage(plan.os, facts.booted)
   if (facts.failedCheck !== null) {
     problems.push({
       code: 'os.unhealthy',
@@ -105,13 +105,13 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
           : 'fix the cause of the failure before the rollout’s deadline, or this machine rolls back to its previous image',
     })
   }
-  // Warn that this machine fell back to its previous OS image, unless the whole cluster is being rolled back anyway.
-  if (facts.fallback !== null && facts.trial === null && !isBack) {
+  // Warn that this machine fell back to its previous OS image, unless the latest rollout asks for that image.
+  if (facts.fallback !== null && facts.trial === null && !isWanted) {
     problems.push({
       code: 'os.fell-back',
       severity: 'warning',
       message: `this machine runs ${facts.booted.version ?? facts.booted.digest ?? 'what it ran before'}, not the new image: ${facts.fallback.reason}`,
-      hint: 'check the journal of the failed boot for the cause; the next upgrade tries again',
+      hint: 'check the journal of the failed boot for the cause; then upgrade to a corrected image',
     })
   }
   return [...problems, ...strayTrialProblems(state, plan, now)]

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { countSchema } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
 import { withoutHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
-import { manifestNameSchema, manifestsOf } from '../kubernetes/settings.ts'
+import { manifestListSchema, manifestNameSchema, manifestsOf, sameManifests } from '../kubernetes/settings.ts'
 import { fromOldChange } from '../old-formats/settings.ts'
 import { type CommandAnswer, changedSettings, no, settingsChange, settingsChangeSchema } from './commands.ts'
 import { type Plan, settingsOf } from './plan.ts'
@@ -16,6 +16,8 @@ export const basisSchema = z.strictObject({
   settings: settingsChangeSchema.optional(),
   /** The checksum of an app's manifest, or null if the app did not exist. */
   app: z.strictObject({ name: manifestNameSchema, sha256: z.string().max(64).nullable() }).optional(),
+  /** All manifests of the cluster. */
+  manifests: manifestListSchema.optional(),
   /** The member that had this name. */
   member: z.strictObject({ name: z.string().max(128), id: z.string().max(128) }).optional(),
   /** The number of the latest OS rollout, or 0 if there was none. */
@@ -31,7 +33,9 @@ const outdated = (what: string): CommandAnswer => ({
 /** Returns a refusal if the plan no longer matches the basis, and otherwise null. */
 export function basisError(plan: Plan, basis: Basis | undefined): CommandAnswer | null {
   if (basis === undefined) return null
-  const { member, osRollout } = basis
+  const { manifests, member, osRollout } = basis
+  if (manifests && !sameManifests(manifests, manifestsOf(plan.settings.k3s)))
+    return outdated('changed an app')
   if (member && plan.members.some(({ name, id }) => name === member.name && id !== member.id))
     return outdated(`replaced the machine ${member.name}`)
   if (osRollout !== undefined && osRollout !== (plan.os?.number ?? 0))
@@ -46,7 +50,8 @@ export function settingsBasisError(
 ): CommandAnswer | null {
   if (app && app.sha256 !== (manifestsOf(now.k3s).find(({ name }) => name === app.name)?.sha256 ?? null))
     return outdated(`changed ${app.name}`)
-  const changed = Object.keys(settingsChange(now, changedSettings(now, fromOldChange(settings))))
+  const read = changedSettings(now, fromOldChange(settings))
+  const changed = Object.keys(settingsChange({ readers: [], ...now }, { readers: [], ...read }))
   if (changed.length === 0) return null
   const isKeys = changed.every((name) => name === 'operators' || name === 'readers')
   return outdated(`changed the ${isKeys ? 'keys' : 'settings'}`)

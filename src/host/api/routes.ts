@@ -6,6 +6,7 @@ import { FIRST_LEVEL } from '../../core/base/levels.ts'
 import { countSchema, digestSchema } from '../../core/base/record.ts'
 import { surveySchema } from '../../core/generations/survey.ts'
 import { DEPARTURE_KINDS } from '../../core/membership/vetoes.ts'
+import { pastUpgradesSchema } from '../../core/os/repeated-upgrade.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { osReleaseSchema } from '../../core/plan/os.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
@@ -103,6 +104,8 @@ export const ROUTES = {
     request: z.object({ level: z.coerce.number<number>().int().default(FIRST_LEVEL) }),
     answer: settingsSchema,
   }),
+  /** Returns the OS upgrade that is under way, and the images that have failed in this cluster. */
+  pastUpgrades: get('/v1/upgrades', 'prepare', { answer: pastUpgradesSchema }),
   /** Prepares an OS image for a rollout. */
   image: post('/v1/images', 'prepare', {
     request: z.strictObject({

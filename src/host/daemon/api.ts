@@ -20,6 +20,7 @@ import type { DaemonView } from '../api/view.ts'
 import { stackOf } from '../base/as-error.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { startHealthPoller } from '../observe/health/health-poller.ts'
+import { pastUpgrades } from '../os/failed-images.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
 import { signingKeyOf } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
@@ -80,6 +81,7 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     checkDeparture: async ({ allowUnchecked, ...departure }) =>
       (await refusalToLeave(features, departure, allowUnchecked)) ??
       yes('the safety checks allow this machine to leave the cluster'),
+    pastUpgrades: () => pastUpgrades(driver, ask),
     image: async (wanted, signal) => withRefusal((await parts.slots).offer(wanted, signal)),
     upload: async (wanted) => {
       const isOnPeer = () => isOnAnotherMember(wanted.sha256, driver.status(), ask)

@@ -5,6 +5,7 @@ import type { NodeId } from '../../core/base/ids.ts'
 import { isServer } from '../../core/plan/plan.ts'
 import { FILE_CALL } from '../api/daemon-requests.ts'
 import { STORE_CALL } from '../api/spread-manifests.ts'
+import { stackOf } from '../base/as-error.ts'
 import { PROGRAM_CALL } from '../distribution/kubernetes/program/from-servers.ts'
 import { K3S_VERSION_CALL } from '../distribution/kubernetes/program/version-query.ts'
 import type { PeerCallHandler } from '../net/rpc/call.ts'
@@ -28,6 +29,7 @@ import { Redactor } from '../observe/journal/redactor.ts'
 import { CHECKS_WHILE_RUNNING, runCheck } from '../observe/preflight/checks.ts'
 import { type CheckResult, checkEnvironment } from '../observe/preflight/environment.ts'
 import { supportFiles } from '../observe/support/support-files.ts'
+import { FAILED_IMAGES_CALL, trackFailedImages } from '../os/failed-images.ts'
 import { guardedCommandDirectory, readGuardedCommandOutput } from '../os/guarded-commands/output.ts'
 import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
@@ -40,6 +42,10 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
     const plan = driver.plan()
     return plan !== null && isServer(plan, id)
   }
+  const failedImages = trackFailedImages(base.config.stateDirectory, driver, (error) =>
+    base.log.write('warn', 'os.failure-not-remembered', { message: stackOf(error) }),
+  )
+  base.opened.defer(failedImages.stop)
   const own = [
     ...diagnosticCalls(base, parts),
     ...parts.serving.peerCalls,
@@ -52,6 +58,7 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
       return [file.sha256]
     }),
     handleCall(FILE_CALL, async (file) => ((await content.isShared(file.sha256)) ? [file.sha256] : [])),
+    handleCall(FAILED_IMAGES_CALL, failedImages.known),
   ]
   const peers = startPeers({
     self: base.identity.id,

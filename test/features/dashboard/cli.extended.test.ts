@@ -63,7 +63,12 @@ describe('muster dashboard', () => {
       expect(lab().daemon.orders).toEqual([
         {
           command: { verb, node: 'rack-1' },
-          by: { who: expect.stringContaining('@'), why: 'it is <b>old</b>', operator: null },
+          by: {
+            who: expect.stringContaining('@'),
+            why: 'it is <b>old</b>',
+            operator: null,
+            basis: { member: { name: 'rack-1', id: node(0).id } },
+          },
         },
       ])
     },

@@ -351,6 +351,8 @@ export class FakeDaemon implements DaemonView {
   upload: DaemonView['upload'] = (...asked) => this.uploads.upload(...asked)
   uploadPiece: DaemonView['uploadPiece'] = (...asked) => this.uploads.uploadPiece(...asked)
 
+  pastUpgrades: DaemonView['pastUpgrades'] = () => ({ underWay: null, failed: [] })
+
   image(wanted: ImageRequest): Promise<ImageAnswer> {
     this.images.push(wanted)
     return Promise.resolve(this.imageAnswer)

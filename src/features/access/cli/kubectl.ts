@@ -1,7 +1,7 @@
 /** Implements `muster kubectl`. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
@@ -15,7 +15,8 @@ import { withRemoteCluster } from './remote.ts'
 
 const HELP = `
 kubectl must be installed on this computer. It gets all arguments after the word kubectl, so put --cluster first. For
-helm, k9s and other tools, save the output of \`muster kubeconfig --exec\`.
+helm, k9s and other tools, save the output of \`muster kubeconfig --exec\`. Do the same to set a default namespace,
+because this command refuses changes to its temporary kubeconfig.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 cluster unreachable. Once kubectl runs, its exit code is used.
 
@@ -33,7 +34,16 @@ export function addKubectl(program: Command, context: Context): void {
     .action((args: string[]) => kubectl(args, context))
 }
 
+const cannotKeep = (): CliError =>
+  new CliError(
+    'MUSTER_E_REFUSED',
+    'changes to the kubeconfig, such as the default namespace, are not kept, because each command gets a new kubeconfig',
+    'pass --namespace to each command, or save the output of `muster kubeconfig --exec` and run kubectl with that file',
+  )
+
 async function kubectl(args: readonly string[], context: Context): Promise<void> {
+  if (/^config (set|unset|rename|delete)\b(?!.* (--kubeconfig|--help|-h)\b)/.test(args.join(' ')))
+    throw cannotKeep()
   const [node = '', ...words] = ownCommandLine()
   const kubeconfig = await execKubeconfig(context, null, [resolve(node), ...words])
   const directory = await mkdtemp(join(tmpdir(), 'muster-kubectl-'))
@@ -50,6 +60,8 @@ async function kubectl(args: readonly string[], context: Context): Promise<void>
           'install kubectl in a directory on the PATH',
         )
       })
+    // Plugins such as `kubectl ns` write to the kubeconfig too.
+    if ((await readFile(env.KUBECONFIG, 'utf8')) !== kubeconfig) throw cannotKeep()
     context.end(child.exitCode ?? EXIT.failed)
   } finally {
     await rm(directory, { recursive: true, force: true })

@@ -94,7 +94,8 @@ async function restore(from: string, options: Options, context: Context): Promis
   const volumes = await keptVolumeLines(client, status, backup)
   if (options.yes === true) for (const line of volumes) context.printNote(line)
   const question = [restoreQuestion(backup, context.io.now()), ...volumes].join('\n')
-  const message = await confirmAndSend(command, question, options, context)
+  const basis = takeover && { manifests: [...takeover.present] }
+  const message = await confirmAndSend(command, question, { ...options, basis }, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(`${plain(message)}\n${FOLLOW}`)
 }

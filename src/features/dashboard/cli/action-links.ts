@@ -76,7 +76,7 @@ function forRollout(rollout: StatusRollout): Link[] {
 
 /** Turns the muster commands in a hint into links to prefilled forms. Placeholders such as NODE are left blank. */
 function inHint(hint: string): Link[] {
-  const links = [...hint.matchAll(/`muster ([^`]+)`/g)].flatMap(([, line = '']) => {
+  const links = [...hint.matchAll(/`muster (?:--cluster \S+ )?([^`]+)`/g)].flatMap(([, line = '']) => {
     const words = line.split(' ')
     const found = [words.slice(0, 2).join(' '), words[0] ?? ''].find((path) => DASHBOARD_ACTIONS.has(path))
     if (found === undefined) return []

@@ -5,6 +5,7 @@ import { changesBetween } from '../../../cli/config/settings-diff.ts'
 import { type CommandOptions, confirmAndSend } from '../../../cli/framework/cluster-command.ts'
 import { type CommandSpec, departureEffects, warningOf } from '../../../cli/framework/command-spec.ts'
 import type { Context } from '../../../cli/framework/context.ts'
+import { basisIn } from '../../../cli/framework/outdated.ts'
 import { LOCK_BREAK_DESCRIPTION, lockBreakCommand } from '../../../cli/lock.ts'
 import { NODE_COMMANDS } from '../../../cli/node/node-commands.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../../../cli/rollout/rollout-commands.ts'
@@ -12,13 +13,16 @@ import { ROLLBACK, settingsToRollBack } from '../../../cli/rollout/settings-roll
 import {
   dryRun,
   planUpgrade,
+  RETRY_HELP,
   resolveTarget,
   SNAPSHOT_HELP,
+  startUpgrade,
   type UpgradeOptions,
   upgradeOrderLines,
   WINDOW_HELP,
 } from '../../../cli/rollout/upgrade.ts'
 import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
+import type { StatusDocument } from '../../../core/status/status.ts'
 import { saveBackup, savedText } from '../../backups/cli/save.ts'
 
 export interface DashboardAction {
@@ -41,7 +45,8 @@ export interface ActionField {
 
 export interface PreparedAction {
   readonly question: readonly string[]
-  execute(options: CommandOptions): Promise<string>
+  /** @param status the state of the cluster that the user confirmed */
+  execute(options: CommandOptions, status: StatusDocument): Promise<string>
 }
 
 const field = (name: string, label: string, kind: ActionField['kind'], isOptional = true): ActionField => ({
@@ -76,11 +81,15 @@ const actionOf = ({
         // throwing here, so that the user reaches the confirmation form and can choose to override the check.
         await departureEffects(departure, words, { ...options, allowUnchecked: true }, context),
       ].flat(),
-      execute: (by) =>
+      execute: (by, status) =>
         confirmAndSend(
           command(words, chosen),
           null,
-          { ...by, allowUnchecked: chosen.has('allow-unchecked') },
+          {
+            ...by,
+            basis: basisIn(status, command(words, chosen)),
+            allowUnchecked: chosen.has('allow-unchecked'),
+          },
           context,
         ),
     }
@@ -146,6 +155,7 @@ const upgrade: DashboardAction = {
     field('canary', 'how many machines to upgrade before the rollout pauses for you to check them', 'text'),
     field('window', WINDOW_HELP, 'text'),
     field('snapshot', SNAPSHOT_HELP, 'flag'),
+    field('retry', RETRY_HELP, 'flag'),
     field('accept-downtime', DOWNTIME_HELP, 'flag'),
   ],
   flags: {},
@@ -158,6 +168,7 @@ const upgrade: DashboardAction = {
       ...(named && { named }),
       ...(window && { window }),
       ...(given.has('snapshot') && { snapshot: true }),
+      ...(given.has('retry') && { retry: true }),
       ...(given.has('accept-downtime') && { acceptDowntime: true }),
       canary: Number(given.get('canary') || DEFAULT_POLICY.canary),
       maxUnavailable: DEFAULT_POLICY.maxUnavailable,
@@ -170,7 +181,7 @@ const upgrade: DashboardAction = {
       question: [...upgradeOrderLines(planned), message],
       async execute(by) {
         const target = await resolveTarget(planned, wanted, context)
-        return await confirmAndSend({ verb: 'upgrade', target, policy: planned.policy }, null, by, context)
+        return await startUpgrade({ ...planned, target }, null, { ...wanted, ...by }, context)
       },
     }
   },

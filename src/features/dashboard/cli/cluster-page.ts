@@ -7,14 +7,16 @@
  *     POST BASE/do/node-remove    runs the command
  *     GET  BASE/answers/ID        shows the result
  */
+
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Hono } from 'hono'
 import { html } from 'hono/html'
-import { type CommandOptions, WHY_MAX } from '../../../cli/framework/cluster-command.ts'
+import { type CommandOptions, machinesNamed, WHY_MAX } from '../../../cli/framework/cluster-command.ts'
+import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context, SocketOption } from '../../../cli/framework/context.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
-import type { StatusNode } from '../../../core/status/status.ts'
+import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../../volumes/api.ts'
 import type { Listing } from '../../volumes/core/listing.ts'
@@ -77,6 +79,12 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
   const client = context.connect(options)
   const frame = (title: string, body: Html, isRunning = false): Html =>
     smallPage(title, base, body, isRunning)
+  const formFor = (path: string, status: StatusDocument): FormTarget => ({
+    path,
+    token,
+    status,
+    cluster: context.cluster() ?? status.cluster.network,
+  })
   addAssets(routes, base, STYLE, SCRIPT)
 
   routes.get(`${base}/`, async (request) => {
@@ -102,8 +110,11 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
         return request.html(
           frame(action.title, entryForm(action, given, path, (await client.status()).nodes)),
         )
+      const status = await client.status()
       const prepared = await action.prepare(given, options, context)
-      return request.html(frame(action.title, confirmationForm(action, prepared, given, path, token)))
+      return request.html(
+        frame(action.title, confirmationForm(action, prepared, given, formFor(path, status))),
+      )
     })
     routes.post(path, async (request) => {
       const given = new URLSearchParams(await request.req.text())
@@ -113,7 +124,7 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
         const answer: ActionResult = { title: action.title, result: null }
         answers.set(id, answer)
         for (const old of [...answers.keys()].slice(0, -RESULTS_MAX)) answers.delete(old)
-        await Promise.race([execute(action, given, answer), sleep(RESULT_WAIT_MS)])
+        await Promise.race([execute(action, given, path, answer), sleep(RESULT_WAIT_MS)])
       }
       return request.redirect(`${base}/answers/${id}`, 303)
     })
@@ -122,17 +133,24 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
   async function execute(
     action: DashboardAction,
     given: URLSearchParams,
+    path: string,
     answer: ActionResult,
   ): Promise<void> {
     const why = given.get('why')?.trim()
     let prepared: PreparedAction | null = null
     try {
       prepared = await action.prepare(given, options, context)
-      const message = await prepared.execute({ ...options, ...(why && { why }) })
-      answer.result = html`<p role="status">${plain(message)}</p>`
+      const status = await client.status()
+      if (given.has('subject') && given.get('subject') !== subjectOf(action, given, status)) {
+        answer.result = html`<p role="alert" class="warn">Nothing was done, because the machine or rollout has changed since you opened the form. Check and confirm again.</p>
+${confirmationForm(action, prepared, given, formFor(path, status))}`
+        return
+      }
+      const message = await prepared.execute({ ...options, ...(why && { why }) }, status)
+      answer.result = html`<p role="status">${withClusterOption(plain(message), context.cluster())}</p>`
     } catch (error) {
       if (prepared === null) answer.title = 'Nothing was done'
-      answer.result = errorHtml(error)
+      answer.result = errorHtml(error, context.cluster())
     }
   }
 
@@ -146,7 +164,7 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
     if (answer.result !== null) return request.html(frame(answer.title, answer.result))
     return request.html(frame(answer.title, html`<p role="status">In progress.</p>`, true))
   })
-  addErrorPages(routes, base)
+  addErrorPages(routes, base, context.cluster())
   return routes
 }
 
@@ -171,22 +189,43 @@ function inputOf({ name, label, kind, isOptional }: ActionField, value: string |
 const checkbox = (name: string, label: string, isChosen: boolean): Html =>
   html`<label><input type="checkbox" name="${name}" value="on"${isChosen ? html` checked` : ''}> ${name} <small>${withCode(label)}</small></label>`
 
+interface FormTarget {
+  readonly path: string
+  readonly token: string
+  readonly cluster: string
+  readonly status: StatusDocument
+}
+
+/** Identifies the cluster and the machines or rollouts that a form is about, which can change while the form is open. */
+function subjectOf(
+  { fields }: DashboardAction,
+  given: URLSearchParams,
+  { cluster, nodes, rollout, beside }: StatusDocument,
+): string {
+  const machines = fields.flatMap(({ name, kind }) =>
+    kind === 'machine' ? machinesNamed(given.get(name) ?? '', nodes).map(({ id }) => id) : [],
+  )
+  const rollouts = [rollout, beside].flatMap((each) => (each === null ? [] : `${each.kind}-${each.number}`))
+  return [cluster.id, ...(machines.length > 0 ? machines : rollouts)].join()
+}
+
 /** Renders the form that confirms a dashboard action. It has input fields only if all arguments are optional. */
 const confirmationForm = (
-  { description, fields, flags, takesReason }: DashboardAction,
+  action: DashboardAction,
   { question }: PreparedAction,
   given: URLSearchParams,
-  path: string,
-  token: string,
+  { path, token, cluster, status }: FormTarget,
 ): Html => {
+  const { description, fields, flags, takesReason } = action
   const known = fields.some(({ isOptional }) => !isOptional) ? fields : []
   const open = known.length === 0 ? fields : []
   return html`<section><p>${withCode(description)}</p>
-<dl>${known.flatMap(({ name }) => (given.get(name) ? [html`<dt><small>${name}</small></dt><dd>${given.get(name)}</dd>`] : []))}</dl>
+<dl><dt><small>cluster</small></dt><dd>${cluster}</dd>${known.flatMap(({ name }) => (given.get(name) ? [html`<dt><small>${name}</small></dt><dd>${given.get(name)}</dd>`] : []))}</dl>
 ${question.length === 0 ? '' : html`<pre id="question">${question.join('\n')}</pre>`}
 <form method="post" action="${path}">
 <input type="hidden" name="token" value="${token}">
 <input type="hidden" name="answer" value="${randomUUID()}">
+<input type="hidden" name="subject" value="${subjectOf(action, given, status)}">
 ${open.map((field) => inputOf(field, given.get(field.name)))}
 ${known.flatMap(({ name }) => (given.get(name) ? [html`<input type="hidden" name="${name}" value="${given.get(name)}">`] : []))}
 ${Object.entries(flags).map(([flag, label]) => checkbox(flag, label, given.has(flag)))}

@@ -1,7 +1,9 @@
 /** Provides the HTML layout, static assets and error pages of `muster dashboard`. */
+
 import type { Hono } from 'hono'
 import { html } from 'hono/html'
 import { HTTPException } from 'hono/http-exception'
+import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import { failureOf } from '../../../cli/framework/failure.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -46,19 +48,20 @@ export function addAssets(routes: Hono, base: string, ...assets: readonly Asset[
     routes.get(`${base}/${name}`, (request) => request.body(text, 200, { 'content-type': type }))
 }
 
-export function addErrorPages(routes: Hono, base: string): void {
+export function addErrorPages(routes: Hono, base: string, cluster: string | null = null): void {
   routes.notFound((request) => request.html(smallPage('There is no such page', base, html``), 404))
   routes.onError((error, request) => {
     // Errors from the CSRF and body-size middleware carry their own response.
     if (error instanceof HTTPException) return error.getResponse()
-    return request.html(smallPage('This page cannot be shown', base, errorHtml(error)), 502)
+    return request.html(smallPage('This page cannot be shown', base, errorHtml(error, cluster)), 502)
   })
 }
 
-export function errorHtml(error: unknown): Html {
+export function errorHtml(error: unknown, cluster: string | null = null): Html {
   const known = failureOf(error)?.explanations
   const all = known ?? [{ message: errorText(error), hint: '' }]
   return html`<div role="alert">${all.map(
-    ({ message, hint }) => html`<p><strong class="bad">${plain(message)}</strong></p><p>${plain(hint)}</p>`,
+    ({ message, hint }) =>
+      html`<p><strong class="bad">${plain(message)}</strong></p><p>${withClusterOption(plain(hint), cluster)}</p>`,
   )}</div>`
 }

@@ -127,7 +127,7 @@ async function showAndAsk(
   const step = versionStep(backup.version, distribution.version)
   if (step !== null)
     throw new CliError('MUSTER_E_REFUSED', step, 'nothing was changed; see `muster help k3s upgrade`')
-  refuseLockout(current.operators, wanted.operators, context)
+  refuseLockout(current.operators, wanted.operators, options, context)
   const section = (title: string, lines: readonly string[]): string[] =>
     lines.length === 0 ? [] : [title, ...lines]
   const volumes =

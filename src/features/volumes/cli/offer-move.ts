@@ -1,7 +1,7 @@
 /** Offers to move the volumes off a reachable machine before it is removed or reset. */
 import { nullIfUnanswered } from '../../../cli/framework/affected-volumes.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { askFirst, isYes } from '../../../cli/terminal/confirm.ts'
+import { ask, isYes } from '../../../cli/terminal/confirm.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../api.ts'
@@ -19,7 +19,7 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   )
     return
   const question = `${machine} has the data of ${joinNames(claims)}.\nMove it to another machine first? Each app is restarted. [y/N]`
-  if (!isYes(await askFirst(question, context.io))) return
+  if (!isYes(await ask(question, context.io))) return
   for (const claim of claims) {
     const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }))
     context.printNote((await followOrder(client, claim, id, context)).message)

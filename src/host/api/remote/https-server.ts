@@ -92,9 +92,13 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     socket.setTimeout(firstRequestMs, () => socket.destroy())
     httpServers[role].emit('connection', socket)
   }
+  /** The connections whose request may remove their own key. They stay open long enough to deliver the answer. */
+  const configuring = new WeakSet<Socket>()
   for (const each of Object.values(httpServers)) {
     each.on('request', (request) => {
       const { socket, headers } = request
+      if (request.url === '/v1/commands/config') configuring.add(socket)
+      else configuring.delete(socket)
       const hasBody = headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > 0
       // Disable the idle timeout once the request is complete, because the response may take hours.
       if (hasBody) request.once('end', () => socket.setTimeout(0))
@@ -102,7 +106,11 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     })
   }
   const recheck = setInterval(() => {
-    for (const [socket, { id, role }] of clients) if (roleOf(id) !== role) socket.destroy()
+    for (const [socket, { id, role }] of clients) {
+      if (roleOf(id) === role) continue
+      if (configuring.has(socket)) setTimeout(() => socket.destroy(), REJECTION_MS).unref()
+      else socket.destroy()
+    }
     followShared()
   }, RECHECK_MS).unref()
 
@@ -218,7 +226,7 @@ function reject(socket: TLSSocket, error: AccessDenied): void {
 const UNKNOWN_KEY: AccessDenied = {
   code: 'MUSTER_E_API_KEY',
   message: 'this key is not authorized for the cluster: it was never added, or was removed',
-  hint: '`muster operator list` on a server shows the allowed keys, and `muster operator add` adds one',
+  hint: '`muster operator list` on a server shows the allowed keys, and `muster operator add` there adds one',
 }
 const TOO_MANY: AccessDenied = {
   code: 'MUSTER_E_API_TOO_OFTEN',

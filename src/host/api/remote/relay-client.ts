@@ -107,7 +107,7 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
       return new DaemonApiError(
         'MUSTER_E_API_KEY',
         `${name} is online, but this key is not authorized for the cluster: it was never added, or was removed`,
-        '`muster operator list` on a server shows the allowed keys, and `muster operator add` adds one',
+        '`muster operator list` on a server shows the allowed keys, and `muster operator add` there adds one',
       )
     case 'no-answer':
       return failure(`${name} has stopped answering ${rendezvous}`, SITE_HINT)

@@ -1,0 +1,74 @@
+/** Recognises an upgrade to an OS image that is being rolled out, or that has already failed in this cluster. */
+import * as z from 'zod'
+import { encode, sameBytes } from '../base/codec.ts'
+import type { ImageUpgrade } from '../plan/changes/os.ts'
+import { type CommandAnswer, no, yes } from '../plan/commands.ts'
+import { isImageOf, type OsRollout, osReleaseSchema, policySchema } from '../plan/os.ts'
+import type { StatusRollout } from '../status/status.ts'
+
+export const FAILED_IMAGES_MAX = 64
+
+export const failedImageSchema = z.object({ digest: z.string().max(256), reason: z.string().max(512) })
+export type FailedImage = z.infer<typeof failedImageSchema>
+
+export const pastUpgradesSchema = z.object({
+  /** The upgrade that is running or paused. `isChanging` means that a machine is in its rollout step. */
+  underWay: z
+    .object({ target: osReleaseSchema, policy: policySchema, isPaused: z.boolean(), isChanging: z.boolean() })
+    .nullable(),
+  failed: z.array(failedImageSchema),
+})
+export type PastUpgrades = z.infer<typeof pastUpgradesSchema>
+
+/** Adds the images of the latest rollout if a machine has failed, and removes them once every machine runs them. */
+export function failedImagesAfter(
+  known: readonly FailedImage[],
+  os: OsRollout | null,
+  isDone: () => boolean,
+): FailedImage[] {
+  if (os === null || os.isBack) return [...known]
+  const others = known.filter(({ digest }) => !isImageOf(os.target, digest))
+  const reason = os.failed.at(-1)?.reason
+  if (reason === undefined) return others.length < known.length && isDone() ? others : [...known]
+  return [...others, ...os.target.images.map(({ digest }) => ({ digest, reason }))].slice(-FAILED_IMAGES_MAX)
+}
+
+export function upgradeUnderWay(
+  os: OsRollout | null,
+  rollout: StatusRollout | null,
+): PastUpgrades['underWay'] {
+  if (os === null || os.isBack || (rollout?.state !== 'running' && rollout?.state !== 'paused')) return null
+  const isChanging = rollout.nodes.some(({ state }) => state === 'changing')
+  return { target: os.target, policy: os.policy, isPaused: rollout.state === 'paused', isChanging }
+}
+
+/** Returns the answer to a repeated upgrade, or null if the upgrade should start. */
+export function answerToRepeat(
+  { underWay, failed }: PastUpgrades,
+  { target, policy }: ImageUpgrade,
+  isRetry: boolean,
+): CommandAnswer | null {
+  if (underWay !== null && target.images.every(({ digest }) => isImageOf(underWay.target, digest))) {
+    const start = `the upgrade to ${underWay.target.version ?? 'this image'} is already under way`
+    if (sameBytes(encode([target.images, policy]), encode([underWay.target.images, underWay.policy])))
+      return yes(
+        underWay.isPaused
+          ? `${start}, but paused: \`muster rollout resume --os\` continues it`
+          : `${start}: see \`muster rollout status\``,
+      )
+    // Between two machines, a corrected URL or other options replace the rollout.
+    return underWay.isChanging
+      ? no(
+          `${start}, with other options`,
+          'change its options with `muster rollout limit`, or wait until it is done',
+        )
+      : null
+  }
+  const failure = isRetry ? undefined : failed.find(({ digest }) => isImageOf(target, digest))
+  return failure === undefined
+    ? null
+    : no(
+        `this image has already failed in this cluster, on ${failure.reason}`,
+        'use a corrected image. If the image was not the cause, add --retry',
+      )
+}
