@@ -6,6 +6,7 @@ import { existsSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { delimiter, join } from 'node:path'
 import type { TestTagDefinition } from 'vitest/config'
+import { installMissing, missingPackages } from '../lab/machines/packages.ts'
 import { whyNoNamespaces } from '../lab/machines/privileges.ts'
 
 /** Debian packages, each with a program that shows whether the package is installed. */
@@ -21,6 +22,11 @@ const PROGRAMS: Readonly<Record<string, string>> = {
 /** Root in a container without a TUN device does not count, because it cannot create the lab's machines. */
 export const IS_PRIVILEGED: boolean = whyNoNamespaces() === null
 
+const isQuick = process.env.MUSTER_SUITE === 'quick'
+if (IS_PRIVILEGED && isQuick)
+  await installMissing('quick', console.error).catch((error: Error) => console.error(error.message))
+const missing = IS_PRIVILEGED && isQuick ? missingPackages('quick').map(({ name }) => name) : []
+
 const hasNetwork = Object.values(networkInterfaces())
   .flat()
   .some((info) => info?.family === 'IPv4' && !info.internal)
@@ -32,11 +38,13 @@ const isOnPath = (program: string): boolean =>
 const tag = (name: string, description: string, isMet: boolean): TestTagDefinition =>
   isMet ? { name, description } : { name, description, skip: true }
 
-/** A privileged run skips no test for a missing program, because it installs the missing packages first (test/e2e/packages.ts). */
+/** As root, the longer suites skip no test for a missing program, because their set-up installs it or fails. */
 export const REQUIREMENTS: readonly TestTagDefinition[] = [
-  tag('root', 'root and /dev/net/tun', IS_PRIVILEGED),
+  missing.length > 0
+    ? tag('root', `the Debian packages ${missing.join(', ')}`, false)
+    : tag('root', 'root and /dev/net/tun', IS_PRIVILEGED),
   tag('network', 'a network interface with an IPv4 address', hasNetwork),
   ...Object.entries(PROGRAMS).map(([name, program]) =>
-    tag(name, `${program} on the PATH (package ${name})`, IS_PRIVILEGED || isOnPath(program)),
+    tag(name, `${program} on the PATH (package ${name})`, (IS_PRIVILEGED && !isQuick) || isOnPath(program)),
   ),
 ]

@@ -5,6 +5,7 @@ import { execa } from 'execa'
 import * as z from 'zod'
 
 const PURPOSES = [
+  'quick',
   'lab',
   'demo',
   'bench',
@@ -28,6 +29,7 @@ const List = z.object({
     z.object({
       name: z.string(),
       tool: z.string(),
+      arch: z.string().default(process.arch),
       for: z.array(z.enum(PURPOSES)),
     }),
   ),
@@ -47,9 +49,11 @@ export function hasTool(tool: string): boolean {
   })
 }
 
-function missingPackages(purpose: Purpose): DebianPackage[] {
+export function missingPackages(purpose: Purpose): DebianPackage[] {
   const list = List.parse(JSON.parse(readFileSync(join(import.meta.dirname, 'packages.json'), 'utf8')))
-  return list.packages.filter((item) => item.for.includes(purpose) && !hasTool(item.tool))
+  return list.packages.filter(
+    (item) => item.for.includes(purpose) && item.arch === process.arch && !hasTool(item.tool),
+  )
 }
 
 /** Debian starts these with their packages. */
@@ -65,6 +69,8 @@ export async function installMissing(purpose: Purpose, say: (line: string) => vo
   const missing = missingPackages(purpose)
   if (missing.length === 0) return
   const names = missing.map((item) => item.name)
+  if (!hasTool('apt-get'))
+    throw new Error(`there is no apt-get to install these Debian packages: ${names.join(', ')}`)
   say(`missing here: ${names.join(', ')}; installing with apt-get`)
   const apt = (args: readonly string[]) =>
     execa('apt-get', args, {
