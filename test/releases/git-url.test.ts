@@ -1,7 +1,7 @@
 /** Installs muster from a git URL. This is separate from the package tests, because npm downloads the build tools. */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, expect, it } from 'vitest'
 
@@ -32,7 +32,10 @@ it('npx muster up forms a cluster after an installation from a git URL', async (
   mkdirSync(project)
   writeFileSync(join(project, 'package.json'), '{"private": true}')
   const options = { cwd: project, env: { PATH, HOME: process.env.HOME }, extendEnv: false }
-  await execa('npm', ['install', '--prefer-offline', `git+file://${repository}`], options)
+  // npm 12 refuses git URLs without the flag, and needs a newer Node.js than the system may have.
+  const install = ['install', '--allow-git=root', '--prefer-offline', `git+file://${repository}`]
+  const env = { ...options.env, PATH: `${dirname(process.execPath)}:${PATH}` }
+  await execa('npx', ['--yes', 'npm@12', ...install], { ...options, env })
   const machine = ['--mount', '--net', '--pid', '--fork', '--kill-child', 'sh', '-c', MACHINE]
   const { exitCode, all } = await execa('unshare', machine, { ...options, reject: false, all: true })
   expect(exitCode, all).toBe(0)
