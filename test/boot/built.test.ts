@@ -56,7 +56,7 @@ afterAll(() => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-it('contains k3s, firmware, microcode, storage tools, and the user’s packages', async () => {
+it('the built OS image contains k3s, firmware, microcode, storage tools and the user’s packages', async () => {
   expect(await textIn(system, '/usr/bin/k3s')).toBe(K3S.trimEnd())
   const firmware = ['rtl_nic', 'i915', 'intel-ucode', 'amd-ucode'].map((name) => `/usr/lib/firmware/${name}`)
   for (const path of [
@@ -69,19 +69,19 @@ it('contains k3s, firmware, microcode, storage tools, and the user’s packages'
     expect(await findInode(system, path), path).not.toBeNull()
 })
 
-it('preserves the modes of the user’s files and of the system’s directories', async () => {
+it('the built OS image preserves the modes of user files and system directories', async () => {
   expect(await debugfs(system, 'stat /etc/password')).toMatch(/Mode: +0600.*User: +0 /s)
   expect(await debugfs(system, 'stat /etc')).toMatch(/Mode: +0755/)
   expect(await debugfs(system, 'stat /')).toMatch(/Mode: +0755/)
 })
 
-it('gives the image, key and context to the sudo user, and deletes temporary files', () => {
+it('`image build` makes the sudo user own the image, key and context, and deletes temporary files', () => {
   const theirs = ['lab.img', 'lab.pem', 'contexts.yaml'].map((name) => statSync(join(directory, name)))
   expect(theirs.map(({ uid, mode }) => [uid, mode & 0o777])).toEqual(Array(3).fill([NOBODY, 0o600]))
   expect(readdirSync(join(directory, 'work'))).toEqual([])
 })
 
-it('contains no settings of the build host and no machine identity', async () => {
+it('the built OS image contains no settings of the build host and no machine identity', async () => {
   const paths = [
     ...['hostname', 'resolv.conf', '.resolv.conf.systemd-resolved.bak'],
     ...['ssh/ssh_host_ed25519_key', 'iscsi/initiatorname.iscsi'],
@@ -90,7 +90,7 @@ it('contains no settings of the build host and no machine identity', async () =>
   expect(await textIn(system, '/etc/machine-id')).toBe('')
 })
 
-describe('its netplan and cloud-init', () => {
+describe('netplan and cloud-init in the built OS image', () => {
   const root = () => join(directory, 'root')
   beforeAll(async () => {
     mkdirSync(root())

@@ -38,7 +38,7 @@ describe('a machine whose network interfaces are listed in the cloud-config', ()
     name = await site.waitFor('until test -s /run/cloud-init/result.json; do sleep 5; done; hostname')
   })
 
-  it('has the accounts, name, time, files and commands', async () => {
+  it('applies the configured accounts, host name, time settings, files and commands', async () => {
     expect(name).toMatch(/^shop-[0-9a-f]{4}$/)
     const facts = `readlink /etc/localtime; grep -rh ^NTP /etc/systemd/timesyncd.conf.d; stat -c '%U %a' /etc/greeting
       sudo cat /srv/commands /etc/greeting /run/cloud-init/result.json`
@@ -111,7 +111,7 @@ describe('a machine whose network interfaces are listed in the cloud-config', ()
   })
 })
 
-describe('the same machine with an unlisted interface, after Bob was removed from the file', () => {
+describe('a machine with an unlisted interface, after one account was removed from its cloud-config,', () => {
   beforeAll(async () => {
     await site.ssh("sed -i '/name: bob/d; s/^hostname: shop/hostname: other/' /oem/90_custom.yaml && sync")
     await site.bootWith('unnamed')
@@ -121,7 +121,7 @@ describe('the same machine with an unlisted interface, after Bob was removed fro
     expect(await site.waitFor('hostname')).toBe(name)
   })
 
-  it('keeps Anna’s home directory, and rejects Bob’s login', async () => {
+  it('keeps the remaining user’s home directory, and rejects the removed user’s login', async () => {
     expect(await site.ssh('stat -c %U ~', 'anna')).toBe('anna')
     await expect(site.ssh('true', 'bob')).rejects.toThrow('Permission denied')
   })

@@ -61,13 +61,13 @@ async function partitions(path: string): Promise<readonly Partition[]> {
 const read = async (partition: string, request: string): Promise<string> =>
   (await execa('debugfs', ['-R', request, `${disk}?offset=${begins.get(partition)}`])).stdout
 
-it('has mode 0600 and the Kairos partitions, with the persistent partition last', () => {
+it('the disk image has mode 0600 and the Kairos partitions, with the persistent partition last', () => {
   expect(made).toMatchObject({ file: disk, bytes: statSync(disk).size, system: { version: '1.2' } })
   expect(statSync(disk).mode & 0o777).toBe(0o600)
   expect([...begins.keys()]).toEqual(['bios', 'efi', 'oem', 'recovery', 'state', 'persistent'])
 })
 
-it('has no feature of ext4 that GRUB 2.06 or e2fsprogs 1.46 do not know', async () => {
+it('the disk image uses only ext4 features that GRUB 2.06 and e2fsprogs 1.46 support', async () => {
   for (const name of ['oem', 'recovery', 'state', 'persistent']) {
     const features = /^Filesystem features: +(.*)$/m.exec(await read(name, 'stats -h'))?.[1]
     expect(features?.split(' ').sort()).toEqual(
@@ -79,7 +79,7 @@ it('has no feature of ext4 that GRUB 2.06 or e2fsprogs 1.46 do not know', async 
   }
 })
 
-it('records the image’s digest for upgrades, and lets only root read the cloud-config', async () => {
+it('the disk image records its digest for upgrades, and lets only root read the cloud-config', async () => {
   const record = recordSchema.parse(JSON.parse(await read('state', 'cat /muster/slots.json')))
   const uuid = uuidOfDigest(made.system.digest)
   expect(record.images).toEqual([{ uuid, digest: made.system.digest, version: '1.2' }])
@@ -89,7 +89,7 @@ it('records the image’s digest for upgrades, and lets only root read the cloud
   expect(await read('oem', 'stat /90_custom.yaml')).toMatch(/Mode: {2}0600[\s\S]*User: +0 /)
 })
 
-it('can be grown on a larger disk with the initrd’s sfdisk command', async () => {
+it('the disk image can be grown on a larger disk with the initrd’s sfdisk command', async () => {
   const larger = join(directory, 'larger.img')
   await execa('cp', ['--sparse=always', disk, larger])
   await execa('truncate', ['-s', '8G', larger])
@@ -99,7 +99,7 @@ it('can be grown on a larger disk with the initrd’s sfdisk command', async () 
   expect(((last?.start ?? 0) + (last?.size ?? 0)) * 512).toBeGreaterThan(8 * 1024 ** 3 - 1024 ** 2)
 })
 
-it('refuses slots that are too small for the system, and leaves nothing behind', async () => {
+it('`image make` rejects slots that are too small for the system, and leaves no output file', async () => {
   const output = join(directory, 'small.img')
   const ran = await make('--output', output, '--slot', '2MB')
   expect(ran.code).toBe(1)

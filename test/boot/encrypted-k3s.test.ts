@@ -47,7 +47,7 @@ function play(program: string, archives: string): void {
   }, SLOW_MS)
   afterAll(() => site[Symbol.asyncDispose]())
 
-  step('the app of the manifests writes to its volume', async () => {
+  step('an app from the configured manifests writes to its volume', async () => {
     await a.powerOn()
     await a.shows('login:')
     await a.eventually(`[ -s ${BOOKS} ]`, POLL_MS)

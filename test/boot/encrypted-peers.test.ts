@@ -79,7 +79,7 @@ step('the data partition fills the disk, and no unit has failed', async () => {
   expect(await a.run('muster disk check')).toMatch(/^protected.*(\n[bc] unlocks it){2}$/)
 })
 
-step('no secret is on a raw disk', async () => {
+step('no secret is readable on the raw encrypted disks', async () => {
   await all((box) =>
     box.run(
       `echo ${SECRETS.volume} | tee ${VOLUME} /usr/local/muster/note; logger ${SECRETS.log}; journalctl --sync; sync`,
@@ -111,13 +111,16 @@ step('a lone machine stays locked, names its unlock servers, and counts no faile
   expect(await site.ssh('root', 'a', 'id', `${newRecoveryKey()}\n`)).toMatch(/^(?!.*uid=).*this disk needs/s)
 })
 
-step('two come up without the third, and then neither may be removed', async () => {
-  await b.powerOn()
-  await ready('a', 'b')
-  await expect(site.person.order('node', 'remove', 'b', '--yes')).rejects.toThrow(
-    'could unlock the disk of a',
-  )
-})
+step(
+  'two machines unlock each other without the third, and the last unlock server cannot be removed',
+  async () => {
+    await b.powerOn()
+    await ready('a', 'b')
+    await expect(site.person.order('node', 'remove', 'b', '--yes')).rejects.toThrow(
+      'could unlock the disk of a',
+    )
+  },
+)
 
 step(
   'a revoked machine stays locked on its own LAN, until the recovery key is typed at its console',
@@ -147,7 +150,7 @@ step('the status reports a locked-out machine, and the recovery key unlocks it o
 })
 
 step(
-  'a machine that is installed later is bound without a command, and again after its factory reset',
+  'a machine that is installed later binds its disk automatically, and again after a factory reset',
   async () => {
     c = await site.install('c', 'shop', { time })
     const joins = async (): Promise<string> => {

@@ -36,7 +36,7 @@ step('the status reports the disk as unprotected until the Tang server responds'
 })
 
 step(
-  'after a shutdown it comes back, also if netplan refuses a network that was written meanwhile',
+  'an encrypted machine boots after a shutdown, even if netplan rejects its new network configuration',
   async () => {
     await a.run(
       `echo 'network: {ethernets: {lan: {match: {name: "e*"}, dhcp4: true, mtu: large}}}' >>/oem/90_custom.yaml`,

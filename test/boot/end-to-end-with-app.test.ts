@@ -127,7 +127,7 @@ function play(program: string, archives: string): void {
     )
   })
 
-  step('after a power cut it answers again, with the data on its volume', async () => {
+  step('the app answers again after a power cut, with the data on its volume', async () => {
     const before = await page('/till/')
     expect(before).toMatch(/^[\da-f-]{36}/)
     await machine.cutPower()

@@ -93,18 +93,21 @@ step('the build creates an image and a key that the user owns', async () => {
   expect(await laptop.shell(`find . ! -user ${PERSON}`)).toBe('')
 })
 
-step('the laptop asks before it deletes Windows, and follows the machine into the cluster', async () => {
-  await using serving = laptop.begin(SCENARIO.serve.text)
-  await serving.until('switch the machines on')
-  await machine.powerOn()
-  await machine.shows('where `muster image serve` runs')
-  await machine.screenshot(join(RECORDS, 'waiting.png'))
-  await serving.answer(`Windows on nvme0n1 (64 GB, ${SERIAL}). Delete it?`, 'y')
-  await serving.until('Installed.')
-  await serving.until('muster --cluster shop-12 status')
-  expect(serving.text).toMatch(new RegExp(`${ADDRESS} +is in the cluster`))
-  expect(await serving.end()).toBe(0)
-})
+step(
+  'the network installer asks before erasing Windows, and tracks the machine until it has joined',
+  async () => {
+    await using serving = laptop.begin(SCENARIO.serve.text)
+    await serving.until('switch the machines on')
+    await machine.powerOn()
+    await machine.shows('where `muster image serve` runs')
+    await machine.screenshot(join(RECORDS, 'waiting.png'))
+    await serving.answer(`Windows on nvme0n1 (64 GB, ${SERIAL}). Delete it?`, 'y')
+    await serving.until('Installed.')
+    await serving.until('muster --cluster shop-12 status')
+    expect(serving.text).toMatch(new RegExp(`${ADDRESS} +is in the cluster`))
+    expect(await serving.end()).toBe(0)
+  },
+)
 
 step('the user reaches the cluster without further setup', async () => {
   const { nodes } = await whenReady()

@@ -80,7 +80,7 @@ async function publish(root: string): Promise<string> {
 }
 
 it(
-  'blank machines become a cluster, which answers at its address while one is off, and while all are upgraded',
+  'blank machines form a cluster whose shared address survives a power cut and an OS upgrade',
   async () => {
     await using laptop = await lan.serve(image)
     await using running = new AsyncDisposableStack()

@@ -79,7 +79,7 @@ const onScreen = (machine: QemuMachine, text: string): Promise<unknown> =>
     describe: () => machine.console.slice(-3_000),
   })
 
-it('installs on a blank disk, begins again after a power cut, and boots the system while the stick stays in', async () => {
+it('the USB installer installs on a blank disk, restarts after a power cut, and then boots the installed system', async () => {
   await using machine = await machineWith(await zeros('blank', '2G'), await stickFor('blank'))
   await machine.powerOn()
   await onScreen(machine, ' %')
@@ -91,7 +91,7 @@ it('installs on a blank disk, begins again after a power cut, and boots the syst
   await onScreen(machine, IS_UP)
 })
 
-it('reports a disk’s existing data, and overwrites it only with --wipe', async () => {
+it('the installer reports existing data on a disk, and overwrites it only with --wipe', async () => {
   const photos = await zeros('photos', '2G')
   await execa('mke2fs', ['-q', '-F', '-t', 'ext4', '-L', 'photos', photos])
   {
@@ -107,7 +107,7 @@ it('reports a disk’s existing data, and overwrites it only with --wipe', async
   await onScreen(machine, IS_UP)
 })
 
-it('asks at the machine’s own screen, and deletes Windows only after a yes', async () => {
+it('the installer prompts on the machine’s screen, and erases Windows only after confirmation', async () => {
   const windows = await makeWindowsDisk(join(directory, 'windows.img'), 2e9)
   await using machine = await machineWith(windows, await stickFor('asking'))
   await machine.powerOn()
@@ -133,7 +133,7 @@ it('reinstalls only once with --wipe, although the USB stick remains first in th
   expect(machine.console.match(/Installed\./g)).toHaveLength(1)
 })
 
-it('reports a disk that is too small, and does not write to it', async () => {
+it('the installer reports a disk that is too small, and does not write to it', async () => {
   const small = await zeros('small', '512M')
   await using machine = await machineWith(small, await stickFor('small'), uefi(directory))
   await machine.powerOn()

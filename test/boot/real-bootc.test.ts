@@ -147,7 +147,7 @@ function play(base: string): void {
     await expectToRun('v2')
   })
 
-  it('rolls back', async () => {
+  it('rolls back to the previous image', async () => {
     await shell.run(`muster rollout rollback ${ORDER}`)
     await listener.endOfTurn()
     await expectToRun('v1')
@@ -171,7 +171,7 @@ function play(base: string): void {
   })
 
   // OSTree puts what is staged in front of a queued rollback, and bootc goes on showing both.
-  it('upgrades to an archive, although somebody has queued a rollback', async () => {
+  it('upgrades from an archive despite a manually queued rollback', async () => {
     await shell.run('bootc rollback')
     await shell.run(`muster upgrade /var/data/v3.tar --named v3 ${ORDER}`)
     await listener.endOfTurn()

@@ -27,7 +27,7 @@ function defineTests(base: string): void {
   })
 
   // `muster node reset` refuses the only server of a cluster, so the test gives the same order.
-  it('is a new machine after the reset of Kairos', async () => {
+  it('gets a new identity after a Kairos reset', async () => {
     await machine.run(
       `echo ${Buffer.from(KAIROS_ORDER_TEXT).toString('base64')} | base64 -d >/${KAIROS_ORDER}`,
     )

@@ -85,7 +85,7 @@ const COUNTS = 'grep -a muster_ /run/initramfs/cos-state/boot_assessment'
 const STATUS = 'systemctl start muster; muster status'
 let identity: string
 
-it('comes up without a network, and its watchdog is on', async () => {
+it('the OS image boots without a network and enables the watchdog', async () => {
   watchConsole()
   await machine.powerOn()
   await person.logIn('anna', PASSWORD)
@@ -94,7 +94,7 @@ it('comes up without a network, and its watchdog is on', async () => {
   identity = await person.run('md5sum </usr/local/muster/identity')
 })
 
-it('is reset by the watchdog when its kernel hangs', async () => {
+it('the watchdog resets the machine when its kernel hangs', async () => {
   const shown = watchConsole()
   await person.run('date -s 2031-05-05T12:00Z; systemctl stop muster-boot; sync')
   person.type('echo 0 >/proc/sys/kernel/panic; echo c >/proc/sysrq-trigger')

@@ -159,7 +159,7 @@ it('the status shows a machine in recovery, with the result of its file system c
   await machine.cutPower()
 })
 
-it('`muster node reset` erases a machine, which loses power meanwhile, and it joins after a rotation', async () => {
+it('`muster node reset` erases a machine despite a power cut, and it rejoins after a token rotation', async () => {
   const shown = watchConsole()
   await machine.powerOn()
   const [old = expect.fail('it has joined')] = lives
@@ -177,7 +177,7 @@ it('`muster node reset` erases a machine, which loses power meanwhile, and it jo
   expect((await server.status())?.nodes).toHaveLength(2)
 })
 
-it('the boot menu lists the volumes, and erases nothing without confirmation', async () => {
+it('the factory reset in the boot menu lists the volumes, and erases nothing without confirmation', async () => {
   const shown = await chooseReset()
   expect(shown().match(/shop\/\S+/g)).toEqual([`shop/${lives[1]?.name}`])
   expect(shown()).toContain(`muster node remove ${lives[1]?.name}`)
@@ -185,7 +185,7 @@ it('the boot menu lists the volumes, and erases nothing without confirmation', a
   await untilShown(shown, 'Nothing was erased')
 })
 
-it('after confirmation the machine is erased, and rejoins as a new node', async () => {
+it('a confirmed factory reset erases the machine, which rejoins as a new node', async () => {
   const shown = await chooseReset()
   expect(shown()).toContain(`shop/${lives[1]?.name}`)
   await machine.type('erase\n')

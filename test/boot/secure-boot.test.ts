@@ -67,7 +67,7 @@ async function expectInstalled(machine: QemuMachine, said = IS_SECURE): Promise<
   expect(machine.console.match(/Loading muster's installer/g)).toHaveLength(1)
 }
 
-it('installs over the network alongside an existing DHCP server', async () => {
+it('a Secure Boot machine installs over the network alongside an existing DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image)
   await using machine = await switchedOn(AS_SOLD, lan.card(1), lan)
@@ -76,7 +76,7 @@ it('installs over the network alongside an existing DHCP server', async () => {
   expect(laptop.text).not.toContain('Secure Boot off')
 })
 
-it('installs over the network with --dhcp', async () => {
+it('a Secure Boot machine installs over the network with --dhcp', async () => {
   await using lan = await InstallLan.of(directory, 1)
   lan.endDhcp()
   await using _ = await lan.serve(image, '--dhcp')
@@ -84,7 +84,7 @@ it('installs over the network with --dhcp', async () => {
   await expectInstalled(machine)
 })
 
-it('installs from a USB stick, which also boots with a BIOS', async () => {
+it('a Secure Boot machine installs from a USB stick that also boots on BIOS', async () => {
   const stick = await stickOf(image)
   await using machine = await switchedOn(AS_SOLD, stick)
   await expectInstalled(machine)

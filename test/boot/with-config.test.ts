@@ -83,7 +83,7 @@ beforeAll(async () => {
 beforeEach(({ onTestFailed }) => onTestFailed(() => void process.stderr.write(rack.screens)))
 afterAll(() => ending.disposeAsync())
 
-describe('a machine that 0.2.0 installed', { timeout: SLOW_MS }, () => {
+describe('with `upgrade --with-config`, a machine that 0.2.0 installed', { timeout: SLOW_MS }, () => {
   beforeAll(async () => {
     const [site, released] = [await siteOf(1), await release(LEVEL_15_RELEASE)]
     ending.defer(() => rmSync(released.directory, { recursive: true }))
@@ -111,7 +111,7 @@ describe('a machine that 0.2.0 installed', { timeout: SLOW_MS }, () => {
   })
 })
 
-describe('a server and an agent', { timeout: SLOW_MS }, () => {
+describe('with `upgrade --with-config`, a server and an agent', { timeout: SLOW_MS }, () => {
   beforeAll(async () => {
     const network = { ethernets: { lan: { match: { name: 'e*' }, 'link-local': [], 'accept-ra': false } } }
     await build(pair, 'offline', { ...NEXT, network })

@@ -21,8 +21,8 @@ it('the image build accepts a k3s that prints its version', async () => {
 })
 
 it.each([
-  ['says nothing', '#!/bin/sh\n', 'no output'],
-  ['needs what only the building computer has', `#!/bin/bash\n${VERSION}`, '/usr/bin/k3s'],
+  ['prints nothing', '#!/bin/sh\n', 'no output'],
+  ['depends on a program that only the build host has', `#!/bin/bash\n${VERSION}`, '/usr/bin/k3s'],
 ])('the image build fails with a k3s that %s', async (_, program, reason) => {
   await expect(check(program)).rejects.toThrow(reason)
 })

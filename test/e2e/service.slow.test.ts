@@ -56,8 +56,8 @@ console.log(JSON.stringify({ before, after: isReadOnly(), text: readFileSync(mou
 `
 
 describe.each([
-  ['that is shipped', shipped],
-  ['that is written on Kairos', written],
+  ['in the packages', shipped],
+  ['that the Kairos provider writes', written],
 ])('the systemd unit %s', (_, unit) => {
   it('lets muster write the slots', async () => {
     const script = 'mount -t tmpfs -o ro slots "$1" && shift && exec "$@"'

@@ -6,15 +6,19 @@ import { itNeeds } from './tested-program.ts'
 
 const COREDNS = '/api/v1/namespaces/kube-system/configmaps/coredns'
 
-itNeeds(['fake'], 'a machine has its name in the Corefile, beside what k0s wrote', async (test) => {
-  const whole = await createK0sCluster({ name: 'k0s-names', hosts: 1 })
-  test.onTestFinished(() => whole.cluster.lab.destroy())
-  await startAll(whole.hosts)
-  await expectControllers(whole, 1)
-  const host = whole.cluster.host(1)
-  const read = async (): Promise<string> => (await callAs(host, ADMINS.k0s, 'GET', COREDNS)).text
-  await untilSeen([host], 'its name', async () =>
-    (await read()).includes(`10.86.0.1 ${host.name}.lab.muster`),
-  )
-  expect(await read()).toContain('forward . /etc/resolv.conf')
-})
+itNeeds(
+  ['fake'],
+  'muster adds the machine names to the k0s Corefile and keeps its other content',
+  async (test) => {
+    const whole = await createK0sCluster({ name: 'k0s-names', hosts: 1 })
+    test.onTestFinished(() => whole.cluster.lab.destroy())
+    await startAll(whole.hosts)
+    await expectControllers(whole, 1)
+    const host = whole.cluster.host(1)
+    const read = async (): Promise<string> => (await callAs(host, ADMINS.k0s, 'GET', COREDNS)).text
+    await untilSeen([host], 'its name', async () =>
+      (await read()).includes(`10.86.0.1 ${host.name}.lab.muster`),
+    )
+    expect(await read()).toContain('forward . /etc/resolv.conf')
+  },
+)

@@ -5,7 +5,7 @@ import { type FailingCluster, failoverChecks } from '../k3s/failover-checks.ts'
 import { createK0sCluster, expectControllers } from './clusters.ts'
 import { describeNeeds } from './tested-program.ts'
 
-describeNeeds(['fake'], 'a controller of k0s, whose worker fails', () => {
+describeNeeds(['fake'], 'with a k0s controller whose worker fails,', () => {
   let failing: FailingCluster
 
   beforeAll(async () => {

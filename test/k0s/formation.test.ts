@@ -16,7 +16,7 @@ const TOKENS = {
 }
 const SECRETS = '/api/v1/namespaces/kube-system/secrets'
 
-describe('controllers that the distribution runs', () => {
+describe('k0s controllers managed by muster', () => {
   let lab: Lab
   let a: K0sNode
   let b: K0sNode

@@ -42,7 +42,7 @@ describeNeeds(['node'], 'an app whose volume is on the leader', () => {
   }
   const soon = { timeout: PATIENCE_MS, interval: 2_000 }
 
-  it('a single-machine app is reported as at risk, down and up again, and the webhook gets each outage event once', async () => {
+  it('is reported as at risk, down and up again, and the webhook gets each outage event once', async () => {
     const { nodes, cluster: seen } = await statusOf(cluster.host(1))
     const leader = hosts.find(({ name }) => name === nodes.find(({ id }) => id === seen.leader)?.name)
     const other = hosts.find((host) => host !== leader)

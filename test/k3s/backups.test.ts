@@ -13,7 +13,7 @@ import { itNeeds } from './tested-program.ts'
 
 const DATA = '/api/v1/namespaces/default/configmaps'
 
-describe('after the loss of three k3s servers and an agent,', () => {
+describe('three k3s servers and an agent that are all lost', () => {
   itNeeds(['node', 'rotation'], 'are restored from a backup on new machines', async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-backups', hosts: 4 })
     const { lab } = cluster

@@ -8,7 +8,7 @@ const CUSTOM = '/api/v1/namespaces/kube-system/configmaps/coredns-custom'
 
 itNeeds(
   [],
-  'a machine has its name where CoreDNS reads it, until a person switches that off',
+  'muster publishes the machine names to CoreDNS until the user disables that',
   async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-names', hosts: 1 })
     onTestFinished(() => cluster.lab.destroy())

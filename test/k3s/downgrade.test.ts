@@ -8,7 +8,7 @@ import { PATIENCE_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
 import { RELEASES, type Release } from './versions.ts'
 
-describeNeeds(['versions', 'minor'], 'a server that was upgraded from a file', () => {
+describeNeeds(['versions', 'minor'], 'on a server that was upgraded from a file,', () => {
   let cluster: Cluster
   const muster = (...words: string[]) => cluster.host(1).muster([...words, '--yes', '--accept-downtime'])
   const until = (what: string, isSo: (status: StatusDocument) => boolean) =>

@@ -6,7 +6,7 @@ import { createK3sCluster, expectOneCluster } from './clusters.ts'
 import { type FailingCluster, failoverChecks } from './failover-checks.ts'
 import { describeNeeds } from './tested-program.ts'
 
-describeNeeds(['fake'], 'three servers with k3s, whose leader fails', () => {
+describeNeeds(['fake'], 'with three k3s servers whose leader fails,', () => {
   let failing: FailingCluster
 
   beforeAll(async () => {
@@ -23,7 +23,7 @@ describeNeeds(['fake'], 'three servers with k3s, whose leader fails', () => {
 
   failoverChecks(() => failing)
 
-  it('runs Traefik on two servers, once k3s has its chart', async () => {
+  it('Traefik is configured to run on two servers once k3s has created its chart', async () => {
     const helm = '/apis/helm.cattle.io/v1/namespaces/kube-system'
     const annotations = { 'objectset.rio.cattle.io/owner-name': 'traefik' }
     await failing.call('POST', `${helm}/helmcharts`, { metadata: { name: 'traefik', annotations } })

@@ -9,7 +9,7 @@ import { itNeeds } from './tested-program.ts'
 
 const CONFIG = '/etc/rancher/k3s/config.yaml'
 
-describe('servers that the distribution runs', () => {
+describe('k3s servers managed by muster', () => {
   let machines: K3sMachines
   let a: DistributionNode
   let b: DistributionNode

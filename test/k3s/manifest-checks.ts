@@ -95,7 +95,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
     await uidOf((await leaderAndOther())[0], 1)
   })
 
-  it('a server that was off during an update deletes nothing, and no agent gets the text', async () => {
+  it('a server that was off during a manifest update deletes no objects, and agents never get the manifest', async () => {
     const { cluster, hosts, servers } = of()
     const [leader, late] = await leaderAndOther()
     await cluster.lab.powerOff(late)

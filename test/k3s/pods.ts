@@ -110,7 +110,7 @@ export function itConnectsPods(ground: PodTestSetup): void {
 
   const webs = () => hosts.map(({ name }) => `web-${name}`)
 
-  it('run, from images of an archive', async () => {
+  it('start from images in an archive', async () => {
     for (const name of [...webs(), ...(ground.dnsAddress === null ? [] : ['names'])])
       await pods.looks(`${name} runs`, () => pods.addressOf(name))
   })

@@ -26,7 +26,7 @@ const Marked = z.object({
   spec: z.object({ taints: z.array(z.object({ key: z.string(), effect: z.string() })).default([]) }),
 })
 
-describe('on a server of the distribution', () => {
+describe('on a k3s server,', () => {
   let machines: K3sMachines
   let a: DistributionNode
   let archiveChecksum: string
@@ -70,22 +70,18 @@ describe('on a server of the distribution', () => {
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds(
-    [],
-    'the registry mirror is in what k3s reads, or an old release is said to have none',
-    async () => {
-      if (releasesWith('registry', await a.machine.version()) !== null) {
-        expect(await a.untilProblem('k3s.old-release')).toContain('no embedded registry')
-        expect(await config()).not.toContain('embedded-registry')
-        return
-      }
-      expect(await config()).toMatch(/^embedded-registry: true$/m)
-      // k3s shares images only for these registries.
-      expect(await sh('cat /etc/rancher/k3s/registries.yaml')).toMatch(/^mirrors:\n {2}"\*": \{\}$/m)
-    },
-  )
+  itNeeds([], 'the registry mirror is configured, or reported as unsupported on an old release', async () => {
+    if (releasesWith('registry', await a.machine.version()) !== null) {
+      expect(await a.untilProblem('k3s.old-release')).toContain('no embedded registry')
+      expect(await config()).not.toContain('embedded-registry')
+      return
+    }
+    expect(await config()).toMatch(/^embedded-registry: true$/m)
+    // k3s shares images only for these registries.
+    expect(await sh('cat /etc/rancher/k3s/registries.yaml')).toMatch(/^mirrors:\n {2}"\*": \{\}$/m)
+  })
 
-  itNeeds(['node'], 'the environment reaches k3s', async () => {
+  itNeeds(['node'], 'the configured environment variables reach k3s', async () => {
     // The real k3s overwrites /proc/PID/environ with its process title, but lists its K3S_ variables on the Node.
     const environment = testedK3s.has.includes('fake')
       ? await sh(`tr '\\0' '\\n' <"/proc/$(pgrep -o k3s-server)/environ"`)
@@ -95,7 +91,7 @@ describe('on a server of the distribution', () => {
 
   itNeeds(
     ['node'],
-    'labels and taints by rule are on the Node, also those that only the API gives',
+    'label and taint rules are applied to the Node, including labels that a kubelet may not set',
     async () => {
       const node = async () => Marked.parse(JSON.parse((await a.machine.raw('/api/v1/nodes/node-1')) ?? '{}'))
       await a.machine.until('all its labels', async () => {
@@ -111,7 +107,7 @@ describe('on a server of the distribution', () => {
     },
   )
 
-  itNeeds([], 'kube-vip lies where k3s applies it, and its address is in the certificate', async () => {
+  itNeeds([], 'the kube-vip manifest is deployed, and its address is in the API certificate', async () => {
     const manifest = await sh(`cat ${DATA}/server/manifests/muster-kube-vip.yaml`)
     expect(manifest).toContain('kind: DaemonSet')
     expect(manifest).toContain(`value: ${KUBEVIP.eip}`)
@@ -123,20 +119,24 @@ describe('on a server of the distribution', () => {
     await a.machine.until('it is applied', async () => (await a.machine.raw(path))?.includes(KUBEVIP.eip))
   })
 
-  itNeeds([], 'a snapshot is found where muster has it, wherever a person’s own go', async () => {
-    const clusterId = a.facts?.clusterId ?? null
-    a.apply('run', { settings: settings(), clusterId, snapshot: 'muster-1-abc' })
-    await a.until('its snapshot', ({ snapshot }) => snapshot === 'muster-1-abc')
-    expect(a.problemCodes()).toEqual([])
-    expect(await sh(`ls ${DATA}/server/db/snapshots`)).toMatch(/^muster-1-abc-node-1-/m)
-    expect(await sh(`ls ${ELSEWHERE} 2>/dev/null`)).toBe('')
-  })
+  itNeeds(
+    [],
+    'muster finds its snapshot even if the user configures another snapshot directory',
+    async () => {
+      const clusterId = a.facts?.clusterId ?? null
+      a.apply('run', { settings: settings(), clusterId, snapshot: 'muster-1-abc' })
+      await a.until('its snapshot', ({ snapshot }) => snapshot === 'muster-1-abc')
+      expect(a.problemCodes()).toEqual([])
+      expect(await sh(`ls ${DATA}/server/db/snapshots`)).toMatch(/^muster-1-abc-node-1-/m)
+      expect(await sh(`ls ${ELSEWHERE} 2>/dev/null`)).toBe('')
+    },
+  )
 
-  itNeeds(['node'], 'archives of images are imported by the node', async () => {
+  itNeeds(['node'], 'image archives are imported', async () => {
     await expectAirgapImage(a.machine)
   })
 
-  itNeeds([], 'as a static pod it lies with the kubelet’s, and the manifest is gone', async () => {
+  itNeeds([], 'kube-vip in static pod mode replaces the kube-vip manifest', async () => {
     const kubevip = { ...KUBEVIP, mode: 'static-pod' } as const
     const clusterId = a.facts?.clusterId ?? null
     a.apply('run', { settings: { ...settings(), kubevip }, revision: 2, clusterId })
@@ -152,7 +152,7 @@ describe('on a server of the distribution', () => {
 
   itNeeds(
     [],
-    'what muster would say is left out where a person says all, but not what makes the cluster',
+    'replacing the arguments drops muster’s defaults, but keeps the settings that form the cluster',
     async () => {
       const plain = plainKubernetes()
       const server = { ...settings().server, replaceArgs: true, replaceEnv: true }

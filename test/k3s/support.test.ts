@@ -18,7 +18,7 @@ import { createK3sCluster } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
 
-describeNeeds(['node'], 'a server and an agent of k3s', () => {
+describeNeeds(['node'], 'with a k3s server and an agent,', () => {
   const own = mkdtempSync(join(tmpdir(), 'muster-support-'))
   const password = 'correct-horse-battery-staple'
   let cluster: Cluster

@@ -38,7 +38,7 @@ describeNeeds(['containerd'], 'pods of a server and of an agent behind NAT', () 
     dnsAddress: '10.43.0.10',
   })
 
-  it('a machine behind NAT does not use its private address as node-external-ip, because another LAN may use it', async () => {
+  it('do not get the agent’s private address as an external IP, because another LAN may use it', async () => {
     const [server, agent] = hosts
     const told = await Promise.all(
       [server, agent].map(

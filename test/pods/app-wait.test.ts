@@ -82,7 +82,7 @@ describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('`app apply --wait` prints working URLs for a folder in a new namespace', async () => {
+  it('prints working URLs for a folder in a new namespace', async () => {
     const more = service('shop', 'NodePort', 81) + claim('unused', 'local-path')
     const path = folder('shop', { 'shop.yaml': SHOP, 'more.yaml': more })
     const urls =
@@ -91,7 +91,7 @@ describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
     expect(JSON.parse(await succeeds(server('app list --json'))).apps).toMatchObject([{ ready: true, urls }])
   })
 
-  it('`app apply --wait` waits for the workloads of a chart', async () => {
+  it('waits for the workloads of a chart', async () => {
     const path = folder('till', {
       'Chart.yaml': 'apiVersion: v2\nname: till\nversion: 1.0.0\n',
       'templates/till.yaml': deployment('till') + service('till', 'LoadBalancer', 8081),
@@ -104,7 +104,7 @@ describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
     expect(await Promise.all(urls.map(get))).toEqual(['open'])
   })
 
-  it('`app apply --wait` names the image of a Helm hook that cannot start', async () => {
+  it('names the image of a Helm hook that cannot start', async () => {
     const path = folder('hooked', {
       'Chart.yaml': 'apiVersion: v2\nname: hooked\nversion: 1.0.0\n',
       'templates/hook.yaml': `apiVersion: v1
@@ -120,7 +120,7 @@ spec: {restartPolicy: Never, containers: [{name: migrate, image: "localhost:1/mi
     ])
   })
 
-  it('`app apply --wait` shows a crashing container’s log, and why a pod, a claim and a load balancer are pending', async () => {
+  it('shows a crashing container’s log, and why a pod, a claim and a load balancer are pending', async () => {
     const manifest = [
       deployment('crash', { command: ['busybox', 'sh', '-c', 'echo no database; exit 3'] }),
       deployment('large', { resources: { requests: { memory: '9Ti' } } }),

@@ -16,20 +16,20 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     ['no-egress', /the egress check fails/],
     ['no-driver', /the workloads check fails: default\/driver/],
     ['no-containers', NO_CONTAINERS],
-  ])('the servers roll back the defective image %s at the first machine', async (version, failure) => {
+  ])('roll back the defective OS image %s at the first machine', async (version, failure) => {
     await site.upgrade(version)
     await site.expectFallback(version, failure, LASTING_MS)
     expect(longestGapMs()).toBeLessThan(15_000)
   })
 
-  it('the servers roll back an image that does not boot', async () => {
+  it('roll back an OS image that does not boot', async () => {
     await site.upgrade('no-boot')
     expect(await site.outcome('no-boot')).toMatchObject({ state: 'halted' })
     expect(site.rebooted.size).toBe(1)
     expect(longestGapMs()).toBeLessThan(15_000)
   })
 
-  it('the shared address moves away from a server that stops forwarding, which is reported until it is fixed', async () => {
+  it('move the shared address away from a server that stops forwarding, and report it until it is fixed', async () => {
     const name = await site.until('a server has the address', ({ cluster }) => cluster.address?.holder)
     const holder = site.hosts.find((host) => host.name === name) ?? expect.unreachable()
     await applyDefect(holder, 'forward-drop')
@@ -44,7 +44,7 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     )
   })
 
-  it('a command that breaks forwarding halts at the first machine, and a repair command can still run', async () => {
+  it('halt a command that breaks forwarding at the first machine, and still run a repair command', async () => {
     const run = (change: string, timeout: string) =>
       site.muster('run', '--all', '--timeout', timeout, '--', 'nft', `add table inet defect; ${change}`)
     await run('add chain inet defect c { type filter hook forward priority 0; policy drop; }', '1m')

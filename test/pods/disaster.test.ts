@@ -38,5 +38,5 @@ else
     })
     it('every Traefik routes to a deleted namespace again after an in-place restore', () =>
       restoreInPlace(site))
-    it('finishes a restore after a power cut', () => cutDuringRestore(site))
+    it('a restore finishes after a power cut', () => cutDuringRestore(site))
   })

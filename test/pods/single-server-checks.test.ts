@@ -52,7 +52,7 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     expect(lastPasses()).toMatchObject([{ skipped: expect.stringMatching(/^cross-node [^;]+; lan [^;]+$/) }])
   })
 
-  it('falls back from no-containers, even if the power is cut during the checks', async () => {
+  it('rolls back an image that cannot start containers, even if the power is cut during the checks', async () => {
     await site.upgrade('no-containers', '--accept-downtime')
     await site.untilFailing('no-containers', NO_CONTAINERS, 0)
     await site.machines.cutPower(site.cluster.host(1))
@@ -62,7 +62,7 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     expect(await kubectl('get pods -A')).not.toContain('muster-check')
   })
 
-  it('falls back from forward-drop without a baseline', async () => {
+  it('rolls back an image that drops forwarded packets, even without a baseline', async () => {
     site.dropsBaseline = true
     await site.upgrade('forward-drop', '--accept-downtime')
     await site.expectFallback('forward-drop', /the (dns|ingress) check fails.*is unknown/, LASTING_MS)
@@ -75,7 +75,7 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     expect(lastPasses()).toMatchObject([{ skipped: expect.stringContaining('workloads (unknown') }])
   })
 
-  it('does not show the shop as up while the Ingress is unreachable', async () => {
+  it('does not show an app as up while the Ingress is unreachable', async () => {
     const host = site.cluster.host(1)
     await applyDefect(host, 'forward-drop')
     await eventually('status says so', async () =>
@@ -93,7 +93,7 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     expect(lastPasses()).toMatchObject([{ skipped: expect.stringContaining('the Node is full') }])
   })
 
-  it('checks new settings, on itself and on an agent', async () => {
+  it('runs the serving checks after a settings change, on itself and on an agent', async () => {
     await site.start([site.cluster.host(2)])
     await eventually('the load balancer is ready on the agent', async () =>
       /^svclb\S+ +2\/2 /m.test(

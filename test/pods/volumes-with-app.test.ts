@@ -258,7 +258,7 @@ function scenario(): void {
     await untilAnswers(TILL)
   })
 
-  it('are backed up with 2 GB while no call by name fails, and one file can be fetched', async () => {
+  it('are backed up with 2 GB of data without failing any DNS-based request, and a single file can be fetched', async () => {
     const site = { lab: cluster.lab, server, hosts: [server, agent], kubectl, muster, sh }
     await backsUpWithoutFailedCalls(site)
     await getsFiles(site)

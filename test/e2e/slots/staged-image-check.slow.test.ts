@@ -92,8 +92,13 @@ it('an OS image with a working muster passes the check as a directory or file, a
 
 it.each<[string, string | null, boolean, RegExp]>([
   ['has no muster', null, true, /does not contain muster: install muster under \/usr/],
-  ['starts no muster', 'true', false, /nothing in it starts muster: run `systemctl enable muster`/],
-  ['has a muster that ends', 'echo "no GLIBC_2.38" >&2; exit 1', true, /does not start: .*\(no GLIBC_2.38\)/],
+  ['does not start muster', 'true', false, /nothing in it starts muster: run `systemctl enable muster`/],
+  [
+    'has a muster that exits with an error',
+    'echo "no GLIBC_2.38" >&2; exit 1',
+    true,
+    /does not start: .*\(no GLIBC_2.38\)/,
+  ],
 ])('an OS image that %s is rejected with a hint', async (_, script, isStarted, why) => {
   expect(await look(rootWith(script, isStarted))).toMatch(why)
 })

@@ -191,12 +191,17 @@ describe('marking a machine as failed', () => {
   it.each([
     ['leaves a database that has no second pod as it is', 'StatefulSet', { db: ALONE }, []],
     [
-      'marks a primary, so that its operator promotes a replica',
+      'marks a primary database pod as not ready, so that its operator promotes a replica',
       'Cluster',
       { rw: ALONE, r: BOTH },
       ['PATCH pod/status', 'PATCH rw', 'PATCH r'],
     ],
-    ['releases a single replica, and leaves it in its Service', 'ReplicaSet', { web: ALONE }, ['PATCH pod']],
+    [
+      'detaches a single replica from its ReplicaSet, and leaves it in its Service',
+      'ReplicaSet',
+      { web: ALONE },
+      ['PATCH pod'],
+    ],
     ['deletes a worker without a Service', 'ReplicaSet', {}, ['PATCH pod/status', 'DELETE pod']],
   ])('%s', async (_, kind, services, changes) => {
     const api = kubernetes(serving(podOf(kind), services))
@@ -205,8 +210,8 @@ describe('marking a machine as failed', () => {
   })
 
   it.each([
-    ['again while its kubelet is silent', '7', true],
-    ['anew, although it has the taint of an earlier loss', '8', false],
+    ['again while its kubelet stays unreachable', '7', true],
+    ['even if it still has the taint of an earlier failure', '8', false],
   ])('is done %s', async (_, lease, isAgain) => {
     const api = kubernetes({ 'rack-1': TAINTED, ...leased(lease), ...heldBy('rack-1_5c2f') })
     await markAsFailed(api, machine, isAgain, noVolumes)
@@ -242,8 +247,8 @@ describe('marking a machine as failed', () => {
   )
 
   it.each([
-    ['waits while nothing else serves', ALONE, false, 'web-c84', []],
-    ['is deleted once another serves', BOTH, false, 'web-c84', ['DELETE pod']],
+    ['stays while no other pod serves', ALONE, false, 'web-c84', []],
+    ['is deleted once another pod serves', BOTH, false, 'web-c84', ['DELETE pod']],
     ['returns to its ReplicaSet if its kubelet is back first', ALONE, true, 'web-c84', ['PATCH pod']],
     ['does not outlive its app', ALONE, true, 'another', ['DELETE pod']],
   ])('leaves a pod detached from its ReplicaSet, which %s', async (_, web, isBack, replicaSet, changes) => {

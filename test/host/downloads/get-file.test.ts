@@ -32,9 +32,9 @@ function minuteOn({ bytesPerSecond, roundTripMs }: Line): {
 }
 
 it.each([
-  ['a slow line', { bytesPerSecond: 125_000, roundTripMs: 20 }],
-  ['a line between two offices', { bytesPerSecond: 1_250_000, roundTripMs: 30 }],
-  ['a satellite', { bytesPerSecond: 1_000_000, roundTripMs: 600 }],
+  ['a slow link', { bytesPerSecond: 125_000, roundTripMs: 20 }],
+  ['a link between two offices', { bytesPerSecond: 1_250_000, roundTripMs: 30 }],
+  ['a satellite link', { bytesPerSecond: 1_000_000, roundTripMs: 600 }],
   ['a LAN', { bytesPerSecond: 12_500_000, roundTripMs: 1 }],
 ])('flow control uses most of the bandwidth of %s without building a long queue', (_, line) => {
   const { queueMs, share } = minuteOn(line)

@@ -39,7 +39,7 @@ describe('editing the contents of /etc/hosts', () => {
   it.each([
     ['cloud-init', '\t', '# '],
     ['Puppet', '\t', '\t# '],
-    ['an editor of Windows', ' ', ' # ', '\r'],
+    ['a Windows editor', ' ', ' # ', '\r'],
   ])('still recognises muster’s lines after %s has reformatted them', (_, gap, comment, end = '') => {
     const written = RACKS.map(({ name, address }) => `${address}${gap}${name}${comment}muster0${end}\n`)
     expect(withNames(USUAL + written.join(''), 'muster0', RACKS)).toBe(USUAL + LINES)
@@ -123,9 +123,9 @@ describe('/etc/hosts', () => {
   })
 
   it.each([
-    ['is a mount of its own, as in a container', 'mount --bind "$2" "$1/hosts"'],
+    ['is a bind mount, as in a container', 'mount --bind "$2" "$1/hosts"'],
     [
-      'is a mount of its own in a read-only directory',
+      'is a bind mount in a read-only directory',
       'mount --bind -o ro "$1" "$1" && mount --bind "$2" "$1/hosts"',
     ],
   ])('is written in place if it %s', { tags: ['root'] }, async (_, mounts) => {

@@ -113,10 +113,10 @@ describe('the exec engine reports an error if the user’s program', () => {
 
   it.each([
     ['prints no JSON', 'echo hello', 'MUSTER_E_SLOT_ADAPTER', /no JSON/],
-    ['leaves out what must be there', 'echo "{}"', 'MUSTER_E_SLOT_ADAPTER', /booted/],
+    ['omits required fields', 'echo "{}"', 'MUSTER_E_SLOT_ADAPTER', /booted/],
     ['fails', 'echo "no disk" >&2; exit 1', 'MUSTER_E_SLOT_ADAPTER', /no disk/],
-    ['does not support a verb', 'exit 2', 'MUSTER_E_SLOT_UNSUPPORTED', /status/],
-    ['wants to be asked later', 'echo "locked" >&2; exit 75', 'MUSTER_E_SLOT_LATER', /locked/],
+    ['does not support a subcommand', 'exit 2', 'MUSTER_E_SLOT_UNSUPPORTED', /status/],
+    ['asks for a retry', 'echo "locked" >&2; exit 75', 'MUSTER_E_SLOT_LATER', /locked/],
   ])('%s', async (_, script, code, why) => {
     const started = start(script)
     await expect(started).rejects.toMatchObject({ code })

@@ -27,9 +27,13 @@ describe('the nemesis write ledger', () => {
 
   it.for([
     ['an older value', { 'nemesis/a/1': '1', 'nemesis/a/2': '1' }, 'nemesis/a/1 is 1'],
-    ['one that was never written', { 'nemesis/a/1': '4', 'nemesis/a/2': '1' }, 'nemesis/a/1 is 4'],
+    ['a value that was never written', { 'nemesis/a/1': '4', 'nemesis/a/2': '1' }, 'nemesis/a/1 is 4'],
     ['a lost key', { 'nemesis/a/1': '2' }, 'nemesis/a/2 is not there'],
-    ['a key of nobody', { 'nemesis/a/1': '2', 'nemesis/a/2': '1', 'nemesis/b/1': '1' }, 'nobody wrote'],
+    [
+      'a key that no client wrote',
+      { 'nemesis/a/1': '2', 'nemesis/a/2': '1', 'nemesis/b/1': '1' },
+      'nobody wrote',
+    ],
   ] as const)('reports an error for %s', ([, content, message]) => {
     expect(judge(content)).toEqual([expect.stringContaining(message)])
   })

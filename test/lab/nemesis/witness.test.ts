@@ -107,11 +107,11 @@ describe('the nemesis log checker', () => {
 describe('the nemesis log checker', () => {
   it.for<[string, News[]]>([
     [
-      'acts one after the other',
+      'consecutive disruption locks',
       [[permitted('one', 'join', 2)], [permitted('two', 'join', 3), done('one', 2)]],
     ],
     [
-      'an act that was given up',
+      'an abandoned disruption lock',
       [
         [permitted('one', 'join', 2)],
         [on('two', 'act.given-up', { attempt: 2 }), permitted('two', 'join', 3)],
@@ -122,15 +122,15 @@ describe('the nemesis log checker', () => {
       [[permitted('one', 'initialise', 1)], [permitted('two', 'initialise', 2)]],
     ],
     [
-      'a permit that is asked for again after a restart',
+      'a lock that is requested again after a restart',
       [[permitted('one', 'join', 2)], [started, permitted('one', 'join', 2)]],
     ],
     [
-      'one datastore ended, and started, after the other',
+      'etcd members that restart one after another',
       [[on('one', 'datastore.ending')], [on('two', 'datastore.ending'), on('one', 'datastore.started')]],
     ],
     [
-      'a wiped machine that begins anew',
+      'a wiped machine that starts as a new node',
       [
         [on('one', 'plan.certified', { term: 1, index: 9, cause: 'lead' })],
         [
@@ -146,7 +146,7 @@ describe('the nemesis log checker', () => {
 
 describe('the nemesis status checker', () => {
   it.for([
-    ['of two nodes', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'B', address: '10.0.0.1' }]],
+    ['that two nodes share', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'B', address: '10.0.0.1' }]],
     ['that changes', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'A', address: '10.0.0.2' }]],
   ] as const)('detects an address %s', ([, before, after]) => {
     const witness = new Witness()

@@ -20,13 +20,17 @@ const plain = `aws_access_key_id = ${ID}\naws_secret_access_key = ${SECRET}\n`
 describe('an S3 credentials file', () => {
   it.each([
     ['two lines', plain, KEYS],
-    ['names of variables', `AWS_ACCESS_KEY_ID=${ID}\nAWS_SECRET_ACCESS_KEY=${SECRET}`, KEYS],
+    ['environment variable names', `AWS_ACCESS_KEY_ID=${ID}\nAWS_SECRET_ACCESS_KEY=${SECRET}`, KEYS],
     [
       'with colons and comments',
       `# mine\naws_access_key_id: ${ID}  # old\naws_secret_access_key: ${SECRET}`,
       KEYS,
     ],
-    ['an environment', `export AWS_ACCESS_KEY_ID="${ID}"\nexport AWS_SECRET_ACCESS_KEY='${SECRET}'\n`, KEYS],
+    [
+      'an environment file',
+      `export AWS_ACCESS_KEY_ID="${ID}"\nexport AWS_SECRET_ACCESS_KEY='${SECRET}'\n`,
+      KEYS,
+    ],
     ['saved on Windows', `\uFEFF${plain.replaceAll('\n', '\r\n')}`, KEYS],
     ['saved by PowerShell', Buffer.from(`\uFEFF${plain}`, 'utf16le'), KEYS],
     [
@@ -34,10 +38,10 @@ describe('an S3 credentials file', () => {
       `[default]\n${plain}aws_session_token = ${TOKEN}\n[other]\naws_access_key_id = x\n`,
       WITH_TOKEN,
     ],
-    ['a profile without keys before', `[profile a]\nregion = eu-central-1\n\n[b]\n${plain}`, KEYS],
-    ['a console’s table', `\uFEFFAccess key ID,Secret access key\r\n${ID},${SECRET}\r\n`, KEYS],
+    ['after a profile without keys', `[profile a]\nregion = eu-central-1\n\n[b]\n${plain}`, KEYS],
+    ['a CSV file from the AWS console', `\uFEFFAccess key ID,Secret access key\r\n${ID},${SECRET}\r\n`, KEYS],
     [
-      'an older one',
+      'an older CSV format',
       `User name,Password,Access key ID,Secret access key,Console login link\nshop,,${ID},${SECRET},`,
       KEYS,
     ],
@@ -56,7 +60,7 @@ describe('an S3 credentials file', () => {
     ['cmd', `set AWS_ACCESS_KEY_ID=${ID}\r\nset AWS_SECRET_ACCESS_KEY=${SECRET}\r\n`, KEYS],
     ['fish', `set -gx AWS_ACCESS_KEY_ID ${ID}\nset -gx AWS_SECRET_ACCESS_KEY ${SECRET}\n`, KEYS],
     [
-      'another provider’s, with signs in them',
+      'another provider’s keys with special characters',
       'aws_access_key_id = shop\naws_secret_access_key = a;b#c,d"e\n',
       { id: 'shop', secret: 'a;b#c,d"e', sessionToken: null },
     ],

@@ -104,21 +104,17 @@ it('the etcd client preserves 64-bit IDs', async () => {
 describe.concurrent('the etcd client reports an unreachable member for', () => {
   const hello = Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0])
   it.each<[string, () => Server, string]>([
-    ['a process that stands still', () => createServer(() => undefined), 'no answer in time'],
-    ['one that says nothing more after the handshake', () => withTls(() => undefined), 'no answer in time'],
-    ['one that hangs up', () => withTls((socket) => socket.destroy()), ''],
+    ['a frozen process', () => createServer(() => undefined), 'no answer in time'],
+    ['a server that stalls after the TLS handshake', () => withTls(() => undefined), 'no answer in time'],
+    ['a server that closes the connection', () => withTls((socket) => socket.destroy()), ''],
+    ['an HTTP/1 server', () => withTls((socket) => socket.end('HTTP/1.1 400 no\r\n\r\n')), 'Protocol error'],
     [
-      'one that speaks HTTP/1',
-      () => withTls((socket) => socket.end('HTTP/1.1 400 no\r\n\r\n')),
-      'Protocol error',
-    ],
-    [
-      'one that begins well and goes on with noise',
+      'a server that sends garbage after a valid start',
       () => withTls((socket) => socket.write(Buffer.concat([hello, Buffer.alloc(9_000, 255)]))),
       '',
     ],
-    ['one whose answer is no message', () => etcd(() => Buffer.alloc(50, 255)), ''],
-    ['one that says much too much', () => etcd(() => Buffer.alloc(2 * 1024 * 1024)), 'larger than'],
+    ['a malformed gRPC response', () => etcd(() => Buffer.alloc(50, 255)), ''],
+    ['an oversized response', () => etcd(() => Buffer.alloc(2 * 1024 * 1024)), 'larger than'],
   ])('%s', async (_, made, said) => {
     await asking(made(), async (client, url) => {
       const error = await client.status(url).catch((error: unknown) => error)

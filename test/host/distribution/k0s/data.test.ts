@@ -190,12 +190,12 @@ describe('writing the k0s files', () => {
   })
 
   it.each([
-    ['of another authority', 'agent', 'https://10.86.0.2:6443', 'another', true],
-    ['of a server that is an agent now', 'agent', 'https://localhost:6443', CA, true],
+    ['from another CA', 'agent', 'https://10.86.0.2:6443', 'another', true],
+    ['of a server that was demoted to an agent', 'agent', 'https://localhost:6443', CA, true],
     ['of this cluster', 'agent', 'https://10.86.0.2:6443', CA, false],
     ['of this server', 'server', 'https://localhost:6443', CA, false],
   ] as const)(
-    'decides whether to move aside the credentials of a kubelet %s',
+    'moves aside only stale credentials, for a kubelet %s',
     async (_what, role, server, ca, isGone) => {
       put(paths.kubeletConfig, kubeletConfig(server, ca))
       const distro = k0sDistro({ ...options, content: null })

@@ -16,7 +16,7 @@ describe('a reset of k3s', () => {
   })
 
   it.each([
-    ['was told to end', line('info', 'Starting etcd for new cluster, cluster-reset=true')],
+    ['was terminated', line('info', 'Starting etcd for new cluster, cluster-reset=true')],
     [
       'has another token than the datastore',
       line(

@@ -201,8 +201,8 @@ describe('the check before k3s starts', () => {
   })
 
   it.each([
-    ['a flag that is muster’s', { args: ['--cluster-init'], env: {} }],
-    ['a variable that is muster’s', { args: [], env: { K3S_TOKEN: 'x' } }],
+    ['a flag that is reserved for muster', { args: ['--cluster-init'], env: {} }],
+    ['an environment variable that is reserved for muster', { args: [], env: { K3S_TOKEN: 'x' } }],
   ])('rejects %s', async (_what, said) => {
     const settings = { ...plain, server: { ...plain.server, ...said } }
     await expect(check(k3sOrder({ settings }))).rejects.toMatchObject(code('reserved-argument'))

@@ -23,8 +23,8 @@ describe('token rotation on a k3s server', () => {
   }
 
   it.each([
-    ['its own datastore', null],
-    ['a datastore elsewhere, for which it answers 400', 400],
+    ['embedded etcd', null],
+    ['an external datastore, for which k3s returns 400', 400],
   ])('is complete once k3s accepts the new token, with %s', async (_, status) => {
     expect(await renewedBy(status)).toEqual({ isRenewed: true, given: [] })
   })

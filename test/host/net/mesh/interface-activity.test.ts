@@ -12,14 +12,14 @@ function secondsUntilDue(sent: number, received: number, isDoubted = false): num
 }
 
 it.for<[string, number, number]>([
-  ['soon where what is sent stays without answer', secondsUntilDue(5, 0), POLL_BUSY_MS / 1_000],
-  ['later where answers come', secondsUntilDue(5, 5), POLL_ACTIVE_MS / 1_000],
+  ['soon if sent packets get no response', secondsUntilDue(5, 0), POLL_BUSY_MS / 1_000],
+  ['less often while responses arrive', secondsUntilDue(5, 5), POLL_ACTIVE_MS / 1_000],
   [
-    'soon where one peer was silent among others that answer',
+    'soon if one peer was unresponsive while others respond',
     secondsUntilDue(5, 5, true),
     POLL_BUSY_MS / 1_000,
   ],
-  ['never for what is only received', secondsUntilDue(0, 5), Number.POSITIVE_INFINITY],
+  ['only after sending, never because of received packets', secondsUntilDue(0, 5), Number.POSITIVE_INFINITY],
 ])('WireGuard peers are polled %s', ([, seconds, expected]) => {
   expect(seconds).toBe(expected)
 })

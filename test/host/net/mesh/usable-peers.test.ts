@@ -44,11 +44,11 @@ describe('a mesh peer', () => {
   it.each([
     ['a short key', { wireguardKey: new Uint8Array(31) }],
     ['our own key', { wireguardKey: keyOf(1) }],
-    ['another’s key', { wireguardKey: keyOf(2) }],
+    ['another peer’s key', { wireguardKey: keyOf(2) }],
     ['our own address', { address: '10.86.0.1' }],
-    ['another’s address', { address: '10.86.0.2' }],
-    ['an address outside the range', { address: '10.87.0.3' }],
-    ['an address that is none', { address: '10.86.0.3/8' }],
+    ['another peer’s address', { address: '10.86.0.2' }],
+    ['an address outside the mesh CIDR', { address: '10.87.0.3' }],
+    ['an invalid address', { address: '10.86.0.3/8' }],
   ])('with %s is rejected without affecting other peers', (_, changes) => {
     const { peers, refused } = usable(peer(2), peer(3, changes), peer(4))
     expect(peers.map(({ id }) => id)).toEqual(['n2', 'n4'])

@@ -149,22 +149,22 @@ describe('parseEndpoint', () => {
   })
 
   it.each([
-    ['a name, which wg would look up', 'example.test:51871'],
-    ['this machine', '127.0.0.1:51871'],
-    ['this machine, as IPv6', '[::1]:51871'],
-    ['this machine, as IPv6 of IPv4', '[::ffff:127.0.0.1]:51871'],
+    ['a host name, which wg would resolve', 'example.test:51871'],
+    ['an IPv4 loopback address', '127.0.0.1:51871'],
+    ['the IPv6 loopback address', '[::1]:51871'],
+    ['an IPv4-mapped loopback address', '[::ffff:127.0.0.1]:51871'],
     ['nowhere', '0.0.0.0:51871'],
     ['everyone', '255.255.255.255:51871'],
-    ['a group', '224.0.0.251:5353'],
-    ['a link without its interface', '[fe80::1]:51871'],
-    ['the mesh itself', '10.86.3.4:51871'],
-    ['no port', '192.0.2.1'],
+    ['a multicast address', '224.0.0.251:5353'],
+    ['a link-local address without a zone', '[fe80::1]:51871'],
+    ['an address inside the mesh', '10.86.3.4:51871'],
+    ['a missing port', '192.0.2.1'],
     ['port 0', '192.0.2.1:0'],
-    ['a port too high', '192.0.2.1:65536'],
-    ['a short form', '10.1:51871'],
-    ['an octal form', '0300.0.2.1:51871'],
-    ['a second line', '192.0.2.1:51871\n'],
-    ['an option', '--help:1'],
+    ['a port out of range', '192.0.2.1:65536'],
+    ['an abbreviated IPv4 address', '10.1:51871'],
+    ['an octal IPv4 address', '0300.0.2.1:51871'],
+    ['an embedded newline', '192.0.2.1:51871\n'],
+    ['a command-line option', '--help:1'],
   ])('rejects %s', (_, text) => {
     expect(parseEndpoint(text, CIDR)).toBeNull()
   })

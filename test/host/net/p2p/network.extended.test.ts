@@ -122,7 +122,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
   })
 
   it.each([
-    ['a length that never ends', new Uint8Array(32).fill(0xff)],
+    ['an unterminated length prefix', new Uint8Array(32).fill(0xff)],
     ['text', bytes('GET / HTTP/1.1\r\n\r\n')],
     ['half a frame', new Uint8Array([100, 1, 2, 3])],
   ])('a malformed frame (%s) is counted and logged as a warning', async (_what, garbage) => {

@@ -116,7 +116,7 @@ it('shutdown and reset RPCs from a non-member get no answer, and the hint names 
 })
 
 describe.each([
-  ['by their own protocols', true],
+  ['on their dedicated protocols', true],
   ['on the shared protocol', false],
 ])('shutdown and reset RPCs %s', (_, hasProtocols) => {
   it('identify their sender, and only a server may prepare another machine’s reset', async () => {

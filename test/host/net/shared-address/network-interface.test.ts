@@ -2,11 +2,11 @@ import { expect, test } from 'vitest'
 import { neighboursOf } from '../../../../src/host/net/shared-address/network-interface.ts'
 
 test.each([
-  ['in a network of 256', '192.0.2.10', ['192.0.2.20/24'], '192.0.2.9', '192.0.2.11'],
+  ['in a /24 network', '192.0.2.10', ['192.0.2.20/24'], '192.0.2.9', '192.0.2.11'],
   ['at the beginning of a small network', '192.0.2.65', ['192.0.2.70/26'], '192.0.2.66', '192.0.2.67'],
   ['at the end of a small network', '192.0.2.126', ['192.0.2.70/26'], '192.0.2.125', '192.0.2.124'],
-  ['across 256 in a large network', '10.1.1.0', ['10.1.7.7/16'], '10.1.0.255', '10.1.1.1'],
-  ['beside the address itself', '10.1.1.0', ['10.1.1.0/32', '10.1.7.7/16'], '10.1.0.255', '10.1.1.1'],
+  ['across an octet boundary in a large network', '10.1.1.0', ['10.1.7.7/16'], '10.1.0.255', '10.1.1.1'],
+  ['next to the shared address itself', '10.1.1.0', ['10.1.1.0/32', '10.1.7.7/16'], '10.1.0.255', '10.1.1.1'],
 ])(
   'neighboursOf picks nearby hosts for announcing the shared address %s',
   (_where, address, own, first, second) => {

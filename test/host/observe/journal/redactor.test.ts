@@ -21,19 +21,19 @@ const KEY = [
 
 describe('pattern-based redaction', () => {
   it.for([
-    ['a token of muster', 'joining with muster1EbQp7QFLnTdx3nKb3RtXq8Uz', 'EbQp7'],
-    ['a token of k3s', `level=info msg="token K10${CA}::server:0123456789abcdef"`, '0123456789abcdef'],
+    ['a network token', 'joining with muster1EbQp7QFLnTdx3nKb3RtXq8Uz', 'EbQp7'],
+    ['a k3s token', `level=info msg="token K10${CA}::server:0123456789abcdef"`, '0123456789abcdef'],
     ['a bootstrap token', 'kubeadm join --token abcdef.0123456789abcdef', '0123456789abcdef'],
     ['a private key', KEY.join('\n'), 'MHcCAQEE'],
     ['a private key in base64', `it is ${Buffer.from(KEY.join('\n')).toString('base64')}, they say`, 'LS0t'],
     ['a private key in JSON', JSON.stringify({ msg: KEY.join('\n') }), 'MHcCAQEE'],
-    ['a password in an address', 'cannot reach postgres://k3s:s3cr3t/9@db.example:5432/k3s', 's3cr3t'],
+    ['a password in a URL', 'cannot reach postgres://k3s:s3cr3t/9@db.example:5432/k3s', 's3cr3t'],
     ['a password for MySQL', 'dsn is k3s:s3cr3t@tcp(db.example:3306)/k3s', 's3cr3t'],
-    ['a password of HTTP', 'Authorization: Basic bm9kZTpwYXNzd29yZA==', 'bm9k'],
-    ['the token of an account', 'Bearer eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJr.c2lnbmF0dXJl', 'eyJ'],
-    ['a named one', 'starting with --etcd-s3-secret-key=wJalrXUtnFEMI and more', 'wJalr'],
-    ['a named one in quotes', '{"password":"correct horse battery"}', 'horse'],
-    ['a quoted one in JSON', JSON.stringify({ msg: '{"token":"correct horse"}' }), 'horse'],
+    ['HTTP credentials', 'Authorization: Basic bm9kZTpwYXNzd29yZA==', 'bm9k'],
+    ['a service account token', 'Bearer eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJr.c2lnbmF0dXJl', 'eyJ'],
+    ['a value with a secret-like name', 'starting with --etcd-s3-secret-key=wJalrXUtnFEMI and more', 'wJalr'],
+    ['a quoted value with a secret-like name', '{"password":"correct horse battery"}', 'horse'],
+    ['a quoted secret inside JSON', JSON.stringify({ msg: '{"token":"correct horse"}' }), 'horse'],
   ] as const)('removes %s', ([, text, secret]) => {
     const shown = new Redactor([]).redact(text)
     expect(shown).not.toContain(secret)

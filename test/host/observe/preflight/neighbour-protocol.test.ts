@@ -14,10 +14,10 @@ it('a peer’s preflight report is parsed from chunks, and unknown fields are ig
 })
 
 it.for([
-  ['too much of it', 'x'.repeat(17_000)],
-  ['what is none', '{"name": "rack-2"'],
-  ['a name that would not be one in a message', JSON.stringify({ ...WORD, name: 'rack\u001b[2J' })],
-  ['more problems than anybody reads', JSON.stringify({ ...WORD, problems: Array(9).fill({}) })],
+  ['exceeding the size limit', 'x'.repeat(17_000)],
+  ['invalid JSON', '{"name": "rack-2"'],
+  ['an invalid machine name', JSON.stringify({ ...WORD, name: 'rack\u001b[2J' })],
+  ['too many problems', JSON.stringify({ ...WORD, problems: Array(9).fill({}) })],
 ] as const)('a peer’s preflight report is rejected for %s', async ([, text]) => {
   await expect(readReport(pieces(text, 4_096))).rejects.toThrow()
 })

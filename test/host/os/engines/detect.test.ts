@@ -54,7 +54,7 @@ describe('slot engine detection', () => {
       'kairos',
     ],
     [
-      'Kairos from images for UEFI',
+      'Kairos with unified kernel images',
       { '/etc/kairos-release': '', '/proc/cmdline': 'rd.immucore.uki' },
       [],
       'kairos-agent',

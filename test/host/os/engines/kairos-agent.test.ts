@@ -54,7 +54,7 @@ function realAgent(path: string): Agent {
 
 const real = fileIn(process.env, 'KAIROS_AGENT_BIN')
 const agents: readonly (readonly [string, () => Agent])[] = [
-  ['the fake', playedAgent],
+  ['the fake kairos-agent', playedAgent],
   ...(real === null ? [] : [['kairos-agent itself', () => realAgent(real)] as const]),
 ]
 

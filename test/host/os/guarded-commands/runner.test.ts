@@ -78,8 +78,8 @@ it('a failed guarded command reports its exit code and last output, without colo
 })
 
 it.each([
-  ['with its last words', ''],
-  ['before it ends', 'until [ -e "$0.1" ]; do sleep 0.02; done;'],
+  ['during its last write', ''],
+  ['before it exits', 'until [ -e "$0.1" ]; do sleep 0.02; done;'],
 ])('a guarded command reports its last output if its log is rotated %s', async (_when, wait) => {
   const { part, verdicts } = start()
   const script = `head -c 4194300 /dev/zero | tr '\\0' x; echo ' E: disk full'; ${wait} exit 1`
@@ -117,11 +117,11 @@ it('a guarded command survives a daemon update, and the new daemon reports its r
 })
 
 it.each([
-  ['came to its end before the boot', '0', false, null],
-  ['was ended by the shutdown that it asked for', '143', false, null],
+  ['finished before the reboot', '0', false, null],
+  ['was killed by the shutdown that it requested', '143', false, null],
   ['failed before the boot', '100', true, 'the command exited with code 100'],
-  ['is said to reboot, and did', null, true, null],
-  ['lost its power half way', null, false, 'the command did not finish'],
+  ['was declared to reboot, and did', null, true, null],
+  ['was interrupted by a power cut', null, false, 'the command did not finish'],
 ])(
   'after a reboot, the right result is reported for a guarded command that %s',
   async (_, code, reboots, fault) => {

@@ -55,10 +55,10 @@ describe('a minisign signature', () => {
   })
 
   it.each([
-    ['another content', 'x', SIGNATURE, [KEY], /does not match/],
-    ['another trusted comment', CONTENT, SIGNATURE.replace('1.2', '1.3'), [KEY], /does not match/],
+    ['modified content', 'x', SIGNATURE, [KEY], /does not match/],
+    ['a modified trusted comment', CONTENT, SIGNATURE.replace('1.2', '1.3'), [KEY], /does not match/],
     ['a key that is not trusted', CONTENT, SIGNATURE, [OTHER_KEY], /does not trust/],
-    ['no key at all', CONTENT, SIGNATURE, [], /does not trust/],
+    ['an empty list of trusted keys', CONTENT, SIGNATURE, [], /does not trust/],
   ])('is refused for %s', async (_, content, signature, keys, why) => {
     const path = join(directory, 'changed')
     await writeFile(path, content)

@@ -112,11 +112,14 @@ describe('parsing OCI documents', () => {
   })
 
   it.each([
-    ['a digest of another kind', { config: { ...descriptor, digest: 'sha512:00' }, layers: [descriptor] }],
+    [
+      'a digest that is not SHA-256',
+      { config: { ...descriptor, digest: 'sha512:00' }, layers: [descriptor] },
+    ],
     ['a digest that is a path', { config: descriptor, layers: [{ digest: 'sha256:../../etc', size: 1 }] }],
     ['a negative size', { config: descriptor, layers: [{ ...descriptor, size: -1 }] }],
-    ['no layers', { config: descriptor, layers: [] }],
-    ['Docker’s first schema', { schemaVersion: 1, fsLayers: [] }],
+    ['a manifest without layers', { config: descriptor, layers: [] }],
+    ['a Docker schema 1 manifest', { schemaVersion: 1, fsLayers: [] }],
   ])('rejects %s', (_, value) => {
     expect(() => parseDocument(bytes(value), 'it')).toThrow(SlotError)
   })
@@ -181,9 +184,9 @@ describe('planning a layer extraction', () => {
 
   it.each([
     ['above the tree', [file('../etc/passwd')]],
-    ['above the tree, in the middle', [file('a/../../b')]],
+    ['.. in the middle', [file('a/../../b')]],
     ['absolute', [file('/etc/passwd')]],
-    ['through a link of its own', [link('a'), file('a/b')]],
+    ['through a symlink in the same layer', [link('a'), file('a/b')]],
     ['through a link of a lower layer', [file('out/passwd')]],
     ['a whiteout through a link', [file('out/.wh.passwd')]],
     ['through a directory that it replaces by a link', [link('etc'), file('etc/passwd')]],

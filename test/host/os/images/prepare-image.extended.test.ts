@@ -311,7 +311,7 @@ describe('image preparation rejects', () => {
     ['without a kernel', (root: string) => rmSync(join(root, 'boot/vmlinuz-6.1'))],
     ['without an initrd', (root: string) => rmSync(join(root, 'boot/initrd'))],
     ['with an empty initrd', (root: string) => writeFileSync(join(root, 'boot/initrd.img-6.1'), '')],
-    ['with a kernel that is none', (root: string) => writeFileSync(join(root, 'boot/vmlinuz-6.1'), 'text')],
+    ['with an invalid kernel', (root: string) => writeFileSync(join(root, 'boot/vmlinuz-6.1'), 'text')],
   ])('an image %s', async (_, change) => {
     await refused(wanted(`file:${await image(change)}`), 'MUSTER_E_SLOT_KERNEL')
   })

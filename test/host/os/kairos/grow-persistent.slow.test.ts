@@ -87,9 +87,9 @@ it('the file system is grown if the persistent partition is already larger', asy
 })
 
 it.each([
-  ['a size that somebody chose', { table: ',2G' }, 2_048],
+  ['a partition with a custom size', { table: ',2G' }, 2_048],
   ['a partition that is not the last', { table: ',256M\nstart=2G,size=8M' }, 256],
-  ['another file system than Kairos’', { label: 'mine' }, 256],
+  ['a file system without the Kairos label', { label: 'mine' }, 256],
   ['a file system that is mounted read-only', { mode: 'ro' }, 256],
 ])('growing the persistent partition skips %s', async (_, options, size) => {
   const { grow, sizes } = machine(options)

@@ -16,7 +16,7 @@ afterEach(() => rm(root, { recursive: true }))
 it.each([
   ['systemd', 'run/systemd/system', 'systemctl reboot'],
   ['OpenRC', 'run/openrc', 'reboot'],
-  ['neither, such as RancherOS', 'run', 'reboot'],
+  ['neither systemd nor OpenRC, as on RancherOS', 'run', 'reboot'],
 ])('rebootMachine runs the right command and reports its failure with %s', async (_, sign, command) => {
   mkdirSync(join(root, sign), { recursive: true })
   const machine = new RaucFake(false)

@@ -178,35 +178,35 @@ describe('a container image in a registry', () => {
 
   it.each<[string, Partial<OfferRequest>, Partial<OfferOptions>, string, RegExp]>([
     [
-      'for another kind of machine',
+      'for an architecture that it lacks',
       {},
       { arch: 'arm' },
       'MUSTER_E_SLOT_ARCHITECTURE',
       /no image for linux\/arm/,
     ],
     [
-      'for one that a tool asks for in vain',
+      'for an architecture that it lacks, if an update tool pulls it',
       { architectures: ['riscv64'] },
       { kind: 'bootc' },
       'MUSTER_E_SLOT_ARCHITECTURE',
       /no image for riscv64, only for amd64, arm64/,
     ],
     [
-      'for a system that takes bundles',
+      'on a system that installs only bundles',
       {},
       { kind: 'rauc' },
       'MUSTER_E_SLOT_UNSUPPORTED',
       /\(rauc\) cannot use an image/,
     ],
     [
-      'for several kinds of machines under one signature',
+      'for several architectures with a single signature',
       { signature: SIGNER.sign('any') },
       { kind: 'bootc', keys: [SIGNER.key] },
       'MUSTER_E_SLOT_SIGNATURE',
       /a signature covers only one image/,
     ],
     [
-      'that a tool gets, under a signature over another digest',
+      'for an update tool if the signature covers another digest',
       { architectures: ['amd64'], signature: SIGNER.sign(`sha256:${'0'.repeat(64)}\n`) },
       { kind: 'bootc', keys: [SIGNER.key] },
       'MUSTER_E_SLOT_SIGNATURE',

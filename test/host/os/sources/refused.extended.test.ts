@@ -103,20 +103,20 @@ const told = (wanted: Partial<OsFacts>) =>
 
 describe('an OS image', () => {
   it.each<[string, () => Parameters<typeof stage>, RegExp]>([
-    ['with another digest', () => [{ digest: 'a'.repeat(64) }], /a{8}/],
-    ['that nobody signed', () => [{}, { keys: [SIGNER.key] }], /not signed/],
+    ['with the wrong digest', () => [{ digest: 'a'.repeat(64) }], /a{8}/],
+    ['without a signature', () => [{}, { keys: [SIGNER.key] }], /not signed/],
     [
-      'whose signature is over something else',
+      'with a signature for other content',
       () => [{ signature: SIGNER.sign('another') }, { keys: [SIGNER.key] }],
       /signature does not match the image/,
     ],
     [
-      'that the target has for other machines only',
+      'that is listed only for other architectures',
       () => [{ arch: 'arm64' }],
       /no image for amd64, only for arm64/,
     ],
     [
-      'whose kernel is for another machine',
+      'with a kernel for another architecture',
       () => [{}, { arch: 'arm64' }],
       /kernel is for x64, but this machine is arm64/,
     ],

@@ -107,10 +107,10 @@ describe('the hardware IDs of a machine without DMI', () => {
   })
 
   it.each([
-    ['another network card', { mac: B, card: CARD }],
-    ['another disk', { mac: A, card: COPY }],
-    ['no network card yet', { card: COPY }],
-    ['nothing that it can tell', {}],
+    ['a replaced network interface', { mac: B, card: CARD }],
+    ['a replaced disk', { mac: A, card: COPY }],
+    ['no network interface yet', { card: COPY }],
+    ['no readable hardware IDs', {}],
   ])('still match a machine with %s', (_what, parts) => {
     const known = board({ mac: A, card: CARD })
     const found = board(parts)

@@ -105,13 +105,13 @@ describe('finding the k3s binary', () => {
 
   it.each([
     [
-      'another machine’s program',
+      'a binary for another architecture',
       Buffer.from(`\x7fELF\x02\x01${'\0'.repeat(12)}\x16\0${'\0'.repeat(40)}`, 'latin1'),
       'wrong-architecture',
     ],
-    ['a page that a proxy sent', '<html>403 Forbidden, and no program at all</html>', 'no-program'],
+    ['an HTML page from a proxy', '<html>403 Forbidden, and no program at all</html>', 'no-program'],
     ['a program that fails', '#!/bin/sh\necho broken >&2\nexit 1\n', 'unusable-binary'],
-    ['another program', '#!/bin/sh\necho kubectl v1\n', 'unusable-binary'],
+    ['a program that is not k3s', '#!/bin/sh\necho kubectl v1\n', 'unusable-binary'],
   ])('reports a specific problem for %s', async (_what, text, name) => {
     await expect(find(put(join(root, 'named'), text))).rejects.toMatchObject(code(name))
   })

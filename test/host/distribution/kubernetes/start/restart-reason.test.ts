@@ -46,7 +46,7 @@ it.each([
   ['was ready until a server stalled 15 s ago', 15_000, null],
   ['has found no server for a minute', 60_000, 'it connects through another server now'],
 ])(
-  'the restart decision is correct for an agent that lost its first server and %s',
+  'an agent that lost its first server restarts k3s only if it is stuck: it %s',
   (_what, sinceReadyMs, why) => {
     const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started: STARTED, alike: [] }
     const found = {

@@ -39,15 +39,11 @@ function judged(...looks: readonly Ways[]): boolean {
 it.each<[string, Ways, boolean]>([
   ['at a public address, and behind a relay', [{ dialledAt: '198.51.100.7' }, { via: 'x' }], true],
   ['in the same network', [{ dialledAt: '192.168.1.11' }], false],
-  [
-    'in another network that routes lead to',
-    [{ dialledAt: '10.2.0.1' }, { dialledAt: '198.51.100.7' }],
-    false,
-  ],
-  ['where they can dial this machine', [{ dialledAt: null }], false],
-  ['nobody knows where', [null, null], false],
+  ['in another routed network', [{ dialledAt: '10.2.0.1' }, { dialledAt: '198.51.100.7' }], false],
+  ['that can dial this machine', [{ dialledAt: null }], false],
+  ['at an unknown location', [null, null], false],
   ['of which one is still off', [{ via: 'x' }, null], false],
-  ['that are no others', [], false],
+  ['when there are none besides this machine', [], false],
 ])('remote-site detection classifies servers %s', (_, ways, areElsewhere) => {
   expect(judged(ways)).toBe(areElsewhere)
 })

@@ -107,8 +107,11 @@ it.each([
   ['no cable', { lo: [on('127.0.0.1', true)], vnet0: [on('fe80::1')] }, 'network.no-interface'],
   ['a mesh, but no cable', { muster0: [on('10.86.0.1')] }, 'network.no-interface'],
   ['no DHCP', { eth0: [on('fe80::1')] }, 'network.no-address'],
-  ['an address of its own choice', { eth0: [on('169.254.7.1'), on('fe80::1')] }, undefined],
+  ['a link-local address', { eth0: [on('169.254.7.1'), on('fe80::1')] }, undefined],
   ['IPv6 alone', { eth0: [on('fd78::1'), on('fe80::1')] }, undefined],
-])('the mDNS interface check gives the right result for a machine with %s', (_, interfaces, code) => {
-  expect(multicastProblem(['192.168.78.1'], interfaces)?.code).toBe(code)
-})
+])(
+  'the mDNS interface check reports a problem only if multicast is unusable, on a machine with %s',
+  (_, interfaces, code) => {
+    expect(multicastProblem(['192.168.78.1'], interfaces)?.code).toBe(code)
+  },
+)

@@ -62,18 +62,14 @@ const get = async (accesses: Parameters<typeof reach>[0]): Promise<string> =>
 it.each([
   ['tokens', 'Bearer', ['Bearer realm="REALM",service="registry",scope="repository:os/test:pull"']],
   [
-    'tokens and passwords, as Gitea',
+    'Bearer and Basic, like Gitea',
     'Bearer',
     ['Bearer realm="REALM",service="x",scope="*"', 'Basic realm="G"'],
   ],
-  ['passwords and tokens', 'Bearer', ['Basic realm="Gitea"', 'Bearer realm="REALM"']],
-  ['passwords alone, as ECR', 'Basic', ['Basic realm="https://ecr.example/",service="ecr.amazonaws.com"']],
-  ['passwords, and tokens from nowhere', 'Basic', ['Bearer realm="http://a.example/token"', 'Basic']],
-  [
-    'passwords beside what nobody here knows',
-    'Basic',
-    ['Negotiate', 'Digest realm="a, b"', 'BASIC realm="c"'],
-  ],
+  ['Basic and Bearer', 'Bearer', ['Basic realm="Gitea"', 'Bearer realm="REALM"']],
+  ['only Basic, like ECR', 'Basic', ['Basic realm="https://ecr.example/",service="ecr.amazonaws.com"']],
+  ['Basic, and Bearer without a usable realm', 'Basic', ['Bearer realm="http://a.example/token"', 'Basic']],
+  ['Basic and an unknown scheme', 'Basic', ['Negotiate', 'Digest realm="a, b"', 'BASIC realm="c"']],
 ])('the registry client logs in to a registry that offers %s', async (_, scheme, logins) => {
   registry.logins = logins
   expect(await get({ [registry.host]: as(ROBOT) })).toBe('{}')

@@ -23,7 +23,7 @@ it.each([
     ],
   ],
   [
-    'that of Docker Hub, GitLab, GHCR and Quay',
+    'the challenge of Docker Hub, GitLab, GHCR and Quay',
     'Bearer realm="https://auth.docker.io/token",service="registry.docker.io",scope="repository:shop/os:pull"',
     [
       [
@@ -37,7 +37,7 @@ it.each([
     ],
   ],
   [
-    'that of ECR',
+    'the challenge of ECR',
     'Basic realm="https://123456789012.dkr.ecr.eu-central-1.amazonaws.com/",service="ecr.amazonaws.com"',
     [
       [
@@ -51,7 +51,7 @@ it.each([
   ],
   ['Nexus’', 'BASIC realm="Sonatype Nexus"', [['basic', { realm: 'Sonatype Nexus' }]]],
   [
-    'one beside a ticket’s',
+    'a challenge next to a token68 challenge',
     'Negotiate YII+/==, Basic realm = lab',
     [
       ['negotiate', {}],
@@ -59,14 +59,14 @@ it.each([
     ],
   ],
   [
-    'one without quotes',
+    'a challenge without quotes',
     'Bearer realm=https://a.example/token?a=b',
     [['bearer', { realm: 'https://a.example/token?a=b' }]],
   ],
   ['none', '', []],
-  ['parameters of nothing', 'realm="https://a.example/token"', []],
+  ['parameters without a scheme', 'realm="https://a.example/token"', []],
   [
-    'what cannot be read between two, whose parameters are nobody’s',
+    'two challenges with unparsable text between them',
     'Basic realm="a", @@ ?, realm="lost", Bearer realm="b"',
     [
       ['basic', { realm: 'a' }],
