@@ -1,6 +1,6 @@
 /**
- * A Byzantine node with the token, but only its own keys: it forges, replays, invents and floods. Unless it
- * founds it promises nothing, so that rule 1 still holds.
+ * A Byzantine node that has the token but only its own keys. It forges, replays and fabricates messages, and floods its
+ * peers. Unless it takes part in bootstrap, it makes no promises, so that rule 1 still applies.
  */
 import { type Digest, digest, MAX_TERM, type NodeId, term } from '../../src/core/base/ids.ts'
 import { type NodeRecord, signRecord } from '../../src/core/base/record.ts'
@@ -16,19 +16,19 @@ import { boast, inventPlan, inventProposal } from './forgeries.ts'
 export interface LiarPlan {
   readonly everyMs: number
   readonly startAt: number
-  /** Takes part in the founding, and tells each machine something else. That excuses rule 1. */
+  /** Takes part in bootstrap, and sends each machine a different message. This exempts the run from rule 1. */
   readonly founds: boolean
   readonly replays: boolean
   readonly floods: boolean
-  /** Shows a cluster that does not exist, and now and then another one. */
+  /** Advertises a nonexistent cluster, and occasionally switches to another one. */
   readonly boasts?: boolean
-  /** Blocks a founding: stands again and again, and refuses every candidate. */
+  /** Stalls bootstrap by repeatedly becoming a candidate and refusing all other candidates. */
   readonly stalls?: boolean
 }
 
 const MEMORY = 200
 const STALL_MS = 200
-/** So that its record stays fresh. */
+/** The interval at which the node renews its record to keep it fresh. */
 const BOAST_MS = 5_000
 
 export function createLiar(world: World, index: number, plan: LiarPlan, keys: Keys): Endpoint {

@@ -1,4 +1,4 @@
-/** Documents that a Byzantine node invents: well-formed, plausible, even signed, but without proof. */
+/** Documents that a Byzantine node fabricates. They are well-formed and signed, but lack a valid proof. */
 
 import { statement } from '../../src/core/base/codec.ts'
 import { compareText, type Digest, digest, type NodeId, type Term, term } from '../../src/core/base/ids.ts'
@@ -12,7 +12,7 @@ import { randomBytes } from '../engine/crypto.ts'
 import { CLUSTER } from '../engine/defaults.ts'
 import type { Random } from '../engine/random.ts'
 
-/** A record that claims to be the best server. Whichever node it names, the keys are the liar's. */
+/** Builds a record that claims to be the best server. It has the attacker's keys, whichever node it names. */
 export const boast = (keys: Keys, { id, seq, network, expect, name }: Boast): NodeRecord => ({
   id,
   seq,
@@ -40,7 +40,7 @@ export const boast = (keys: Keys, { id, seq, network, expect, name }: Boast): No
 
 type Boast = Pick<NodeRecord, 'id' | 'seq' | 'network' | 'expect'> & { readonly name: string }
 
-/** It follows from its promises to the letter, but the liar made these in others' names. */
+/** Builds a proposal that is consistent with its promises, which the attacker forged in other nodes' names. */
 export function inventProposal(
   keys: Keys,
   random: Random,
@@ -77,7 +77,7 @@ export function inventProposal(
   }
 }
 
-/** With the liar as a server, and its signatures for all; or a true plan with one lie in it. */
+/** Builds a plan that makes the attacker a server and has forged signatures, or a real plan with one change. */
 export function inventPlan(
   keys: Keys,
   random: Random,

@@ -1,6 +1,6 @@
 /**
- * A person who runs a guarded command on this machine (`muster run -- CMD`), in the parts of the command
- * and the host. Some people lose patience, or just disappear.
+ * Simulates the CLI and the host while an operator runs `muster run -- CMD` on this machine. Some operators cancel the
+ * command or abandon it.
  */
 
 import { COMMAND_WAIT_MS, GUARDED_COMMAND_ASK_MS } from '../../src/core/base/timing.ts'
@@ -51,7 +51,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
   let errands = 0
   let errand: GuardedCommand | null = null
   let watched: string | null = null
-  /** With exit codes, if known. */
+  /** The processes that have exited, with their exit codes if known. */
   const ended = new Map<string, number | null>()
 
   const told = (text: string): void => world.trace?.machine(machine, text)
@@ -61,7 +61,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
       if (isCurrent(one)) run()
     })
 
-  /** As the command reads it from the daemon's status. */
+  /** Returns the number of this machine's disruption lock, as the CLI would read it from the status. */
   const ownLock = (): number | null => {
     const act = machine.state?.durable.certified?.plan.act
     return act?.kind === 'run' && act.node === machine.keys.id ? act.attempt : null
@@ -96,16 +96,16 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     machine.handle({ kind: 'errand.begin', request, attempt, process, reboots: fault.how === 'reboots' })
   }
 
-  /** A daemon that dies answers nothing, so the command asks the next one. */
+  /** A crashed daemon never responds, so the CLI retries with the restarted daemon. */
   const again = (one: GuardedCommand, request: string, ms: number, run: () => void): void =>
     later(ms, one, () => {
       if (one.request === request) run()
     })
 
-  /** Then nothing may be held, whether or not the daemon hears of it. */
+  /** Gives up once the operator stops waiting. The lock must then be released, even if the daemon is not told. */
   const leaves = (one: GuardedCommand): boolean => {
     if (world.now < one.until) return false
-    // The command was not permitted, and its process ends with the code for that.
+    // Exit code 125 means that the command was never permitted to start.
     if (one.step === 'waits') ended.set(one.process, 125)
     errand = null
     const attempt = ownLock()

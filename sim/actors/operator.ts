@@ -1,7 +1,6 @@
 /**
- * The operator gives commands on any machine, often at bad moments. The thief has a machine of the cluster,
- * but no right to command: it tries on that machine's socket, over the network in servers' names, and replays
- * signed commands.
+ * The operator runs commands on any machine, often at bad moments. The attacker (thief) has a cluster machine but no
+ * authority. It tries the local socket, impersonates servers over the network, and replays signed commands.
  */
 
 import { assertNever, type Digest, type NodeId } from '../../src/core/base/ids.ts'
@@ -21,18 +20,18 @@ type CommandFault = Extract<Fault, { kind: 'command' }>
 export interface Operator {
   readonly keys: Keys | null
   give(fault: CommandFault): void
-  /** Surveys what is left, and confirms the proposal here, then on the other survivors. */
+  /** Requests a recovery proposal, and confirms it on this machine and then on the other survivors. */
   recover(machine: Machine, isSigned: boolean): void
-  /** Visits machines until all living ones are in one new era. */
+  /** Runs the recovery on one machine after another, until all live machines are in the same new generation. */
   rescue(isSigned: boolean): void
   surveyed(machine: Machine, request: string, survey: RecoverySurvey): void
   command(server: Machine, command: Command): void
-  /** @returns whether the machine can be asked */
+  /** Requests the disruption lock for a guarded command, and returns whether the request could be sent. */
   errand(machine: Machine, acceptDowntime: boolean, request: string): boolean
 }
 
 const THIEF = 'thief'
-/** A machine that is frozen, or held up by its disk, answers late. */
+/** The response timeout, which allows for a machine that is frozen or blocked by its disk. */
 const LATE_MS = 45_000
 const WALK_MS = 5_000
 const REST_MS = 20_000
@@ -40,7 +39,7 @@ const RESCUE_MS = 600_000
 
 export function createOperator(world: World, keys: Keys | null): Operator {
   let given = 0
-  /** A thief may replay these. */
+  /** Signed commands that an attacker may replay. */
   const overheard: OrderedCommand[] = []
 
   const commandOf = (fault: CommandFault, target: Machine): Command | null => {
@@ -73,7 +72,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
     }
   }
 
-  /** Whether or not the command is carried out. */
+  /** Tells the oracles what the command authorises, whether or not it succeeds. */
   const allow = (command: Command): void => {
     const { approved, approvedAsServers } = world.oracles.people
     const idOf = (word: string): NodeId => word as NodeId
@@ -127,7 +126,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
     overheard.push({ id, command, origin: machine.keys.id, index, who: THIEF, why: null, operator })
   }
 
-  /** Past the core of the thief's machine, in that machine's name and in a server's. */
+  /** Sends the command directly over the network, in the name of the attacker's machine and of a server. */
   const steal = (machine: Machine, command: Command): void => {
     const plan = world.oracles.plans.newest()
     if (plan === null) return
@@ -141,7 +140,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
         const { index } = plan
         const forged = { id: number, command, origin, index, who: THIEF, why: null, operator: null }
         world.network.send(machine.index, voter, { kind: 'command', era, ordered: forged })
-        // In an operator's name, with the machine's own key.
+        // Claim to be an operator, but sign with the machine's own key.
         const operator = {
           operator: keys?.id ?? machine.keys.id,
           index,
@@ -155,13 +154,13 @@ export function createOperator(world: World, keys: Keys | null): Operator {
         })
       }
       if (replayed === undefined) continue
-      // As it was, and its signature under another number.
+      // Replay the command unchanged, and then reuse its signature under another ID.
       world.network.send(machine.index, voter, { kind: 'command', era, ordered: replayed })
       world.network.send(machine.index, voter, { kind: 'command', era, ordered: { ...replayed, id: number } })
     }
   }
 
-  /** Whether an operator signs what each survey proposes. */
+  /** For each survey, whether an operator key signs its proposal. */
   const surveys = new Map<string, boolean>()
 
   const recover = (machine: Machine, isSigned: boolean): void => {
@@ -182,7 +181,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
     machine.expectAnswer(`recovery ${given}`, LATE_MS)
     machine.handle({ kind: 'recover', request: `recovery ${given}`, era: id, operator })
     if (kind !== 'new' || signer !== null) return
-    // The same person walks to the other survivors.
+    // The operator then confirms on the other survivors.
     const plan = machine.disk.durable?.certified?.plan
     const others = world.machines.filter(
       (other) =>
@@ -196,7 +195,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
 
   const visits = new Map<number, number>()
 
-  /** None once all are in an era that began after the ruin. */
+  /** Returns the next machine to recover, or undefined once all are in a generation from after the quorum loss. */
   const next = (eras: number): Machine | undefined => {
     const newest = world.oracles.plans.newest()?.plan
     const hasBegun = world.oracles.eras.count() > eras
@@ -204,7 +203,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
       const plan = disk.durable?.certified?.plan
       if (state === null || plan === undefined || newest === undefined) return false
       const isMember = (of: Plan): boolean => of.members.some((member) => member.id === id)
-      // Also machines that joined without the survivors knowing. They join again.
+      // This includes machines whose admission the survivors never saw. Those machines join again.
       if (hasBegun) return plan.era !== newest.era && !newest.departed.some((left) => left.id === id)
       return plan.voters.includes(id) && isMember(plan)
     }

@@ -1,4 +1,4 @@
-/** Runs many schedules, and sums up what happened and what broke. */
+/** Runs many schedules, and summarises their events and violations. */
 import { ENOUGH_SEEDS } from '../engine/counters.ts'
 import type { Schedule } from '../engine/schedule.ts'
 import { type Result, runSchedule } from '../engine/world.ts'
@@ -12,7 +12,7 @@ export interface Summary {
   readonly schedules: number
   readonly virtualHours: number
   readonly seconds: number
-  /** Of processor time. */
+  /** Steps per second of CPU time. */
   readonly stepsPerSecond: number
   readonly readyAfterCalmMs: { readonly median: number | null; readonly most: number | null }
   readonly counters: Readonly<Record<string, number>>
@@ -25,7 +25,7 @@ export interface CampaignOptions {
   readonly twiceEvery: number
 }
 
-/** Plain data, to pass between threads. */
+/** A worker's results, as plain data that can be passed between threads. */
 export interface Tally {
   readonly schedules: number
   readonly steps: number
@@ -88,7 +88,7 @@ export async function tallyOf(
   return { schedules: count, steps, cpuMs, virtualMs, counts, readyMs, failures }
 }
 
-/** @param mustMove counters that must move, or the run proves nothing */
+/** Merges the tallies. The campaign fails if a required counter is still zero. */
 export function summaryOf(tallies: readonly Tally[], seconds: number, mustMove: readonly string[]): Summary {
   const totals = new Map<string, number>()
   for (const { counts } of tallies) {

@@ -1,4 +1,4 @@
-/** Schedules that once found something, kept whole: a seed means something else whenever drawing changes. */
+/** Schedules that once exposed a bug. They are stored in full, because a seed's schedule changes with the generator. */
 import { readdirSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import * as z from 'zod'

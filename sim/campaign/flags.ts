@@ -26,7 +26,7 @@ export function wholeNumber(
   throw new UsageError(`--${flag} is ${JSON.stringify(text)}, not a whole number ${range}`)
 }
 
-/** @returns the exit code */
+/** Runs a simulator command, and returns its exit code. */
 export async function runCommand(
   usage: string,
   run: (args: readonly string[]) => Promise<number> | number,
@@ -43,7 +43,7 @@ export async function runCommand(
       console.error(`${error.message}\n\n${usage}`)
       return 2
     }
-    // Ends at once, because other threads and processes may be in the middle of something.
+    // Exit immediately, because other threads and processes may still be running.
     console.error(error)
     return process.exit(1)
   }

@@ -1,6 +1,6 @@
 /**
- * Shrinks a failing schedule: drops, shortens or weakens faults, as long as the same rule breaks. The time
- * limit for readiness (rule 11) never changes, because a shorter one would break without any bug.
+ * Shrinks a failing schedule by dropping, shortening or weakening faults while the same rule is violated. The readiness
+ * deadline (rule 11) never changes, because a shorter one would fail without any bug.
  */
 import { errorText } from '../../src/core/base/error-text.ts'
 import type { MachinePlan, Schedule } from '../engine/schedule.ts'
@@ -9,7 +9,7 @@ import { type Fault, kindOf } from '../faults/list.ts'
 
 export interface Shrunk {
   readonly schedule: Schedule
-  /** The broken rule; 0 if the core threw. */
+  /** The violated rule, or 0 if the core threw an exception. */
   readonly rule: number
   readonly message: string
   readonly runs: number
@@ -99,7 +99,7 @@ async function withoutFaults(
   }
 }
 
-/** @param isExpected whether `expect` becomes one less too */
+/** Removes a machine from the schedule. If `isExpected` is set, `expect` is reduced too. */
 function withoutMachine(schedule: Schedule, gone: number, isExpected: boolean): Schedule {
   const renumbered = (i: number): number => (i > gone ? i - 1 : i)
   const isGone = (i: number): boolean => i === gone

@@ -1,4 +1,4 @@
-/** One thread's share of a campaign. */
+/** Runs one worker thread's part of a campaign. */
 import { parentPort, workerData } from 'node:worker_threads'
 import { tallyShare } from './threads.ts'
 

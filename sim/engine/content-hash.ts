@@ -1,6 +1,6 @@
 /**
- * A fast 64-bit hash, equal for equal DAG-CBOR encodings. Each object is read once: what was signed, sent or
- * written never changes.
+ * A fast 64-bit hash that is equal for equal DAG-CBOR encodings. Hashes are cached per object, because signed, sent and
+ * written values never change.
  */
 
 export interface Content {
@@ -58,14 +58,14 @@ function contentOfName(name: string): Content {
   return sum
 }
 
-/** A bijection of words in which every bit depends on all (Chris Wellons' lowbias32). */
+/** A 32-bit bijection in which every output bit depends on all input bits (Chris Wellons' lowbias32). */
 export function scrambled(word: number): number {
   let x = Math.imul(word ^ (word >>> 16), 0x7feb352d)
   x = Math.imul(x ^ (x >>> 15), 0x846ca68b)
   return x ^ (x >>> 16)
 }
 
-/** One word is mixed by FNV-1a, the other by Murmur3's round: collisions of one are none of the other. */
+/** Mixes one half with FNV-1a and the other with a Murmur3 round, so that their collisions are independent. */
 function addWord(sum: Sum, word: number): void {
   const high = Math.imul(sum.high ^ word, 0x01000193)
   sum.high = high ^ (high >>> 15)
@@ -81,7 +81,7 @@ function addText(sum: Sum, text: string): void {
 const NUMBERS = new Float64Array(1)
 const WORDS = new Int32Array(NUMBERS.buffer)
 
-/** So that the text "1" and the number 1 differ. */
+/** Adds a type tag before each value, so that the string "1" and the number 1 differ. */
 function addValue(sum: Sum, value: unknown): void {
   switch (typeof value) {
     case 'string':

@@ -1,4 +1,4 @@
-/** Counts what happened: a run without faults proves nothing. */
+/** Counts events, to show that a campaign actually exercised each fault and behaviour. */
 import { FAULTS } from '../faults/list.ts'
 
 export interface Counters {
@@ -42,7 +42,7 @@ const MEANINGS: Readonly<Record<string, string>> = {
   'secret.received': 'secrets of agents',
 }
 
-/** Besides the faults themselves. */
+/** The required events, in addition to the faults' own counters. */
 const HAPPENINGS = [
   'foundings',
   'adoptions',
@@ -87,7 +87,7 @@ const HAPPENINGS = [
   'kubelets that answered',
 ] as const
 
-/** Must move in every run of {@link ENOUGH_SEEDS} seeds or more, or the run proves nothing. */
+/** The counters that must be non-zero in every campaign with at least {@link ENOUGH_SEEDS} seeds. */
 export const MUST_MOVE: readonly string[] = [
   ...HAPPENINGS,
   ...new Set(Object.values(FAULTS).flatMap(({ counters = [] }) => counters)),

@@ -1,6 +1,6 @@
 /**
- * The core's cryptography in the simulator: the real one, or at a hundredth of the cost a symbolic one, in
- * which a signature is a tag that only the key's owner can make.
+ * Cryptography for simulated cores. It is either real, or symbolic and a hundred times cheaper. A symbolic signature is
+ * a tag that only the key's owner can compute.
  */
 import { hash } from 'node:crypto'
 import { generateKeyPairFromSeed, privateKeyToProtobuf } from '@libp2p/crypto/keys'
@@ -21,7 +21,7 @@ export interface Keys {
   readonly wireguardKey: Uint8Array
 }
 
-/** If IDs are free, they begin with `word`. */
+/** Creates a node's keys. Symbolic node IDs start with the given prefix. */
 export type Keymaker = (word: string, random: Random) => Promise<Keys> | Keys
 
 export const sha256 = (bytes: Uint8Array): Digest => digest(hash('sha256', bytes, 'hex'))
@@ -32,7 +32,7 @@ export function randomBytes(random: Random, length: number): Uint8Array {
   return bytes
 }
 
-/** The tags' secrets never leave this closure. */
+/** Creates symbolic keys. Their secrets never leave this closure. */
 export function symbolicKeymaker(): Keymaker {
   const secrets = new Map<NodeId, readonly number[]>()
   const ranks = new Map<unknown, Digest>()
@@ -75,11 +75,11 @@ export function symbolicKeymaker(): Keymaker {
   }
 }
 
-/** Statements are new objects each time, the values in them are not. */
+/** Each statement is a new object, but the hashes of the values inside it are cached. */
 const saidBy = (said: Statement | Uint8Array): Content =>
   contentOf(said instanceof Uint8Array ? said : [said.label, said.parts])
 
-/** Ranks, secrets and entropy get the real hash, as random values are drawn from them. */
+/** Ranks, secrets and entropy use the real hash, because random values are derived from them. */
 const symbolicHash = (said: Statement | Uint8Array): Digest =>
   said instanceof Uint8Array ||
   said.parts.every((part) => typeof part !== 'object' || part instanceof Uint8Array)
@@ -104,7 +104,7 @@ export const realKeymaker: Keymaker = async (_word, random) => {
   return { id, crypto, sealKey, wireguardKey }
 }
 
-/** A wiped machine gets new keys. */
+/** Returns the keys for a machine's n-th identity. A wiped machine gets new keys. */
 export function identityAt(identities: readonly Keys[], life: number): Keys {
   const keys = identities[life]
   if (keys === undefined) throw new RangeError('more lives than identities')

@@ -1,4 +1,4 @@
-/** Defaults of the simulation: a cluster's settings, and a host without a datastore. */
+/** The simulation's default cluster settings, and the state of a host without a datastore. */
 
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
 import type { DistributionFacts } from '../../src/core/plan/orders.ts'

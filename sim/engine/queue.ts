@@ -1,4 +1,4 @@
-/** Events in virtual time. Simultaneous ones happen in the order in which they were added. */
+/** An event queue in virtual time. Simultaneous events run in insertion order. */
 
 export interface EventQueue {
   readonly size: number

@@ -1,11 +1,11 @@
 /** Deterministic random numbers: a stream for each seed and purpose. */
 
 export interface Random {
-  /** 0 … 2^32-1. */
+  /** Returns an unsigned 32-bit integer. */
   word(): number
-  /** 0 … bound-1; 0 for a bound below 1. */
+  /** Returns an integer from 0 to bound - 1, or 0 if the bound is below 1. */
   below(bound: number): number
-  /** low … high, both included. */
+  /** Returns an integer from low to high, inclusive. */
   between(low: number, high: number): number
   perMille(of: number): boolean
   pick<T>(items: readonly T[]): T

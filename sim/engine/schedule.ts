@@ -1,6 +1,6 @@
 /**
- * What a seed means: machines, network, and faults with their times. All are drawn before the run, so that
- * one fault can be removed and the rest stays the same. A change of this code changes every seed.
+ * Generates a seed's schedule: machines, network, and timed faults. Everything is generated before the run, so that
+ * removing one fault does not affect the others. Changing this code changes every seed's schedule.
  */
 
 import type { ClusterSettings, ServerTarget } from '../../src/core/base/settings.ts'
@@ -37,7 +37,7 @@ export interface MachinePlan {
   readonly driftPpm: number
   readonly wallOffsetMs: number
   readonly diskMs: readonly number[]
-  /** Absent if the machine has the first day's file, which is the schedule's `cluster`. */
+  /** The machine's own configuration. If it is absent, the machine uses the schedule's `cluster` settings. */
   readonly file?: OwnFile
   /** The earlier release that the machine starts with. */
   readonly release?: Release
@@ -54,16 +54,16 @@ export interface Schedule {
   readonly operator?: boolean
   /** The machines have A/B slots. */
   readonly hasSlots?: boolean
-  /** People run guarded commands, and machines have boot IDs. */
+  /** Operators run guarded commands, and machines have boot IDs. */
   readonly hasErrands?: boolean
   readonly crypto: 'symbolic' | 'real'
   /** Messages and disks pass through the real encoding and schemas. */
   readonly encoded: boolean
-  /** No faults from now on. */
+  /** The time at which the fault-free final phase begins. */
   readonly calmAt: number
-  /** From then until every healthy machine must be ready (rule 11). */
+  /** Every healthy machine must be ready within this time after `calmAt` (rule 11). */
   readonly boundMs: number
-  /** When the run ends, ready or not; null: when all is quiet. */
+  /** A fixed end time for the run. If it is null, the run ends when the cluster has converged. */
   readonly endAt: number | null
 }
 
@@ -71,7 +71,7 @@ const DISKS: readonly (readonly number[])[] = [[0], [0], [1], [0, 1, 2, 8, 40], 
 
 export type Subject = (schedule: Schedule, random: Random) => Schedule
 
-/** In this order, as some depend on others: tokens are rotated after a node was revoked. */
+/** The order matters: for example, a token rotation builds on an earlier revocation. */
 const SUBJECTS: readonly Subject[] = [
   withPeople,
   withNewSettings,
@@ -147,9 +147,9 @@ const CALMS: Readonly<Record<Focus, readonly number[]>> = {
   mixed: [5_000, 15_000, 30_000, 60_000, 120_000],
 }
 
-/** Each of a thousand machines checks a thousand every second, so the calm is short. */
+/** Runs with a thousand machines are expensive, so their fault phase is short. */
 const THOUSAND_CALM_MS = 30_000
-/** A thousand machines take as long as some hundred seeds, so few seeds have them. */
+/** A run with a thousand machines takes as long as hundreds of normal seeds, so such runs are rare. */
 const THOUSAND_ONE_IN = 200_000
 
 function drawCount(random: Random, focus: Focus): number {
@@ -158,7 +158,7 @@ function drawCount(random: Random, focus: Focus): number {
   return random.pick(focus === 'founding' ? [3, 4, 4, 5, 6, 7] : [1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7, 8, 9])
 }
 
-/** Rarely more machines than `expect` allows come at once. */
+/** Picks the expected cluster size. In rare seeds, more machines start at once than rule 1 covers. */
 function drawSize(random: Random, count: number): { readonly expect: number; readonly early: number } {
   const dice = random.below(100)
   if (dice < 65 || count === 1) return { expect: count, early: count }

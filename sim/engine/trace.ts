@@ -1,4 +1,4 @@
-/** Prints a run as a play. */
+/** Prints a readable trace of a run. */
 
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { RecoverySurvey } from '../../src/core/generations/survey.ts'
@@ -11,14 +11,14 @@ import type { World } from './world.ts'
 export interface Trace {
   attach(world: World): void
   event(machine: Machine, event: Event): void
-  /** After the effect was carried out: a machine that dies before that says nothing. */
+  /** Called after the effect has run, so the effects of a machine that crashes first are not traced. */
   effect(machine: Machine, effect: Effect): void
   disk(machine: Machine, durable: Durable): void
   machine(machine: Machine, text: string): void
   note(at: number, text: string): void
 }
 
-/** Frequent messages, left out by default. */
+/** Frequent message kinds, which the trace omits by default. */
 const ROUTINE: ReadonlySet<Message['kind']> = new Set([
   'digest',
   'inventory',
@@ -32,7 +32,7 @@ const ROUTINE: ReadonlySet<Message['kind']> = new Set([
 ])
 
 export interface TraceOptions {
-  /** Also heartbeats, gossip and wake-ups. */
+  /** Includes heartbeats, gossip and timer wake-ups. */
   readonly everything: boolean
   readonly hears: boolean
 }

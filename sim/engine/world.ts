@@ -1,4 +1,4 @@
-/** Runs a schedule: virtual time, machines, network, faults and oracles, until all is quiet. */
+/** Runs a schedule with virtual time, machines, a network, faults and oracles, until the cluster converges. */
 
 import { digest } from '../../src/core/base/ids.ts'
 import type { ClusterSettings, Settings } from '../../src/core/base/settings.ts'
@@ -31,19 +31,21 @@ export interface World {
   readonly hasErrands: boolean
   /** Network and disks are always fast. */
   readonly swift: boolean
-  /** Messages get lost even in the calm, so some machine has always just missed a heartbeat. */
+  /** Messages are lost even in the fault-free phase, so some machine has always just missed a heartbeat. */
   readonly lossy: boolean
-  /** Many machines on a network that harms messages even in the calm: some connection is always broken. */
+  /** The cluster is large and its network is permanently lossy, so some connection is always broken. */
   readonly neverQuiet: boolean
-  /** For what belongs to no machine and no link. */
+  /** The random stream for everything that does not belong to a machine or link. */
   readonly random: Random
   readonly machines: readonly Machine[]
-  /** The first machine with this ID: clones share one. */
+  /** Returns the first machine with this ID. Clones share an ID. */
   machineOf(id: string): Machine | undefined
-  /** A machine has died, or has a new ID (wiped or cloned) or address. */
+  /** Call this when a machine has died, or has a new ID or address. */
   moved(): void
   readonly moves: number
-  /** Changes that affect mesh paths: their number, and the last one of each machine and of cuts. */
+  /**
+   * A counter of changes that affect mesh paths, and its value at the last partition and each machine's last change.
+   */
   readonly meshes: { changes: number; cutAt: number; readonly changedAt: number[] }
   readonly network: Network
   readonly dht: Dht
@@ -66,31 +68,31 @@ export interface Violation {
 
 export interface Result {
   readonly violation: Violation | null
-  /** Why rules did not bind this run. */
+  /** The reason why this run is exempt from some rules. */
   readonly excuse: string | null
   readonly steps: number
   readonly virtualMs: number
-  /** Of everything that happened, and of the final disks. */
+  /** A hash of all events and of the final disk contents. */
   readonly digest: string
   readonly counts: ReadonlyMap<string, number>
-  /** When all machines that can be were ready after the faults. */
+  /** The time at which all healthy machines were ready after the faults. */
   readonly readyAt: number | null
 }
 
-/** More steps at one moment mean an endless loop. With many machines the limit is for each. */
+/** More steps than this at one instant indicate an infinite loop. Large clusters use the per-machine limit. */
 const STEPS_PER_MOMENT = 20_000
 const STEPS_PER_MOMENT_OF_EACH = 400
 /** Faults after which a machine has another identity. */
 const NEW_LIFE: ReadonlySet<string> = new Set(['wipe', 'forget'])
 const SETTLE_LOOK_MS = 500
-/** Checking a thousand machines, each with a status of a thousand, takes a second. */
+/** Large clusters are checked less often, because checking a thousand machines takes a second. */
 const CROWD_LOOK_MS = 1_500
 const WATCH_MS = 1_000
-/** All machines must stay ready so long. */
+/** All machines must stay ready for this long. */
 const QUIET_MS = 3_000
-/** From this many machines on, with a thousandth of all messages lost or broken, something always fails. */
+/** From this cluster size on, even 0.1 % message loss means that something is always failing. */
 const MANY = 20
-/** For worlds that are never quiet. */
+/** In a cluster that never fully converges, each machine must have been ready within this time. */
 const LATELY_MS = 30_000
 
 export interface FinalWorld {
@@ -286,7 +288,7 @@ export async function runSchedule(
   }
 }
 
-/** Who was not ready last time is checked first, which saves a tenth of the time. */
+/** Finds a machine that is not ready. Checking the previous result first saves a tenth of the run time. */
 function firstMissing(
   world: World,
   wanted: readonly Machine[],
@@ -300,7 +302,7 @@ function firstMissing(
   return undefined
 }
 
-/** Each must have been ready lately, but not all at once. */
+/** Finds a machine that has not been ready recently. The machines need not all be ready at the same time. */
 function longMissing(
   world: World,
   wanted: readonly Machine[],

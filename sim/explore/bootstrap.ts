@@ -1,6 +1,6 @@
 /**
- * A model of the founding, in which each machine may stand at any time. With `expect` one less than the
- * number of machines, any two of three are a quorum, and the third is the slack.
+ * A model of bootstrap in which any machine may become a candidate at any time. With three machines and an `expect` of
+ * two, any two form a quorum, and the third is the one unexpected machine that rule 1 tolerates.
  */
 
 import { millis } from '../../src/core/base/ids.ts'
@@ -13,14 +13,14 @@ import { contentOf } from '../oracles/contents.ts'
 import { LONG_AGO, type Model, type ModelBounds, NOW, TIMER } from './model.ts'
 import { takeTimesOut } from './times.ts'
 
-/** The quorum again, as the core's may have a planted bug. */
+/** An independent quorum formula, because the core's may have a planted bug. */
 const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((expect + 1) / 2) + 1)
 
 const genesisText = (genesis: Genesis): string => contentOf(genesis)
 
 const isStanding = ({ founding }: NodeState, term: number): boolean => founding.candidacy?.term === term
 
-/** A candidacy begins above all terms on disk. */
+/** Whether the candidacy for this term is over. A new candidacy always uses a term above those on disk. */
 const hasStood = (state: NodeState, term: number): boolean =>
   !isStanding(state, term) && (state.durable.founding.term >= term || state.durable.genesis !== null)
 
@@ -63,9 +63,9 @@ export function bootstrapModel(
     settle: (state) => {
       takeTimesOut(state)
       const { founding, durable } = state
-      // How a voter begins is part of the plan's model.
+      // The replication model covers how a voter starts.
       founding.hasAccepted = false
-      // To stand again, a machine first writes another term, and gets other random numbers.
+      // Before another candidacy, a machine writes a new term and so gets new random numbers.
       if (founding.candidacy === null) state.draws = 0
       if (durable.genesis === null) return
       state.replication = startReplication(millis(NOW))
@@ -176,14 +176,14 @@ export function bootstrapModel(
       }
       return null
     },
-    // A machine that is given a genesis has it from the one that certified it, which was checked.
+    // A received genesis needs no check, because the machine that certified it was checked.
     proves: (before, after, said) =>
       before.genesis === null && after.genesis !== null && said.some(({ kind }) => kind === 'genesis.share'),
     faultOfProof: ({ genesis }, id, disks) => {
       if (genesis === null) return null
       const { term } = genesis.certificate
       const text = genesisText(genesis.genesis)
-      // Acceptors in later terms count, as they had to adopt this genesis. Another one would be a bug.
+      // Acceptances in later terms count too, because those terms must have adopted this genesis.
       const really = [...disks].filter(([, { founding }]) => {
         const { accepted } = founding
         return (

@@ -1,11 +1,11 @@
 /**
- * Two leaders that each begin a change of the voters without hearing from each other: the schedule for which
- * Ongaro corrected Raft's single-server changes (2015).
+ * Two leaders each start a voter change without hearing from each other. This is the scenario for which Ongaro
+ * corrected Raft's single-server changes in 2015.
  *
- * Of the voters a, b, c and d, a proposed to add e, and only e heard of it. Now b may lead and add f, and
- * then a may lead again. The network is cut: a and e are on one side, b, c and f on the other, and d hears
- * both. If only the voters of the newest entry counted, b would commit f with three of a, b, c, d and f, and
- * a would commit e with three of a to e.
+ * The voters are a, b, c and d. Leader a proposed to add e, and only e received that entry. Now b may become leader and
+ * add f, and then a may become leader again. A partition separates a and e from b, c and f, while d reaches both sides.
+ * If only the newest entry's voters counted, b would commit f with three of a, b, c, d and f, and a would commit e with
+ * three of a to e.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Keys } from '../engine/crypto.ts'
@@ -52,7 +52,7 @@ export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
           }
         : move,
     ),
-    // This model only checks for contradicting plans, not for whose majority signed.
+    // This model checks only for conflicting plans, and not which majority signed them.
     faultOfProof: () => null,
   }
 }

@@ -1,4 +1,4 @@
-/** The real core as a finite state machine: what each numbered state does with each numbered message. */
+/** Wraps the real core as a finite state machine, with numbered states and messages. */
 
 import { millis, type NodeId } from '../../src/core/base/ids.ts'
 import type { SignedRecord } from '../../src/core/base/record.ts'
@@ -18,9 +18,9 @@ export interface Local {
   readonly machine: number
   readonly state: NodeState
   readonly disk: Durable
-  /** Pairs of key and value numbers. */
+  /** The state's assertions, as pairs of interned key and value numbers. */
   readonly claims: readonly number[]
-  /** By number: of the message, or -1 - that of the transition. The crash is the last one. */
+  /** Cached results, keyed by message number or by -1 minus the transition number. The last transition is the crash. */
   readonly answers: Map<number, CoreAnswer | null>
 }
 
@@ -47,9 +47,9 @@ export interface Cores {
 
 /** Every start reserves sequence numbers, which do not matter without records. */
 const uncounted = (durable: Durable): Durable => (durable.seq === 0 ? durable : { ...durable, seq: 0 })
-/** A start never waits longer than this for anything. */
+/** An upper bound for all delays at start-up. */
 const START_WAIT_MS = 600_000
-/** One in this many steps is checked to leave alone the state that it began with. */
+/** One in this many steps is checked for not modifying its input state. */
 const CHECK_EVERY = 64
 
 export const settingsOf = ({ expect, cluster }: Pick<Model, 'expect' | 'cluster'>): Settings => ({
@@ -64,7 +64,7 @@ export const settingsOf = ({ expect, cluster }: Pick<Model, 'expect' | 'cluster'
   cluster,
 })
 
-/** Always the same keys, so that one model can begin with the states of another. */
+/** Creates deterministic keys, so that one model can start from the states of another. */
 export async function castOf(count: number): Promise<Keys[]> {
   const keymaker = symbolicKeymaker()
   const keys: Keys[] = []
@@ -75,8 +75,8 @@ export async function castOf(count: number): Promise<Keys[]> {
 }
 
 /**
- * Randomness depends on the terms on disk. So a restarted machine equals one that was never off. It still
- * gets new random numbers, because to make a genesis or to lead it first writes a new term.
+ * Derives entropy from the terms on disk, so that a restarted machine equals one that never stopped. The machine still
+ * gets new random numbers when it needs them, because it writes a new term before it proposes or leads.
  */
 const entropyOf = (machine: number, durable: Durable | null): Uint8Array =>
   randomBytes(randomFrom(durable?.founding.term ?? 0, `run of ${machine}, ${durable?.voting.term ?? 0}`), 32)
@@ -216,7 +216,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
 
   const others = (id: NodeId): Keys[] => keys.slice(0, model.machines).filter((other) => other.id !== id)
 
-  /** All machines see each other, as before a genesis. */
+  /** Starts a core that is connected to all other machines. */
   const boot = (machine: number, durable: Durable | null): CoreAnswer => {
     const { crypto, id } = keysAt(machine)
     const first = startCore(keysAt(machine), machine, settings, durable)
@@ -230,7 +230,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
       effects.push(...step(crypto, state, millis(NOW), { kind: 'message', from: peer.id, message }))
     }
     model.settle(state)
-    // Skips the waits of a start, which only forbid things.
+    // Skip the start-up delays, which only restrict behaviour.
     effects.push(...step(crypto, state, millis(NOW + START_WAIT_MS), { kind: 'timer' }))
     const said = saidIn(effects)
     const now = settled(machine, state)

@@ -1,4 +1,4 @@
-/** Initial states for the models of the plan: disks that the core itself wrote, and changes to propose. */
+/** Initial states for the replication models: disks that the real core wrote, and changes to propose. */
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Keys } from '../engine/crypto.ts'
@@ -7,7 +7,7 @@ import { createCores, recordIn, settingsOf, startCore } from './cores.ts'
 import type { Model, ModelBounds, SentMessage } from './model.ts'
 import { type Beginning, replicationModel } from './replication.ts'
 
-/** @param only the one machine that hears the result of the last move */
+/** Runs the transitions and returns the disks. If `only` is set, only that machine receives the last one's messages. */
 export function disksAfter(
   model: Model,
   keys: readonly Keys[],
@@ -90,7 +90,7 @@ export function leavingModel(keys: readonly Keys[], bounds: ModelBounds): Model 
   })
 }
 
-/** Any spare may become a voter, up to this many. */
+/** Proposes to promote any spare until there are `most` voters. */
 export const upTo =
   (most: number): Beginning['wanted'] =>
   ({ members, voters }) => {

@@ -6,12 +6,12 @@ import type { Event } from '../../src/core/events.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'
 
-/** No clock moves. When a core may act later, a {@link Transition} says that the time has come. */
+/** The clock is fixed. A {@link Transition} represents the expiry of a timer. */
 export const NOW = 1_000_000_000
 export const FAR = 2_000_000_000
 export const LONG_AGO = 0
 
-/** The network may deliver it any number of times, in any order, or never. */
+/** A message that the network may deliver any number of times, in any order, or never. */
 export interface SentMessage {
   readonly from: number
   readonly sender: NodeId
@@ -20,7 +20,7 @@ export interface SentMessage {
   readonly message: Message
 }
 
-/** A fact on a disk or in a message. Two values for one key break the rule. */
+/** An assertion on a disk or in a message. Two different values for one key violate the rule. */
 export interface StatedValue {
   readonly rule: number
   readonly key: string
@@ -32,10 +32,10 @@ export interface Broken {
   readonly message: string
 }
 
-/** A deadline passes: changes the times in the state, so that something is due. */
+/** A timer expiry, which changes the times in the state so that something becomes due. */
 export interface Transition {
   readonly name: string
-  /** Null where nothing can come due. */
+  /** Returns null if the timer cannot expire in this state. */
   comes(state: NodeState): Event | null
 }
 
@@ -52,20 +52,20 @@ export interface Model {
   readonly expect: number
   readonly cluster: ClusterSettings
   readonly bounds: ModelBounds
-  /** Messages of other kinds do not exist here. */
+  /** The message kinds that the model delivers. All other kinds are dropped. */
   readonly hears: ReadonlySet<Message['kind']>
-  /** Without this function all hear each other. */
+  /** Whether a message can pass. By default, all machines reach each other. */
   readonly reaches?: (from: NodeId, to: NodeId) => boolean
   readonly moves: readonly Transition[]
   readonly disks: readonly (Durable | null)[]
-  /** From an outsider, before the beginning. */
+  /** Messages from a node outside the model, which are in flight at the start. */
   readonly letters: readonly SentMessage[]
-  /** What others may hear once a machine has a new certified plan. */
+  /** Returns the messages that peers may receive once a machine has a new certified plan. */
   shares(before: Durable, after: Durable): readonly Message[]
   settle(state: NodeState): void
   /**
-   * The message can never again change its receiver, nor cause an answer that changes anything. It is
-   * dropped, so that states that differ only in it are one.
+   * Whether the message, and any reply to it, can have no further effect. Such a message is dropped, which merges
+   * states that differ only in it.
    */
   isOver(letter: SentMessage, receiver: NodeState, sender: NodeState): boolean
   onDisk(id: NodeId, durable: Durable): readonly StatedValue[]
@@ -76,8 +76,8 @@ export interface Model {
     id: NodeId,
     said: readonly { readonly receiver: NodeId; readonly message: Message }[],
   ): Broken | null
-  /** Checks a machine that made a proof, or leads, against all disks. */
+  /** Checks a machine's new certificate or leadership against all disks. */
   faultOfProof(durable: Durable, id: NodeId, disks: ReadonlyMap<NodeId, Durable>): Broken | null
-  /** Whether {@link Model.faultOfProof} should judge the step. */
+  /** Whether the step produced a certificate or a leader that must be checked. */
   proves(before: Durable, after: Durable, said: readonly Message[]): boolean
 }

@@ -1,8 +1,8 @@
 /**
- * A model of changes of the plan and of its leader. It allows more than reality, never less. Pre-votes,
- * stickiness and check-quorum only forbid, so every voter may stand at any time. A leader that stepped down
- * is one that no machine hears. A machine may show a certified plan to any other at any later time, which
- * stands for pulls, gossip and heartbeats.
+ * A model of log replication and leader changes, which over-approximates the real behaviour. Pre-vote, leader
+ * stickiness and check-quorum only restrict behaviour, so any voter may become a candidate at any time. A leader that
+ * has stepped down is equivalent to one whose messages are lost. Any machine may send a certified plan to any other at
+ * any time, which represents pulls, gossip and heartbeats.
  */
 
 import { millis, type NodeId, term as termOf } from '../../src/core/base/ids.ts'
@@ -24,7 +24,7 @@ import {
 } from './model.ts'
 import { takeTimesOut } from './times.ts'
 
-/** A plan without a line of the history contradicts those that have it. */
+/** Asserts each history entry, so that a plan that skips an entry conflicts with plans that have it. */
 const historyOf = (plan: Plan): StatedValue[] =>
   plan.history.map((line, i) => ({
     rule: 3,
@@ -41,13 +41,13 @@ export interface Beginning {
   readonly cluster: Model['cluster']
   readonly disks: readonly Durable[]
   readonly letters: readonly SentMessage[]
-  /** At most two changes. */
+  /** Returns at most two changes that a leader may propose. */
   readonly wanted: (plan: Plan) => readonly Cause['what'][]
 }
 
 export function replicationModel({ name, bounds, cluster, disks, letters, wanted }: Beginning): Model {
   const machines = disks.length
-  /** Terms before the beginning do not count towards the bound. */
+  /** The terms in the initial state do not count towards the bound. */
   const highest = bounds.terms + Math.max(...disks.map(({ voting }) => voting.term))
   const asked = (word: string, choice: number): Transition => ({
     name: word,
@@ -92,7 +92,7 @@ export function replicationModel({ name, bounds, cluster, disks, letters, wanted
       asked('is asked for a change', 0),
       asked('is asked for another change', 1),
       {
-        // Once in each leadership, or it could go on for ever.
+        // This happens once per leadership, to keep the state space finite.
         name: 'waits no longer for the second voter',
         comes: ({ replication: { leadership } }) => {
           if (leadership?.pending?.withdrawAt == null || leadership.withdrawnIndex > 0) return null
@@ -108,7 +108,7 @@ export function replicationModel({ name, bounds, cluster, disks, letters, wanted
     settle: (state) => {
       takeTimesOut(state)
       const { replication, durable } = state
-      // Only the first entry depends on the founders' levels.
+      // Only the first entry depends on the initial members' format levels.
       if ((durable.certified?.index ?? 0) > 0) state.bootstrapLevels = new Map()
       if (replication.role !== 'candidate') replication.votes.clear()
       const { leadership } = replication
@@ -180,7 +180,7 @@ export function replicationModel({ name, bounds, cluster, disks, letters, wanted
         } else if (message.kind === 'signed' || message.kind === 'offer') {
           if (is.term !== message.term)
             return { rule: 2, message: `${id} signs in term ${message.term} while in ${is.term}` }
-          // An only voter signs last where it makes a second one.
+          // A single voter signs last when it adds a second voter.
           const isSecond = message.kind === 'offer' && after.certified?.plan.voters.length === 1
           if (isBefore(lastOf(after), message) && !isSecond)
             return {
@@ -206,7 +206,7 @@ export function replicationModel({ name, bounds, cluster, disks, letters, wanted
       const holds = ({ voting: { accepted }, certified: other }: Durable): boolean =>
         (accepted !== null && continues(accepted.plan, certified.plan)) ||
         (other !== null && continues(other.plan, certified.plan))
-      // A majority of the voters before the plan must hold it, and one of those after it.
+      // Majorities of both the old and the new voters must have stored the plan.
       if (![former.at(-1) ?? [], certified.plan.voters].every((voters) => isMajority(voters, holds)))
         return { rule: 3, message: `${id} certified plan ${certified.index}, which no majority has on disk` }
       // A voter in a later term may have voted for this leader, which may have changed its voters since.
@@ -219,7 +219,10 @@ export function replicationModel({ name, bounds, cluster, disks, letters, wanted
   }
 }
 
-/** Only the leader's record needs votes and chain. A move withdraws an entry that is not certified. */
+/**
+ * Normalises the leader's state. Only the DHT record needs the votes and the chain, and a transition handles
+ * withdrawing an uncommitted entry.
+ */
 function settled(leadership: Leadership): Leadership {
   const { pending } = leadership
   const waits = pending !== null && pending.withdrawAt !== null
@@ -244,19 +247,19 @@ function lastOf({ voting, certified }: Durable): Position {
   return voting.accepted !== null && isBefore(known, voting.accepted) ? voting.accepted : known
 }
 
-/** A candidacy begins above the disk's term. */
+/** Whether the candidacy for this term is over. A new candidacy always uses a term above the one on disk. */
 const hasStood = ({ durable, replication }: NodeState, term: number): boolean =>
   durable.voting.term > term || (durable.voting.term === term && replication.role !== 'candidate')
 
-/** The entry's leader no longer waits for the voter's signature. */
+/** Whether the leader no longer waits for this voter's signature on the entry. */
 function isCounted({ replication }: NodeState, voter: NodeId, { index }: Position): boolean {
   const offer = replication.leadership?.pending ?? null
   return offer === null || offer.entry.index > index || offer.signatures.has(voter)
 }
 
 /**
- * A refusal carries the refuser's term, which may be a later one. So a letter that can bring about a refusal
- * is over only when its sender is in the highest term of all.
+ * A refusal carries its sender's term, which may be higher. A message that can cause a refusal is therefore obsolete
+ * only once its own sender is in the highest term.
  */
 function isOver(
   { sender, message }: SentMessage,
@@ -270,7 +273,7 @@ function isOver(
   switch (message.kind) {
     case 'poll.answer':
       if (!message.granted || message.pre) return message.term <= voting.term
-      // A vote that was counted counts again where a change of the voters made fewer votes enough.
+      // A duplicate vote can still have an effect if a voter change has reduced the quorum.
       return hasStood(receiver, message.term)
     case 'poll': {
       if (from.durable.voting.term < highest) return false
@@ -280,7 +283,7 @@ function isOver(
     case 'offer': {
       if (from.durable.voting.term < highest || voting.term < message.term) return false
       if (voting.term > message.term) return true
-      // A candidate that lost learns it by the offer.
+      // A losing candidate learns of its defeat from this message.
       if (role === 'candidate') return false
       if (index >= message.index) return true
       const { accepted } = voting

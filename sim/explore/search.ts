@@ -1,6 +1,6 @@
 /**
- * Breadth-first search over everything that can happen. A state has a number for each machine, and one for
- * the set of messages. Two are equal only if all numbers are, so no hash collision can hide anything.
+ * A breadth-first search of the state space. A state consists of one number per machine and one for the set of
+ * messages. States are compared in full, so a hash collision cannot hide one.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Durable } from '../../src/core/state.ts'
@@ -13,7 +13,7 @@ export interface Counterexample extends Broken {
 
 export interface SearchStep {
   readonly machine: number
-  /** Null for a deadline. */
+  /** The delivered message, or null for a timer expiry. */
   readonly heard: SentMessage | null
   readonly move: string
   readonly said: readonly SentMessage[]
@@ -22,7 +22,7 @@ export interface SearchStep {
 export interface SearchResult {
   readonly states: number
   readonly transitions: number
-  /** States without a crash, with one, and so on. */
+  /** The number of states with no crash, with one crash, and so on. */
   readonly perCrash: readonly number[]
   readonly localStates: number
   readonly steps: number
@@ -35,7 +35,7 @@ export interface SearchResult {
 interface Mail {
   readonly letters: readonly number[]
   readonly to: readonly (readonly number[])[]
-  /** By machine: those that it sent, and those that it is to get. */
+  /** For each machine, the messages that it sent or may receive. */
   readonly near: readonly (readonly number[])[]
   readonly claims: readonly number[]
 }
@@ -92,7 +92,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     const letter = cores.letters[number]
     if (letter === undefined) return false
     const receiver = cores.locals[row[letter.to] ?? -1]
-    // A sender outside the model has no state, and none is asked for.
+    // A sender outside the model has no state, and the check does not need it.
     const sender = letter.from < machines ? cores.locals[row[letter.from] ?? -1] : receiver
     if (receiver === undefined || sender === undefined) return false
     if (!model.isOver(letter, receiver.state, sender.state)) return false
@@ -263,7 +263,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     for (let i = from; i < layer && isRunning(); i++)
       takeAll(i, (machine, local) => take(i, machine, -1 - crash, cores.moves(local, crash)))
   }
-  // A broken rule says more than this error, which means that the model does not match the core.
+  // Prefer to report a violation. This error only means that the model does not match the core.
   if (found === null && doubt !== null) throw new Error(doubt)
   return {
     states: count,

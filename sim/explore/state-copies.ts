@@ -1,7 +1,7 @@
-/** Copies states of the core, and finds equal ones by a text. Models blank out what should not count. */
+/** Copies core states, and serialises them for comparison. Models first clear the fields that do not matter. */
 import { contentOf } from '../oracles/contents.ts'
 
-/** Shared by copies, as the core never changes them in place. */
+/** Copies share these fields, because the core never mutates them. */
 const SHARED: ReadonlySet<string> = new Set([
   'durable',
   'settings',
@@ -38,6 +38,6 @@ export function textOf(value: unknown): string {
 
 const listed = (parts: readonly string[]): string => `(${parts.join()})`
 
-/** Cached, as the value never changes in place. */
+/** Serialises an immutable value, using the cached hash. */
 const sharedText = (value: unknown): string =>
   typeof value === 'object' && value !== null ? contentOf(value) : textOf(value)

@@ -1,14 +1,14 @@
-/** Removes time from a state. */
+/** Normalises the timestamps in a core's state. */
 
 import { millis, term } from '../../src/core/base/ids.ts'
 import { votersOf } from '../../src/core/consensus/voters.ts'
 import type { NodeState } from '../../src/core/state.ts'
 import { FAR, NOW } from './model.ts'
 
-/** No model has gossip, heartbeats, problems or orders. For deadlines that matter a model has transitions. */
+/** Disables the timers for gossip, heartbeats and problems. Models have transitions for the timers that matter. */
 export function takeTimesOut(state: NodeState): void {
   const { founding, gossip, replication, heartbeats, admission, membership, recall } = state
-  // No disk here is an old copy.
+  // The models have no stale disks.
   recall.remembered = null
   recall.began = false
   recall.askAt = millis(FAR)
@@ -66,7 +66,7 @@ export function takeTimesOut(state: NodeState): void {
   replication.askedLeader = millis(NOW)
   replication.leaderlessSince = null
   const { leadership, acked } = replication
-  // Check-quorum only forbids: a leader that it would end equals one that nobody hears.
+  // Disable check-quorum. A leader that steps down is equivalent to one whose messages are lost.
   acked.clear()
   if (leadership === null) return
   for (const id of votersOf(state)) acked.set(id, millis(NOW))

@@ -1,4 +1,4 @@
-/** The wall clock jumps, as when somebody sets it. */
+/** The wall clock jumps forwards or backwards. */
 import type { FaultType } from './fault.ts'
 
 export interface ClockJump {

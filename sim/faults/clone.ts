@@ -4,7 +4,7 @@ import type { FaultType } from './fault.ts'
 export interface Clone {
   readonly kind: 'clone'
   readonly of: number
-  /** Without one nothing tells the two machines apart. */
+  /** Whether the clone has its own machine ID. Without one, the two machines are indistinguishable. */
   readonly fingerprint: boolean
   readonly offMs: number
 }
@@ -19,7 +19,7 @@ export const clone: FaultType<Clone> = {
   }),
   strike: ({ world, machine, later, told }, { of, fingerprint, offMs }) => {
     const original = world.machines[of]
-    // A machine that never starts again would only hide the original from look-ups by ID.
+    // Skip a dead machine, which would only hide the original from lookups by ID.
     if (original === undefined || original.keys === machine.keys || machine.isDead) return
     machine.crash(true)
     told(`gets a copy of ${original.name}'s disk`)

@@ -1,4 +1,4 @@
-/** A person gives a command about another machine. Where it is not lawful, a thief tries to. */
+/** An operator runs a command that targets another machine. If it is unauthorized, an attacker runs it. */
 import { type FaultType, withOther } from './fault.ts'
 
 export interface Ordering {

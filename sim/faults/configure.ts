@@ -1,4 +1,4 @@
-/** A person changes settings of k3s. */
+/** An operator changes the k3s settings. */
 import type { KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'

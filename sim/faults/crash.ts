@@ -1,18 +1,18 @@
-/** The machine dies, at once or in the middle of a write, and starts again. */
+/** The machine crashes, immediately or during a write, and restarts. */
 import type { CrashPoint } from '../machine/disk.ts'
 import type { FaultType } from './fault.ts'
 
 export interface Crash {
   readonly kind: 'crash'
-  /** Of a write; null: at once. */
+  /** The point in a write at which the machine crashes, or null to crash immediately. */
   readonly point: CrashPoint | null
   readonly skip: number
-  /** Without power its peers hear nothing, not even a reset. */
+  /** Whether this is a power cut, in which case peers do not even get a TCP reset. */
   readonly power: boolean
   readonly offMs: number
 }
 
-/** Most faults are between a write and what depends on it, where they hurt most. */
+/** Most crashes fall between a write and the effects that depend on it, where they are most dangerous. */
 const POINTS = [null, 'before-write', 'in-write', 'after-write', 'after-write', 'between-effects'] as const
 
 export const crash: FaultType<Crash> = {
@@ -41,7 +41,7 @@ export const crash: FaultType<Crash> = {
       return
     }
     machine.trap({ point, power, skip, onCrash: comeBack })
-    // A machine that writes nothing more must not die in the calm.
+    // Cancel the crash if no write happens, so that it cannot occur in the fault-free phase.
     later(20_000, () => machine.trap(null))
   },
 }

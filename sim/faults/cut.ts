@@ -1,11 +1,11 @@
-/** Some machines and all others hear nothing of each other, or only one side hears the other. */
+/** A network partition, in one or both directions. */
 import type { FaultType } from './fault.ts'
 
 export interface Cut {
   readonly kind: 'cut'
-  /** On this machine's side of the cut. */
+  /** The other machines on this machine's side of the partition. */
   readonly with: readonly number[]
-  /** Nothing passes from this side to the other. */
+  /** Blocks only the traffic from this side to the other. */
   readonly oneWay: boolean
   readonly ms: number
 }

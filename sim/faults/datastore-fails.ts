@@ -1,4 +1,4 @@
-/** The datastore ends whenever it is started. */
+/** The datastore exits whenever it is started. */
 import type { FaultType } from './fault.ts'
 
 export interface DatastoreFails {

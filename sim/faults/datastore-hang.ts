@@ -1,4 +1,4 @@
-/** The datastore stands still for a while. */
+/** The datastore hangs for a while. */
 import type { FaultType } from './fault.ts'
 
 export interface DatastoreHang {

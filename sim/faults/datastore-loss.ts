@@ -1,4 +1,4 @@
-/** The data of the datastore is gone, and muster’s own state is not. */
+/** The machine loses its datastore data, but keeps muster’s state. */
 import type { FaultType } from './fault.ts'
 
 export interface DatastoreLoss {

@@ -1,4 +1,4 @@
-/** The datastore does what is ordered, and tells nobody. */
+/** The datastore driver keeps working, but stops reporting its state. */
 import type { FaultType } from './fault.ts'
 
 export interface DatastoreMute {

@@ -1,4 +1,4 @@
-/** The machine goes off for good: nobody switches it on again. */
+/** The machine powers off permanently. */
 import type { FaultType } from './fault.ts'
 
 export interface Dies {

@@ -1,4 +1,4 @@
-/** Nothing can be written for a while. */
+/** The disk rejects all writes for a while. */
 import type { FaultType } from './fault.ts'
 
 export interface DiskFull {

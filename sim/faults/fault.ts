@@ -1,11 +1,11 @@
-/** What every kind of fault consists of. */
+/** The interface that every fault type implements. */
 
 import type { Random } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Fault } from './list.ts'
 
-/** `at` in milliseconds, the machine by its place in the schedule. */
+/** When and where a fault occurs: a time in milliseconds, and a machine's index in the schedule. */
 export interface Aim {
   readonly at: number
   readonly machine: number
@@ -16,9 +16,9 @@ export interface Dice {
   readonly count: number
   readonly at: number
   readonly machine: number
-  /** Draws another machine, or the same. */
+  /** Picks a random machine, which may be the same one. */
   other(): number
-  /** How long the fault lasts. It is over when the calm begins. */
+  /** Picks a duration that ends before the fault-free phase. */
   ms(most?: number): number
 }
 
@@ -26,24 +26,24 @@ export interface FaultScene {
   readonly world: World
   readonly machine: Machine
   readonly calmAt: number
-  /** No later than the calm begins. */
+  /** Runs a function after a delay, at the latest when the fault-free phase begins. */
   later(ms: number, run: () => void): void
-  /** For the trace. */
+  /** Adds a line to the trace. */
   told(text: string): void
   strike(fault: Fault): void
 }
 
 export interface FaultType<F extends { readonly kind: string }> {
-  /** How many times as often as others this kind is drawn. */
+  /** The relative probability of this fault type. */
   readonly weight?: number
-  /** The machine that the fault names means nothing. */
+  /** The fault affects the whole cluster, so its `machine` is ignored. */
   readonly isEverywhere?: true
-  /** They must move, or a campaign proves nothing. */
+  /** The counters that this fault must increase during a campaign. */
   readonly counters?: readonly string[]
-  /** Without this no seed has the fault by chance: only people, hunts or scenarios bring it. */
+  /** Generates a random instance. Without this function, only scenarios inject the fault. */
   draw?(dice: Dice): F
   strike(scene: FaultScene, fault: F & Aim): void
-  /** For shrinking: the fault in a schedule without one machine. Null where nothing is left of it. */
+  /** Adapts the fault when shrinking removes a machine. Returns null if the fault no longer applies. */
   renumber?(
     fault: F & Aim,
     at: (machine: number) => number,

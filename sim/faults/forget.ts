@@ -1,4 +1,4 @@
-/** All of muster's state is gone, and the datastore's data is not. In scenarios only. */
+/** The machine loses muster's state, but keeps its datastore data. Only hand-written scenarios use this fault. */
 import type { FaultType } from './fault.ts'
 
 export interface Forget {

@@ -1,4 +1,4 @@
-/** A person runs a command under an act, on this machine. */
+/** An operator runs a guarded command on this machine. */
 import type { FaultType } from './fault.ts'
 
 export interface GuardedCommand {
@@ -6,7 +6,7 @@ export interface GuardedCommand {
   readonly how: 'reboots' | 'stops' | 'nothing'
   readonly ms: number
   readonly patienceMs: number
-  /** The daemon is told when the person loses patience. */
+  /** Whether the daemon is notified when the operator stops waiting. */
   readonly says: boolean
   readonly acceptDowntime: boolean
 }

@@ -4,7 +4,7 @@ import type { FaultType } from './fault.ts'
 
 export interface Install {
   readonly kind: 'install'
-  /** `needed`: the present release, if the machine's own is too old for the cluster's level. */
+  /** With `needed`, the current release is installed only if the machine's release is too old for the format level. */
   readonly release: Release | 'present' | 'needed'
 }
 

@@ -42,7 +42,7 @@ import { hunt } from './targeted.ts'
 import { upgrade } from './upgrade.ts'
 import { wipe } from './wipe.ts'
 
-/** In the order in which seeds draw them. Another order would give every seed another meaning. */
+/** The order matters, because changing it changes every seed's schedule. */
 const KINDS = {
   crash,
   wipe,

@@ -1,4 +1,4 @@
-/** A person applies another version of an app. */
+/** An operator applies a new version of an app. */
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'
 

@@ -1,4 +1,4 @@
-/** Commands of WireGuard fail, and say so. */
+/** WireGuard commands fail with an error. */
 import type { FaultType } from './fault.ts'
 
 export interface MeshFails {

@@ -1,4 +1,4 @@
-/** Commands of WireGuard never end: the mesh stays as it was, and orders are not carried out. */
+/** WireGuard commands hang, so the mesh keeps its old configuration. */
 import type { FaultType } from './fault.ts'
 
 export interface MeshHangs {

@@ -1,4 +1,4 @@
-/** The mesh does what is ordered, and tells nobody. */
+/** The mesh driver keeps working, but stops reporting its state. */
 import type { FaultType } from './fault.ts'
 
 export interface MeshMute {

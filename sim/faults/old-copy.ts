@@ -1,4 +1,4 @@
-/** The disk as it was a while ago is put back. */
+/** The disk is reverted to an earlier copy. */
 import type { FaultType } from './fault.ts'
 
 export interface OldCopy {

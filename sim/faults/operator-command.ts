@@ -1,4 +1,4 @@
-/** A person gives a command for the whole cluster: on a server, or on the next one where that is off. */
+/** An operator runs a cluster-wide command on a server, or on the next server if that one is off. */
 import type { Command } from '../../src/core/plan/commands.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { World } from '../engine/world.ts'

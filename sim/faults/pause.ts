@@ -1,4 +1,4 @@
-/** The machine freezes, and goes on as if nothing had been. */
+/** The machine freezes, and later resumes without noticing. */
 import type { FaultType } from './fault.ts'
 
 export interface Pause {

@@ -1,9 +1,9 @@
-/** Most servers die for good, so that no majority is left, and a person recovers. */
+/** A majority of the servers is lost permanently, and an operator recovers the cluster. */
 import type { FaultType } from './fault.ts'
 
 export interface Ruin {
   readonly kind: 'ruin'
-  /** Fewer, where that would still be a majority. */
+  /** The number of surviving servers, which is reduced if it would still be a majority. */
   readonly left: number
   readonly afterMs: number
   readonly signed: boolean

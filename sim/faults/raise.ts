@@ -1,4 +1,4 @@
-/** A person raises the format level, on a server whose muster knows that command. */
+/** An operator raises the format level on a server whose release has that command. */
 import { LEVEL } from '../../src/core/base/levels.ts'
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'

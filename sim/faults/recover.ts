@@ -1,9 +1,9 @@
-/** A person takes the quorum for lost, and recovers. */
+/** An operator assumes that the quorum is lost, and runs `muster recover`. */
 import type { FaultType } from './fault.ts'
 
 export interface Recover {
   readonly kind: 'recover'
-  /** By an operator's key. Otherwise the person agrees on each survivor. */
+  /** Whether an operator key signs the recovery. Otherwise the operator confirms on each survivor. */
   readonly signed: boolean
 }
 

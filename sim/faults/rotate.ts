@@ -1,4 +1,4 @@
-/** A person rotates the tokens. */
+/** An operator rotates the tokens. */
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'
 

@@ -1,4 +1,4 @@
-/** A person orders a command that every machine runs, one after another. */
+/** An operator runs a command on all machines with `muster run --all`. */
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'
 

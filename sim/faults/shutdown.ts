@@ -1,4 +1,7 @@
-/** A UPS has a server shut the cluster down. On any other machine it is a thief, who sends the order past its own muster. */
+/**
+ * A UPS triggers a cluster shutdown on a server. On any other machine, an attacker sends the order directly to the
+ * peers.
+ */
 import type { FaultType } from './fault.ts'
 
 export interface Shutdown {
@@ -13,7 +16,7 @@ export const shutdown: FaultType<Shutdown> = {
   strike: ({ world, machine, calmAt, told }, { timeoutMs, offMs }) => {
     if (machine.state === null || machine.paused) return
     told(`is told to shut the cluster down within ${timeoutMs} ms`)
-    // A machine that was frozen until the calm powers off in it, and is back at once.
+    // A machine that was frozen until the fault-free phase powers off then, and restarts immediately.
     for (const each of world.machines)
       each.shutdown.offMs = () => Math.max(0, Math.min(offMs[each.index] ?? 0, calmAt - world.now))
     machine.shutdown.begin(timeoutMs)

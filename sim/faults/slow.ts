@@ -1,4 +1,4 @@
-/** Everything to and from the machine takes longer. */
+/** Adds latency to all traffic to and from the machine. */
 import type { FaultType } from './fault.ts'
 
 export interface Slow {

@@ -1,4 +1,4 @@
-/** A person steers a rollout of the operating systems. */
+/** An operator pauses, resumes or otherwise controls an OS rollout. */
 import type { SteeringCommand } from '../../src/core/plan/changes/steer.ts'
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'

@@ -1,4 +1,4 @@
-/** A person pauses or resumes a rollout of k3s’ settings. */
+/** An operator pauses or resumes a rollout of k3s settings. */
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'
 

@@ -1,4 +1,4 @@
-/** Strikes the machine that all others wait for, again and again, like figure 8 of the Raft paper. */
+/** Repeatedly injects faults into the machine that all others wait for, as in figure 8 of the Raft paper. */
 import { assertNever } from '../../src/core/base/ids.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import type { Machine } from '../machine/machine.ts'
@@ -17,13 +17,13 @@ export interface Hunt {
   readonly how: 'crash' | 'cut' | 'sever' | 'pause' | 'hang' | 'fail'
   readonly offMs: number
   readonly perMille: number
-  /** Holders of acts, not leaders and candidates of a founding. */
+  /** Targets holders of the disruption lock, instead of leaders and bootstrap candidates. */
   readonly holder?: boolean
-  /** The other servers, while one holds an act that takes it down. */
+  /** Targets the other servers while one server holds the disruption lock to go down. */
   readonly beside?: boolean
-  /** The holder, while it runs an image on trial. */
+  /** Targets the lock holder during its trial boot. */
   readonly trial?: boolean
-  /** Throws the dice once for each candidacy, leadership or act, not at every look. */
+  /** Makes one random decision per candidacy, leadership or lock, instead of one per check. */
   readonly once?: boolean
 }
 

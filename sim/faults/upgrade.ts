@@ -1,4 +1,4 @@
-/** A person upgrades the operating systems. What an image does follows from its name (slots.ts). */
+/** An operator starts an OS upgrade. An image's name determines its behaviour (slots.ts). */
 import type { RolloutPolicy } from '../../src/core/plan/os.ts'
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'

@@ -1,4 +1,4 @@
-/** The machine loses its disk, and comes back as a new one. */
+/** The machine's disk is wiped, and the machine returns with a new identity. */
 import type { FaultType } from './fault.ts'
 
 export interface Wipe {

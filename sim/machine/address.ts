@@ -1,4 +1,6 @@
-/** The shared address on a network card. The kernel keeps it until its lifetime ends, whoever dies. */
+/**
+ * The shared address on a network interface. The kernel keeps it until its lifetime expires, even if the daemon dies.
+ */
 import type { AddressOrder } from '../../src/core/plan/orders.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
@@ -13,7 +15,7 @@ const TOOL_MS = [5, 20, 20, 200] as const
 
 export function createAddressPart(world: World, machine: Machine): AddressPart {
   let address: string | null = null
-  /** Counts changes of the lifetime, so that only the last one ends it. */
+  /** Counts lifetime updates, so that only the latest timer removes the address. */
   let change = 0
   let readyAt = 0
 
@@ -47,7 +49,7 @@ export function createAddressPart(world: World, machine: Machine): AddressPart {
 
   return {
     order: (order) => {
-      // One after the other, as the host runs them.
+      // Commands run sequentially, as on the real host.
       readyAt = Math.max(readyAt, world.now) + world.random.pick(TOOL_MS)
       const { state } = machine
       world.at(readyAt, () => {

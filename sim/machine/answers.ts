@@ -2,7 +2,7 @@
 import type { World } from '../engine/world.ts'
 
 export interface Answers {
-  /** @param isOwed whether the machine was awake all the time */
+  /** Expects a response. `isOwed` returns whether the machine has been running throughout. */
   expect(request: string, withinMs: number, isOwed: () => boolean): void
   given(request: string): void
   forget(): void

@@ -1,6 +1,6 @@
 /**
- * The host's part in a command for all machines (`muster run --all`). The command's words say what it
- * does: how, for how many milliseconds, and whether it succeeds.
+ * Simulates the host's part of `muster run --all`. The command's arguments specify its behaviour, its duration in
+ * milliseconds, and whether it succeeds.
  */
 
 import { GUARDED_COMMAND_ASK_MS } from '../../src/core/base/timing.ts'
@@ -71,7 +71,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
   const finish = (one: Turn): void => {
     const [how, , end] = one.order.words
     const reboots = how === 'reboots' && end !== 'fails'
-    // The world boots machines whose daemon runs.
+    // The simulator can reboot a machine only while its daemon runs.
     if (reboots && machine.state === null) {
       later(RETRY_MS, one, () => finish(one))
       return
@@ -88,7 +88,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
     tell(one.order)
   }
 
-  /** A daemon that is off hears it after its next start. */
+  /** Reports the result. A stopped daemon gets the result after its next start. */
   const tell = ({ attempt, hasBooted, words: [how] }: GuardedCommandOrder): void => {
     if (machine.state === null) return
     const isExpected = hasBooted && how === 'reboots'
@@ -117,7 +117,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
       else later(RETRY_MS, one, () => ask(one))
     },
     stopped: (power) => {
-      // A command that waits at its gate ends with the daemon.
+      // A command that has not started yet exits with the daemon.
       if (turn === null || (turn.isRunning && !power)) return
       if (turn.isRunning && turn.order.words[0] === 'stops') machine.datastore.hang(false)
       turn = null

@@ -15,7 +15,7 @@ export const NO_SNAPSHOT: HostProblem = {
   hint: 'bring it there, or abort the rollout',
 }
 
-/** A voter without its data cannot come back under its old name. A person removes the old one first. */
+/** A voter that lost its data cannot rejoin under its old name until an operator removes the old member. */
 export const STALE_MEMBER: HostProblem = {
   code: 'datastore.stale-member',
   severity: 'error',
@@ -30,7 +30,7 @@ export const KEEPS_FAILING: HostProblem = {
   hint: 'its log says why; it is started again with growing pauses',
 }
 
-/** The plan still has the member, but the datastore does not: a person broke the act in between. */
+/** The plan still lists a member that etcd has removed, because an operator broke the lock mid-removal. */
 export const MEMBER_REMOVED: HostProblem = {
   code: 'datastore.member-removed',
   severity: 'error',

@@ -1,16 +1,16 @@
-/** Which members of a datastore answer and work together. */
+/** Determines which datastore members are responsive, and whether they have a quorum. */
 
 import type { World } from '../engine/world.ts'
 import type { Datastore, Member } from './datastore.ts'
 import type { Machine } from './machine.ts'
 
-/** etcd changes its members only if all voters have been connected for so long. */
+/** etcd changes its membership only if all voters have been connected for this long. */
 const STEADY_MS = 5_000
 
 export interface DatastoreQuorums {
   answers(member: Member): boolean
   hasQuorum(store: Datastore, seenFrom: Machine): boolean
-  /** Even if the member reaches too few others itself. */
+  /** Whether the member has a leader, even if it cannot reach a quorum itself. */
   hasLeader(store: Datastore | null, member: Member): boolean
   isSteady(store: Datastore): boolean
 }

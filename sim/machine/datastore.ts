@@ -1,6 +1,6 @@
 /**
- * A model of etcd: data on disk wins over all flags, it works with a quorum of its own members, and takes one
- * learner at a time. The host here handles orders like src/host/distribution.
+ * A model of etcd. Data on disk overrides all flags, progress needs a quorum of etcd's own members, and only one
+ * learner can join at a time. The simulated host reconciles like src/host/distribution.
  */
 
 import type { Digest, NodeId } from '../../src/core/base/ids.ts'
@@ -19,14 +19,14 @@ export interface Datastore {
   readonly genesis: Digest
   readonly epoch: number
   readonly madeBy: string
-  /** It began with no data of another one. */
+  /** Whether the datastore started empty, instead of from another datastore's data. */
   readonly isInitialised: boolean
   members: Member[]
   readonly restoredIn: number | null
 }
 
 export interface Member {
-  /** Its machine may have another key by now. */
+  /** The node ID when the member joined. The machine may have a new identity by now. */
   readonly id: NodeId
   readonly name: string
   readonly machine: Machine
@@ -47,22 +47,22 @@ export type DatastoreCopy = { readonly data: Data | null; readonly k3s: K3sCopy 
 export interface DatastorePart extends Part {
   order(effect: Extract<Effect, { kind: 'distribution' }>): void
   factsAtStart(): DistributionFacts
-  /** Its member of the datastore with this ID is a voter that answers. */
+  /** Whether this machine is a responsive voter of the datastore with this ID. */
   serves(id: string | null): boolean
   copy(): DatastoreCopy
-  /** Only while off; null: the data is lost. */
+  /** Replaces the data while the machine is off. Null deletes the data. */
   restore(copy: DatastoreCopy | null): void
-  /** When its member last answered as a voter, and until when the host was mute. */
+  /** When the member last responded as a voter, and until when the driver did not report its state. */
   readonly servedAt: number
   readonly muteUntil: number
-  /** API server or kubelet, and this machine's Node. */
+  /** Whether the API server or kubelet, and this machine's Node, are ready. */
   isReady(): boolean
   readonly k3s: K3s['disk']
   readonly isSpoilt: boolean
-  /** It got settings with which k3s cannot start. */
+  /** Whether the machine has settings with which k3s cannot start. */
   isMisled(): boolean
   spoil(isSpoilt: boolean): void
-  /** Its member is a voter without data. */
+  /** Whether etcd lists this machine as a voter although it has lost its data. */
   isStale(): boolean
   isRemoved(): boolean
   readonly data: { readonly genesis: Digest; readonly epoch: number; readonly store: Datastore | null } | null
@@ -106,7 +106,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     const recorded = order !== null && order.kind !== 'none' ? order.clusterId : null
     const isExpected = recorded === null || recorded === store?.id
     const works = running && store !== null && hasQuorum(store, machine) && isExpected
-    // Nobody knows while it starts.
+    // While the member starts, it is unknown whether it has a leader.
     const isLeaderless = member?.running !== true || (running && !works && !hasLeader(store, member))
     const isSeen = (m: Member): boolean => answers(m) && world.network.passes(machine.index, m.machine.index)
     return {
@@ -178,7 +178,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
         stopMember()
         return
       case 'initialise':
-        // The plan gave up this data's epoch, so it is not a formed cluster's.
+        // The plan has abandoned this data's epoch, so the data does not belong to a formed cluster.
         if (data !== null && data.genesis === given.genesis && data.epoch < given.epoch) setAside()
         else if (data !== null && !isOurs) {
           counters.add('datastore data in the way')
@@ -223,7 +223,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     data = null
   }
 
-  /** From the machine's data of an earlier epoch. */
+  /** Rebuilds the datastore from this machine's data of an earlier epoch. */
   const reset = (given: KeptOrder, isOurs: boolean): void => {
     if (data === null || data.store === null || data.genesis !== given.genesis) {
       problem = NO_DATA
@@ -288,7 +288,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
       setAside()
     }
     if (data !== null && !isOurs) {
-      // The data is another cluster's, or of a later epoch than the plan's. A person decides.
+      // The data belongs to another cluster or to a later epoch than the plan's, so an operator must decide.
       counters.add('datastore data in the way')
       stopMember()
       return
@@ -309,7 +309,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     }
   }
 
-  /** As a learner, through any member that answers and has a quorum. */
+  /** Joins as a learner through any responsive member that has a quorum. */
   const enter = (given: KeptOrder, into: Data): void => {
     const through = world.datastores
       .flatMap((store) => store.members.map((member) => ({ store, member })))
@@ -414,7 +414,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
       told = ''
     },
     stopped: () => {
-      // The next run of the daemon has been told nothing yet.
+      // The next daemon process has not received any problem reports yet.
       toldProblems = []
       stopMember()
       polling += 1

@@ -1,6 +1,6 @@
 /**
- * A machine's disk: what a power cut would leave now. A write replaces the whole state atomically
- * (host/state/store.ts), so a cut leaves the old or the new one.
+ * A machine's durable state. A write replaces the whole state atomically (host/state/store.ts), so a power cut leaves
+ * either the old or the new state.
  */
 import { decode, encode } from '../../src/core/base/codec.ts'
 import { type Durable, durableSchema } from '../../src/core/state.ts'
@@ -8,7 +8,7 @@ import type { Random } from '../engine/random.ts'
 
 export type CrashPoint = 'before-write' | 'in-write' | 'after-write' | 'between-effects'
 
-/** Skips `skip` writes first. */
+/** A crash that triggers during a write, after `skip` writes have succeeded. */
 export interface Trap {
   readonly point: CrashPoint
   readonly power: boolean
@@ -18,12 +18,12 @@ export interface Trap {
 
 export interface Disk {
   readonly durable: Durable | null
-  /** Refuses writes: full, or read-only after an error. */
+  /** Whether the disk rejects writes, because it is full or read-only. */
   full: boolean
-  /** Milliseconds. */
+  /** Returns the duration of the next write in milliseconds. */
   latency(): number
   replace(durable: Durable): void
-  /** A power cut during the write. @returns whether the disk has the new state */
+  /** Simulates a power cut during a write, and returns whether the new state was stored. */
   tear(durable: Durable): boolean
   restore(durable: Durable | null): void
 }

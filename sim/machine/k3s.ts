@@ -1,6 +1,6 @@
 /**
- * A model of k3s on top of the datastore: restarts, tokens, node names, snapshots. Settings with the argument
- * `crash` never start, and no file has a checksum of nines.
+ * A model of k3s on top of the datastore, with restarts, tokens, node names and snapshots. k3s never starts with the
+ * argument `crash`, and no download matches a checksum of all nines.
  */
 
 import type { HostProblem } from '../../src/core/base/problem.ts'
@@ -16,13 +16,13 @@ export type K3sOrder = KubernetesOrder
 interface Api {
   /** Secret that encrypts the datastore's content. A server starts only with the right one. */
   serverSecret: string
-  /** Of each running server, by machine. Agents join with it. */
+  /** The agent secret that each running server accepts, by machine index. */
   readonly agentSecrets: Map<number, string>
   readonly nodes: Map<string, { readonly password: string; machine: Machine; version: string }>
 }
 
 interface Disk {
-  /** Of the settings that k3s was last started with. */
+  /** The revision of the settings that k3s was last started with. */
   revision: number | null
   version: string
   snapshot: string | null
@@ -30,7 +30,7 @@ interface Disk {
   prepared: ReadonlySet<number>
   /** Arguments that k3s compares when a server joins. */
   compared: string
-  /** Made with the disk. A node's name belongs to the machine with this password. */
+  /** The node password, which is created with the disk. k3s binds a node name to this password. */
   readonly password: string
 }
 
@@ -43,7 +43,7 @@ export interface Beneath {
 }
 
 export interface K3s {
-  /** @returns whether the datastore's member, where there is one, may run now */
+  /** Reconciles k3s, and returns whether the datastore member, if any, may run now. */
   look(order: K3sOrder, beneath: Beneath): boolean
   facts(order: K3sOrder | null, base: DistributionFacts): DistributionFacts
   made(store: Datastore, order: K3sOrder): void
@@ -52,7 +52,7 @@ export interface K3s {
   wiped(): void
   copy(): K3sCopy
   restore(copy: K3sCopy): void
-  /** k3s fails to start or change. */
+  /** Makes k3s fail whenever it is started or reconfigured. */
   spoil(isSpoilt: boolean): void
   readonly disk: Readonly<Disk>
   isReady(): boolean
@@ -63,7 +63,7 @@ export interface K3s {
 const PREPARE_MS = [200, 800, 3_000, 15_000] as const
 const SNAPSHOT_MS = [300, 2_000] as const
 const RESTART_MS = [1_000, 3_000, 8_000] as const
-/** For settings without a version. */
+/** The preinstalled version, which applies if the settings name none. */
 const INSTALLED = 'v1.30.0+k3s1'
 const BAD_CHECKSUM = '9'.repeat(64)
 
@@ -108,7 +108,7 @@ export function createK3s(world: World, machine: Machine): K3s {
   let snapshotAt: number | null = null
   let outUntil = 0
   let isSpoilt = false
-  /** An agent's process, or a server's part beside the datastore. */
+  /** Whether the agent process, or the server apart from its datastore, is running. */
   let isUp = false
   let isReady = false
   let problem: HostProblem | null = null
@@ -163,7 +163,7 @@ export function createK3s(world: World, machine: Machine): K3s {
     world.trace?.machine(machine, `has the snapshot ${name}`)
   }
 
-  /** k3s is down meanwhile, and for a while after. */
+  /** Applies new settings. k3s is down during the change and for a while afterwards. */
   const change = (order: K3sOrder, beneath: Beneath): void => {
     const wasRunning = order.role === 'server' ? beneath.isRunning() : isUp
     const before = { revision: disk.revision, version: disk.version }
@@ -189,7 +189,7 @@ export function createK3s(world: World, machine: Machine): K3s {
       return passes(machine.index, server.index) && passes(server.index, machine.index) ? [server] : []
     })
 
-  /** @returns whether the datastore has the new token, which needs a quorum */
+  /** Rotates the server token, which needs a quorum. Returns whether the datastore has the new token. */
   const renew = (order: K3sOrder, api: Api): boolean => {
     const wanted = textOf(order.secret)
     if (!order.renews || api.serverSecret === wanted) return true
@@ -257,7 +257,7 @@ export function createK3s(world: World, machine: Machine): K3s {
     },
     look: (order, beneath) => {
       problem = null
-      // Current settings come before the next ones.
+      // Prepare the current settings before the upcoming ones.
       const { revision, settings } = order
       if (disk.revision !== revision) prepare({ revision, settings })
       prepare(order.prepare)
@@ -365,6 +365,6 @@ export function minorsBetween(from: string, to: string): number {
   return b.minor - a.minor
 }
 
-/** Facts that are reported when they change. */
+/** Serialises the fields whose changes are reported to the core. */
 export const k3sWord = ({ ready, revision, prepared, snapshot, version, nodes }: DistributionFacts): string =>
   `${ready} ${revision} ${prepared} ${snapshot} ${version} ${nodes.map((node) => `${node.name}${node.ready}${node.version}`).join()}`

@@ -1,4 +1,4 @@
-/** A kubelet's port, which the kernel answers for: a machine's mesh outlives its daemon, but not a power cut. */
+/** Simulates probes of the kubelet port. A machine responds even without its daemon, but not without power. */
 import { PROBE_MS } from '../../src/core/base/timing.ts'
 import type { Effect } from '../../src/core/events.ts'
 import type { World } from '../engine/world.ts'
@@ -11,7 +11,7 @@ export function probeKubelets(world: World, from: Machine, effect: Extract<Effec
     const answers =
       other?.mesh.isUp() === true && from.mesh.isUp() && world.network.passes(from.index, other.index)
     if (answers) world.counters.add('kubelets that answered')
-    // A machine whose host has reported its own mesh as down has not missed anybody.
+    // A failed probe does not count if the prober's own mesh is down.
     else if (state?.mesh.up === true) world.oracles.failover.missed(from, id)
     return answers ? [] : id
   })

@@ -1,6 +1,6 @@
 /**
- * A simulated machine. It handles the core exactly like the host's driver (the duties are at the head of
- * src/core/node.ts), but may die in the middle of it.
+ * A simulated machine. It drives the core exactly like the real host (see the header of src/core/node.ts), but can
+ * crash at any point.
  */
 
 import { assertNever, type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
@@ -33,7 +33,7 @@ export interface Machine extends Endpoint {
   /** Null while the daemon is down. */
   readonly state: NodeState | null
   readonly paused: boolean
-  /** Without a pause or a full disk. */
+  /** The time since which the machine has run without a freeze or a full disk. */
   readonly awakeSince: number
   readonly leftAt: number
   readonly mesh: MeshPart
@@ -44,9 +44,9 @@ export interface Machine extends Endpoint {
   readonly shutdown: ShutdownPart
   readonly settings: Settings
   readonly core: Core
-  /** Restarts the daemon with another muster, unless the machine is off. */
+  /** Installs another muster release, and restarts the daemon unless the machine is off. */
   install(core: Core): void
-  /** Monotonic. */
+  /** Returns the machine's monotonic time. */
   clock(): Millis
   boot(): void
   crash(power: boolean): void
@@ -55,12 +55,12 @@ export interface Machine extends Endpoint {
   resume(): void
   die(): void
   readonly isDead: boolean
-  /** Before the machine was wiped, oldest first. */
+  /** The machine's node IDs from before it was wiped, oldest first. */
   readonly formerIds: readonly NodeId[]
   expectAnswer(request: string, withinMs: number): void
-  /** Becomes a new machine: empty disk, new keys. Only while off. */
+  /** Gives the machine an empty disk and new keys. The machine must be off. */
   wipe(): void
-  /** As {@link wipe}, but the datastore's data stays. */
+  /** Like {@link wipe}, but keeps the datastore's data. */
   forget(): void
   readonly lanAddress: string
   readonly endpoint: string
@@ -69,9 +69,9 @@ export interface Machine extends Endpoint {
   jump(byMs: number): void
   /** Copies the disk, for {@link restore}. */
   keep(): void
-  /** Only while off. @returns whether there was a copy */
+  /** Reverts to the saved disk copy, and returns whether there was one. The machine must be off. */
   restore(): boolean
-  /** Only while off: clones the other machine's disk, keys included. */
+  /** Clones another machine's disk, including its keys. The machine must be off. */
   become(original: Machine, hasFingerprint: boolean): void
   handle(event: Event): void
 }
@@ -90,14 +90,14 @@ export function createMachine(
   const random: Random = randomFrom(world.seed, `machine ${index}`)
   const { counters, oracles } = world
   let core = coreOf(plan.release ?? 'present')
-  /** The machine is on, and its muster exits at a state of a later level (host/state/state-format.ts). */
+  /** Whether the daemon exits because its state has a newer format level (host/state/state-format.ts). */
   let isTooOld = false
   let life = 0
   let keys = identityAt(identities, 0)
   let disk = createDisk(random, plan.diskMs, world.encoded)
   let state: NodeState | null = null
   let bootedAt = 0
-  /** Work of earlier runs of the process is void. */
+  /** Counts daemon starts, so that callbacks from an earlier process are ignored. */
   let run = 0
   let paused = false
   let awakeSince = 0
@@ -312,7 +312,7 @@ export function createMachine(
         world.network.send(index, effect.to, effect.message)
         return
       case 'dial':
-        // Here no key connects to itself. test/e2e has what a real network does.
+        // The simulator never connects two machines with the same key. test/e2e covers that on a real network.
         if (effect.peer !== keys.id) world.network.dial(index, effect.peer)
         return
       case 'mesh':
@@ -336,7 +336,7 @@ export function createMachine(
         probeKubelets(world, machine, effect)
         return
       case 'ask-apps':
-        // There are no pods here. The answer takes no time, as it waits for nothing.
+        // The simulator has no pods, so it immediately reports that no app lacks replicas.
         world.at(world.now, () => handle({ kind: 'apps', at: effect.at, short: [] }))
         return
       case 'serving':
@@ -373,7 +373,7 @@ export function createMachine(
           if (effect.peers.includes(other.keys.id)) world.network.breakLink(index, other.index, [500])
         return
       case 'bug':
-        // A daemon would show it and go on. Here it must not pass unseen.
+        // The real daemon would report the exception and continue. The simulator must fail the run.
         throw effect.error
       case 'log':
         counters.logged(effect.event)
@@ -384,7 +384,7 @@ export function createMachine(
     }
   }
 
-  /** Only one wake-up is in the queue. If the deadline has moved back, it comes early and checks again. */
+  /** Schedules the next wake-up. Only one is queued, so after a postponed deadline it fires early and reschedules. */
   const rearm = (): void => {
     if (state === null || busy || paused) return
     const now = clock()

@@ -1,4 +1,4 @@
-/** What carries out a machine's orders. Here is the mesh: an interface, and paths to peers. */
+/** The interface of simulated host components, and the simulated mesh with its paths to peers. */
 
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import type { Effect } from '../../src/core/events.ts'
@@ -8,20 +8,20 @@ import type { Machine } from './machine.ts'
 
 export interface Part {
   started(): void
-  /** With `power` the whole machine ended, not only the daemon. */
+  /** Called when the daemon stops. If `power` is set, the whole machine has stopped. */
   stopped(power: boolean): void
   wiped(): void
   hang(hangs: boolean): void
-  /** Commands fail, which the part reports. */
+  /** Makes commands fail, which the component reports. */
   fail(fails: boolean): void
-  /** It works, but reports nothing. */
+  /** Keeps the component working, but suppresses its reports. */
   mute(isMute: boolean): void
   muted(): boolean
   readonly toldProblems: readonly HostProblem[]
 }
 
 export interface MeshPart extends Part {
-  /** The interface is gone, and cannot be made. */
+  /** Removes the mesh interface, and prevents it from being re-created. */
   lose(isLost: boolean): void
   order(effect: Extract<Effect, { kind: 'mesh' }>): void
   address(): string | null
@@ -29,7 +29,7 @@ export interface MeshPart extends Part {
   knows(machine: number): Known
 }
 
-/** A peer at another address than ordered may still find this machine. */
+/** What this machine knows about a peer. A peer with an outdated endpoint can still initiate the connection. */
 type Known = typeof STRANGER | typeof PEER | typeof FOUND
 const STRANGER = 0
 const PEER = 1
@@ -45,10 +45,10 @@ const COMMAND_FAILED: HostProblem = {
   hint: 'it is tried again',
 }
 
-/** WireGuard in the kernel: the interface outlives the daemon, but not the machine. */
+/** Simulates kernel WireGuard, whose interface survives a daemon restart but not a reboot. */
 export function createMeshPart(world: World, machine: Machine): MeshPart {
   let order: MeshOrder | null = null
-  /** What the interface follows: an older order, while commands hang or fail. */
+  /** The configuration in effect, which is outdated while commands hang or fail. */
   let applied: MeshOrder | null = null
   let isUp = false
   let isLost = false
@@ -57,11 +57,11 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
   let mute = false
   let looking = false
   let told: MeshFacts | null = null
-  /** By the machines' numbers. Made anew when an order changed, or a machine moved. */
+  /** These tables are indexed by machine, and rebuilt when the configuration or a machine's address changes. */
   let surveyed = -1
   let known: Known[] = []
   let places: (number | null)[] = []
-  /** As of `lookedAt`, a number of changes of all meshes. */
+  /** The paths, as of the value `lookedAt` of the global mesh change counter. */
   let paths: ('direct' | 'none')[] = []
   let lookedAt = -1
 
@@ -94,7 +94,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
     if (place === null || !world.network.passes(machine.index, place)) return 'none'
     const mesh = world.machines[place]?.mesh
     if (mesh === undefined || !mesh.isUp() || known[place] === STRANGER) return 'none'
-    // One side needs to know the other's address; the other answers.
+    // A path exists if at least one side knows the other's address.
     const theirs = mesh.knows(machine.index)
     return theirs === FOUND || (theirs === PEER && known[place] === FOUND) ? 'direct' : 'none'
   }
@@ -106,7 +106,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
     const before = told
     const up = isUp && applied?.address === order.address
     const { changes, changedAt, cutAt } = world.meshes
-    // Of a thousand paths few have changed: only those with a change at one end, or after a cut.
+    // Recompute a path only if one of its ends or a partition has changed.
     const isNew = (at: number | undefined): boolean => (at ?? 0) > lookedAt
     const isAllNew = isNew(cutAt) || isNew(changedAt[machine.index])
     places.forEach((place, i) => {

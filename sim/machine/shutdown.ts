@@ -1,6 +1,6 @@
 /**
- * A machine's part in a shutdown: what src/features/shutdown does around src/features/shutdown/core, in virtual time. Calls are
- * slow or lost, and wait for a frozen receiver. Stopping the apps and making the backup may never end.
+ * Simulates the daemon code around src/features/shutdown/core in virtual time. RPCs can be slow or lost, and block on a
+ * frozen receiver. Stopping the apps and making the backup can hang.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { isAlive } from '../../src/core/consensus/heartbeats.ts'
@@ -43,15 +43,15 @@ const WORK_MS = [100, 3_000, 3_600_000] as const
 const POWER_OFF_MS = [10, 500, 3_000] as const
 
 export class ShutdownPart {
-  /** From its power-off until somebody powers the machine on. */
+  /** Returns how long the machine stays off after a shutdown. */
   offMs = (): number => 0
   readonly #world: World
   readonly #machine: Machine
   readonly #random: Random
-  /** As on the disk. */
+  /** The persisted shutdown record. */
   #record: ShutdownRecord | null = null
   #poweredAt: number | null = null
-  /** What was begun in an earlier phase, or by an earlier daemon, is void. */
+  /** The work in progress. Replacing this object cancels the work of an earlier phase or daemon. */
   #work = { callees: new Map<NodeId, Callee>(), begun: new Set<string>() }
 
   constructor(world: World, machine: Machine) {
@@ -60,7 +60,7 @@ export class ShutdownPart {
     this.#random = randomFrom(world.seed, `shutdown ${machine.index}`)
   }
 
-  /** The daemon starts. */
+  /** Called when the daemon starts. */
   start(): ShutdownHold {
     this.#poweredAt ??= this.#world.now
     this.#keep(this.#record && recordAt(this.#record, this.#uptime()))
@@ -168,7 +168,7 @@ export class ShutdownPart {
     )
   }
 
-  /** A timer of this phase. It is late while the machine is frozen. */
+  /** Sets a timer for the current phase, which is delayed while the machine is frozen. */
   #after(ms: number, run: (record: ShutdownRecord, state: NodeState) => void): void {
     const work = this.#work
     this.#world.at(this.#world.now + ms, () => {

@@ -1,12 +1,10 @@
 /**
- * An operating system with slots. A machine that loses its power on trial boots what ran before, and has one
- * second try with each image.
+ * Simulates an OS with A/B slots. A machine that loses power in a trial boot falls back, and retries each image once.
  *
- * An image's name says what it does: `panics` dies before the daemon starts, `sick` fails the user's own
- * checks, and `missing` can be had from nowhere. Five cut their machine off: `alone` both ways, `deaf` hears
- * nobody, `mute` is heard by nobody, `router` cuts off the whole site (all agents, and some servers that are
- * no majority), and `shut` spares the mesh.
- * `podless` looks healthy, but fails the serving checks.
+ * An image's name determines its behaviour. `panics` crashes before the daemon starts, `sick` fails the user's health
+ * checks, `missing` cannot be downloaded, and `podless` fails only the serving checks. Five images break the network:
+ * `alone` blocks both directions, `deaf` incoming traffic, and `mute` outgoing traffic. `router` isolates all agents
+ * and a minority of the servers, and `shut` blocks everything except the mesh.
  */
 import type { OsFacts, OsOrder, OsRollout } from '../../src/core/plan/os.ts'
 import { majorityOf } from '../../src/core/plan/quorum.ts'
@@ -25,11 +23,11 @@ export interface OsPart {
   readonly booted: string
   readonly kept: ReadonlySet<string>
   readonly isOnTrial: boolean
-  /** The attempt that begins once more, after the power was cut on trial. */
+  /** The attempt that is being retried after a power cut during its trial boot. */
   readonly again: number | null
   readonly isSick: boolean
   readonly isCutOff: boolean
-  /** How long after its hours the machine was last told to go down into an image. */
+  /** How long after the end of the maintenance window the last reboot into a new image was requested. */
   readonly lateMs: number
   errorOf(os: OsRollout): string | null
 }
@@ -38,10 +36,10 @@ const LOOK_MS = 500
 const STAGE_MS = [500, 2_000, 10_000] as const
 const CHECK_MS = [500, 3_000, 15_000] as const
 const DRAIN_MS = [200, 3_000] as const
-/** Where a rollout keeps to hours: often they end meanwhile. */
+/** Drain times for rollouts with a maintenance window, so that the window often closes mid-drain. */
 const SLOW_DRAIN_MS = [3_000, 30_000] as const
 const REBOOT_MS = [3_000, 10_000, 30_000] as const
-/** Longer than a machine waits before it gives its turn back, by day too. */
+/** The simulated day. The time outside the window is long enough for a machine to decline its rollout step. */
 const DAY_MS = 150_000
 const NIGHT_MS = 60_000
 
@@ -53,16 +51,16 @@ const BAD = ['panics', 'sick', 'missing', 'podless', ...CUTTING] as const
 const isOf = (digest: string, kind: (typeof BAD)[number]): boolean => digest.startsWith(kind)
 
 interface Disk {
-  /** Boots when no trial is armed. */
+  /** The image that boots if no trial boot is armed. */
   readonly good: string
-  /** Confirmed before, and still in the other slot. */
+  /** The previously confirmed image, which is still in the other slot. */
   readonly former: string | null
   readonly staged: { readonly number: number; readonly digest: string } | null
   readonly armed: { readonly attempt: number; readonly digest: string; readonly isTried: boolean } | null
   readonly fallback: OsFacts['fallback']
-  /** The last image that had its second try. */
+  /** The last image whose trial boot was retried. */
   readonly again: { readonly digest: string; readonly attempt: number } | null
-  /** The attempt of the last reboot: one is enough. */
+  /** The attempt of the last reboot, so that each attempt reboots only once. */
   readonly rebooted: number
 }
 
@@ -78,7 +76,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   let doing: { readonly key: string; readonly at: number } | null = null
   let looking = false
   let told = ''
-  /** For its next boot. */
+  /** The attempt for which the machine is about to reboot. */
   let leaving: number | null = null
   let heal: (() => void) | null = null
   let awakeMs = 0
@@ -104,26 +102,26 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
 
   const isReversible = (): boolean => disk.armed === null && (disk.good !== booted || disk.former !== null)
 
-  /** By the machine's own clock. */
+  /** Returns the time since the maintenance window closed, by the machine's own clock. */
   const sinceNight = (): number =>
     order?.window == null ? 0 : Math.max(0, ((world.now + dusk) % DAY_MS) - NIGHT_MS)
 
   const trial = (): number | null => (disk.armed?.isTried === true ? disk.armed.attempt : null)
 
-  /** What firmware and boot loader do: an image on trial boots once, after that the confirmed one. */
+  /** Simulates the boot loader, which boots a trial image once, and the confirmed image after that. */
   const bootMachine = (): void => {
     boot()
     const kind = CUTTING.find((cuts) => isOf(booted, cuts))
     if (kind === undefined) return
     counters.add('machines that their image cuts off')
     const side = kind === 'router' ? siteOf(machine) : [machine.index]
-    // The last place is a liar's.
+    // The last index belongs to the Byzantine node.
     const others = [...world.machines.keys(), world.machines.length].filter((i) => !side.includes(i))
     const [from, to] = kind === 'deaf' ? [others, side] : [side, others]
     heal = world.network.cut(from, to, kind === 'deaf' || kind === 'mute', kind === 'shut')
   }
 
-  /** Agents, and as many servers as leave the others a majority. */
+  /** Returns all agents, and as many servers as possible while the other servers keep a majority. */
   const siteOf = ({ index, keys }: Machine): number[] => {
     const voters = world.oracles.plans.newest()?.plan.voters ?? []
     const few = voters.filter((id) => id !== keys.id).slice(0, Math.max(0, majorityOf(voters.length) - 2))
@@ -202,7 +200,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     return world.now >= doing.at
   }
 
-  /** No power cut boots an image whose turn has ended. */
+  /** Disarms the trial boot, so that a power cut cannot boot an image whose rollout step has ended. */
   const withdraw = (): void => {
     if (armed() === null) return
     counters.add('systems disarmed')
@@ -225,7 +223,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     const drainMs = window === null ? DRAIN_MS : SLOW_DRAIN_MS
     const digest = target?.images[0]?.digest ?? ''
     switch (step.kind) {
-      // An image that is not confirmed is booted once here, whatever is done.
+      // There is nothing to do, because this model boots an unconfirmed image only once.
       case 'disown':
       case 'wait':
         doing = null
@@ -275,7 +273,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         if (trial() !== step.attempt) break
         counters.add('systems taken back')
         disk = { ...disk, armed: null, fallback: { attempt: step.attempt, reason: step.reason } }
-        // A machine with a sick image goes down at any hour.
+        // A fallback ignores the maintenance window.
         lateMs = 0
         goDown(step.attempt, null)
         return
@@ -359,7 +357,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     },
     errorOf: ({ target, isBack }) => {
       const digests = target.images.map(({ digest }) => digest)
-      // An image on trial only needs a reboot to be given up.
+      // A trial image can always be rolled back with a reboot.
       const isStuck = disk.armed === null && !isReversible()
       if (isBack) return digests.includes(booted) && isStuck ? 'there is nothing to go back to' : null
       const isBad = digests.some((digest) => BAD.some((kind) => isOf(digest, kind)))

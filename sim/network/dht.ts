@@ -1,4 +1,4 @@
-/** The DHT for a reader: after a delay the last value under a key, by any writer, or nothing. */
+/** A simulated DHT. After a delay, a lookup returns the last value that anyone wrote for the key, or nothing. */
 
 import type { Digest } from '../../src/core/base/ids.ts'
 import type { LeaderRecord } from '../../src/core/consensus/leader-record.ts'

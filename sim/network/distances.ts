@@ -1,6 +1,6 @@
 /**
- * Which peers a machine has and, in scenarios of several sites, how far they are. As in src/host/net/p2p that
- * is known two round trips later, and near peers are left out.
+ * Reports a machine's peers and, in multi-site scenarios, their latencies. As in src/host/net/p2p, a measurement takes
+ * two round trips, and nearby peers are omitted.
  */
 
 import type { NodeId } from '../../src/core/base/ids.ts'

@@ -1,9 +1,9 @@
 /**
- * The network between machines, as libp2p shows it: each side notices in its own time that a connection
- * opened or broke. Ordered: like a stream. Wild: messages are lost, duplicated and reordered.
+ * Simulates the network as libp2p presents it: each side notices separately that a connection has opened or closed. An
+ * ordered network behaves like a stream. An unordered network loses, duplicates and reorders messages.
  *
- * From {@link CROWD_FROM} endpoints on, each has connections to some random others, and connects to any other
- * first when it sends to it, within the host's limits.
+ * In a large cluster, each endpoint keeps connections to a few random peers, and dials others on demand within the
+ * host's limits.
  */
 
 import type { NodeId } from '../../src/core/base/ids.ts'
@@ -23,33 +23,33 @@ export const addressesOf = (lanAddress: string, endpoint: string): Event => ({
   lanAddress,
 })
 
-/** Each time is a list to draw from, milliseconds. */
+/** Each duration is a list of milliseconds from which values are picked at random. */
 export interface NetworkPlan {
   readonly ordered: boolean
   readonly delaysMs: readonly number[]
-  /** Wild networks only. */
+  /** Loss and duplication apply only to unordered networks. */
   readonly lossPerMille: number
   readonly duplicatePerMille: number
-  /** For one direction of a link. Only encoded messages have a length. */
+  /** The bandwidth of one direction of a link. It applies only if messages are encoded. */
   readonly bytesPerSecond?: number
   readonly corruptPerMille?: number
-  /** `apartMs`: additional delay between sites. */
+  /** Each machine's site, and the additional latency between sites. */
   readonly sites?: { readonly of: readonly number[]; readonly apartMs: number }
-  /** In a crowd: connections from non-members; by default as many as the host accepts. */
+  /** The limit for connections from non-members in a large cluster. It defaults to the real host's limit. */
   readonly strangersMax?: number
-  /** In a crowd. */
+  /** In a large cluster, one in this many machines is behind a NAT router. */
   readonly behindEvery?: number
-  /** From when both machines are up to their first connection. */
+  /** The delay until two running machines first connect. */
   readonly discoverMs: readonly number[]
-  /** From a broken connection, or a healed cut, to the next connection. */
+  /** The delay until machines reconnect after a broken connection or a partition. */
   readonly redialMs: readonly number[]
-  /** Until one side notices that the other is gone. */
+  /** The delay until one side notices that the other is gone. */
   readonly noticeMs: readonly number[]
 }
 
 export interface Endpoint {
   readonly index: number
-  /** Null while it is off. */
+  /** Returns null while the endpoint is off. */
   id(): NodeId | null
   connected(peer: NodeId): void
   disconnected(peer: NodeId): void
@@ -59,28 +59,28 @@ export interface Endpoint {
 export interface Network {
   plug(endpoint: Endpoint): void
   joined(index: number): void
-  /** `silent`: others notice late, as after a power cut. */
+  /** Takes an endpoint offline. If `silent` is set, peers notice only after a timeout, as after a power cut. */
   left(index: number, silent: boolean): void
   send(from: number, to: NodeId, message: Message): void
   dial(from: number, to: NodeId): void
   breakLink(a: number, b: number, redialMs?: readonly number[]): void
-  /** @param isMeshSpared cut only connections, and let the mesh's packets pass */
+  /** Creates a partition, and returns a function that heals it. With `isMeshSpared`, mesh packets still pass. */
   cut(from: readonly number[], to: readonly number[], oneWay: boolean, isMeshSpared?: boolean): () => void
   slow(index: number, byMs: number): void
   /** Null if all machines are at one site. */
   roundTripMs(a: number, b: number): number | null
-  /** By the mesh, both ways. */
+  /** Whether mesh packets pass in both directions. */
   passes(a: number, b: number): boolean
   connects(a: number, b: number): boolean
-  /** Endpoints that this one takes for connected. */
+  /** Returns the endpoints that this endpoint believes to be connected. */
   peersOf(index: number, sinceMs?: number): number[]
 }
 
 export const CROWD_FROM = 66
-/** The host keeps more (connection-limit.ts). Fewer are harder for the core, and cheaper here. */
+/** The real host keeps more connections (connection-limit.ts). Fewer are a harder test, and cheaper to simulate. */
 const CONNECTIONS_KEPT = 10
 
-/** Until keep-alives give up a connection over a cut. */
+/** The delay until keepalives close a connection across a partition. */
 const GIVE_UP_MS = [1_500, 6_000, 20_000] as const
 
 interface Waiting {
@@ -92,26 +92,26 @@ interface Waiting {
 interface Lane {
   readonly from: Endpoint
   readonly to: Endpoint
-  /** Cuts, and those that spare the mesh. */
+  /** The number of partitions on this path, and how many of those let mesh packets pass. */
   blocked: number
   spared: number
-  /** The peer that `to` believes to be connected with, and since when. */
+  /** The peer that `to` believes it is connected to, and since when. */
   told: NodeId | null
   toldAt: number
   waiting: Waiting[]
-  /** In a crowd: messages from before there was a connection. */
+  /** In a large cluster, the messages that wait for a connection. */
   outbox: { readonly at: number; readonly message: Message }[]
   lastAt: number
-  /** Counts connections: messages of an earlier one never arrive. */
+  /** Counts connections, so that messages from an earlier connection are never delivered. */
   epoch: number
-  /** In a crowd: what `to` takes from `from`. */
+  /** In a large cluster, the rate limits that `to` applies to `from`. */
   budgets: PeerLimits | null
 }
 
 interface Link {
   readonly lanes: readonly [Lane, Lane]
   up: boolean
-  /** Counts openings and breaks: events of earlier ones are void. */
+  /** Counts connects and disconnects, so that outdated events are ignored. */
   generation: number
   tryAt: number
 }
@@ -119,7 +119,7 @@ interface Link {
 export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean, size: number): Network {
   const endpoints: Endpoint[] = []
   const links: (Link | undefined)[][] = []
-  /** In a crowd most pairs never have a link. */
+  /** Links are tracked per endpoint, because most pairs in a large cluster never have one. */
   const neighbours: Set<number>[] = []
   const isCrowd = size >= CROWD_FROM
   const random: Random = randomFrom(world.seed, 'network')
@@ -139,7 +139,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     (slowness[lane.from.index] ?? 0) +
     (slowness[lane.to.index] ?? 0)
   const indexes = new Map<NodeId, number>()
-  /** Clones: endpoints with the same ID. A sender reaches now one, now the other. */
+  /** Endpoints that share an ID because of a cloned disk. A sender may reach any of them. */
   const twins = new Map<NodeId, Set<number>>()
   const indexOf = (id: NodeId, from: number): number => {
     const some = twins.get(id)
@@ -149,7 +149,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     )
     return reached.length === 0 ? (indexes.get(id) ?? -1) : random.pick(reached)
   }
-  /** Only clones allow another connection to the same ID. */
+  /** Whether there is a second connection to the same ID, which happens only with clones. */
   const hasAnother = (lane: Lane, peer: NodeId): boolean =>
     [...(twins.get(peer) ?? [])].some((index) => {
       const other = laneOf(index, lane.to.index)
@@ -261,7 +261,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     for (const { message } of waited) send(back.from.index, peer, message)
   }
 
-  /** Some messages under way may still arrive before the other side notices. */
+  /** Closes a link. Messages in flight may still arrive before the other side notices. */
   const close = (link: Link, notice: readonly number[], redialMs = plan.redialMs): void => {
     if (!link.up) return
     count(link, -1)
@@ -304,7 +304,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     if (lane.epoch !== epoch) return
     const head = lane.waiting[0]
     if (head === undefined) return
-    // During a cut a stream holds messages back, and delivers them late.
+    // During a partition, a stream buffers messages and delivers them late.
     if (lane.blocked > 0 || lane.told !== head.sender) {
       world.at(world.now + (lane.blocked > 0 ? 200 : 1), () => pump(lane, epoch))
       return
@@ -351,7 +351,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     }
   }
 
-  /** The cipher stops every flipped bit. Were one to pass, the decoder would have to refuse the message. */
+  /** Flips a bit. The real cipher detects that, but the decoder must also handle the corrupted message safely. */
   const corrupt = (link: Link, bytes: Uint8Array): void => {
     const at = random.below(bytes.length)
     bytes[at] = (bytes[at] ?? 0) ^ (1 << random.below(8))

@@ -1,30 +1,27 @@
-/**
- * Relays for machines behind routers, as in src/host/net/p2p/relay: a third machine carries the connection of
- * two that cannot dial each other.
- */
+/** Simulates relays as in src/host/net/p2p/relay: a third machine connects two machines that are behind NAT routers. */
 import { RELAYED_MAX } from '../../src/host/net/p2p/relay/relay-budget.ts'
 import type { Random } from '../engine/random.ts'
 
-/** As many as relay-dialling.ts asks in a row. */
+/** The number of relays that relay-dialling.ts tries in sequence. */
 const ASKED = 4
 
 type Pair = readonly [number, number]
 
 export interface Relays {
-  /** Directly, or through a relay. */
+  /** Returns whether the two machines can connect, directly or through a relay. */
   connect(a: number, b: number): boolean
-  /** @returns those whose connection ends with that of these two */
+  /** Returns the pairs whose relayed connection depended on the connection between these two machines. */
   parted(a: number, b: number): readonly Pair[]
 }
 
-/** @param every one machine in so many is behind a router */
+/** Creates the relays. One in `every` machines is behind a NAT router. */
 export function createRelays(
   every: number | undefined,
   random: Random,
   connected: (index: number) => readonly number[],
 ): Relays {
   if (every === undefined) return { connect: () => true, parted: () => [] }
-  /** By the two ends. */
+  /** The relayed connections, keyed by their two ends. */
   const carriers = new Map<string, { readonly ends: Pair; readonly relay: number }>()
   const carried = new Map<number, number>()
   const isBehind = (index: number): boolean => index % every === every - 1

@@ -1,4 +1,4 @@
-/** Rule 12: of the servers of one era, one at a time answers for the shared address. */
+/** Checks rule 12: at most one server of a cluster generation holds the shared address. */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
@@ -20,7 +20,7 @@ export function createAddressOracle(
   return {
     taken: (machine, address) => {
       const plan = planOf(machine)
-      // A voter that lies may promise the address to everybody.
+      // A Byzantine voter may grant the lease to every server.
       if (plan === undefined || plan.voters.some((id) => liars.has(id))) return
       for (const other of world().machines) {
         if (other === machine || other.address.held() !== address || planOf(other)?.era !== plan.era) continue

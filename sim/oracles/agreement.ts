@@ -1,6 +1,6 @@
 /**
- * Rule 11 at the end: when faults are over, each node's status must say what an all-seeing observer sees, and
- * wait for nothing that is there.
+ * Checks rule 11 after all faults have ended: each node's status must match the real state, and must not wait for
+ * anything that has already happened.
  */
 
 import { commandText } from '../../src/core/plan/command-rollout.ts'
@@ -17,7 +17,7 @@ export function differs(
   up: ReadonlyMap<string, Machine>,
 ): string | null {
   const { cluster, distribution } = status
-  // liveness.ts checks whether these should have ended.
+  // liveness.ts checks whether these rollouts should have finished.
   const target = plan.os?.target
   const image = target?.version ?? target?.images[0]?.digest.slice(0, 12) ?? null
   const command = plan.errand === undefined ? null : commandText(plan.errand.words)
@@ -31,7 +31,7 @@ export function differs(
   )
   const { replication } = world.oracles
   const newest = replication.newest(plan.era)
-  // An only voter tells nobody that it leads a later term. A liar may be believed when it says so.
+  // A single voter does not announce a new term, and nodes may believe a Byzantine voter that claims one.
   const { leader, term } = cluster
   const isLater = leader !== null && term > (newest?.term ?? 0)
   const isAgreed = isLater && replication.isElected(plan.era, term, leader, plan.voters)
@@ -56,13 +56,13 @@ export function differs(
   return differsInHealth(world, status, plan, up)
 }
 
-/** By the plan, or by an entry that a machine signed, whose voters it then hears. */
+/** Whether a Byzantine node is a voter in the plan, or in an uncommitted entry that a machine has signed. */
 export const mayMislead = (world: World, plan: Plan): boolean =>
   [plan, ...world.machines.flatMap(({ disk }) => disk.durable?.voting.accepted?.plan ?? [])].some(
     ({ voters }) => voters.some((id) => world.oracles.liars.has(id)),
   )
 
-/** With lost messages, machines seem to come and go. */
+/** Compares the reported health with the real state. Message loss can make machines appear to flap. */
 function differsInHealth(
   world: World,
   status: StatusDocument,
@@ -81,7 +81,7 @@ function differsInHealth(
     .filter(({ role, id }) => role === 'server' && !liars.has(id))
     .map(({ id }) => up.get(id))
   const isHurt = servers.some((server) => server === undefined)
-  // A machine that waits for a person sends no heartbeats, and seems alive at times.
+  // A blocked machine sends no heartbeats, but may still appear alive at times.
   const isUnclear = servers.some((server) => server?.state?.blocked != null)
   const isBlamed = status.problems.some(({ severity }) => severity === 'error')
   const { state } = status.cluster

@@ -1,4 +1,4 @@
-/** All oracles. Each checks a rule of docs/protocol.md from outside, by what reaches disk or network. */
+/** Combines all oracles. Each checks a rule of docs/protocol.md by observing disk writes and messages. */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { World } from '../engine/world.ts'
@@ -36,7 +36,7 @@ export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
   readonly plans: PlanOracle
   readonly people: People
   readonly replication: ReplicationOracle
-  /** The machine took steps, and all effects are done. */
+  /** Called after a machine has run a batch of steps and all of their effects. */
   settled(machine: Machine): void
   watch(): void
   readonly founding: ReturnType<typeof createBootstrapOracle>

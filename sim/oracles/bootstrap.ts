@@ -1,4 +1,7 @@
-/** Rules 1 and 2 of founding: one genesis, and no promise or acceptance that is sent before it is on disk. */
+/**
+ * Checks rules 1 and 2 during bootstrap: there is one genesis, and promises and acceptances are persisted before they
+ * are sent.
+ */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
@@ -10,7 +13,7 @@ import type { Oracle, Violate } from './watch.ts'
 
 interface Said {
   readonly promises: Map<number, NodeId>
-  /** What each promise named as accepted before. */
+  /** The previously accepted genesis that each promise reported, by term. */
   readonly words: Map<number, string>
   readonly acceptances: Map<number, string>
   readonly proposals: Map<number, string>
@@ -22,10 +25,10 @@ export interface BootstrapOracle extends Oracle {
   excuse(): string | null
 }
 
-/** For gossip and its repair to spread that there is a genesis. */
+/** The time within which gossip must spread the existence of a genesis. */
 const KNOWN_AFTER_MS = 20_000
 
-/** Written down a second time, because an oracle asks the core nothing. */
+/** An independent quorum formula, because oracles must not rely on the core. */
 const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((expect + 1) / 2) + 1)
 
 export function createBootstrapOracle(
@@ -38,7 +41,7 @@ export function createBootstrapOracle(
   const said = new Map<NodeId, Said>()
   const geneses = new Map<string, NodeId>()
   const promisers = new Set<NodeId>()
-  /** Identities by what they accepted on their disks: `term genesis`. */
+  /** The nodes that have persisted each acceptance, keyed by `term genesis`. */
   const accepted = new Map<string, Set<NodeId>>()
 
   const saidBy = (id: NodeId): Said => {
@@ -126,7 +129,7 @@ export function createBootstrapOracle(
     }
   }
 
-  /** Who was long connected with a holder of a genesis must know it. */
+  /** A node that has long been connected to a peer with a genesis must know about that genesis. */
   const checkBeside = (machine: Machine): void => {
     const { network, machines, now } = world()
     const isAwake = (other: Machine | undefined): boolean =>

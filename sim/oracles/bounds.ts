@@ -1,6 +1,6 @@
 /**
- * Nothing grows without end: traffic, messages, disks. The bounds are several times what was measured over
- * thousands of seeds: they find storms and leaks, not waste.
+ * Checks that traffic, message sizes and disk usage stay bounded. The limits are several times the typical maximum, so
+ * they catch message storms and leaks but not mere inefficiency.
  */
 import { encode } from '@ipld/dag-cbor'
 import type { World } from '../engine/world.ts'
@@ -10,22 +10,22 @@ import type { Violate } from './watch.ts'
 export interface BoundsOracle {
   sent(machine: Machine): void
   carried(machine: Machine, bytes: number): void
-  /** The disks. Costly: encodes them. */
+  /** Checks the size of the disks. This is expensive, because it encodes their state. */
   weigh(): void
 }
 
 const WINDOW_MS = 10_000
-/** To each peer. */
+/** The limits per peer and time window. */
 const MESSAGES_MAX = 500
 const BYTES_MAX = 100_000
-/** A genesis with its promises, or all records. */
+/** The largest messages are a genesis with its promises, and the full set of records. */
 const MESSAGE_BYTES_MAX = 16 * 1024
 const MESSAGE_BYTES_PER_MACHINE_MAX = 2 * 1024
-/** A plan, a genesis and an accepted proposal, with all their signatures. */
+/** A disk holds a plan, a genesis and an accepted proposal, with all their signatures. */
 const DISK_BYTES_MAX = 16 * 1024
 const DISK_BYTES_PER_MACHINE_MAX = 4 * 1024
 
-/** @param isProvoked a liar asks for much: only sizes are bounded, not traffic */
+/** If `isProvoked` is set, a Byzantine node triggers many replies, so only sizes are checked and not rates. */
 export function createBounds(violate: Violate, world: () => World, isProvoked: boolean): BoundsOracle {
   const windows = new Map<number, { since: number; messages: number; bytes: number }>()
 
@@ -38,10 +38,7 @@ export function createBounds(violate: Violate, world: () => World, isProvoked: b
     return fresh
   }
 
-  /**
-   * A machine that was frozen or off answers all messages that waited for it, and asks as often as others
-   * spoke meanwhile. So ten times as much traffic is allowed then.
-   */
+  /** Allows ten times the traffic after a freeze or restart, because the machine then processes a backlog. */
   const patience = (): number =>
     world().machines.some(({ awakeSince }) => world().now - awakeSince < 2 * WINDOW_MS && awakeSince > 0)
       ? 10
@@ -73,7 +70,7 @@ export function createBounds(violate: Violate, world: () => World, isProvoked: b
       }
     },
     weigh: () => {
-      // All disks hold much the same: one is enough where their bytes are not at hand anyway.
+      // All disks are similar, so check only one unless they are already encoded.
       const { machines, encoded } = world()
       for (const { name, disk } of encoded ? machines : machines.slice(0, 1)) {
         if (disk.durable === null) continue

@@ -1,4 +1,4 @@
-/** Names for contents, made here and not by the core: equal for equal values. */
+/** Content hashes that are computed independently of the core. */
 import { hexOf, contentOf as saidBy } from '../engine/content-hash.ts'
 
 const known = new WeakMap<object, string>()
@@ -11,5 +11,5 @@ export function contentOf(value: object): string {
   return name
 }
 
-/** For people. */
+/** Shortens a hash for messages. */
 export const short = (text: string): string => text.slice(0, 8)

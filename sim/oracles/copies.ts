@@ -1,7 +1,7 @@
 /**
- * Copied disks: restored from an old copy, or run twice. Until a copy is detected, its breaches of rule 2 are
- * excused and counted. The rules that rest on its word (1, 3, 4, 9 and 11) bind until it really said two
- * different things, or gave its word to something older than what it forgot.
+ * Tracks stale and cloned disks. Until a copy is detected, its violations of rule 2 are exempted and counted. The rules
+ * that depend on its signatures (1, 3, 4, 9 and 11) still apply until it signs two conflicting statements, or signs
+ * something older than what it has forgotten.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { type CertifiedPlan, type Plan, planHashOf } from '../../src/core/plan/plan.ts'
@@ -14,21 +14,21 @@ import { contentOf } from './contents.ts'
 import { isBefore, type LogPosition, type Violate } from './watch.ts'
 
 export interface Copies {
-  /** Unless a copied disk excuses it. */
+  /** Reports a violation, unless a copied disk exempts it. */
   readonly violate: Violate
-  /** @param before what was on the disk that the copy replaced; null for a clone. */
+  /** Registers a copied disk. `before` is the state that the copy replaced, or null for a clone. */
   copied(id: NodeId, how: 'restored' | 'cloned', durable: Durable | null, before: Durable | null): void
   has(id: NodeId): boolean
-  /** Two machines have this key: the disk of one says nothing about that of the other. */
+  /** Whether two machines have this key, and so have independent disks. */
   isCloned(id: NodeId): boolean
   sent(machine: Machine, to: NodeId, message: Message): void
   persisted(id: NodeId, durable: Durable): void
-  /** Copies from before they held the genesis. Each can promise once more than its original (rule 1). */
+  /** Counts the copies made before the genesis. Each can make one additional promise (rule 1). */
   surplus(promisers: ReadonlySet<NodeId>): number
   excuse(): string | null
 }
 
-/** For a copy to ask others and be told, even over the worst links. */
+/** The time that a stale node needs to query its peers, even over the slowest links. */
 const KNOWN_AFTER_MS = 20_000
 const KNOWN_SOON_MS = 3_000
 
@@ -36,7 +36,7 @@ const NOWHERE: LogPosition = { term: -1, index: -1 }
 const lastOf = (durable: Durable | null): LogPosition =>
   durable?.voting.accepted ?? durable?.certified ?? NOWHERE
 
-/** As far back as the later plan tells. */
+/** Whether the later plan extends the earlier one, as far back as its history goes. */
 function continues(later: Plan, earlier: Plan): boolean {
   const told = new Set(later.history.map((line) => JSON.stringify(line)))
   const from = later.history[0]?.index ?? 0
@@ -56,11 +56,11 @@ export function createCopies(violate: Violate, world: () => World): Copies {
       forgottenPlan: Plan | null
     }
   >()
-  /** By candidate and term. */
+  /** The log position in each vote request, by candidate and term. */
   const polls = new Map<string, LogPosition>()
-  /** By an only voter, by era. */
+  /** The newest plan that a single voter has certified, by cluster generation. */
   const newestAlone = new Map<string, CertifiedPlan>()
-  /** That each node's disk had lately, newest last. */
+  /** The recent plans on each node's disk, newest last. */
   const held = new Map<NodeId, { readonly at: number; readonly certified: Durable['certified'] }[]>()
   const hold = (id: NodeId, certified: Durable['certified']): void => {
     const { now } = world()
@@ -75,7 +75,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
     if (broken === null) counters()?.add('copied disks that gave their word in ignorance')
     broken ??= 'a copied disk broke its word before it was found'
   }
-  /** A copy that was long connected with a holder of what it signed and forgot must know, and be silent. */
+  /** A stale node must stop signing once it has long been connected to a peer that holds its forgotten signature. */
   const checkBeside = (machine: Machine): void => {
     const { id } = machine.keys
     const entry = ids.get(id)
@@ -85,7 +85,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
     const holder = network.peersOf(machine.index, knownMs).find((index) => {
       const other = machines[index]
       if (other === undefined || ids.get(other.keys.id)?.cloned === true) return false
-      // What the other node got only now, it had no time to tell.
+      // Ignore plans that the peer received too recently to report.
       const certified = held.get(other.keys.id)?.findLast(({ at }) => now - at >= knownMs)?.certified
       return (
         certified != null &&
@@ -111,7 +111,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
       const who = [...ids.keys()].find((id) => message.startsWith(id))
       if (rule === 2 && who !== undefined) {
         counters()?.add('excused: a copied disk broke its word')
-        // Two records of one number mislead nobody for long, and no other rule rests on them.
+        // Two records with the same sequence number do no lasting harm, and no other rule depends on them.
         if (!message.includes(' record ')) breakWord()
         return
       }
@@ -126,7 +126,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
         forgotten: NOWHERE,
         forgottenPlan: null,
       }
-      // Where a disk was put back twice, the last copy counts: it may know more than the first one did.
+      // If a disk was reverted twice, the last copy counts, because it may be newer than the first.
       entry.remembered = lastOf(durable)
       const lost = lastOf(before)
       if (isBefore(lastOf(durable), lost) && isBefore(entry.forgotten, lost)) {
@@ -157,11 +157,11 @@ export function createCopies(violate: Violate, world: () => World): Copies {
       }
       if (message.kind !== 'signed' && message.kind !== 'offer') return
       const { term, index } = message
-      // Nobody can remind the copy of what it signs now.
+      // The copy knows what it signs now, so that cannot reveal a stale disk.
       if (isBefore(entry.remembered, message)) entry.remembered = { term, index }
       if (message.kind === 'offer') return
       if (index < forgotten.index || (index === forgotten.index && term !== forgotten.term)) breakWord()
-      // Others that forgot as much may have gone another way, and the copy with them.
+      // Other nodes with equally stale disks may have diverged, and this copy may have followed them.
       const isThere = index === forgotten.index && term === forgotten.term
       const { forgottenPlan } = entry
       if (
@@ -172,13 +172,13 @@ export function createCopies(violate: Violate, world: () => World): Copies {
         breakWord()
         entry.forgotten = NOWHERE
       }
-      // What one of two machines with one key signs, the other does not know.
+      // A clone does not know what the other machine with its key signs.
       if (entry.cloned && isBefore(forgotten, { term, index })) entry.forgotten = { term, index }
     },
     persisted: (id, { certified }) => {
       hold(id, certified)
-      // Nobody else can know that an only voter forgot, or that two machines have its key. So its word is
-      // broken only once there are two plans of which neither continues the other.
+      // No other node can detect that a single voter is stale or cloned. Such a voter therefore counts as conflicting
+      // only once it has certified two divergent plans.
       if (certified === null || certified.plan.voters.join() !== id) return
       const { plan } = certified
       const newest = newestAlone.get(plan.era)

@@ -1,4 +1,4 @@
-/** Rules 4 and 9 of the distribution: who may initialise, join and run a datastore, and who gets secrets. */
+/** Checks rules 4 and 9 for the datastore: which nodes may initialise, join and run it, and which get secrets. */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
@@ -10,7 +10,7 @@ import type { Copies } from './copies.ts'
 import type { PlanOracle } from './plans.ts'
 import type { ObservedOrder, Oracle, Violate } from './watch.ts'
 
-/** Older permits are no majority of now. A round of asking, a slow disk and a fast clock fit into this. */
+/** The maximum age of a permit. It allows for one round of requests, a slow disk and a fast clock. */
 const PERMIT_MS = 5_000
 
 export function createDatastoreOracle(
@@ -19,23 +19,23 @@ export function createDatastoreOracle(
   world: () => World,
   copies: Copies,
 ): Oracle & { settled(machine: Machine): void } {
-  /** When each voter last gave a permit, by the holder, its run and the attempt. */
+  /** When each voter last granted a permit, by lock holder, session and lock number. */
   const permits = new Map<string, Map<NodeId, number>>()
-  /** Servers' secrets by era. */
+  /** The server secrets, by cluster generation. */
   const secrets = new Map<string, Set<string>>()
-  /** Acts that were permitted when they began. */
+  /** The disruption locks that had enough permits when their operation started. */
   const begun = new Set<string>()
   const agentSecrets = new Map<string, Set<string>>()
-  /** Runs whose last order does not fit the plan, and how. */
+  /** The daemons whose last desired state contradicts the plan, with the reason. */
   const doubtful = new Map<
     NodeId,
     { readonly session: string; readonly rule: number; readonly text: string }
   >()
 
-  /** The highest that any machine of an era was seen with. */
+  /** The highest secret generation seen in each cluster generation. */
   const generations = new Map<string, number>()
 
-  /** More secrets than rotations explain. A late machine may still have an old one. */
+  /** Whether there are more secrets than rotations can explain. A lagging machine may still have an old secret. */
   const isOneTooMany = (known: Map<string, Set<string>>, plan: Plan, secret: string): boolean => {
     const all = (known.get(plan.era) ?? new Set()).add(secret)
     known.set(plan.era, all)
@@ -69,7 +69,7 @@ export function createDatastoreOracle(
     }
     const { action, secret } = order.order
     const isServer = plan.members.some((member) => member.id === id && member.role === 'server')
-    // A batch may hold orders from plans before the one on the disk.
+    // A batch may contain desired states from plans that are older than the one on disk.
     const has = secret !== null && secret.length > 0
     if (has && !isServer && !plans.wereServers().has(id)) violate(9, `${id} has the servers' secret`)
     if (!has && isServer && action !== 'stop') violate(9, `${id} lacks the servers' secret`)
@@ -79,7 +79,7 @@ export function createDatastoreOracle(
     }
     if (order.order.kind === 'k3s') checkAgentSecret(id, order.order, plan)
     const isAgent = order.order.kind === 'k3s' && order.order.role === 'agent'
-    // Of one batch only the last order counts.
+    // Only the last desired state in a batch counts.
     const doubt = (text: string, rule = 4): unknown =>
       doubtful.set(id, { session: machine.state?.session ?? '', rule, text: `${id} ${text}` })
     doubtful.delete(id)
@@ -98,24 +98,24 @@ export function createDatastoreOracle(
       violate(4, `${id} is to initialise beside the datastore ${plan.datastore.clusterId}`)
     }
     const inPlace = machine.datastore.data?.store?.id
-    // A restored server that nobody contradicts goes on where its copy was. Its driver finds its own data.
+    // A server with an undetected stale disk continues from its old state, and its driver finds the existing data.
     const goesOn = copies.has(id) && machine.datastore.data?.epoch === plan.datastore.epoch
     if (action === 'initialise' && inPlace !== undefined && plans.done().has(inPlace) && !goesOn) {
       violate(4, `${id} is to initialise over its data of ${inPlace}`)
     }
     const key = `${id} ${machine.state?.session} ${act.attempt}`
-    // Settings may change in the middle of an act. The order is given anew then, and needs no other permit.
+    // If the settings change while the lock is held, the desired state is sent again and needs no new permits.
     if (order.order.kind === 'k3s' && begun.has(key)) return
     begun.add(key)
     const given = permits.get(key)
     const { now } = world()
-    // A machine that was frozen, or held up by its disk, may carry out late what it decided in time.
+    // A machine that was frozen or blocked by its disk may act late on a timely decision.
     const since = now - machine.awakeSince >= 2 * PERMIT_MS ? now - PERMIT_MS : 0
     const count = plan.voters.filter((voter) => voter === id || (given?.get(voter) ?? -1) >= since).length
     if (count * 2 <= plan.voters.length) violate(4, `${id} is to ${action} with the permit of ${count} only`)
   }
 
-  /** The datastore goes back to a snapshot on this server, which therefore leaves it first. */
+  /** Whether this server restores the snapshot, and therefore leaves the datastore first. */
   const isFirstBack = ({ os }: Plan, id: NodeId): boolean =>
     os?.restore?.isBegun === false && os.restore.node === id
 

@@ -1,4 +1,6 @@
-/** Rule 14: Kubernetes is told to give up only a machine that is silent, out of reach, and not one of most. */
+/**
+ * Checks rule 14: a machine is marked as failed only if it is unreachable, and at least half of the machines respond.
+ */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { FailoverOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
@@ -10,16 +12,16 @@ import type { Violate } from './watch.ts'
 
 export interface FailoverOracle {
   received(machine: Machine, from: NodeId): void
-  /** The machine knocked at this one's kubelet in vain. */
+  /** Records that `machine` failed to reach the kubelet of `id`. */
   missed(machine: Machine, id: NodeId): void
   ordered(machine: Machine, order: FailoverOrder): void
 }
 
-/** Two rounds of probes, a slow clock, and a slow disk. */
+/** This allows for two probe rounds, a slow clock and a slow disk. */
 const LATELY_MS = 10_000
-/** From a decision to its effect, and from a message to its receiver. */
+/** The maximum delay from a decision to its effect, or from sending a message to its delivery. */
 const UNDER_WAY_MS = 700
-/** Machines that were off for longer may no longer count. */
+/** Machines that have been off for longer than this may be left out of the count. */
 const LONG_GONE_MS = 9 * 60_000
 
 export function createFailoverOracle(
@@ -28,7 +30,7 @@ export function createFailoverOracle(
   copies: Copies,
   liars: ReadonlySet<NodeId>,
 ): FailoverOracle {
-  /** By receiver's index, then sender. Only clusters with the setting fill these. */
+  /** Keyed by the receiver's index and then by sender. These maps stay empty if failover is disabled. */
   const receivedAt = new Map<number, Map<NodeId, number>>()
   const missedAt = new Map<string, number>()
   const given = new Map<number, readonly string[]>()
@@ -83,7 +85,7 @@ export function createFailoverOracle(
   }
 }
 
-/** Both have been awake, and connected without loss, for all the time that a probe can have taken. */
+/** Whether both machines have been running and connected without loss for the whole duration of a probe. */
 function isTalking({ now, network, lossy }: World, voter: Machine | undefined, other: Machine): boolean {
   if (voter === undefined || voter === other || lossy) return false
   return (

@@ -1,6 +1,6 @@
 /**
- * Rules 3, 5 and 9 of eras: only a person begins one, from a certified plan and with its servers. A node that
- * has left an era gives no word in it any more.
+ * Checks rules 3, 5 and 9 for cluster generations. Only an operator starts a generation, from a certified plan and with
+ * that plan's servers. A node signs nothing in a generation that it has left.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Durable } from '../../src/core/state.ts'
@@ -8,7 +8,7 @@ import { contentOf } from './contents.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 export interface GenerationOracle extends Oracle {
-  /** Null: an operator signed it. */
+  /** Records a recovery confirmation on a node. `on` is null if an operator key signed it. */
   agreed(era: string, on: NodeId | null): void
   beginningOf(era: string): { readonly before: string; readonly index: number; readonly base: string } | null
   count(): number

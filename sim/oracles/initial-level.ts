@@ -1,6 +1,6 @@
 /**
- * Rule 16: a cluster that only this release forms reaches its format level and has its volume backups, whichever
- * machines lose power. The exception is a first leader that never saw the record of some founder.
+ * Checks rule 16: a cluster that only this release forms gets its format level and volume backup settings, whichever
+ * machines lose power. The exception is a first leader that never saw some initial member's record.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { LEVEL, levelOf } from '../../src/core/base/levels.ts'

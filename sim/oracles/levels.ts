@@ -1,4 +1,6 @@
-/** Rule 16. The schemas and voters of earlier releases say what those releases can read and compute. */
+/**
+ * Checks rule 16, using the real schemas and voters of earlier releases to determine what they can read and compute.
+ */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
@@ -14,7 +16,7 @@ export interface LevelOracle extends Oracle {
   reads(machine: Machine, message: Message): boolean
 }
 
-/** Without these a machine would found a second cluster. */
+/** Every release must be able to read these messages, or it could form a second cluster. */
 const OF_ALL_LEVELS: ReadonlySet<Message['kind']> = new Set(['digest', 'records', 'genesis.share'])
 
 /** How long peers may take to learn that a machine was downgraded. */

@@ -21,7 +21,7 @@ import type { Datastore } from '../machine/datastore.ts'
 import type { Machine } from '../machine/machine.ts'
 import { differs, mayMislead } from './agreement.ts'
 
-/** What keeps this machine from being ready, as seen from outside. */
+/** Returns why this machine is not ready, based on its observable state, or null. */
 export function lacks(world: World, machine: Machine, up: ReadonlyMap<string, Machine>): string | null {
   const { state, disk } = machine
   const { id } = machine.keys
@@ -46,7 +46,7 @@ export function lacks(world: World, machine: Machine, up: ReadonlyMap<string, Ma
     return 'the upgrade is not over'
   if (stageOf(state, machine.clock()) !== 'ready') return 'its status says otherwise'
   if (state.replication.leader === null) {
-    // A voter that lies may claim to lead, be believed and given up, without end. It certifies nothing.
+    // A Byzantine voter can repeatedly pose as the leader, although it cannot certify anything.
     if (!mayMislead(world, certified.plan)) return 'it knows no leader'
     world.counters.add('excused: a voter that lies keeps others from a leader')
   }
@@ -54,7 +54,7 @@ export function lacks(world: World, machine: Machine, up: ReadonlyMap<string, Ma
   return difference === null ? null : `by its status ${difference}`
 }
 
-/** All machines are there, and nothing keeps any from changing. */
+/** Whether all members are running and able to apply changes. */
 const isWhole = (world: World, plan: Plan): boolean =>
   plan.members.every(({ id }) =>
     world.machines.some(
@@ -67,11 +67,11 @@ const isWhole = (world: World, plan: Plan): boolean =>
     ),
   )
 
-/** All machines are here, the image works, and enough servers are left in a reboot. */
+/** Whether the OS rollout must finish: all machines are up, the image works, and a reboot leaves enough servers. */
 function owesUpgrade(world: World, plan: Plan): boolean {
   const { os } = plan
   const isLied = plan.members.some(({ id }) => world.oracles.liars.has(id))
-  // Such a machine holds what the machines' systems wait for.
+  // A machine with broken k3s settings blocks the OS rollout.
   const isMisled = world.machines.some(({ datastore }) => datastore.isMisled())
   if (
     os === null ||
@@ -93,7 +93,7 @@ export function told({ state, clock, core }: Machine): string {
   return `${self.stage}; waits for ${waitingFor.join('; ') || 'nothing'}; problems: ${problems.map((p) => p.code).join(', ') || 'none'}`
 }
 
-/** Questions for a person and lost quorums are not the core's fault. */
+/** Returns the machines that must become ready. Blocked machines and lost quorums are exempt. */
 export function expectable(world: World): {
   readonly machines: readonly Machine[]
   readonly excuse: string | null
@@ -103,9 +103,9 @@ export function expectable(world: World): {
   const broken = world.oracles.copies.excuse()
   if (broken !== null) return { machines: [], excuse: broken }
   if (world.oracles.founding.geneses() > 1) return { machines: [], excuse: excuse ?? 'two geneses' }
-  // Both eras go on, until a person resets the machines of one.
+  // Both cluster generations keep running until an operator resets the machines of one of them.
   if (world.oracles.eras.hasRivals()) return { machines: [], excuse: 'two eras in the place of one' }
-  // A machine that waits for a person, and says so, need not become ready.
+  // A machine that reports that it needs an operator need not become ready.
   const able = on.filter(
     (machine) => asksForPerson(world, machine) === null && !isKeptOnTrial(world, machine),
   )
@@ -119,18 +119,18 @@ export function expectable(world: World): {
     const enough = alive.size >= quorumOf(on[0]?.settings.expect ?? 1)
     return { machines: enough ? able : [], excuse: enough ? null : 'too few machines to found' }
   }
-  // Neither of the two machines can hear what the other certifies: a key has no connection with itself.
+  // Clones of a single voter cannot see each other's plans, because nodes with the same key never connect.
   const [only] = plan.voters
   if (plan.voters.length === 1 && on.filter(({ keys }) => keys.id === only).length > 1)
     return { machines: [], excuse: 'the only server runs twice' }
-  // It leads itself, so nothing tells it that the image is at fault and not its agents.
+  // An isolated single server stays leader, so it cannot tell that its image is at fault rather than its agents.
   const isAlone = ({ keys, os }: Machine): boolean =>
     keys.id === only && os?.isCutOff === true && !os.isOnTrial
   if (plan.voters.length === 1 && on.some(isAlone))
     return { machines: [], excuse: 'the only server keeps an image that cuts it off' }
   const voters = plan.voters.filter((id) => alive.has(id))
   if (voters.length * 2 <= plan.voters.length) return { machines: [], excuse: 'the servers were wiped' }
-  // A signed change of the voters cannot be taken back, and the new voters cannot certify it any more.
+  // A signed voter change cannot be withdrawn, even if the new voters can no longer certify it.
   const next = able
     .flatMap(({ disk }) => disk.durable?.voting.accepted ?? [])
     .map(({ plan: { voters: after } }) => after)
@@ -140,7 +140,7 @@ export function expectable(world: World): {
     return { machines: [], excuse: 'a voter that lies keeps others from a leader' }
   const stores = datastoreLost(world, plan.datastore.clusterId)
   if (stores !== null) return { machines: [], excuse: stores }
-  // No other machine gets an act meanwhile.
+  // While this holder is stuck, no other machine can get the disruption lock.
   const holder = world.machines.find(({ keys }) => keys.id === plan.act?.node)
   const isHeldUp = holder?.datastore.isMisled() === true
   if (isHeldUp && plan.act?.kind === 'initialise')
@@ -149,7 +149,7 @@ export function expectable(world: World): {
     return { machines: [], excuse: 'what the new era was to begin with is lost' }
   if (plan.os?.state === 'paused' && plan.os.restore !== null)
     return { machines: [], excuse: 'a person holds up the machines that the datastore waits for' }
-  // While one of its voters is gone for good, the datastore takes no new members.
+  // etcd accepts no new members while one of its voters is permanently down.
   const store = world.datastores.find((candidate) => candidate.id === plan.datastore.clusterId)
   const isClosed =
     (isHeldUp && plan.act?.kind === 'join') ||
@@ -161,10 +161,10 @@ export function expectable(world: World): {
   }
 }
 
-/** A dead server that is waited for longer may still be there when the run ends. */
+/** A dead server with a longer grace period than this need not be replaced before the run ends. */
 const PATIENCE_SEEN_MS = 5 * 60_000
 
-/** Dead servers to replace, where another machine can take their place. */
+/** Describes outstanding work, such as a dead server that a spare should replace, or returns null. */
 export function owes(world: World): string | null {
   const plan = world.oracles.plans.newest()?.plan
   if (plan === undefined) return null
@@ -184,9 +184,9 @@ export function owes(world: World): string | null {
     return `${plan.act.node} keeps an image on trial that is sick`
   const servers = plan.members.filter(({ role }) => role === 'server')
   const dead = servers.filter(({ id }) => machineOf(id) === undefined)
-  // A server that waits for a person still speaks, and so is not dead.
+  // A blocked server still sends messages, so it does not count as dead.
   if (servers.some(({ id }) => asks(world, machineOf(id)))) return null
-  // Only a person can tell that it does no work.
+  // Only an operator can tell that a Byzantine server does no work.
   if (servers.some(({ id }) => world.oracles.liars.has(id))) {
     world.counters.add('excused: a server that lies is not replaced')
     return null
@@ -214,8 +214,9 @@ export function owes(world: World): string | null {
 }
 
 /**
- * The holder keeps its act until a person ends it (rule 6): it never came back, or cannot come up with what a
- * person set, or runs a sick image and may not go back while another server is lost.
+ * Whether the holder rightly keeps the disruption lock until an operator breaks it (rule 6). That applies if it never
+ * returned, cannot start with the new settings, or may not fall back from an unhealthy image while another server is
+ * lost.
  */
 function keepsTurn(
   world: World,
@@ -240,13 +241,13 @@ const awaitsUnknownReboot = (holder: Machine, { attempt }: DisruptionLock): bool
 const isSickOnTrial = (machine: Machine | undefined): boolean =>
   machine?.os?.isOnTrial === true && (machine.os.isSick || machine.os.isCutOff)
 
-/** Its image cuts the machine off, while the datastore may need it. */
+/** Whether a trial image isolates the machine, which cannot fall back because the datastore may need it. */
 const isKeptOnTrial = (world: World, { os, disk }: Machine): boolean =>
   os?.isOnTrial === true &&
   os.isCutOff &&
   (disk.durable?.certified?.plan.voters.some((id) => isLost(world, id)) ?? false)
 
-/** The member does not tell a person of an act that lasts. */
+/** Whether the member fails to report a stuck disruption lock. */
 function isUnaware(world: World, plan: Plan, machine: Machine): boolean {
   const { state, keys } = machine
   if (state === null || memberOf(plan, keys.id) === undefined || asks(world, machine)) return false
@@ -268,11 +269,11 @@ const waitsToJoin = (plan: Plan, id: NodeId): boolean =>
 const isLeft = (world: World, store: Datastore, machine: Machine): boolean =>
   machine.state !== null && machine.datastore.data?.store === store && asksForPerson(world, machine) === null
 
-/** Null unless the machine waits for a person, and says so. */
+/** Returns the reason if the machine reports that it needs an operator, and otherwise null. */
 function asksForPerson(world: World, machine: Machine): string | null {
   const { state, keys } = machine
   if (state === null) return null
-  // Nobody speaks to a revoked machine, so it need not even know.
+  // No peer talks to a revoked machine, so it need not know of its revocation.
   const left = world.oracles.plans.newest()?.plan.departed.find(({ id }) => id === keys.id)
   if (left?.why === 'revoked') return 'node.revoked'
   const isCopied = world.oracles.copies.has(keys.id)
@@ -285,8 +286,8 @@ function asksForPerson(world: World, machine: Machine): string | null {
 }
 
 /**
- * Removed, or not yet let in by a person. A server that was replaced while away comes back by itself, unless
- * a new era began without it.
+ * Whether the node was removed or awaits approval. A server that was replaced while it was down rejoins automatically,
+ * unless a new cluster generation started without it.
  */
 function isKeptOut(world: World, id: NodeId, root: GenerationRoot | null): boolean {
   const plan = world.oracles.plans.newest()?.plan
@@ -299,12 +300,12 @@ function isKeptOut(world: World, id: NodeId, root: GenerationRoot | null): boole
 const PERSONAL: ReadonlySet<string> = new Set([
   'node.removed',
   'node.revoked',
-  // The node is out by an era that it does not follow by itself.
+  // The node is excluded by a cluster generation that it does not follow automatically.
   'era.conflict',
   'state.restored',
   'state.other-machine',
   'node.cloned',
-  // The machine's copy was there first, and has its name.
+  // A clone of the machine registered the node name first.
   'k3s.node-password',
   'datastore.no-data',
   'datastore.stale-member',

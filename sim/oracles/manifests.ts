@@ -1,6 +1,7 @@
 /**
- * Rule 13: no server's k3s sees a former manifest once another has seen a newer one. A server has what its last order
- * calls due, until that order ends or its daemon dies: the keeper and its guard see to that.
+ * Checks rule 13: no server's k3s sees an old manifest after another has seen a newer one. A server exposes the
+ * manifests of its last desired state until the lease expires or its daemon dies, which the real manifest reconciler
+ * and its guard ensure.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { MANIFEST_LEASE_MS } from '../../src/core/base/timing.ts'
@@ -18,13 +19,13 @@ export interface ManifestOracle {
 
 interface Placed {
   readonly machine: Machine
-  /** The era, and the manifest's name. */
+  /** The cluster generation and the manifest's name. */
   readonly key: string
   readonly name: string
   readonly sha256: string
-  /** Of the server's plan. */
+  /** The index of the server's plan. */
   readonly index: number
-  /** By the server's clock. */
+  /** The lease expiry, on the server's clock. */
   readonly until: number
 }
 
@@ -34,7 +35,7 @@ export function createManifestOracle(
   copies: Copies,
   liars: ReadonlySet<NodeId>,
 ): ManifestOracle {
-  /** Both are by a daemon's run, and so end with it. */
+  /** Both maps are keyed by the daemon's state, so their entries end with the process. */
   const placed = new WeakMap<NodeState, readonly Placed[]>()
   const termLeftAt = new WeakMap<NodeState, number>()
   const newest = new Map<string, Placed>()
@@ -58,7 +59,7 @@ export function createManifestOracle(
       if (before !== undefined && before.sha256 !== one.sha256) world().counters.add('manifests replaced')
       newest.set(one.key, one)
     }
-    // The hand-over's margin is a second, so the proof does not cover heartbeats that take longer.
+    // The handover has a margin of one second, so the rule does not cover slower heartbeats.
     if (all.length > 0 && world().swift) compare()
   }
 
@@ -77,10 +78,10 @@ export function createManifestOracle(
       placed.delete(state)
       if (until === null || until <= machine.clock()) return
       if (plan.members.some(({ id }) => liars.has(id) || copies.has(id))) return
-      // Somebody may have certified a newer plan at the end of that term.
+      // Another node may have certified a newer plan at the end of that term.
       if (until - MANIFEST_LEASE_MS > (termLeftAt.get(state) ?? Number.POSITIVE_INFINITY))
         violate(13, `${machine.name} renews its lease by a plan of term ${term}, after it has left that term`)
-      // An order that the disk has overtaken is followed by the next at the same moment.
+      // Skip manifests that the plan on disk has superseded, because the next desired state follows immediately.
       const current = plan.settings.k3s?.manifests?.map(({ sha256 }) => sha256) ?? []
       const given = planned.filter(({ name, sha256 }) => due.includes(name) && current.includes(sha256))
       place(

@@ -1,4 +1,4 @@
-/** What people commanded: the measure of rules 6, 9 and 10. Only such commands may be carried out. */
+/** Records operators' commands for rules 6, 9 and 10. The cluster may carry out only these commands. */
 
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
@@ -14,26 +14,26 @@ export interface People {
   readonly approvedAsServers: Set<NodeId>
   isPerson(who: string): boolean
   counts(name: string): void
-  /** By a person's word, or by itself. */
+  /** Called when a server's removal starts, either automatically or by a command. */
   removalBegan(before: Plan, target: NodeId, by: NodeId, isDead: boolean): void
-  /** A person gave this command. It may be carried out once. */
+  /** Records an operator's command, which may be carried out once. */
   gave(command: Command, how: How): void
-  /** A person gave up what was written since a snapshot. */
+  /** Whether an operator has agreed to lose the writes since a snapshot. */
   readonly isSnapshotWanted: boolean
   commandedLines(history: Plan['history']): void
   received(machine: Machine, from: NodeId): void
 }
 
-/** Commands under any other name are a thief's. */
+/** Commands under any other name come from the attacker. */
 export const OPERATOR = 'operator'
-/** The leader's view may be this old: silence counts late, and disks are slow. */
+/** The maximum age of the leader's view, given failure detection delays and slow disks. */
 const PICTURE_MS = 15_000
-/** From the leader's decision to its certificate, on slow disks. */
+/** The maximum time from the leader's decision to its commit on slow disks. */
 const CERTIFIED_MS = 4_000
-/** Longer than a simulated cluster waits for any dead server. */
+/** This exceeds every simulated grace period for a dead server. */
 const REMEMBERED_MS = 40_000
 
-/** By a line of history. */
+/** The commands that can cause each kind of history entry. */
 const COMMANDS: Readonly<Record<string, readonly Command['verb'][]>> = {
   approved: ['approve'],
   'approved-server': ['approve'],
@@ -62,7 +62,7 @@ export function createPeople(violate: Violate, world: () => World): People {
   let isSnapshotWanted = false
   const heard = new Map<number, Map<NodeId, number[]>>()
 
-  /** Within its grace, and not just before the act was certified. */
+  /** Whether `by` heard from the target within the grace period, excluding the moments just before the commit. */
   const isHeard = (by: number, target: NodeId, graceMs: number): boolean => {
     const { now } = world()
     const times = heard.get(by)?.get(target) ?? []
@@ -97,7 +97,7 @@ export function createPeople(violate: Violate, world: () => World): People {
       }
     },
     received: ({ index, disk }, from) => {
-      // Where dead servers are not replaced, nobody asks which machine heard them.
+      // These times are needed only if dead servers are replaced automatically.
       if (disk.durable?.certified?.plan.settings.replaceAfterMs === 0) return
       const { now } = world()
       const of = heard.get(index) ?? new Map<NodeId, number[]>()

@@ -1,6 +1,5 @@
 /**
- * Rules 6 and 7 for rollouts of operating systems and for people's own commands. rollout-steps.ts has what holds for
- * every server that goes down.
+ * Checks rules 6 and 7 for OS rollouts and guarded commands. rollout-steps.ts has the checks for any server downtime.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
@@ -26,10 +25,10 @@ export function createOsOracle(
   const through = new Set<string>()
   const permits = new Map<string, Map<NodeId, number>>()
   const began = new Set<string>()
-  /** Another machine may hear late that the one before has ended. */
+  /** Each machine's latest command. Other machines may learn late that its previous command has ended. */
   const latest = new Map<NodeId, string>()
   const givenBack = new Set<string>()
-  /** Since when the plan on a machine's disk has no turn for it. */
+  /** The time since which each machine's stored plan has had no rollout step for it. */
   const turnless = new Map<NodeId, number>()
 
   const checkServer = (machine: Machine, plan: Plan, kind: 'reboot' | 'run', attempt: number): void => {
@@ -63,7 +62,7 @@ export function createOsOracle(
     return given.length * 2 > voters.length || voters.some((voter) => liars.has(voter))
   }
 
-  /** A server gives its image up without a permit. No quorum may miss it. */
+  /** Whether a server falls back without permits, which is allowed only if no quorum depends on it. */
   const isUnasked = (machine: Machine, plan: Plan, attempt: number): boolean => {
     const { name, keys, leftAt } = machine
     if (turns.isHeldUp(machine) || isPermitted(plan, keys.id, attempt, leftAt)) return false
@@ -95,7 +94,9 @@ export function createOsOracle(
       violate(6, `${id} signs that a server reboots without an act`)
   }
 
-  /** After a machine fell back, no other gets that image, even after a pause, until a person has looked. */
+  /**
+   * After a fallback, no other machine may get that image until an operator resumes, even if the rollout was paused.
+   */
   const checkHalted = ({ os, history }: Plan): void => {
     if (os?.state !== 'running' && os?.state !== 'paused') return
     const last = history.findLast(({ cause }) => FAILS.has(cause) || GOES_ON.has(cause))
@@ -103,7 +104,7 @@ export function createOsOracle(
       violate(7, `${last.node} did not stay with the image of rollout ${os.number}, which is ${os.state}`)
   }
 
-  /** Rule 7. */
+  /** Checks that machines count as upgraded only with the right image (rule 7). */
   const checkThrough = ({ era, os }: Plan): void => {
     if (os === null) return
     const digests = os.target.images.map(({ digest }) => digest)
@@ -121,7 +122,7 @@ export function createOsOracle(
     }
   }
 
-  /** Its own member of the datastore must be healthy first. */
+  /** A voter may grant a permit only if its own datastore member is healthy. */
   const checkPermit = (machine: Machine, to: NodeId): void => {
     const plan = machine.disk.durable?.certified?.plan
     if (plan === undefined || isAccepted(plan) || turns.isHeldUp(machine) || !plan.voters.includes(to)) return
@@ -136,7 +137,7 @@ export function createOsOracle(
     violate(6, `${machine.name} permits ${to} to reboot, and its own member does not serve`)
   }
 
-  /** Only when it is up and healthy, and its command is over. */
+  /** A machine may release the disruption lock only when it is healthy and its command has exited. */
   const checkGivenBack = (machine: Machine, attempt: number): void => {
     const plan = machine.disk.durable?.certified?.plan
     const key = `${plan?.era} ${attempt}`
@@ -151,7 +152,7 @@ export function createOsOracle(
       violate(6, `${machine.name} gives act ${attempt} back, and its datastore does not serve`)
   }
 
-  /** An act whose command still runs ends only by a person's word. No reboot is reported that never was. */
+  /** Only an operator may release the lock of a running command, and every reported reboot must have happened. */
   const checkReturned = ({ era, act, history }: Plan, before: Plan | null): void => {
     const held = before?.act
     for (const { cause, node } of history) {
@@ -171,7 +172,7 @@ export function createOsOracle(
       machine?.errand?.isRunning === true && latest.get(held.node) === `${era} ${held.attempt}`
     if (isRunning && line?.cause === 'ran')
       violate(6, `act ${held.attempt} is over, and the command of ${machine?.name} runs`)
-    // A disk that was put back may not know that the command began.
+    // A machine with a stale disk may not know that the command started.
     if (line?.cause === 'returned' && began.has(`${era} ${held.attempt}`) && !copies.has(held.node))
       violate(6, `act ${held.attempt} is said never to have begun, and it did`)
   }
@@ -190,7 +191,7 @@ export function createOsOracle(
       if (plan === undefined) return
       const { id } = machine.keys
       const held = [plan.act, ...(plan.os?.under ?? [])].find((turn) => turn?.node === id)
-      // An image that an earlier turn left on trial is given up in a later one.
+      // A machine may fall back in a later rollout step than the one that started its trial boot.
       const attempt = tried ?? held?.attempt ?? 0
       const { lateMs = 0 } = machine.os ?? {}
       if (lateMs > LATELY_MS && !turns.isHeldUp(machine))

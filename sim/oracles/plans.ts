@@ -1,6 +1,6 @@
 /**
- * Rules 3, 5, 9 and 10 of plans. Certified plans are unique, and form a chain that loses nothing. Majorities
- * of the voters before and after each really signed it.
+ * Checks rules 3, 5, 9 and 10 for plans. Certified plans are unique, form a chain that loses no entry, and were signed
+ * by majorities of both the old and the new voters.
  */
 
 import type { NodeId } from '../../src/core/base/ids.ts'
@@ -20,24 +20,24 @@ interface ClusterGeneration {
   readonly indexes: number[]
   readonly addresses: Map<string, NodeId>
   readonly owners: Map<NodeId, string>
-  /** The lowest plan index. */
+  /** The first plan index at which each node was revoked. */
   readonly revoked: Map<NodeId, number>
   readonly names: Map<string, NodeId>
 }
 
 export interface PlanOracle extends Oracle {
-  /** All datastores ever recorded as done. */
+  /** Returns all datastores that a plan has ever recorded as initialised. */
   done(): ReadonlySet<string>
   highestIndex(): number
   wereServers(): ReadonlySet<NodeId>
   newest(): CertifiedPlan | null
-  /** Of the plan that the era went on from. */
+  /** Returns the term of the plan on which this cluster generation builds. */
   beganInTerm(era: string): number | null
   ownerOf(era: string, address: string): NodeId | undefined
   hadMember(era: string, id: NodeId, from: number, to: number): boolean
 }
 
-/** As history names them. */
+/** The kinds of history entry that change the voters. */
 const CHANGES_VOTERS: ReadonlySet<string> = new Set(['promote', 'promoted', 'left'])
 
 export function createPlanOracle(
@@ -59,7 +59,8 @@ export function createPlanOracle(
     const { era } = certified.plan
     let entry = eras.get(era)
     if (entry === undefined) {
-      // Addresses of the era before stay given, even if no survivor knows. Their nodes may get others.
+      // The previous generation's addresses stay reserved, even if no survivor knows them. Their nodes may get new
+      // ones.
       const before = eras.get(beginnings.beginningOf(era)?.before ?? '')
       entry = {
         founders,
@@ -82,7 +83,7 @@ export function createPlanOracle(
       names.add(member.name)
       const named = era.names.get(member.name)
       const before = plan.departed.find(({ id }) => id === named)
-      // The name's node first got another name, or was replaced or revoked. The plan remembers that.
+      // A name may be reused if the plan records that its owner was renamed, replaced or revoked.
       const isHanded = before?.freed != null || before?.why === 'replaced' || before?.why === 'revoked'
       const passedOn = before === undefined || isHanded
       if (named !== undefined && named !== member.id && !passedOn)
@@ -137,7 +138,7 @@ export function createPlanOracle(
     }
   }
 
-  /** Nothing may happen at once that takes two steps. */
+  /** Checks two consecutive plans. One entry must not make a change that requires two. */
   const checkStep = (lower: CertifiedPlan, higher: CertifiedPlan, where: string, by: NodeId): void => {
     const wrong = unexplained(lower.plan, higher.plan)
     if (wrong !== null) violate(3, `${wrong} between ${where}`)
@@ -152,13 +153,13 @@ export function createPlanOracle(
     const begun = higher.plan.history.findLast(({ cause }) => CHANGES_VOTERS.has(cause))
     if (changed.length > 0 && begun !== undefined && begun.term !== lower.term)
       violate(3, `the voters change in term ${begun.term}, after no plan of that term, between ${where}`)
-    // After a rotation, what the revoked know is of no use any more.
+    // After a token rotation, a revoked node's secrets are useless.
     const wasRevoked = lower.plan.departed.some(
       ({ why, generation }) => why === 'revoked' && generation === higher.plan.agentGeneration,
     )
     const isClosed =
       lower.plan.settings.admission === 'approve' && higher.plan.settings.admission === 'approve'
-    // A server that was replaced while it was away is no newcomer.
+    // A server that was replaced while it was down does not count as a new node.
     const isKnown = (id: NodeId): boolean =>
       lower.plan.members.some((member) => member.id === id) ||
       lower.plan.departed.some((left) => left.id === id && left.why === 'dead')
@@ -172,7 +173,7 @@ export function createPlanOracle(
     if (isNewLock && act.kind === 'remove') people.removalBegan(lower.plan, act.node, by, act.why === 'dead')
   }
 
-  /** Founders, and nodes that people approved or promoted. */
+  /** Whether the node is an initial member, or was approved or promoted by an operator. */
   const mayServe = (era: ClusterGeneration, plan: Plan, id: NodeId): boolean =>
     era.founders.members.some((member) => member.id === id) ||
     people.approvedAsServers.has(id) ||
@@ -204,14 +205,14 @@ export function createPlanOracle(
     }
   }
 
-  /** Directly or not. */
+  /** Whether the later plan's generation descends from the earlier plan's, directly or indirectly. */
   const follows = (later: CertifiedPlan, earlier: CertifiedPlan): boolean => {
     let era = beginnings.beginningOf(later.plan.era)?.before
     while (era !== undefined && era !== earlier.plan.era) era = beginnings.beginningOf(era)?.before
     return era !== undefined
   }
 
-  /** No majority signed the first plan of an era, but one signed the plan that it goes on from. */
+  /** A generation's first plan has no certificate, but the plan on which it builds must have one. */
   const checkBeginning = (
     { plan }: CertifiedPlan,
     { before, index, base }: NonNullable<ReturnType<GenerationOracle['beginningOf']>>,
@@ -246,7 +247,7 @@ export function createPlanOracle(
     else if (index > 0) {
       const really = replication.signersOf({ term, index }, content)
       const before = era.indexes.filter((other) => other < index).at(-1) ?? 0
-      // Not all plans of one turn come on a disk. The chain says which voters came last before this one.
+      // Not every plan of a batch reaches a disk, so take the previous voters from the chain.
       const skipped = certified.chain.findLast((change) => change.index > before && change.index < index)
       const old = skipped?.voters ?? era.plans.get(before)?.plan.voters ?? era.founders.voters
       const signedOf = (voters: readonly NodeId[]): NodeId[] =>
@@ -289,10 +290,10 @@ export function createPlanOracle(
         ({ index, plan }) => index >= from && index <= to && plan.members.some((member) => member.id === id),
       ),
     logged: (machine, event, fields) => {
-      // A node that finds two truths has found a broken rule, whatever the rule is.
+      // A node that sees two conflicting plans proves that some rule was violated.
       if (event === 'plan.conflict')
         violate(3, `${machine.keys.id} is in conflict: ${String(fields.message)}`)
-      // A node that takes itself for a copy, and is none, stops for nothing.
+      // A false report of a stale or cloned disk stops a node needlessly.
       const isCopied = copies.has(machine.keys.id)
       if ((event === 'state.restored' || event === 'node.cloned') && !isCopied) {
         violate(11, `${machine.keys.id} takes itself for a copy (${event}), and is none`)
@@ -302,7 +303,7 @@ export function createPlanOracle(
       const { certified } = durable
       const held = before?.certified ?? null
       if (certified === held) return
-      // From one era to the next, a person may leave behind what the survivors did not know.
+      // A recovery may discard entries that the survivors did not have.
       const isOne = certified?.plan.era === held?.plan.era
       if (certified === null || (held !== null && isOne && certified.index < held.index)) {
         violate(3, `${id} went back from plan ${held?.index} to ${certified?.index ?? 'none'}`)

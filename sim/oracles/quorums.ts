@@ -1,6 +1,6 @@
 /**
- * Which machines are missed when they go down: a connected majority of the voters, or of the datastore's
- * members, needs them. One machine of a connected majority reaches all of it.
+ * Determines whether a connected majority of the voters or datastore members depends on a machine. A majority is
+ * connected if one of its machines reaches all the others.
  */
 
 import type { World } from '../engine/world.ts'

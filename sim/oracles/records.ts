@@ -1,4 +1,7 @@
-/** Rule 2 of records: a number is reserved on disk first, and never signed twice with different words. */
+/**
+ * Checks rule 2 for node records: a sequence number is reserved on disk first, and never signed with two different
+ * contents.
+ */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { SignedRecord } from '../../src/core/base/record.ts'
 import { contentOf } from './contents.ts'

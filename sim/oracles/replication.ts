@@ -1,6 +1,6 @@
 /**
- * Rules 2 and 3 of the plan's replication: one vote and one plan per position, on disk before they are sent,
- * and one really elected leader per term.
+ * Checks rules 2 and 3 for replication: one vote per term and one plan per position, each persisted before it is sent,
+ * and one properly elected leader per term.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
@@ -19,9 +19,9 @@ interface Voter {
 
 export interface ReplicationOracle extends Oracle {
   settled(machine: Machine): void
-  /** By their disks. */
+  /** Returns the nodes that have persisted their signature on this entry. */
   signersOf(position: LogPosition, plan: string): ReadonlySet<NodeId>
-  /** Or has the votes on disks to lead. */
+  /** Whether the node has led this term, or has enough persisted votes to do so. */
   isElected(era: string, inTerm: number, id: string, voters: readonly NodeId[]): boolean
   wasLed(era: string, inTerm: number, voters: readonly NodeId[]): boolean
   newest(era: string): { readonly term: number; readonly leader: NodeId } | null
@@ -34,9 +34,9 @@ export function createReplicationOracle(violate: Violate): ReplicationOracle {
   const leaders = new Map<string, NodeId>()
   const newest = new Map<string, { readonly term: number; readonly leader: NodeId }>()
   const signers = new Map<string, Set<NodeId>>()
-  /** By each run of a machine. */
+  /** The latest leader term that each daemon process has followed. */
   const followed = new WeakMap<NodeState, { readonly era: string; readonly term: number }>()
-  /** Sent as a patch by the only voter of a crowd. */
+  /** The log positions that the single voter of a large cluster has sent as patches. */
   const patchedAlone = new Map<string, NodeId>()
 
   const voterOf = (id: NodeId): Voter => {
@@ -174,7 +174,7 @@ export function createReplicationOracle(violate: Violate): ReplicationOracle {
         return
       }
       case 'plan.share': {
-        // The only voter of a cluster may send two plans after the one write that holds both.
+        // A single voter may send two plans after one write that covers both.
         const { certified } = message
         const isOnDisk = (durable?.certified?.index ?? -1) >= certified.index
         if (certified.plan.voters.join() === id && isOnDisk) {
@@ -183,7 +183,7 @@ export function createReplicationOracle(violate: Violate): ReplicationOracle {
         return
       }
       case 'plan.patch': {
-        // As above. The patch alone does not say the whole plan, so only the position is noted.
+        // A patch does not contain the whole plan, so only its position is recorded.
         const { term, index } = message.certified
         const isOnDisk = (durable?.certified?.index ?? -1) >= index
         if (message.patch.rest.voters.join() === id && isOnDisk) patchedAlone.set(`${term}.${index}`, id)
@@ -207,9 +207,9 @@ export function createReplicationOracle(violate: Violate): ReplicationOracle {
     },
     persisted: (id, durable, before) => {
       if (durable.voting !== before?.voting) noteVoting(id, durable, before)
-      // The only voter of a cluster certifies what it signs in one write.
+      // A single voter signs and certifies an entry in one write.
       const { certified, eras, genesis } = durable
-      // Where a disk runs twice, it is not known what was on it before. The chain of voters tells.
+      // A cloned disk's previous state is unknown, so take the previous voters from the chain.
       const former =
         before?.certified?.plan.voters ??
         certified?.chain.at(-1)?.voters ??

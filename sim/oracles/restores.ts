@@ -1,6 +1,6 @@
 /**
- * Only machines that boot what ran before may work on a datastore that went back to its snapshot: the
- * Kubernetes of the others is newer than the data (rule 7).
+ * Checks that only rolled-back machines use a datastore that was restored from its snapshot. The other machines'
+ * Kubernetes is newer than the data (rule 7).
  */
 import { isImageOf } from '../../src/core/plan/os.ts'
 import type { Machine } from '../machine/machine.ts'

@@ -1,6 +1,6 @@
 /**
- * Rule 6 for every server that goes down by muster's hand: it holds the act for that, no other server is
- * down, and the rest of its datastore is a healthy majority.
+ * Checks rule 6 whenever muster takes a server down: the server holds the disruption lock, no other server is down, and
+ * the remaining datastore members are a healthy majority.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { DisruptionLock, Plan } from '../../src/core/plan/plan.ts'
@@ -10,10 +10,10 @@ import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'
 import type { Oracle, Violate } from './watch.ts'
 
-/** A voter that gave a permit may have taken a server for healthy that worked, or was up, this lately. */
+/** A voter may still consider a server healthy for this long after it has failed. */
 export const LATELY_MS = 10_000
 
-/** The causes with which the plan says that a server is back, by its act. */
+/** The history entries that record a server's return, by kind of disruption lock. */
 const ENDS = {
   upgrade: ['upgraded', 'declined'],
   reboot: ['rebooted', 'fell-back', 'declined'],
@@ -29,19 +29,19 @@ interface Step {
 }
 
 export interface Turns extends Oracle {
-  /** `isAccepted`: a person accepts that too few servers are left. */
+  /** Checks a server that goes down. `isAccepted` means that an operator has accepted the downtime. */
   begin(
     machine: Machine,
     plan: Plan,
     given: Pick<Step, 'kind'> & { readonly attempt: number | undefined; readonly isAccepted: boolean },
   ): void
-  /** The machine was frozen, or waited for its disk, and carries out late what it decided. */
+  /** Whether the machine was frozen or blocked by its disk, and so may act late on a decision. */
   isHeldUp(machine: Machine): boolean
-  /** All datastores' drivers have reported lately. */
+  /** Whether all datastore drivers have reported recently. */
   isTold(): boolean
 }
 
-/** A server that has not joined again after a restore takes nothing from the datastore, whatever its own data says. */
+/** Whether the server has not rejoined after a restore, so that its downtime does not affect the datastore. */
 export const isOutOfRestored = (plan: Plan | undefined, id: NodeId): boolean =>
   plan?.os?.restore?.isBegun === true && !plan.datastore.members.includes(id)
 
@@ -56,7 +56,7 @@ export function createTurns(violate: Violate, world: () => World, copies: Copies
   const isTold = (): boolean =>
     world().machines.every(({ datastore }) => world().now - datastore.muteUntil > LATELY_MS)
 
-  /** Who went down for an act never gives it back, unless it begins once more after a power cut on trial. */
+  /** A server must not decline a lock under which it went down, unless it is retrying an interrupted trial boot. */
   const checkDecline = (id: NodeId, { era, attempt }: NonNullable<Durable['declined']>): void => {
     const key = `${era} ${id} ${attempt}`
     if (declined.has(key)) return
@@ -82,7 +82,7 @@ export function createTurns(violate: Violate, world: () => World, copies: Copies
         violate(6, `${name} goes down, and holds no act for it`)
         return
       }
-      // Two clusters of one token take no turns between them.
+      // Separate clusters with the same token do not share a disruption lock.
       for (const [other, held] of down) {
         if (other !== id && held.era === era) violate(6, `${name} goes down while ${held.name} is not back`)
       }
@@ -98,12 +98,12 @@ export function createTurns(violate: Violate, world: () => World, copies: Copies
       if (durable.declined !== null) checkDecline(id, durable.declined)
       const plan = durable.certified?.plan
       if (plan === undefined || plan === before?.certified?.plan) return
-      // The end may be followed by the next change in the same entry, so all of the history is searched.
+      // Search the whole history, because the same log entry may contain further changes.
       for (const { cause, node, index } of plan.history) {
         const held = node === null ? undefined : down.get(node)
         if (node === null || held === undefined || index <= held.since) continue
         const ends: readonly string[] = ENDS[held.kind]
-        // An old copy of a disk does not know that the command began, and gives the act back.
+        // A machine with a stale disk does not know that the command started, and so releases the lock.
         const isForgotten = cause === 'returned' && copies.has(node)
         if (cause === 'act-broken' || isForgotten || ends.includes(cause)) down.delete(node)
       }

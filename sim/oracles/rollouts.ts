@@ -1,4 +1,4 @@
-/** Rules 6 and 9 of rollouts of k3s. rollout-steps.ts has what holds for every server that goes down. */
+/** Checks rules 6 and 9 for k3s rollouts. rollout-steps.ts has the checks for any server downtime. */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
@@ -19,7 +19,7 @@ export function createRolloutOracle(
   turns: Turns,
 ): Oracle {
   const snapshots = new Set<string>()
-  /** When each node last wrote a plan, and the index of the one before. */
+  /** When each node last wrote a plan, and the index of its previous plan. */
   const basis = new Map<NodeId, { readonly at: number; readonly index: number }>()
   const through = new Set<string>()
   /** The datastore for which each machine last started k3s. */
@@ -33,11 +33,11 @@ export function createRolloutOracle(
     wasRunning: boolean,
   ): void => {
     const { version } = machine.datastore.k3s
-    // A version is in use once there is a datastore, but not where a machine tried an epoch in vain.
+    // A version counts as in use once there is a datastore, but not after a failed initialisation.
     const { clusterId, members } = plan.datastore
     const { id } = machine.keys
     const isPart = order.role === 'agent' || members.includes(id) || wasRunning
-    // An era that begins from a plan without a datastore makes a new one, which owes nothing to the lost one.
+    // A generation that builds on a plan without a datastore creates a new one, which is independent of the lost one.
     const former = startedFor.get(machine) ?? null
     startedFor.set(machine, clusterId)
     const store = world().datastores.find((one) => one.id === clusterId)
@@ -122,7 +122,7 @@ export function createRolloutOracle(
       if (message.kind !== 'secret') return
       const certified = machine.disk.durable?.certified ?? null
       if (certified?.plan.members.some(({ id }) => id === to) === true) return
-      // A node that hears much at once writes the last plan only, and sends what the plans before asked for.
+      // In a batch, a node persists only the last plan, but still sends the messages that earlier plans caused.
       const base = basis.get(machine.keys.id)
       const isOnTheWay =
         certified !== null &&

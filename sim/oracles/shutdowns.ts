@@ -1,6 +1,7 @@
 /**
- * Rule 15: a shutdown powers off each machine once, in time, and only by a server's order. Meanwhile nothing is
- * replaced or given up, and that ends ten minutes after the next start. Times are the world's, not a machine's.
+ * Checks rule 15: a shutdown powers off each machine once, before the deadline, and only on a server's order. No
+ * machine is replaced or marked as failed until at most ten minutes after the next start. All times are in simulator
+ * time.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { ShutdownRecord } from '../../src/core/shutdown/order.ts'
@@ -10,19 +11,19 @@ import type { Copies } from './copies.ts'
 import type { Violate } from './watch.ts'
 
 export interface ShutdownOracle {
-  /** @returns the order's ID */
+  /** Records a shutdown order, and returns its ID. */
   given(machine: Machine, timeoutMs: number): string
   taken(machine: Machine, from: NodeId, ids: readonly string[]): void
   /** The network lost a call to this member. */
   unreachable(id: NodeId): void
   kept(machine: Machine, record: ShutdownRecord | null): void
-  /** Its operating system has been told. */
+  /** Called when the machine asks its OS to power off. */
   poweredOff(machine: Machine, ids: readonly string[]): void
   logged(machine: Machine, event: string): void
 }
 
 const HOLD_MAX_MS = 10 * 60_000
-/** From an order to the machine's next look, and from a decision to its effect. */
+/** The maximum delay until a machine notices an order, or until a decision takes effect. */
 const UNDER_WAY_MS = 700
 const FORBIDDEN: Readonly<Record<string, string>> = {
   'failover.begun': 'gives a machine up',
@@ -41,11 +42,11 @@ function stillAwake(machine: Machine): () => boolean {
 export function createShutdownOracle(violate: Violate, world: () => World, copies: Copies): ShutdownOracle {
   const ends = new Map<string, number>()
   const holds = new Map<Machine, Pick<ShutdownRecord, 'phase' | 'boot'> & { readonly since: number }>()
-  /** The orders for which a machine powered off last, until it takes another. */
+  /** The orders for which each machine last powered off, until it accepts a new one. */
   const obeyed = new Map<Machine, readonly string[]>()
   const reached = new Set<Machine>()
   const unreachable = new Set<NodeId>()
-  /** Of the first order. A second one may leave its server no time to reach everybody. */
+  /** Only the first order must reach every machine. A second order may leave its server too little time. */
   let first: { readonly server: Machine; owed(): Machine[] } | null = null
 
   return {

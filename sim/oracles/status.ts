@@ -1,6 +1,6 @@
 /**
- * Rule 11 for the person who reads: what a status says is so. While no quorum is connected it says what is
- * missing, and what a person can do.
+ * Checks rule 11 for the status: everything in it is true, and without a quorum it reports what is missing and what an
+ * operator can do.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
@@ -13,35 +13,35 @@ import type { ReplicationOracle } from './replication.ts'
 import type { Violate } from './watch.ts'
 
 export interface StatusOracle {
-  /** Now and then the machine's status is read. */
+  /** Samples the machine's status on some of the calls. */
   settled(machine: Machine): void
-  /** Once a second: a machine that has long been without a quorum must say so. */
+  /** Called every second to check that machines report a lasting quorum loss. */
   watch(): void
 }
 
-/** In turns of all machines. Prime, so that no rhythm of the protocol can hide from it. */
+/** The sampling interval in batches. It is prime, so that it cannot synchronise with the protocol's timers. */
 const READ_EVERY = 97
-/** The drivers look at mesh and datastore twice in this time. */
+/** The drivers poll the mesh and the datastore twice within this many checks. */
 const STALE_LOOKS = 12
 const LOOK_MS = 500
-/** To give up on a leader, and to be patient with the next one. */
+/** The time that a node needs to detect a lost leader and to wait for an election. */
 const LONELY_MS = 50_000
-/** A machine that freezes again and again still answers now and then, if it was awake this lately. */
+/** A repeatedly frozen machine can still appear alive if it ran within this time. */
 const SIGNS_MS = 10_000
 
-/** Written down once more, because an oracle asks the core nothing. */
+/** An independent quorum formula, because oracles must not rely on the core. */
 const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((expect + 1) / 2) + 1)
 
 const lacksKey = (file: ClusterSettings, plan: ClusterSettings): boolean =>
   Object.keys(plan).some((key) => !(key in file)) ||
   Object.keys(plan.k3s ?? {}).some((key) => !(key in (file.k3s ?? {})))
 
-/** Without a quorum, in one life of a machine. */
+/** A period in which one daemon process has no quorum. */
 interface Loneliness {
   readonly id: string
-  /** Its status last said what is missing. */
+  /** When the status last reported what is missing. */
   saidAt: number
-  /** Voters out of reach, and since when. */
+  /** The unreachable voters, and since when each has been unreachable. */
   readonly unreached: Map<string, number>
 }
 
@@ -90,13 +90,13 @@ export function createStatusOracle(
     if (pretends(machine) !== null) follow(machine, STALE_LOOKS)
   }
 
-  /** The status must show each problem that the host reported: nothing else says why a command fails. */
+  /** The status must show every problem that the host has reported. */
   const checkHost = (
     { mesh, datastore, keys, paused, state, awakeSince }: Machine,
     { problems }: StatusDocument,
   ): void => {
     if (paused || state?.blocked != null) return
-    // At the moment of its boot a core has heard nothing yet.
+    // A core that has just started has received no reports yet.
     if (world().now === awakeSince) return
     for (const { code } of [...mesh.toldProblems, ...datastore.toldProblems]) {
       world().counters.add('problems of the host shown')
@@ -109,7 +109,7 @@ export function createStatusOracle(
     id: string,
     { cluster }: StatusDocument,
     voters: Plan['voters'],
-    /** Of the entry that the node signed: it already hears them. */
+    /** The voters of the node's uncommitted entry, whose messages it already accepts. */
     next: Plan['voters'],
   ): void => {
     const { era, term, leader } = cluster
@@ -117,7 +117,7 @@ export function createStatusOracle(
       if (leader !== null) violate(3, `${id}'s status names the leader ${leader} of no cluster`)
       return
     }
-    // A voter that lies may claim to lead a term. No node can know better, and the liar certifies nothing.
+    // Nodes cannot detect that a Byzantine voter falsely claims to lead, but such a voter certifies nothing.
     if ([...voters, ...next].some((voter) => liars.has(voter))) {
       world().counters.add('excused: a status may believe a voter that lies')
       return
@@ -125,7 +125,7 @@ export function createStatusOracle(
     if (leader !== null && !replication.isElected(era, term, leader, voters)) {
       violate(3, `${id}'s status says that ${leader} leads term ${term}, who was never elected in it`)
     }
-    // An era begins in the term of the plan that it goes on from.
+    // A cluster generation starts in the term of the plan on which it builds.
     const isBeginning = plans.beganInTerm(era) === term
     if (leader === null && term > 0 && !isBeginning && !replication.wasLed(era, term, voters)) {
       violate(3, `${id}'s status is in term ${term}, which nobody ever led`)
@@ -145,7 +145,7 @@ export function createStatusOracle(
     return needs && !datastore.serves(plan.datastore.clusterId) ? 'its datastore does not serve' : null
   }
 
-  /** Facts take their time to reach the core, but not for ever. */
+  /** Checks that the host's state reaches the status within a bounded time. */
   const follow = (machine: Machine, looks: number): void => {
     const { index } = machine
     if (looks === STALE_LOOKS) {
@@ -164,7 +164,7 @@ export function createStatusOracle(
   const isUp = (machine: Machine | undefined): machine is Machine =>
     machine !== undefined && machine.state !== null && !machine.paused
 
-  /** Others may have had a sign of the machine lately. */
+  /** Whether peers may have heard from the machine recently. */
   const showsItself = (machine: Machine): boolean =>
     machine.state !== null && (!machine.paused || world().now - machine.awakeSince < SIGNS_MS)
 
@@ -196,7 +196,7 @@ export function createStatusOracle(
   const noteUnreached = (machine: Machine, { unreached }: Loneliness): void => {
     const { machines, network, now } = world()
     for (const voter of machine.disk.durable?.certified?.plan.voters ?? []) {
-      // Where a dead voter's disk runs in another machine, that machine is the voter.
+      // If a dead voter's disk runs in another machine, that machine is the voter.
       const isReached = machines.some(
         ({ keys, state, index }) =>
           keys.id === voter && state !== null && network.connects(machine.index, index),
@@ -216,7 +216,7 @@ export function createStatusOracle(
       ({ severity, code }) => severity !== 'info' || (isStarting && code === 'leader.none'),
     )
     const wallMs = machine.clock() + state.wallOffsetMs
-    // When others come and go, the wait for them begins anew each time. So nobody has waited for long.
+    // The wait restarts whenever peers appear or disappear, so it may be too recent to be a problem.
     const isNew = waitingFor.some(
       (text) => wallMs - Date.parse(/since ([^)]*)/.exec(text)?.[1] ?? '') < LONELY_MS,
     )

@@ -1,11 +1,11 @@
-/** What each cause changes, as fields of the plan. All others stay what they were (rule 3). */
+/** Lists the plan fields that each cause changes. All other fields must stay the same (rule 3). */
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { hexOf, contentOf as saidBy } from '../engine/content-hash.ts'
 
 type Field = keyof Plan
 
 interface Effect {
-  /** The cause would be for nothing otherwise. */
+  /** All of these fields must change. */
   readonly must?: readonly Field[]
   /** At least one of these must change. */
   readonly some?: readonly Field[]
@@ -28,10 +28,10 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
   restore: { must: [...TURN, 'datastore', 'os'] },
   restored: { must: ['act', 'datastore'], may: ['rollout'] },
   joined: { must: ['act', 'datastore'], may: ['rollout'] },
-  /** A holder that is last in the queue already stays there. */
+  /** The queue does not change if the lock holder is already last. */
   abort: { must: ['act'], may: ['datastore'] },
   upgrade: { must: TURN },
-  /** An agent's turn is no act, and belongs to the rollout. */
+  /** An agent's rollout step is stored in the rollout, not in the disruption lock. */
   declined: { some: ['act', 'os'] },
   upgraded: { must: ['act', 'rollout'] },
   turn: ROLLOUT,
@@ -51,7 +51,7 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
     must: ['departed'],
     may: ['members', 'secrets', 'rollout', 'os', 'errand', 'settings', ...TURN],
   },
-  /** A replacement may come in at the same time. */
+  /** A replacement may be admitted in the same change. */
   remove: { must: TURN, may: ['members', 'nextAddress'] },
   removed: { must: ['members', 'departed'], may: ['secrets', 'rollout', 'os', 'errand', 'act'] },
   replaced: {
@@ -68,11 +68,11 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
   paused: { may: ['rollout', 'os', 'errand'] },
   resumed: { may: ['rollout', 'os', 'errand'] },
   'upgrade-begun': { must: ['os'] },
-  /** A snapshot that never became a datastore is given up with the rollout. */
+  /** Aborting the rollout also abandons an unfinished snapshot restore. */
   aborted: { some: ['os', 'errand'], may: ['act', 'datastore'] },
   limited: { may: ['os', 'rollout', 'errand'] },
   'rollback-begun': { must: ['os'] },
-  /** Where the command goes round all machines, the plan notes who ran it. */
+  /** In a command rollout, the plan also records which machines have run the command. */
   run: { must: TURN, may: ['errand'] },
   ran: { must: ['act'], may: ['errand'] },
   returned: { must: ['act'], may: ['errand'] },
@@ -93,11 +93,11 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
 /** Settings that never change once there is a cluster. */
 const FIXED = ['vpnMode', 'vpnCidr', 'distribution'] as const
 
-/** A change that no cause explains, or that the only cause did not make. */
+/** Describes a change that no cause explains, or a required change that is missing. Returns null if there is none. */
 export function unexplained(before: Plan, after: Plan): string | null {
   const last = before.history.at(-1)
   const known = last === undefined ? -1 : after.history.findLastIndex((line) => isSame(line, last))
-  // More happened at once than history holds, so nothing can be said.
+  // The check is impossible if there were more changes than the history holds.
   if (last !== undefined && known < 0) return null
   const lines = after.history.slice(known + 1)
   const effects = lines.map(({ cause }) => EFFECTS[cause])
@@ -117,20 +117,20 @@ export function unexplained(before: Plan, after: Plan): string | null {
     ...effects.flatMap((one) => [...(one?.must ?? []), ...(one?.some ?? []), ...(one?.may ?? [])]),
   ])
   if (lines.some(({ by }) => by !== null)) may.add('commands')
-  // Settings move into fields of their own.
+  // Raising the format level moves settings into their own fields.
   if (before.level !== after.level)
     for (const field of ['level', 'settings', 'rollout'] as const) may.add(field)
   const stray = changed.find((field) => !may.has(field))
   return stray === undefined ? unrotated(before, after, lines) : `'${what}' changes '${stray}'`
 }
 
-/** A rotation renumbers the agents' secret, and renews each server's: former servers know the old one. */
+/** Checks that a rotation advances the agent secret, and replaces the server secret, which former servers know. */
 function unrotated(before: Plan, after: Plan, lines: Plan['history']): string | null {
   const rotations = lines.filter(({ cause }) => cause === 'rotated').length
   const { agentGeneration } = after
   if (agentGeneration !== before.agentGeneration + rotations)
     return `${rotations} rotations bring the agents' secret from ${before.agentGeneration} to ${agentGeneration}`
-  // The authority of etcd's certificates follows from the servers' secret.
+  // Plain etcd keeps the server secret, because its CA is derived from it.
   if (rotations === 0 || after.settings.distribution === 'etcd') return null
   const kept = after.secrets.find(({ sealed }) => before.secrets.some((one) => isSame(one.sealed, sealed)))
   return kept === undefined ? null : `'rotated' leaves ${kept.node} the servers’ secret of before`

@@ -1,4 +1,4 @@
-/** What an oracle sees: everything that reaches a disk or leaves a machine, in order, and nothing else. */
+/** The oracle interface. An oracle observes all disk writes and outgoing messages in order, and nothing else. */
 
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Effect, LogFields } from '../../src/core/events.ts'
@@ -10,19 +10,19 @@ import type { Machine } from '../machine/machine.ts'
 
 export type ObservedOrder = Extract<Effect, { kind: 'mesh' | 'distribution' }>
 
-/** No oracle may ask the core whether the core is right. */
+/** An invariant checker, which must not rely on the core's own logic. */
 export interface Oracle {
-  /** `durable` is on the disk for good now. */
+  /** Called once `durable` has been persisted. */
   persisted?(id: NodeId, durable: Durable, before: Durable | null): void
-  /** The message may speak only of what `machine.disk` has now. */
+  /** Called for each sent message, which may assert only what is already on `machine.disk`. */
   sent?(machine: Machine, to: NodeId, message: Message): void
   ordered?(machine: Machine, order: ObservedOrder): void
-  /** Oracles look only for events that should never be. */
+  /** Called for each log event. Oracles use this only to detect events that must never occur. */
   logged?(machine: Machine, event: string, fields: LogFields): void
   datastoreJoined?(machine: Machine, datastore: Datastore): void
   datastoreServed?(machine: Machine, datastore: Datastore): void
   datastoreLeft?(machine: Machine, target: NodeId): void
-  /** `wasRunning`: k3s is stopped for the change. */
+  /** Called when k3s gets new settings. `wasRunning` means that k3s was stopped for the change. */
   k3sChanged?(
     machine: Machine,
     order: K3sOrder,
@@ -30,15 +30,15 @@ export interface Oracle {
     wasRunning: boolean,
   ): void
   snapshotTaken?(machine: Machine, name: string): void
-  /** Null: the machine gives up an image that an earlier turn left. */
+  /** Called on a reboot. `attempt` is null if the machine falls back from an earlier rollout step's image. */
   rebooted?(machine: Machine, attempt: number | null): void
-  /** An image boots that was armed for this attempt. `awakeMs`: before the machine went off. */
+  /** Called when an armed image boots. `awakeMs` is how long the machine had been running before. */
   tried?(machine: Machine, attempt: number, awakeMs: number): void
-  /** A command begins that may take the machine down. */
+  /** Called when a guarded command starts. */
   errandBegan?(machine: Machine, attempt: number): void
 }
 
-/** @param rule number of the rule in docs/protocol.md */
+/** Reports a violation of the rule with this number in docs/protocol.md. */
 export type Violate = (rule: number, message: string) => void
 
 export interface LogPosition {

@@ -1,4 +1,4 @@
-/** Seeds with a command for all machines, at a bad moment. In the calm it is resumed or aborted. */
+/** Adds a command rollout at a bad moment. The rollout is resumed or aborted in the fault-free phase. */
 
 import { randomFrom } from '../engine/random.ts'
 import type { Subject } from '../engine/schedule.ts'
@@ -6,12 +6,12 @@ import type { Fault } from '../faults/list.ts'
 import { huntFrom } from './targeted-faults.ts'
 
 const QUIET_MS = 40_000
-/** For all machines to run it one after another, and to prove well. */
+/** The time for all machines to run the command in sequence and become healthy. */
 const BOUND_MS = 1_800_000
 
 export const withCommandsForAll: Subject = (schedule) => {
   const { machines, seed } = schedule
-  // Its own random numbers leave the rest of the seed unchanged.
+  // A separate random stream leaves the rest of the schedule unchanged.
   const random = randomFrom(seed, 'commands for all')
   const isOne = machines.every(({ expect }) => expect === machines[0]?.expect)
   if (machines.length > 9 || !isOne || !random.perMille(100)) return schedule

@@ -1,6 +1,6 @@
 /**
- * Seeds whose machines have different configuration files, as in every cluster that has lived for a while:
- * the first day's file, one with only the token, or a later one. Any of them may be the founder's.
+ * Gives the machines different configuration files, as in any long-lived cluster: the initial file, a later file, or
+ * only the token. Any of these machines may form the cluster.
  */
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
@@ -9,16 +9,16 @@ import type { Random } from '../engine/random.ts'
 import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
-/** What may differ. All files agree on what is fixed at the founding, and on the operator's key. */
+/** The settings that may differ. All files agree on the immutable settings and on the operator key. */
 export type OwnFile = Omit<ClusterSettings, 'distribution' | 'vpnMode' | 'vpnCidr' | 'operators'>
 
-/** Values for every key, so that the compiler asks for those of a new one, optional or not. */
+/** Requires values for every key, including optional ones, so that a new key causes a compile error here. */
 type Choices<T> = { readonly [Key in keyof T]-?: readonly Exclude<T[Key], undefined>[] }
 
 const file = (name: string, digit: string) => ({ name, url: null, sha256: digit.repeat(64) })
 const ARGUMENTS = { args: ['--later'], env: { LATER: '1' }, replaceArgs: false, replaceEnv: false }
 
-/** These are all compared by one table, so `address` stands for each that may be absent. */
+/** One table compares all these keys, so `address` represents all optional keys. */
 type Drawn = Pick<OwnFile, 'servers' | 'admission' | 'promote' | 'replaceAfterMs' | 'maxNodes' | 'address'>
 type Written = Omit<KubernetesSettings, 'etcdHeartbeatMs'>
 
@@ -55,7 +55,7 @@ export const withDifferingFiles: Subject = (schedule, random) => {
       ? { ...cluster.k3s, manifests: random.pick(manifests) }
       : cluster.k3s
   const firstDay = { ...cluster, k3s }
-  // A person adds an app, so that the plan comes to have a key that no file has.
+  // An operator adds an app, so that the plan gets a key that no file has.
   const apps = Array.from(
     { length: k3s === null ? 0 : random.below(3) },
     (): Fault => ({
@@ -83,7 +83,7 @@ function tokenOnly({ k3s }: ClusterSettings): OwnFile {
   return { servers, admission, maxNodes, promote, replaceAfterMs, k3s: k3s && plainKubernetes() }
 }
 
-/** Each key is as on the first day, or has another value, or was taken out of the file. */
+/** Generates a later file, in which each key is unchanged, changed or removed. */
 function later(firstDay: ClusterSettings, random: Random): OwnFile {
   const edited = <T extends object>(first: T, defaults: T, choices: Choices<T>): T => {
     const entries = (Object.keys(choices) as (keyof T)[]).map((key) => [

@@ -11,7 +11,7 @@ export const withFailoverSetting: Subject = (schedule, random) => {
     const offMs = random.pick([5_000, 15_000, 40_000])
     const power = random.perMille(700)
     const first = random.below(machines.length)
-    // One server, perhaps the leader, cannot reach it; and perhaps the others reach only its daemon.
+    // Sometimes one server cannot reach the machine, and sometimes the others reach only its daemon.
     if (random.perMille(300)) {
       const other = random.below(machines.length)
       faults.push({ at, machine: first, kind: 'sever', other, oneWay: false, ms: offMs })

@@ -1,4 +1,4 @@
-/** Seeds with guarded commands at bad moments: several at once, beside rollouts and lost servers. */
+/** Adds guarded commands at bad moments: concurrently, during rollouts, and while servers are lost. */
 
 import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
@@ -14,7 +14,7 @@ export const withOwnCommands: Subject = (schedule, random) => {
   const faults: Fault[] = [...schedule.faults]
   for (let i = random.pick([1, 2, 3, 6]); i > 0; i--) {
     const at = random.between(Math.min(20_000, calmAt), calmAt - TAIL_MS)
-    // In some seeds people give the command on all machines at once.
+    // In some seeds, operators run the command on all machines at once.
     const everywhere = random.perMille(300)
     const errand = {
       at,

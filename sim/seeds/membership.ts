@@ -1,4 +1,4 @@
-/** Membership in a seed: settings, people's commands, and machines that die. */
+/** Adds membership settings, operator commands and permanent machine failures to a schedule. */
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import type { Subject } from '../engine/schedule.ts'
 import { COMMAND_VERBS } from '../faults/command.ts'
@@ -22,7 +22,7 @@ export const withPeople: Subject = (schedule, random) => {
     const as = random.perMille(700) ? 'server' : 'agent'
     return { ...about, kind: 'command', verb: random.pick(verbs), as, lawful: random.perMille(800) }
   })
-  // The worst moment for a person to remove a server: another one is down, and nobody looked.
+  // Remove a server at the worst moment, just after another server has gone down.
   if (count >= 3 && random.perMille(300)) {
     const at = 10_000 + random.below(Math.max(1, calmAt - 10_000))
     const [off, gone, taker] = [random.below(count), random.below(count), random.below(count)]
@@ -32,7 +32,7 @@ export const withPeople: Subject = (schedule, random) => {
     const late = at + random.pick([4_000, 20_000])
     faults.push({ at: late, machine: taker, other: gone, kind: 'command', verb, as: 'agent', lawful: true })
   }
-  // So few machines die that a quorum can stay.
+  // At most one machine dies, so that the quorum can survive.
   if (count >= 3 && random.perMille(400))
     faults.push({ at: when(), machine: random.below(count), kind: 'dies' })
   return {

@@ -1,6 +1,6 @@
 /**
- * Adds earlier releases to an ordinary seed. Machines are updated one by one, and a person raises the level, too
- * early and in time, while machines crash and fall back. Some seeds cut the power during bootstrap.
+ * Adds earlier releases to a schedule. Machines are updated one by one, and an operator raises the format level, both
+ * too early and at the right time, while machines crash and fall back. Some seeds cut the power during bootstrap.
  */
 
 import { randomFrom } from '../engine/random.ts'
@@ -17,7 +17,7 @@ export const MIXED_MUST_MOVE = [
   'power cuts during bootstrap',
 ]
 
-/** Longer than a command is repeated. */
+/** This exceeds the time for which a command is retried. */
 const LAST_RAISE_MS = 40_000
 const MACHINES_MAX = 9
 
@@ -64,7 +64,7 @@ export function drawMixed(seed: number): Schedule {
     install('needed', calmAt)
     return random.perMille(share) ? { ...plan, release: earlier } : plan
   })
-  // Lies and flipped bits would be messages that no release sent.
+  // Disable forgeries and corruption, which would produce messages that no release sends.
   const network = { ...schedule.network, corruptPerMille: 0 }
   return {
     ...schedule,

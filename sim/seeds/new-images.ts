@@ -1,4 +1,4 @@
-/** Seeds with A/B slots: people upgrade the machines at bad moments, to good and to broken images. */
+/** Adds A/B slots, and OS upgrades to good and broken images at bad moments. */
 import type { RolloutPolicy } from '../../src/core/plan/os.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import type { Schedule, Subject } from '../engine/schedule.ts'
@@ -7,11 +7,11 @@ import { CUTTING } from '../machine/slots.ts'
 import { huntBeside, huntFrom, huntOnTrial } from './targeted-faults.ts'
 
 const QUIET_MS = 40_000
-/** From the last fault until people check the cluster again. */
+/** The time from the last fault until an operator checks the cluster again. */
 const CALM_MS = 60_000
-/** From an upgrade until isolated machines have given up the image. */
+/** The time from an upgrade until isolated machines have fallen back. */
 const ON_TRIAL_MS = 300_000
-/** For all servers to boot one after another, prove healthy, and be seen as such. */
+/** The time for all servers to reboot in sequence and be seen as healthy. */
 const BOUND_MS = 2_400_000
 
 export const withNewImages: Subject = (schedule, random) => {
@@ -53,7 +53,7 @@ function withoutPods({ seed, cluster }: Schedule): (fault: Fault) => Fault {
       : fault
 }
 
-/** Its own random numbers leave the rest of the seed unchanged. */
+/** Replaces some images with ones that break the network, using a separate random stream. */
 function cuttingOff(seed: number): (fault: Fault) => Fault {
   const random = randomFrom(seed, 'images that cut off')
   return (fault) =>
@@ -64,7 +64,7 @@ function cuttingOff(seed: number): (fault: Fault) => Fault {
 
 function drawUpgrades(random: Random, count: number, calmAt: number): Fault[] {
   const faults: Fault[] = []
-  // Half of the seeds have a maintenance window at night: few turns miss it.
+  // Half of the seeds have a maintenance window, because only a few rollout steps miss it.
   const window = random.perMille(500) ? '22:00-05:00' : null
   const when = (): number => random.between(Math.min(calmAt, QUIET_MS), calmAt)
   for (let i = random.pick([1, 1, 1, 2]); i > 0; i--) {
@@ -83,14 +83,14 @@ function drawUpgrades(random: Random, count: number, calmAt: number): Fault[] {
   for (const to of ['pause', 'resume', 'resume', 'abort', 'rollback'] as const) {
     if (random.perMille(150)) faults.push({ kind: 'steer-os', at: when(), machine: random.below(count), to })
   }
-  // The worst moment for a reboot: another member of the datastore does not work, while its machine is up.
+  // Create the worst moment for a reboot: another datastore member is unhealthy although its machine is up.
   for (const { at } of faults.filter(({ kind }) => kind === 'upgrade')) {
     if (!random.perMille(500)) continue
     const from = Math.min(calmAt, at + random.pick([0, 5_000, 15_000]))
     const ms = Math.min(calmAt - from, random.pick([30_000, 90_000]))
     faults.push({ kind: 'datastore-fails', at: from, machine: random.below(count), ms })
   }
-  // In the calm the rollout must come to its end.
+  // The rollout must finish in the fault-free phase.
   if (random.perMille(700)) {
     const policy = { ...drawPolicy(random, window), canary: 0, acceptDowntime: true }
     const image = random.perMille(800) ? 'good-9' : `${random.pick(['panics', 'sick'] as const)}-9`

@@ -1,4 +1,4 @@
-/** Seeds in which people update an app, mostly just after a machine has been cut off, frozen or killed. */
+/** Adds app updates, mostly just after a machine has been partitioned, frozen or killed. */
 
 import { randomFrom } from '../engine/random.ts'
 import type { Subject } from '../engine/schedule.ts'

@@ -1,6 +1,6 @@
 /**
- * Seeds with k3s. People change its settings at bad moments, to versions that may and may not follow, and to
- * broken settings. The last ones mostly work.
+ * Adds k3s, and settings changes at bad moments: valid and invalid versions, and broken settings. The last change
+ * usually works.
  */
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import type { Random } from '../engine/random.ts'
@@ -16,7 +16,7 @@ export const withNewSettings: Subject = (schedule, random) => {
   const isCrowd = schedule.machines.length > 9
   if (schedule.cluster.distribution !== 'etcd' || isCrowd || !random.perMille(330)) return schedule
   const k3s: KubernetesSettings = { ...plainKubernetes(), version: random.perMille(800) ? BASE : null }
-  // Machines that expect different numbers never become one cluster.
+  // Machines that expect different cluster sizes never form one cluster.
   const isOne = schedule.machines.every(({ expect }) => expect === schedule.machines[0]?.expect)
   const isLong = random.perMille(700)
   const calmAt =
@@ -64,7 +64,7 @@ function drawRollouts(random: Random, count: number, calmAt: number): Fault[] {
 
 function drawChange(random: Random): Partial<KubernetesSettings> {
   const number = random.below(9)
-  // Some settings must be the same on all servers. Otherwise a server lets no other in.
+  // k3s rejects a joining server if certain settings differ from the existing servers'.
   const works = {
     args: [`--${number < 4 ? 'disable=' : ''}${number}`],
     env: {},

@@ -1,9 +1,9 @@
-/** Seeds in which a person rotates the tokens, often because a node was revoked. */
+/** Adds token rotations, often after a revocation. */
 
 import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
-/** From a revocation to the rotation, and from that until newcomers are let in again. */
+/** The delay from a revocation to the rotation, and from the rotation to reopening admission. */
 const SOON_MS = 5_000
 
 export const withNewTokens: Subject = (schedule, random) => {

@@ -1,7 +1,7 @@
-/** Seeds in which most servers are destroyed, and a person recovers the cluster. */
+/** Adds the permanent loss of most servers, followed by an operator's recovery. */
 import type { Subject } from '../engine/schedule.ts'
 
-/** The person walks to every machine, and back. */
+/** The time that the operator needs to confirm on every machine. */
 const WAY_MS = 60_000
 
 export const withRuin: Subject = (schedule, random) => {

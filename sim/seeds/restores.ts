@@ -1,11 +1,11 @@
-/** Seeds with a rollback that also restores the datastore, amid the rollout or long after it. */
+/** Adds an OS rollback with a datastore restore, during the rollout or long after it. */
 
 import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
-/** By then all machines have booted the new image, if nothing keeps them. */
+/** After this time, all machines have booted the new image unless something blocks them. */
 const LATER_MS = 300_000
-/** Faults that would keep such a rollout from beginning, or hold it up. */
+/** The faults that would prevent or delay such a rollout. */
 const APART: ReadonlySet<Fault['kind']> = new Set(['configure', 'steer', 'rotate', 'steer-os'])
 
 export const withRestores: Subject = (schedule, random) => {

@@ -1,4 +1,4 @@
-/** Seeds whose cluster has a shared address. Machines freeze or die for about as long as its lease. */
+/** Adds a shared address, with freezes and crashes that last about as long as its lease. */
 
 import type { Subject } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'

@@ -1,4 +1,4 @@
-/** Seeds in which the cluster is shut down, by one UPS or several. Some machines are back before the others are off. */
+/** Adds cluster shutdowns from one or several UPSes. Some machines restart before the others are off. */
 import { OVERDUE_MS, RETURN_MS } from '../../src/core/shutdown/order.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { Subject } from '../engine/schedule.ts'

@@ -1,4 +1,4 @@
-/** The network of a seed: how fast, how lossy, how narrow. */
+/** Generates a schedule's network latency, loss and bandwidth. */
 
 import type { Random } from '../engine/random.ts'
 import type { NetworkPlan } from '../network/network.ts'
@@ -20,8 +20,8 @@ export const drawNetwork = (random: Random, count: number): NetworkPlan => ({
 })
 
 /**
- * If a fifth of all messages is lost, one of fifty machines has always just missed two heartbeats, so they
- * are never all ready at once. The same is true for a twentieth and a thousand machines.
+ * Limits message loss in large clusters. With 20 % loss and fifty machines, or 5 % and a thousand, some machine has
+ * always just missed two heartbeats, so they are never all ready at once.
  */
 function bearable(network: NetworkPlan, count: number): NetworkPlan {
   if (count < 20) return network
@@ -53,10 +53,10 @@ function drawSpeeds(random: Random): NetworkPlan {
   }
 }
 
-/** The cipher notices flipped bits, and closes the connection. */
+/** Adds bit flips, which the cipher detects by closing the connection. */
 const drawNoise = (random: Random): Partial<NetworkPlan> =>
   random.perMille(100) ? { corruptPerMille: random.pick([1, 5, 30]) } : {}
 
-/** Narrow links matter only where messages are encoded. */
+/** Adds a bandwidth limit, which applies only if messages are encoded. */
 const drawWidth = (random: Random): Partial<NetworkPlan> =>
   random.perMille(350) ? { bytesPerSecond: random.pick([4_000, 20_000, 100_000]) } : {}

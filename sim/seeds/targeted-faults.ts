@@ -1,4 +1,4 @@
-/** Targeted faults: they hit the machine that others wait for, at what it is just about to do. */
+/** Generates targeted faults, which hit the machine that others wait for at a critical moment. */
 
 import { DECLINE_MS, ISOLATED_MS } from '../../src/core/base/timing.ts'
 import type { Random } from '../engine/random.ts'
@@ -50,7 +50,7 @@ export function huntFrom(
     readonly calmAt: number
     readonly how: readonly Hunt['how'][]
     readonly perMille: number
-    /** Of hunts for holders of acts, and not for leaders. */
+    /** The probability of targeting lock holders instead of leaders. */
     readonly holderPerMille: number
   },
 ): Hunt {
@@ -69,8 +69,8 @@ export function huntFrom(
 }
 
 /**
- * Hits other servers once one has its turn: without permits it must not hold them up for ever. Some come back
- * in the very moment in which it declines.
+ * Targets the other servers once one holds the disruption lock, which it must release if it gets no permits. Some
+ * servers return just as the holder declines.
  */
 export const huntBeside = (random: Random, at: number, calmAt: number): Hunt => ({
   kind: 'hunt',
@@ -86,8 +86,8 @@ export const huntBeside = (random: Random, at: number, calmAt: number): Hunt => 
 })
 
 /**
- * Isolates a machine with an image on trial, from some others or all, for as long as a rollback without a
- * permit takes. Some networks heal in that very moment.
+ * Isolates a machine in a trial boot from some or all peers, for as long as a fallback without permits takes. Some
+ * partitions heal just as it falls back.
  */
 export const huntOnTrial = (random: Random, at: number, calmAt: number): Hunt => ({
   kind: 'hunt',

@@ -1,4 +1,4 @@
-/** Whether several versions of Node ended alike. */
+/** Compares the digests from several Node.js versions. */
 
 export interface SeedDigests {
   readonly version: string

@@ -1,10 +1,10 @@
-/** Plays a handful of seeds, and prints how each ended. versions.ts runs this on every Node. */
+/** Runs a few seeds and prints their digests. versions.ts runs this on every Node.js version. */
 import { drawSchedule, type Schedule } from '../engine/schedule.ts'
 import { runSchedule } from '../engine/world.ts'
 
 const PLAIN_SEEDS = 16
 
-/** Rare among the first seeds, so one more of each kind is played. */
+/** These kinds of schedule are rare among the first seeds, so one more of each is run. */
 const RARE: readonly ((schedule: Schedule) => boolean)[] = [
   ({ crypto }) => crypto === 'real',
   ({ encoded }) => encoded,

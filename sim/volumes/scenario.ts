@@ -46,7 +46,7 @@ const { signal } = new AbortController()
 export class Scenario {
   readonly world: World
   readonly faults: readonly Fault[]
-  /** What has happened. A campaign in which an event never happens proves nothing about it. */
+  /** The events that occurred in this run, which show what a campaign has covered. */
   readonly events = new Set<string>()
   readonly #servers = new Map<Host, SimulatedServer>()
   readonly #orders = new Map<string, { readonly kind: string; readonly at: number }>()

@@ -37,7 +37,7 @@ export class Host {
   isFull = false
   readonly cutFrom = new Set<Host>()
   readonly directories = new Map<string, Data>()
-  /** Data that waits for a swap, by order. Null once it is swapped in. */
+  /** Data that waits to be swapped in, by job ID. It is null after the swap. */
   readonly incoming = new Map<string, Data | null>()
 
   constructor(name: string, isServer: boolean) {
