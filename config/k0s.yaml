@@ -22,6 +22,6 @@ muster:
     args: ["--enable-metrics-scraper", "--kubelet-extra-args=--max-pods=64"]
     # Settings for workers.
     agent:
-      env: {HTTPS_PROXY: "http://proxy.shop-12.example:3128", NO_PROXY: "10.86.0.0/16"}
+      env: {GOGC: "50"}
     rules:
       - {role: agent, labels: {shop-12.example/tier: shelf}}

@@ -24,7 +24,7 @@ muster:
         checksum: fd61a03af4f77d870fc21e05e7e80678095c92d808cfb3b5c279ee04c74aca13
     args: ["--disable=traefik", "--cluster-cidr=10.52.0.0/16", "--service-cidr=10.53.0.0/16"]
     agent:
-      env: {HTTPS_PROXY: "http://proxy.shop-12.example:3128", NO_PROXY: "10.86.0.0/16"}
+      env: {GOGC: "50"}
     registry: true
     kubevip: {eip: 192.0.2.10, interface: eth0}
     rules:

@@ -113,9 +113,8 @@ muster:
     # Extra k3s arguments and environment variables for servers. With replace_args or replace_env, they replace muster's
     # defaults. muster rejects the token, address and join options, which it manages. Every member can read these
     # values, so put secrets into a file on the servers, such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600). The
-    # default ranges are --cluster-cidr=10.42.0.0/16 and --service-cidr=10.43.0.0/16. If you set a proxy for image
-    # pulls, traffic between machines bypasses it. Earlier muster releases need vpn.cidr in NO_PROXY for that:
-    #     env: {HTTPS_PROXY: "http://proxy.example:3128", NO_PROXY: "10.86.0.0/16,registry.shop-12.example"}
+    # default ranges are --cluster-cidr=10.42.0.0/16 and --service-cidr=10.43.0.0/16. Set a proxy for image pulls
+    # in /etc/default/muster. A proxy in `env` overrides that file, and read-only keys can see its URL in Helm jobs.
     args: []
     env: {}
     replace_args: false
@@ -151,8 +150,8 @@ muster:
       after: []
 
   origin:
-    # A PEM file with additional CA certificates to trust for downloads. To use a proxy, set HTTPS_PROXY, HTTP_PROXY and
-    # NO_PROXY in the daemon's environment, which systemd reads from /etc/default/muster. In the same file, set
+    # A PEM file with additional CA certificates to trust for downloads and image pulls. To use a proxy for both, set
+    # HTTPS_PROXY, HTTP_PROXY and NO_PROXY in /etc/default/muster. In the same file, set
     # MUSTER_K3S_MIRROR to the URL of a k3s release mirror, or to `off`.
     # ca_file: /etc/ssl/shop-ca.pem
 

@@ -170,7 +170,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   }
   const settings = skipsToken ? null : readSettings(settingsInputs)
   const cluster = skipsToken ? readCluster(settingsInputs) : null
-  const host = readHostSettings({ flags, env, root, muster, kairos, errors, warnings })
+  const host = readHostSettings({ flags, env, root, isForOthers, muster, kairos, errors, warnings })
 
   const fatalErrors = errors.filter((error) => !isForOthers || !isAbsence(error))
   if (!mayBeMember || fatalErrors.length > 0) fatalErrors.push(...bootstrapErrors)

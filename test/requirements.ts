@@ -12,10 +12,12 @@ import { whyNoNamespaces } from '../lab/machines/privileges.ts'
 /** Debian packages, each with a program that shows whether the package is installed. */
 const PROGRAMS: Readonly<Record<string, string>> = {
   'busybox-static': 'busybox',
+  curl: 'curl',
   dpkg: 'dpkg',
   e2fsprogs: 'mke2fs',
   iproute2: 'ip',
   systemd: 'systemd-analyze',
+  'tinyproxy-bin': 'tinyproxy',
   'wireguard-tools': 'wg',
 }
 

@@ -4,9 +4,9 @@
  */
 import { join } from 'node:path'
 import { ConfigError, type ConfigIssue } from '../../src/config/config-error.ts'
-import { proxiesIn } from '../../src/config/local/host-settings.ts'
 import { readReleaseSource } from '../../src/config/local/k3s-release.ts'
 import { errorText } from '../../src/core/base/error-text.ts'
+import { outboundVariables } from '../../src/host/base/outbound/settings.ts'
 import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { replaceFile } from '../../src/host/distribution/kubernetes/program/program.ts'
 import { startContent } from '../../src/host/downloads/content.ts'
@@ -37,7 +37,7 @@ async function download(say: (line: string) => void): Promise<string> {
   const arch = ownArchitecture()
   if (arch === null) throw new Error(`there is none for ${process.arch}`)
   const file = { version: source.tested.version, arch }
-  const origin = { caFile: null, env: proxiesIn(process.env) }
+  const origin = { caFile: null, env: outboundVariables(process.env) }
   const failed = new AbortController()
   const artefact = releaseArtefact(source, file, await releaseChecksum(source, file, origin, failed.signal))
   if (artefact.url === null) throw new Error('MUSTER_K3S_MIRROR is off')

@@ -4,7 +4,7 @@ import { existsSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { locationText } from '../config/config-error.ts'
-import { ConfigError, type NodeConfig, readConfig } from '../config.ts'
+import { ConfigError, type NodeConfig, originOptionsOf, readConfig } from '../config.ts'
 import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
@@ -85,7 +85,7 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
             // they are reachable.
             peers: status === null ? config.discovery.peers : [],
           })),
-          ...(await checkRendezvous(config.discovery)),
+          ...(await checkRendezvous({ ...config.discovery, ...originOptionsOf(config) })),
         ]
   const isItsFile = status !== null && options.socket === undefined
   const unread = isItsFile && config !== null ? changedFilesCheck(config) : []

@@ -1,5 +1,5 @@
 /** Warnings about a configuration file. Each play writes the file as a person might, and then as the hint says. */
-import { chmodSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ProblemRow } from '../../src/core/base/problem.ts'
 import { EDGEVPN, EDGEVPN_YAML, read, TOKEN } from '../config/config-files.ts'
@@ -74,6 +74,13 @@ export const CONFIG_PLAYS: Plays = {
     { slots: ['#!/bin/sh\n', 0o644] },
   ),
   'config.one-lan': edited(kairos('disable_dht: false'), kairos()),
+  'config.proxy': (machine) => {
+    mkdirSync(join(machine.root, 'etc'), { recursive: true })
+    const fix = rewrite('etc/environment', 'https_proxy=http://proxy.example:3128\n')
+    return edited(muster(), fix, { 'etc/environment': ['https_proxy=socks5://proxy.example\n', 0o644] })(
+      machine,
+    )
+  },
   'config.public-range': edited(muster('vpn: {cidr: 44.0.0.0/16}'), muster('vpn: {cidr: 172.20.0.0/16}')),
   'config.role': edited(kairos('role: master'), `${kairos()}muster: {server_preference: prefer}\n`),
   'config.secret-in-plan': edited(muster('distribution: {args: [--etcd-s3-secret-key=hunter2]}'), muster()),

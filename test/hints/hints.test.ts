@@ -158,6 +158,7 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
       'KIND.node-password',
       'KIND.not-ready',
       'KIND.other-settings',
+      'config.proxy-pending',
       'KIND.port-taken',
       'KIND.reset-failed',
       'KIND.service-manager',

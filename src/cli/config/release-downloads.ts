@@ -4,13 +4,14 @@
  */
 
 import type { SettingEdit } from '../../config/cluster/cluster-edits.ts'
-import { proxiesIn } from '../../config/local/host-settings.ts'
 import { fileNameOf } from '../../config/reading/checksums.ts'
 import { originOptionsOf, readConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { type KubernetesSettings, k3sVersion } from '../../core/kubernetes/settings.ts'
 import { checksumIn } from '../../host/base/files/checksum-list.ts'
+import { goVariables, isCausedByProxy, PROXY_HINT } from '../../host/base/outbound/proxies.ts'
+import { outboundVariables, type Variables } from '../../host/base/outbound/settings.ts'
 import { fetchText } from '../../host/downloads/fetch-text.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
@@ -125,7 +126,10 @@ class ReleaseFiles {
     try {
       return await fetchText(url, proxyAndCa(this.#context), this.#context.io.timeout(WAIT_MS))
     } catch (error) {
-      throw this.#refused(`cannot get the checksums of ${this.#version}: ${errorText(error)}`)
+      const message = `cannot get the checksums of ${this.#version}: ${errorText(error)}`
+      throw isCausedByProxy(error)
+        ? new CliError('MUSTER_E_NOT_REACHED', message, PROXY_HINT)
+        : this.#refused(message)
     }
   }
 
@@ -145,6 +149,12 @@ export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchTex
   try {
     return originOptionsOf(readConfig({ files: [], env, flags: {}, mayBeMember: true }))
   } catch {
-    return { caFile: null, env: proxiesIn(env) }
+    return { caFile: null, env: outboundVariables(env) }
   }
 }
+
+/** Returns the environment for Helm and kustomize, so that they use the same proxy and CAs as muster. */
+export const downloaderEnvironment = (context: Context): Variables => ({
+  ...context.io.env,
+  ...goVariables(proxyAndCa(context).env),
+})

@@ -33,7 +33,7 @@ config add distribution.args --disable=traefik\`.
 Examples:
   muster config set distribution.version v1.36.3+k3s1
   muster config set servers 5 replace_after 30m
-  muster config set distribution.env.HTTPS_PROXY http://proxy.example:3128`
+  muster config set distribution.env.GOGC 50`
 
 const LIST_HELP = `${COMMAND_HELP}${KEYS}
 

@@ -94,7 +94,7 @@ export async function chooseCluster(
     )
   }
   const { remoteClusterOf } = await import('./remote-cluster.ts')
-  context.useRemoteCluster(remoteClusterOf(name, site, file, context.printNote))
+  context.useRemoteCluster(remoteClusterOf(name, site, file, context.printNote, context.io.env))
 }
 
 function pathOf(command: Command): string {

@@ -90,6 +90,7 @@ async function add(
     overHttps({
       name,
       credentials: key.credentials(),
+      outbound: context.io.env,
       addresses: () => [...addresses, ...relayedAddresses(rendezvous, unnamedServers(options.member ?? []))],
       isMember: (id) => options.member?.includes(id) ?? true,
       isServer: () => true,

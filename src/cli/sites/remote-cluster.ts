@@ -11,6 +11,7 @@ import { type ApiRequest, clientOver, type DaemonClient } from '../../host/api/c
 import { NoDaemonError } from '../../host/api/errors.ts'
 import { type MemberAddress, memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
 import { lookUpSite, RelayError } from '../../host/api/remote/relay-client.ts'
+import type { Variables } from '../../host/base/outbound/settings.ts'
 import { withClusterOption } from '../framework/cluster-hints.ts'
 import { type OperatorKey, readOperatorKey } from '../operator/operator-key.ts'
 import { type ClusterContext, changeContexts } from './contexts-file.ts'
@@ -37,6 +38,7 @@ export function remoteClusterOf(
   site: ClusterContext,
   path: string | null,
   warn: (text: string) => void,
+  outbound: Variables,
   key = readKeyOf(site),
 ): RemoteCluster & { learnt(): ClusterContext } {
   let known = site
@@ -51,6 +53,7 @@ export function remoteClusterOf(
   const transport = overHttps({
     name,
     credentials: key.credentials(),
+    outbound,
     addresses: () => addresses().toSorted((a, b) => Number(isLast(b)) - Number(isLast(a))),
     isMember: (id) => Object.hasOwn(known.members, id),
     isServer: (id) => known.members[id]?.server !== false,
@@ -79,7 +82,8 @@ export function remoteClusterOf(
       if (!(error instanceof NoDaemonError)) throw error
       if (error.cause instanceof RelayError && error.cause.answer?.kind === 'limit') throw error
     }
-    const servers = await lookUpSite(name, site.site, rendezvous, await key.credentials())
+    const routes = rendezvous.map((at) => ({ ...at, outbound }))
+    const servers = await lookUpSite(name, site.site, routes, await key.credentials())
     known = { ...known, members: unnamedServers(servers) }
     await refresh(signal)
     if (knowsMembers)

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { countDone, type StatusDocument, type StatusProblem } from '../../core/status/status.ts'
 import { ageText, bySeverity } from '../../host/api/status-text.ts'
+import { type Variables } from '../../host/base/outbound/settings.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { failureOf } from '../framework/failure.ts'
@@ -70,7 +71,7 @@ async function sites({ json, watch }: Options, context: Context): Promise<void> 
   const leaving = io.leaving()
   const show = watch && io.stdout.isTTY === true ? redrawing(context) : print
   do {
-    const seen = await summarizeSites(contextsPath(io), leaving, context.printNote)
+    const seen = await summarizeSites(contextsPath(io), leaving, context.printNote, context.io.env)
     if (leaving.aborted) return
     if (json) return printJson({ apiVersion: 'muster/v1', sites: seen })
     show(textOf(seen, io.now(), terminal))
@@ -83,6 +84,7 @@ export async function summarizeSites(
   path: string,
   leaving: AbortSignal,
   warn: (text: string) => void,
+  outbound: Variables,
 ): Promise<SiteSummary[]> {
   const { all, faulty } = readContexts(path)
   const learnt: LearntContext[] = []
@@ -101,7 +103,7 @@ export async function summarizeSites(
         const key = keys.get(site.key) ?? readKeyOf(site)
         keys.set(site.key, key)
         // Pass null as the path of contexts.yaml, so that the file is not rewritten for each queried cluster.
-        const remote = remoteClusterOf(name, site, null, warn, key)
+        const remote = remoteClusterOf(name, site, null, warn, outbound, key)
         seen.push(ofStatus(name, await remote.client.status(signal), remote.learnt()))
         learnt.push({ name, before: site, after: remote.learnt })
       } catch (error) {

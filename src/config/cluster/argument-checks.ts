@@ -75,20 +75,32 @@ export function secretWarnings(
   places: ArgumentLocations,
 ): HostProblem[] {
   const { args, env } = withoutSecrets(given)
+  const secrets = Object.keys(env).filter((name) => env[name] !== given.env[name])
+  const proxies = secrets.filter((name) => kind === 'k3s' && /^(https?|all)_proxy$/i.test(name))
   const at = [
     ...args.flatMap((argument, index) => (argument === given.args[index] ? [] : [places.argument(index)])),
-    ...Object.keys(env).flatMap((name) => (env[name] === given.env[name] ? [] : [places.variable(name)])),
+    ...secrets.flatMap((name) => (proxies.includes(name) ? [] : [places.variable(name)])),
   ]
-  return at.map((place) => ({
-    code: 'config.secret-in-plan',
-    severity: 'warning',
-    message: `${locationText(place)}: this value contains a secret, and every member of the cluster can read it`,
-    hint:
-      kind === 'k3s'
-        ? 'keep the secret on the servers, in a file such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600)'
-        : 'keep the secret on the servers, in a file that the argument names',
-  }))
+  const warnings = at.map(
+    (place): HostProblem => ({
+      code: 'config.secret-in-plan',
+      severity: 'warning',
+      message: `${locationText(place)}: this value contains a secret, and every member of the cluster can read it`,
+      hint:
+        kind === 'k3s'
+          ? 'keep the secret on the servers, in a file such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600)'
+          : 'keep the secret on the servers, in a file that the argument names',
+    }),
+  )
+  return [...warnings, ...proxies.map((name) => proxyPasswordWarning(name, places))]
 }
+
+const proxyPasswordWarning = (name: string, places: ArgumentLocations): HostProblem => ({
+  code: 'config.secret-in-plan',
+  severity: 'warning',
+  message: `${locationText(places.variable(name))}: every member can read this proxy password. k3s servers also copy their proxy into Helm jobs, which read-only keys can read`,
+  hint: `move ${name} to /etc/default/muster on each machine, where it also applies to image pulls`,
+})
 
 const FLAG_WITHOUT_VALUE = /^--?[A-Za-z][A-Za-z0-9-]*$/
 

@@ -1,11 +1,11 @@
 /** Reads the configuration for a disk image (`muster image make`). */
 import { isAbsolute } from 'node:path'
 import { type NodeConfig, readConfig } from '../../config.ts'
+import { outboundVariables } from '../../host/base/outbound/settings.ts'
 import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
 import { manifestEntry } from '../cluster/distribution.ts'
 import { ConfigError, type ConfigIssue, NOWHERE } from '../config-error.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
-import { proxiesIn } from '../local/host-settings.ts'
 import { hasLogin, type MachineReview, reviewMachineConfig } from '../machine/machine-config.ts'
 import { checkAddresses } from '../machine/network.ts'
 import { readConfigFile } from '../reading/config-files.ts'
@@ -48,7 +48,7 @@ export function readDiskConfig(
   // Parses the configuration even if files that it refers to, such as manifests, are missing on the build host. Those
   // files may be inside the OS image, so they are checked once the image is unpacked.
   const readWith = (inImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
-    readConfig({ files: [path], env: proxiesIn(env), flags: {}, isForOthers: true, inImage })
+    readConfig({ files: [path], env: outboundVariables(env), flags: {}, isForOthers: true, inImage })
   const config = readWith(new Map())
   if (source === null || document === null) throw new ConfigError(errors)
   const { file, isCloudConfig } = document

@@ -7,6 +7,8 @@ import type { ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import type { HostPort } from '../../host/base/host-port.ts'
 import { parseRelayAddress } from '../../host/base/host-port.ts'
+import { proxyWarnings } from '../../host/base/outbound/proxies.ts'
+import { machineOutboundVariables, outboundVariables } from '../../host/base/outbound/settings.ts'
 import { readArtefacts } from '../cluster/k3s.ts'
 import { type ConfigIssue, locationText, NOWHERE, shown } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
@@ -66,7 +68,7 @@ interface Listener {
 export interface OriginSettings {
   /** A PEM file with CA certificates to trust in addition to the system's. */
   readonly caFile: string | null
-  /** The proxy environment variables. They are secret, because proxy URLs may contain passwords. */
+  /** The proxy and CA environment variables. They are secret, because proxy URLs may contain passwords. */
   readonly proxies: Secret<Readonly<Record<string, string>>>
   /** Where k3s releases are downloaded from. This is secret, because a mirror URL may contain a password. */
   readonly k3s: Secret<ReleaseSource>
@@ -75,7 +77,7 @@ export interface OriginSettings {
 /** Returns the CA file and the proxy variables in the form that the download functions accept. */
 export const originOptionsOf = ({ origin }: HostSettings) => ({
   caFile: origin.caFile,
-  env: origin.proxies.reveal(),
+  env: { ...origin.proxies.reveal(), ...(origin.caFile === null ? {} : { ORIGIN_CA_FILE: origin.caFile }) },
 })
 
 /** The machine-local k3s settings, which are never shared with the cluster. */
@@ -96,6 +98,8 @@ export interface HostInputs {
   readonly flags: HostFlags
   readonly env: Readonly<Record<string, string | undefined>>
   readonly root: string
+  /** Whether the configuration is meant for other machines. */
+  readonly isForOthers: boolean
   readonly muster: MergedConfig
   readonly kairos: KairosReading
   readonly errors: ConfigIssue[]
@@ -150,6 +154,8 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     if (message !== null) addError('--listen', message, 'use IP or IP:PORT, such as 0.0.0.0')
   }
   warnIfLanOnly(inputs)
+  const outbound = inputs.isForOthers ? outboundVariables(env) : machineOutboundVariables(env, inputs.root)
+  if (!inputs.isForOthers) inputs.warnings.push(...proxyWarnings(outbound))
   return {
     stateDirectory: stateDirectoryOf(inputs, state),
     socketPath,
@@ -169,7 +175,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     events: readEvents(inputs),
     origin: {
       caFile: readCaFile(inputs),
-      proxies: new Secret(proxiesIn(env)),
+      proxies: new Secret(outbound),
       k3s: new Secret(readReleaseSource(env, errors)),
     },
     contentRate: content?.rate ?? null,
@@ -197,14 +203,6 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
 function readCaFile({ muster, errors }: HostInputs): string | null {
   const path = muster.values.origin?.ca_file
   return path === undefined ? null : readCaCertificates(path, muster.place('origin.ca_file'), errors)
-}
-
-const PROXY_VARIABLES = ['HTTP_PROXY', 'HTTPS_PROXY', 'NO_PROXY'] as const
-
-/** Collects the proxy environment variables in both upper and lower case, as most programs do. */
-export function proxiesIn(env: HostInputs['env']): Record<string, string> {
-  const names = PROXY_VARIABLES.flatMap((name) => [name, name.toLowerCase()])
-  return Object.fromEntries(names.flatMap((name) => ((value) => (value ? [[name, value]] : []))(env[name])))
 }
 
 /**

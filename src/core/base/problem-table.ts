@@ -99,6 +99,8 @@ export const PROBLEMS = {
   'config.network-name': 'The network name is not valid in muster, so a name derived from it is used.',
   'config.no-program': 'The program in `muster.os.exec` is missing or not executable.',
   'config.one-lan': 'A Kairos key enables discovery across sites, but in muster it covers only one LAN.',
+  'config.proxy': 'A proxy setting is malformed, or names a kind of proxy that muster does not support.',
+  'config.proxy-pending': 'The machine’s proxy settings have changed since k3s or k0s started.',
   'config.public-range': 'The mesh’s address range is not a private one.',
   'config.role': 'The Kairos key `p2p.role` has a different meaning in muster.',
   'config.secret-in-plan': 'A setting that every member can read contains a secret.',

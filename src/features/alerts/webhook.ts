@@ -10,8 +10,9 @@ import { createHmac } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import type { EventFormat } from '../../config/local/events.ts'
 import type { Secret } from '../../core/base/secret.ts'
-import { asError } from '../../host/base/as-error.ts'
-import { type OriginOptions, reasonOf, requestTo } from '../../host/downloads/origin.ts'
+import { sendRequest } from '../../host/base/outbound/http-request.ts'
+import { viaProxy } from '../../host/base/outbound/proxies.ts'
+import type { OriginOptions } from '../../host/downloads/origin.ts'
 import { type EventDocument, webhookPayload } from './webhook-payload.ts'
 
 const ANSWER_MS = 15_000
@@ -79,16 +80,8 @@ function post(
   signal: AbortSignal,
 ): Promise<IncomingMessage> {
   const address = new URL(url.reveal())
-  const headers = { ...own, 'content-length': Buffer.byteLength(body), 'user-agent': 'muster' }
-  return new Promise((resolve, reject) => {
-    const fail = (error: Error): void =>
-      reject(new Error(signal.aborted ? 'no answer in time' : reasonOf(error), { cause: error }))
-    const common = { method: 'POST', headers, signal }
-    try {
-      const request = requestTo(address, common, origin)
-      request.on('response', resolve).on('error', fail).end(body)
-    } catch (error) {
-      fail(asError(error))
-    }
+  const headers = { ...own, 'content-length': Buffer.byteLength(body) }
+  return sendRequest(address, { method: 'POST', headers, body, signal }, origin).catch((cause: unknown) => {
+    throw signal.aborted ? new Error(`no answer in time${viaProxy(address, origin.env)}`, { cause }) : cause
   })
 }

@@ -3,9 +3,11 @@ import { createReadStream, createWriteStream } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
+import { agentTo } from '../../host/base/outbound/http-request.ts'
+import { viaProxy } from '../../host/base/outbound/proxies.ts'
 import { type BucketAddress, possibleBuckets } from '../../host/base/s3/s3-address.ts'
 import { readKeys } from '../../host/base/s3/s3-keys.ts'
-import { agentTo, type OriginOptions } from '../../host/downloads/origin.ts'
+import type { OriginOptions } from '../../host/downloads/origin.ts'
 import { BackupError } from './backup-errors.ts'
 import { BACKUP_NAME, type CheckedBackup, checkBackup, HEADER_MAX, parseHeader } from './backup-file.ts'
 import {
@@ -156,8 +158,9 @@ export class S3Destination implements BackupDestination {
       if (!this.#isFound) await this.#find()
       return await this.#withClient(this.#at, job)
     } catch (error) {
+      const url = new URL(this.#options.address)
       throw toBackupError(error, {
-        host: new URL(this.#options.address).host,
+        host: `${url.host}${viaProxy(url, this.#options.origin.env)}`,
         bucket: this.#at.bucket,
         keysFile,
       })
@@ -192,7 +195,7 @@ export class S3Destination implements BackupDestination {
     const { openBucket } = await import('./s3-client.ts')
     const url = new URL(at.endpoint)
     if (at.isByHost) url.hostname = `${at.bucket}.${url.hostname}`
-    const agent = agentTo(url, origin, true)
+    const agent = agentTo(url, origin, signal, true)
     const bucket = openBucket({
       ...at,
       region,

@@ -1,7 +1,8 @@
 /** Translates S3 errors into messages with a hint. */
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { asError } from '../../host/base/as-error.ts'
-import { reasonOf } from '../../host/downloads/origin.ts'
+import { reasonOf } from '../../host/base/outbound/failure-reason.ts'
+import { PROXY_HINT, ProxyError } from '../../host/base/outbound/proxies.ts'
 import { BackupError } from './backup-errors.ts'
 
 /** The fields of an AWS SDK error. The SDK is bundled separately, so `instanceof` cannot identify its errors. */
@@ -60,6 +61,7 @@ function hintOf({ name, Region, Endpoint }: Refusal, { bucket, keysFile }: Asked
 
 export function toBackupError(error: unknown, asked: Asked): BackupError {
   if (error instanceof BackupError) return error
+  if (error instanceof ProxyError) return new BackupError(error.message, PROXY_HINT)
   const status = statusOf(error)
   if (status === null || !(error instanceof Error)) {
     const reason = asError(error).name === 'TimeoutError' ? 'no answer' : reasonOf(asError(error))

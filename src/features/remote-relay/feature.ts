@@ -9,7 +9,9 @@ export function remoteRelayFeature(context: FeatureContext): Feature {
   // Load the code on demand, because most daemons do not use it.
   const started = import('./registration.ts').then(async ({ Registration }) => {
     const credentials = await context.credentials()
-    registrations = rendezvous.map((at) => new Registration(at, credentials, context))
+    registrations = rendezvous.map(
+      (at) => new Registration({ ...at, outbound: context.origin.env }, credentials, context),
+    )
   })
   return {
     problems: () => registrations.flatMap((each) => each.problems()),

@@ -13,12 +13,13 @@ import {
   HEARTBEAT_MS,
   HEARTBEAT_TIMEOUT_MS,
   LimitError,
+  type RendezvousAddress,
   readMessage,
   sendMessage,
 } from '../../host/api/remote/relay-protocol.ts'
 import { siteIdOf, siteProofOf } from '../../host/api/remote/site-key.ts'
 import { stackOf } from '../../host/base/as-error.ts'
-import { type HostPort, hostPortText } from '../../host/base/host-port.ts'
+import { hostPortText } from '../../host/base/host-port.ts'
 import { KeyedRateLimits, limitsOfPeer } from '../../host/base/rate-limit.ts'
 import { coalescedSleep, pollEvery } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
@@ -36,7 +37,7 @@ const DIALS_MAX = 128
 type Context = Pick<FeatureContext, 'self' | 'view' | 'token' | 'members' | 'clock' | 'log'>
 
 export class Registration {
-  readonly #at: HostPort
+  readonly #at: RendezvousAddress
   readonly #credentials: KeyCredentials
   readonly #context: Context
   /** A separate HTTPS server for this rendezvous, so that a flood through it cannot block other connections. */
@@ -46,7 +47,7 @@ export class Registration {
   #dials = 0
   #failure: { readonly since: number; readonly why: string } | null = null
 
-  constructor(at: HostPort, credentials: KeyCredentials, context: Context) {
+  constructor(at: RendezvousAddress, credentials: KeyCredentials, context: Context) {
     const { view, log } = context
     this.#at = at
     this.#credentials = credentials

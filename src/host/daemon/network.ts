@@ -1,4 +1,6 @@
 /** Starts the libp2p network, connects it to the core and other components, and then starts the rendezvous client. */
+
+import { originOptionsOf } from '../../config.ts'
 import { leaderRecordError, newestLeaderRecord } from '../../core/consensus/leader-record.ts'
 import { removeNftablesRules } from '../net/mesh/nat-traversal/nftables-leftovers.ts'
 import { keepPeersFile, readRememberedPeers } from '../net/p2p/discovery/remembered-peers.ts'
@@ -54,6 +56,7 @@ export async function openNetwork(
   const rendezvous = await startRendezvousIfConfigured({
     ...report,
     ...config.discovery,
+    outbound: originOptionsOf(config).env,
     privateKey,
     tokens: () => token.all(),
     isInside,

@@ -10,6 +10,7 @@ import {
 } from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
 import { stackOf } from '../base/as-error.ts'
+import { outboundVariables } from '../base/outbound/settings.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import { type Distribution, startDistribution } from '../distribution/distribution.ts'
@@ -145,6 +146,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
       isStandIn: base.standIn !== null,
       ask: async (request, signal) =>
         members.ask && askServers({ status: core.driver.status(), ask: members.ask }, request, signal),
+      outbound: originOptionsOf(config).env,
       releases: {
         source: config.origin.k3s.reveal(),
         origin: originOptionsOf(config),
@@ -232,7 +234,9 @@ export function startSystemParts(
     },
     uncordon: () => distribution.drainer.uncordon(),
   }
-  const env = config.origin.proxies.reveal()
+  const { env } = originOptionsOf(config)
+  // Users' commands get no proxy from /etc/environment, which would divert their requests to local services.
+  const inherited = outboundVariables(process.env)
   const notes = notesOf(config)
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),
@@ -288,14 +292,14 @@ export function startSystemParts(
   opened.defer(guardedCommandDrain.stop)
   const guardedCommandOrders = startGuardedCommandRunner({
     directory: guardedCommandDirectory(config.stateDirectory),
-    env: { ...env, PATH: process.env.PATH },
+    env: { ...inherited, PATH: process.env.PATH },
     takesSignedOnly: config.os.keys.length > 0,
     begin: (errand) => core.driver.beginGuardedCommand(errand),
     onVerdict: (attempt, fault) => core.report({ kind: 'errand.verdict', attempt, fault }),
     withoutSecrets: (text) => redactor.text(text),
     drain: guardedCommandDrain.drain,
     beforeReboot,
-    watchHealth: () => startHealthChecks({ ...config.os.health, env }),
+    watchHealth: () => startHealthChecks({ ...config.os.health, env: inherited }),
   })
   opened.defer(() => guardedCommandOrders.stop())
   return { serving, slots, rebooters, commandWatch, guardedCommandDrain, guardedCommandOrders }

@@ -1,33 +1,22 @@
 /**
- * Downloads over HTTP or HTTPS from any offset, with support for proxies (HTTP_PROXY, HTTPS_PROXY, NO_PROXY) and a
- * private CA. Redirects to any host are followed, because the caller verifies the checksum.
+ * Downloads over HTTP or HTTPS from any offset. Redirects to any host are followed, because the caller verifies the
+ * checksum.
  */
-import { readFileSync } from 'node:fs'
-import {
-  type ClientRequest,
-  Agent as HttpAgent,
-  type IncomingMessage,
-  type RequestOptions,
-  request as requestHttp,
-} from 'node:http'
-import { Agent as HttpsAgent, request as requestHttps } from 'node:https'
-import { getCACertificates } from 'node:tls'
-import { errorCode } from '../../core/base/error-text.ts'
+import type { IncomingMessage } from 'node:http'
+import { errorText } from '../../core/base/error-text.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { asError } from '../base/as-error.ts'
+import { reasonOf } from '../base/outbound/failure-reason.ts'
+import { type OutboundOptions, sendRequest } from '../base/outbound/http-request.ts'
+import { isCausedByProxy, PROXY_HINT, viaProxy } from '../base/outbound/proxies.ts'
 import { ContentError } from './errors.ts'
-import { proxyEnvFor } from './proxies.ts'
 import { retryAfterMs, retryAfterText } from './retry-after.ts'
 
 const REDIRECTS_MAX = 8
-const IDLE_TIMEOUT_MS = 30_000
 /** The HTTP status codes that indicate a permanent error, for which a retry is pointless. */
 export const FINAL_STATUS: ReadonlySet<number> = new Set([400, 401, 403, 404, 405, 410, 451])
 
-export interface OriginOptions {
-  /** A PEM file with additional trusted CAs. It is read for each request, because it may be renewed. */
-  readonly caFile: string | null
-  readonly env: Readonly<Record<string, string | undefined>>
+export interface OriginOptions extends OutboundOptions {
   /** Rejects redirects from HTTPS to HTTP. Set this for downloads that have no checksum. */
   readonly staysSecure?: boolean
 }
@@ -89,7 +78,7 @@ export async function openOrigin(
     const what =
       statusCode === 206 ? 'a different part of the file than requested' : `HTTP status ${statusCode}`
     throw new OriginError(
-      `the server responded with ${what}${retryAfterText(restMs)}`,
+      `the server responded with ${what}${viaProxy(at, options.env)}${retryAfterText(restMs)}`,
       FINAL_STATUS.has(statusCode),
       {
         restMs,
@@ -114,7 +103,9 @@ export const originContentError = (name: string, url: string, error: Error): Con
   new ContentError(
     'MUSTER_E_CONTENT_ORIGIN',
     `cannot get ${name} from ${redactedUrl(url)}: ${error.message}`,
-    'check the URL, the network and the proxy; muster keeps trying. On a site without internet access, transfer the file with `muster bundle`',
+    isCausedByProxy(error)
+      ? PROXY_HINT
+      : 'check the URL, the network and the proxy; muster keeps trying. On a site without internet access, transfer the file with `muster bundle`',
     { cause: error },
   )
 
@@ -129,45 +120,10 @@ function parseUrl(text: string, base?: URL): URL {
 }
 
 function get(url: URL, start: number, options: OriginOptions, signal: AbortSignal): Promise<IncomingMessage> {
-  const common = {
-    signal,
-    headers: {
-      'accept-encoding': 'identity',
-      'user-agent': 'muster',
-      ...(start > 0 ? { range: `bytes=${start}-` } : {}),
-    },
-  }
-  return new Promise((resolve, reject) => {
-    const fail = (error: Error): void => reject(new OriginError(reasonOf(error), false, { cause: error }))
-    try {
-      const request = requestTo(url, common, options)
-      request.setTimeout(IDLE_TIMEOUT_MS, () => request.destroy(new Error('no answer')))
-      request.on('response', resolve)
-      request.on('error', fail)
-      request.end()
-    } catch (error) {
-      fail(asError(error))
-    }
+  const headers = { 'accept-encoding': 'identity', ...(start > 0 ? { range: `bytes=${start}-` } : {}) }
+  return sendRequest(url, { headers, signal }, options).catch((cause: unknown) => {
+    throw new OriginError(errorText(cause), false, { cause })
   })
-}
-
-/** The connection timeout per IP address of a host. Node's default of 250 ms is too short for satellite links. */
-const ATTEMPT_MS = 2_000
-
-export const requestTo = (url: URL, request: RequestOptions, origin: OriginOptions): ClientRequest =>
-  (url.protocol === 'https:' ? requestHttps : requestHttp)(url, { ...request, agent: agentTo(url, origin) })
-
-export function agentTo(url: URL, { caFile, env }: OriginOptions, keepAlive = false): HttpAgent {
-  const proxyEnv = proxyEnvFor(url, env)
-  return url.protocol === 'https:'
-    ? secureAgent({ caFile, env: proxyEnv }, keepAlive)
-    : new HttpAgent({ proxyEnv, keepAlive, autoSelectFamilyAttemptTimeout: ATTEMPT_MS })
-}
-
-export function secureAgent({ caFile, env }: OriginOptions, keepAlive = false): HttpsAgent {
-  const ca = caFile === null ? {} : { ca: [...getCACertificates('default'), readFileSync(caFile, 'utf8')] }
-  const options = { proxyEnv: { ...env }, keepAlive, autoSelectFamilyAttemptTimeout: ATTEMPT_MS }
-  return new HttpsAgent({ ...options, ...ca })
 }
 
 async function* nothing(): AsyncGenerator<Uint8Array> {}
@@ -191,19 +147,4 @@ function sizeOf(text: string | undefined, least: number): number | null {
   if (size === null || (Number.isSafeInteger(size) && size >= least && size <= ARTEFACT_BYTES_MAX))
     return size
   throw new OriginError(`the server reports an invalid size, ${text} bytes`, true)
-}
-
-const ERRNO_MESSAGES: Readonly<Record<string, string>> = {
-  ECONNREFUSED: 'connection refused',
-  ECONNRESET: 'the connection broke',
-  EHOSTUNREACH: 'no route to host',
-  ENETUNREACH: 'network unreachable',
-  ENOTFOUND: 'no such host name',
-  EAI_AGAIN: 'the name server does not answer',
-  ETIMEDOUT: 'no answer',
-}
-
-export function reasonOf(error: Error): string {
-  const cause = error instanceof AggregateError ? asError(error.errors[0]) : error
-  return ERRNO_MESSAGES[errorCode(cause) ?? ''] ?? cause.message.slice(0, 200)
 }

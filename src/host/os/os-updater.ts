@@ -5,6 +5,7 @@ import type { Artefact } from '../../core/file-sources.ts'
 import type { OsFacts, OsOrder } from '../../core/plan/os.ts'
 import { makeDirectoryDurably } from '../base/files/durable-file.ts'
 import type { WriteLog } from '../base/log/log.ts'
+import { outboundVariables } from '../base/outbound/settings.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import type { NodeDrainer } from '../distribution/node-drainer.ts'
 import type { Content, EnsureOptions } from '../downloads/content.ts'
@@ -220,7 +221,7 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
         level: options.level?.(),
         log,
       }),
-    health: startHealthChecks({ ...os.health, env }),
+    health: startHealthChecks({ ...os.health, env: outboundVariables(process.env) }),
     isOpen: (window) => isWindowOpen(window, new Date()),
     onFacts,
     log,

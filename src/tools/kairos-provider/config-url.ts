@@ -8,7 +8,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { parse, stringify } from 'yaml'
 import { isRecord } from '../../host/base/files/json.ts'
-import { readLimited } from '../../host/base/read-limited.ts'
+import { machineOutboundVariables } from '../../host/base/outbound/settings.ts'
+import { fetchBytes } from '../../host/downloads/fetch-text.ts'
 import { CLOUD_DIRECTORIES } from '../../host/os/kairos/cloud-config.ts'
 import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
 
@@ -43,7 +44,7 @@ export async function withConfigUrl(
   if (known === null && hasToken(merged)) return { config: merged, fromUrl: null }
   const end = performance.now() + (known === null ? patienceMs : 0)
   for (;;) {
-    const there = typeof url === 'string' ? await fetchCloudConfig(url) : {}
+    const there = typeof url === 'string' ? await fetchCloudConfig(url, root) : {}
     if (there !== null)
       return {
         config: deepMerge(merged, there) as CloudConfig,
@@ -119,13 +120,11 @@ function deepMerge(lower: unknown, upper: unknown): unknown {
 }
 
 /** Downloads a cloud-config. Returns null on failure or for other content, such as a captive portal's page. */
-async function fetchCloudConfig(url: string): Promise<CloudConfig | null> {
+async function fetchCloudConfig(url: string, root: string): Promise<CloudConfig | null> {
   try {
-    const { ok, body } = await fetch(url, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })
-    const bytes = body && (await readLimited(body, BYTES_MAX))
-    if (bytes === null) return null
-    const text = bytes.toString()
-    return ok && HEADER.test(text) ? parseCloudConfig(text) : null
+    const origin = { caFile: null, env: machineOutboundVariables(process.env, root) }
+    const text = String(await fetchBytes(url, origin, AbortSignal.timeout(REQUEST_TIMEOUT_MS), BYTES_MAX))
+    return HEADER.test(text) ? parseCloudConfig(text) : null
   } catch {
     return null
   }

@@ -1,5 +1,6 @@
 /** Makes a minimal Debian with mmdebstrap, and runs config/debian/install.sh in it. */
 import { execa } from 'execa'
+import { goVariables } from '../../host/base/outbound/proxies.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { DebianArchitecture } from './architectures.ts'
 import { BuildLog, type BuildProgress } from './build-log.ts'
@@ -94,8 +95,10 @@ function environmentOf({
   added,
   files,
 }: DebianOptions): Record<string, string> {
-  // apt reads only lower-case proxy variables.
-  const ofApt = Object.entries(proxies).map(([name, value = '']) => [name.toLowerCase(), value])
+  // apt reads only lower-case proxy variables and, like Go, ignores ALL_PROXY.
+  const ofApt = Object.entries({ ...goVariables(proxies), ...proxies }).flatMap(([name, value = '']) =>
+    /_proxy$/i.test(name) ? [[name.toLowerCase(), value]] : [],
+  )
   return {
     ...Object.fromEntries(ofApt),
     PATH: `/usr/sbin:/usr/bin:/sbin:/bin:${process.env.PATH ?? ''}`,

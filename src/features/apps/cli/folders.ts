@@ -2,6 +2,7 @@
 
 import { readdir, readFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
+import { downloaderEnvironment } from '../../../cli/config/release-downloads.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'
@@ -42,7 +43,7 @@ export async function expand(path: string, recursive: boolean, context: Context)
 }
 
 export async function renderKustomization(folder: string, context: Context): Promise<Buffer> {
-  const { env } = context.io
+  const env = downloaderEnvironment(context)
   for (const [program, ...args] of renderers(env)) {
     const result = await runProgram(program, [...args, resolve(folder)], { env, timeoutMs: RENDER_MS })
     if (result.ok) return Buffer.from(`${result.stdout}\n`)

@@ -12,6 +12,7 @@ import { fileNameOf, readChecksum } from '../../../config/reading/checksums.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { decodeText } from '../../../host/base/files/text-encoding.ts'
+import { isCausedByProxy, PROXY_HINT } from '../../../host/base/outbound/proxies.ts'
 import { fetchBytes } from '../../../host/downloads/fetch-text.ts'
 import { type AppObject, groupOf } from '../app-report.ts'
 import type { ManifestSource } from './folders.ts'
@@ -177,7 +178,9 @@ async function download(url: string, context: Context): Promise<Buffer> {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `cannot download ${errorText(error)}`,
-      'check the URL, or download the file yourself and pass its path; the size limit is 8 MiB',
+      isCausedByProxy(error)
+        ? PROXY_HINT
+        : 'check the URL, or download the file yourself and pass its path; the size limit is 8 MiB',
     )
   }
 }

@@ -114,7 +114,7 @@ function addClusters(
   const clusterOf = (name: string): Hono | null => {
     const site = readContexts(file).all.get(name)
     if (site === undefined) return null
-    const { client, key } = remoteClusterOf(name, site, file, context.printNote)
+    const { client, key } = remoteClusterOf(name, site, file, context.printNote, context.io.env)
     const own: Context = {
       ...context,
       connect: () => client,
@@ -127,7 +127,11 @@ function addClusters(
   addAssets(routes, path, STYLE)
   routes.get(`${path}/`, async (request) =>
     request.html(
-      clustersPage(await summarizeSites(file, leaving, context.printNote), path, context.io.now()),
+      clustersPage(
+        await summarizeSites(file, leaving, context.printNote, context.io.env),
+        path,
+        context.io.now(),
+      ),
     ),
   )
   routes.all(`${path}/${CLUSTER_PATH}/:name/*`, async (request) => {

@@ -8,6 +8,7 @@ import { existsSync } from 'node:fs'
 import { readdir, rename, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
+import { goVariables } from '../../../host/base/outbound/proxies.ts'
 import { readKeys } from '../../../host/base/s3/s3-keys.ts'
 import { S3Destination, type S3Options } from '../../backups/s3-destination.ts'
 import type { Found } from '../core/snapshots.ts'
@@ -117,12 +118,10 @@ export function bucketStore(options: S3Options): Store {
       password: passwordOf(key, claim),
       args: [`--option=s3.region=${region}`, `--option=s3.bucket-lookup=${isByHost ? 'dns' : 'path'}`],
       env: {
-        ...origin.env,
+        ...goVariables(origin.env, origin.caFile),
         AWS_ACCESS_KEY_ID: id,
         AWS_SECRET_ACCESS_KEY: secret,
         AWS_SESSION_TOKEN: sessionToken ?? undefined,
-        // SSL_CERT_FILE adds this CA to those in /etc/ssl/certs, whereas restic's --cacert would replace them.
-        SSL_CERT_FILE: origin.caFile ?? undefined,
       },
     }
     return { repository, isThere }

@@ -11,6 +11,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { type HostPort, hostPortText } from '../../base/host-port.ts'
 import { limitConcurrency } from '../../base/limit-concurrency.ts'
+import type { Variables } from '../../base/outbound/settings.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ApiRequest, DaemonTransport } from '../client.ts'
@@ -31,6 +32,8 @@ export interface ClusterAccess {
   /** Returns the addresses to try, beginning with the address that worked last. */
   addresses(): readonly MemberAddress[]
   readonly credentials: Promise<KeyCredentials>
+  /** The proxy settings for connections to a rendezvous. */
+  readonly outbound?: Variables
   isMember(id: NodeId): boolean
   /** Returns true if the member is a server, or if its role is unknown. */
   isServer(id: NodeId): boolean
@@ -222,14 +225,14 @@ async function connectWithRetry(
 }
 
 async function connectTls(
-  { isMember }: ClusterAccess,
+  { isMember, outbound = {} }: ClusterAccess,
   credentials: KeyCredentials,
   address: MemberAddress,
   { bound, whyNot }: WantedMember,
   cancel: AbortSignal,
 ): Promise<ReachedMember> {
   const { host, port, relayTo } = address
-  const relayed = relayTo && (await connectRelayed(address, credentials, relayTo.id, cancel))
+  const relayed = relayTo && (await connectRelayed({ host, port, outbound }, credentials, relayTo.id, cancel))
   if (cancel.aborted) relayed?.destroy()
   return await new Promise((resolve, reject) => {
     if (cancel.aborted) return reject(new AddressError(address, 'does not answer in time'))

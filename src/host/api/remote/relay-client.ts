@@ -7,6 +7,7 @@ import type { TLSSocket } from 'node:tls'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { type HostPort, hostPortText, REMOTE_RELAY_PORT } from '../../base/host-port.ts'
+import { isCausedByProxy } from '../../base/outbound/proxies.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'
 import { durationText } from '../status-text.ts'
 import type { KeyCredentials } from './certificate.ts'
@@ -17,6 +18,7 @@ import {
   LimitError,
   type RelayAnswer,
   type RelayRequest,
+  type RendezvousAddress,
   readMessage,
 } from './relay-protocol.ts'
 
@@ -26,21 +28,26 @@ export class RelayError extends Error {
   /** The response with which the rendezvous server refused the request, or null if it sent no valid response. */
   readonly answer: RelayAnswer | null
 
-  constructor(at: HostPort, answer: RelayAnswer | null, why = 'sent an unexpected answer') {
-    super(`${hostPortText(at)} ${why}`)
+  constructor(at: HostPort, answer: RelayAnswer | null, why = 'sent an unexpected answer', cause?: unknown) {
+    super(`${hostPortText(at)} ${why}`, { cause })
     this.rendezvous = `the rendezvous ${hostPortText(at)}`
     this.answer = answer
   }
 }
 
-async function ask(at: HostPort, credentials: KeyCredentials, request: RelayRequest, signal: AbortSignal) {
+async function ask(
+  at: RendezvousAddress,
+  credentials: KeyCredentials,
+  request: RelayRequest,
+  signal: AbortSignal,
+) {
   try {
     const socket = await dialRendezvous(at, credentials, request, signal)
     using _cancel = addAbortListener(signal, () => socket.destroy())
     return { socket, answer: await readMessage(socket, answerSchema, ANSWER_MS) }
   } catch (error) {
     const answer = error instanceof LimitError ? ({ kind: 'limit', limit: error.limit } as const) : null
-    throw new RelayError(at, answer, errorText(error))
+    throw new RelayError(at, answer, errorText(error), error)
   }
 }
 
@@ -49,7 +56,7 @@ async function ask(at: HostPort, credentials: KeyCredentials, request: RelayRequ
  * caller must start its own TLS session over the returned socket and verify the cluster server's key.
  */
 export async function connectRelayed(
-  at: HostPort,
+  at: RendezvousAddress,
   credentials: KeyCredentials,
   server: NodeId,
   signal: AbortSignal,
@@ -64,7 +71,7 @@ export async function connectRelayed(
 export async function lookUpSite(
   name: string,
   site: NodeId,
-  rendezvous: readonly HostPort[],
+  rendezvous: readonly RendezvousAddress[],
   credentials: KeyCredentials,
 ): Promise<NodeId[]> {
   const { isSiteProof } = await import('./site-key.ts')
@@ -131,7 +138,7 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
     default:
       return failure(
         `the rendezvous is unavailable, so the state of ${name} is unknown`,
-        `check this computer’s network, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open`,
+        `check this computer’s ${errors.some(isCausedByProxy) ? 'proxy, which must allow CONNECT to the port' : 'network'}, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open`,
       )
   }
 }

@@ -8,6 +8,9 @@ import { connect, type TLSSocket } from 'node:tls'
 import * as z from 'zod'
 import { nodeIdSchema } from '../../../core/base/record.ts'
 import type { HostPort } from '../../base/host-port.ts'
+import { ProxyError } from '../../base/outbound/proxies.ts'
+import { connectWithProxyFallback } from '../../base/outbound/proxy-connection.ts'
+import type { Variables } from '../../base/outbound/settings.ts'
 import type { KeyCredentials } from './certificate.ts'
 import { BY_NAME, contextOf, describeSocketError, KEEP_ALIVE_MS } from './sockets.ts'
 
@@ -19,6 +22,8 @@ export const SERVERS_MAX = 8
 /** Timeouts for the rendezvous. They expire before the API request does, so that the error names the rendezvous. */
 const CONNECT_MS = 4_000
 export const ANSWER_MS = 8_000
+/** How long a direct connection is tried before the proxy. It is short, because each API request waits for it. */
+const HEAD_START_MS = 400
 const LINE_BYTES_MAX = 8 * 1024
 
 /**
@@ -109,21 +114,55 @@ export function readMessage<T>(socket: Socket, schema: z.ZodType<T>, timeoutMs: 
   })
 }
 
+export interface RendezvousAddress extends HostPort {
+  /** The proxy settings to use if a direct connection fails. */
+  readonly outbound?: Variables
+}
+
 /** Connects to a rendezvous and sends the first message. After that, `signal` no longer closes the socket. */
-export function dialRendezvous(
-  { host, port }: HostPort,
+export async function dialRendezvous(
+  at: RendezvousAddress,
   credentials: KeyCredentials,
   request: RelayRequest,
   signal: AbortSignal,
 ): Promise<TLSSocket> {
+  const socket = await connectWithProxyFallback<TLSSocket | LimitError>({
+    target: at,
+    env: at.outbound ?? {},
+    signal,
+    headStartMs: HEAD_START_MS,
+    // A rendezvous that reports its rate limit has been reached, so no other route is tried.
+    connect: (tunnel, cancel) =>
+      handshake(at, tunnel, credentials, cancel).catch((error: unknown) =>
+        error instanceof LimitError ? error : Promise.reject(error),
+      ),
+    discard: (slower) => slower instanceof LimitError || slower.destroy(),
+  }).catch((cause: unknown) => {
+    throw cause instanceof ProxyError
+      ? new Error(`is not reachable directly; ${cause.message}`, { cause })
+      : cause
+  })
+  if (socket instanceof LimitError) throw socket
+  await new Promise((written) => socket.write(`${JSON.stringify(request)}\n`, written))
+  if (socket.destroyed) throw failureOf(socket)
+  return socket
+}
+
+function handshake(
+  { host, port }: HostPort,
+  tunnel: Socket | null,
+  credentials: KeyCredentials,
+  signal: AbortSignal,
+): Promise<TLSSocket> {
   return new Promise((resolve, reject) => {
+    if (signal.aborted) tunnel?.destroy()
     signal.throwIfAborted()
     const tls = {
       secureContext: contextOf(credentials),
       rejectUnauthorized: false,
       ALPNProtocols: [RELAY_ALPN],
     }
-    const socket = connect({ host, port, ...tls, ...BY_NAME })
+    const socket = connect({ ...tls, ...(tunnel === null ? { host, port, ...BY_NAME } : { socket: tunnel }) })
     const cancel = (): void => void socket.destroy()
     let timer: NodeJS.Timeout | undefined
     const wait = (ms: number): void => {
@@ -137,13 +176,14 @@ export function dialRendezvous(
       else resolve(socket)
     }
     signal.addEventListener('abort', cancel)
-    if (isIP(host) === 0) socket.once('lookup', () => wait(CONNECT_MS))
+    if (tunnel !== null) wait(ANSWER_MS)
+    else if (isIP(host) === 0) socket.once('lookup', () => wait(CONNECT_MS))
     else wait(CONNECT_MS)
     socket.on('error', () => undefined).once('close', settle)
     socket.once('connect', () => wait(ANSWER_MS))
     socket.once('secureConnect', () => {
       socket.setNoDelay().setKeepAlive(true, KEEP_ALIVE_MS)
-      socket.write(`${JSON.stringify(request)}\n`, settle)
+      settle()
     })
   })
 }

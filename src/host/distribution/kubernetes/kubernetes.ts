@@ -8,6 +8,7 @@ import type { DistributionFacts, KubernetesOrder } from '../../../core/plan/orde
 import { sha256Hex } from '../../base/files/checksum.ts'
 import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
+import type { Variables } from '../../base/outbound/settings.ts'
 import { type DatastoreError, nothingToSave } from '../datastore-problems.ts'
 import { keptClusterIdWarning } from '../etcd/kept-cluster-id.ts'
 import { RestartHeartbeat } from '../failover/restart-heartbeat.ts'
@@ -54,6 +55,7 @@ import { stopContainers } from './restore/stop-containers.ts'
 import { type Hooks, runHooks } from './start/hooks.ts'
 import { lastStart, noteStart, readSnapshot, readStarted, writeStarted } from './start/last-start.ts'
 import { type DesiredStart, restartReason } from './start/restart-reason.ts'
+import { proxyNotApplied, runtimeProxyDigest, runtimeVariables } from './start/runtime-proxy.ts'
 import { ServerToJoin } from './start/server-to-join.ts'
 import { TokenChoice } from './start/token-choice.ts'
 
@@ -73,6 +75,8 @@ export interface KubernetesOptions {
   readonly ask?: AskServers | undefined
   /** Enables downloads of official k3s releases. Otherwise, muster downloads only files listed in the settings. */
   readonly releases?: SupplyOptions
+  /** This machine's proxy and CA settings, for image pulls. */
+  readonly outbound?: Variables
   /** Whether all other servers are at a different site than this machine. */
   isAway?(): boolean
   /** Makes a full cluster backup before a rollout. `snapshot` names the rollout's etcd snapshot. Never throws. */
@@ -267,6 +271,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#reconciler.loop.addProblem(await keptClusterIdWarning(this.#paths.state, order))
     const digestWith = (version: string | null): string =>
       sha256Hex(this.#distro.restartFingerprint({ ...order, version }, context))
+    const proxy = runtimeProxyDigest(this.#options.outbound ?? {}, order)
+    if (ready && last?.revision === revision && last.proxy !== proxy)
+      this.#reconciler.loop.addProblem(proxyNotApplied(this.#paths.program.services[role]))
     const started = { role, name: self.name, revision, digest: digestWith(order.version), target }
     return { ...context, program, started, alike: [null, context.version].map(digestWith) }
   }
@@ -320,7 +327,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))
     if (isNew) await beginBootstrap(this.#paths)
     await makeDirectoryDurably(state)
-    await noteStart(state, order, { ...started, ...ran, k3s: program.version })
+    const { outbound = {} } = this.#options
+    const proxy = runtimeProxyDigest(outbound, order)
+    await noteStart(state, order, { ...started, ...ran, proxy, k3s: program.version })
     await this.#certificates.noteStart(order)
     this.#readyAt = Number.NEGATIVE_INFINITY
     this.#isEnabled = false
@@ -328,7 +337,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#isSynced = false
     this.#outputErrors.forget()
     this.close()
-    return { ...this.#distro.launch(order, { machine, target, version, isNew }), binary }
+    const launch = this.#distro.launch(order, { machine, target, version, isNew })
+    const environment = { ...launch.environment, ...runtimeVariables(outbound, order, machine) }
+    return { ...launch, environment, binary }
   }
 
   // --- Monitoring and membership ---

@@ -11,11 +11,13 @@ import { CID } from 'multiformats/cid'
 import * as raw from 'multiformats/codecs/raw'
 import * as Digest from 'multiformats/hashes/digest'
 import { sha256 } from 'multiformats/hashes/sha2'
+import type { Variables } from '../../base/outbound/settings.ts'
 import { ipOf, peerIdOf } from '../p2p/addresses/addresses.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { dialFailure } from '../p2p/dialling/dial-failure.ts'
 import { advertisedAddresses, DhtConnectionGater, observedIps, usefulAddresses } from './address-filter.ts'
 import { ROOM_PROTOCOL } from './protocol.ts'
+import type { ProxyAccess } from './proxy-transport.ts'
 import { startPublicNode } from './public-node.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 
@@ -32,8 +34,7 @@ const DIALS = { maxConnections: 100, reconnectRetries: 0, addressDialTimeout: DI
  */
 const FOUND_MAX = 256
 
-export interface VisitOptions {
-  readonly rendezvous: readonly string[]
+export interface VisitOptions extends ProxyAccess {
   readonly protocol: string
   /** The temporary libp2p node's identity key, which authenticates this machine's DHT entry. */
   readonly key: PrivateKey
@@ -74,6 +75,7 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
   let forRecord: readonly Multiaddr[] = []
   const node = await startPublicNode({
     privateKey: options.key,
+    proxy: options,
     addresses: { announceFilter: () => [...forRecord] },
     connectionManager: DIALS,
     connectionGater: gate,
@@ -115,9 +117,11 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
 export async function testRendezvous(
   rendezvous: readonly string[],
   protocol: string,
+  env: Variables = {},
 ): Promise<readonly RendezvousStatus[]> {
   const node = await startPublicNode({
     privateKey: await generateKeyPair('Ed25519'),
+    proxy: { rendezvous, env },
     connectionManager: DIALS,
     connectionGater: new DhtConnectionGater(rendezvous, () => false),
     dht: { protocol, clientMode: true },

@@ -8,6 +8,7 @@ import { tcp } from '@libp2p/tcp'
 import { createLibp2p, type Libp2pOptions } from 'libp2p'
 import type { AddressManager } from '../p2p/addresses/own-addresses.ts'
 import { createYamux } from '../p2p/connections/yamux.ts'
+import { type ProxyAccess, tcpWithProxyFallback } from './proxy-transport.ts'
 
 interface Services extends Record<string, unknown> {
   readonly identify: Identify
@@ -23,22 +24,27 @@ export interface PublicNodeOptions
     'addresses' | 'connectionGater' | 'connectionManager' | 'datastore' | 'peerStore'
   > {
   readonly privateKey: PrivateKey
+  readonly proxy?: ProxyAccess
   readonly dht: KadDHTInit & { readonly protocol: string; readonly clientMode: boolean }
 }
 
-export const publicParts = () => ({
+export const publicParts = (proxy?: ProxyAccess) => ({
   // Override the default user agent, which reveals the runtime and its version.
   nodeInfo: { userAgent: 'js-libp2p' },
-  transports: [tcp()],
+  transports: [proxy === undefined ? tcp() : tcpWithProxyFallback(proxy)],
   connectionEncrypters: [noise()],
   streamMuxers: [createYamux()],
   connectionMonitor: { enabled: false },
 })
 
-export async function startPublicNode({ dht, ...options }: PublicNodeOptions): Promise<Libp2p<Services>> {
+export async function startPublicNode({
+  dht,
+  proxy,
+  ...options
+}: PublicNodeOptions): Promise<Libp2p<Services>> {
   return await createLibp2p<Services>({
     ...options,
-    ...publicParts(),
+    ...publicParts(proxy),
     services: {
       // DHT clients run libp2p's identify protocol explicitly after dialling. Do not also run it automatically for
       // them, because a server rejects a second concurrent identify request.

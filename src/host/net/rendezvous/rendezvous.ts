@@ -8,6 +8,7 @@ import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import type { PrivateKey } from '@libp2p/interface'
 import { rendezvousKey, type Token } from '../../../core/base/token.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
+import type { Variables } from '../../base/outbound/settings.ts'
 import { shuffled } from '../../base/shuffled.ts'
 import type { Mesh } from '../mesh/mesh.ts'
 import type { ObservedAddressWatch } from '../mesh/nat-traversal/observed-address.ts'
@@ -38,6 +39,8 @@ export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count
   /** The rendezvous servers, as multiaddrs with peer IDs. */
   readonly rendezvous: readonly string[]
   readonly rendezvousProtocol: string
+  /** This machine's proxy settings. */
+  readonly outbound?: Variables
   /** The node's private key. It is used only to derive a DHT identity, which changes daily. */
   readonly privateKey: Uint8Array
   /** Returns the newest token, followed by old tokens that members may still use. */
@@ -73,7 +76,8 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
   const ownAddresses = (): string => network.addresses().map(String).sort().join()
   let publishedAddresses = ''
   let publishedDay = today()
-  const rooms = new RoomClient(options)
+  const proxy = { rendezvous: options.rendezvous, env: options.outbound ?? {} }
+  const rooms = new RoomClient({ ...options, proxy })
   network.useRendezvous(rooms)
   const schedule = new VisitSchedule()
 
@@ -83,7 +87,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     const [token] = options.tokens()
     publishedAddresses = ownAddresses()
     const seen = await visitDht({
-      rendezvous: options.rendezvous,
+      ...proxy,
       protocol: options.rendezvousProtocol,
       key: await keyOfDay(options.privateKey, day),
       former: await Promise.all([day - 1, day + 1].map((other) => keyOfDay(options.privateKey, other))),

@@ -35,6 +35,7 @@ import {
   ROOM_PROTOCOL,
   type RoomPlace,
 } from './protocol.ts'
+import type { ProxyAccess } from './proxy-transport.ts'
 import { publicParts } from './public-node.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 
@@ -67,6 +68,7 @@ interface RoomClientOptions {
   /** Returns the known network tokens, newest first. */
   readonly tokens: () => readonly Token[]
   readonly network: Pick<Network, 'id' | 'connected' | 'upgradeStream'>
+  readonly proxy?: ProxyAccess
 }
 
 export class RoomClient implements RendezvousRelay {
@@ -90,7 +92,7 @@ export class RoomClient implements RendezvousRelay {
     if (this.#isOver || this.#rendezvous.size === 0) return
     const tokens = new Map(this.#options.tokens().map((token) => [tableName(token, null), token]))
     for (const [name, token] of [...tokens].reverse()) {
-      const room = this.#rooms.get(name) ?? new Room(token, this.#options.network)
+      const room = this.#rooms.get(name) ?? new Room(token, this.#options)
       this.#rooms.set(name, room)
       room.joinAt(this.#rendezvous)
     }
@@ -176,10 +178,10 @@ class Room {
   readonly #sessions = new Map<string, RoomSession>()
   readonly #ending = new AbortController()
 
-  constructor(token: Token, network: RoomClientOptions['network']) {
+  constructor(token: Token, { network, proxy }: RoomClientOptions) {
     this.token = token
     this.#network = network
-    this.#node = this.#start()
+    this.#node = this.#start(proxy)
   }
 
   get sessions(): readonly RoomSession[] {
@@ -218,10 +220,10 @@ class Room {
     await (await this.#node).stop()
   }
 
-  async #start(): Promise<Libp2p> {
+  async #start(proxy?: ProxyAccess): Promise<Libp2p> {
     const node = await createLibp2p({
       privateKey: await generateKeyPair('Ed25519'),
-      ...publicParts(),
+      ...publicParts(proxy),
       connectionManager: { reconnectRetries: 0 },
     })
     const take = async (stream: Stream): Promise<void> => {

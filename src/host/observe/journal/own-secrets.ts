@@ -55,7 +55,7 @@ function passwordsIn({ k3s, os, origin, events }: SettingsWithPasswords): string
   const inAddresses = addresses
     .join(',')
     .split(',')
-    .flatMap((address) => /:\/\/[^\s/@:]*:([^\s/]+)@/.exec(address)?.[1] ?? [])
+    .flatMap((address) => /(?:^|:\/\/)[^\s/@:]*:(?!\/\/)([^\s/]+)@/.exec(address)?.[1] ?? [])
   const ofRegistries = [...os.registries.values()].flatMap(({ password }) => password?.reveal() ?? [])
   const ofEvents =
     events === null ? [] : [events.url.reveal(), ...(events.key === null ? [] : [events.key.reveal()])]

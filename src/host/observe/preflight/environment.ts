@@ -6,6 +6,7 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import type { HostProblem, ReportedProblem } from '../../../core/base/problem.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
+import type { Variables } from '../../base/outbound/settings.ts'
 import { noCgroups } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { parseAddress } from '../../net/p2p/addresses/addresses.ts'
 import { probeTcp } from '../../net/reachability.ts'
@@ -132,10 +133,11 @@ async function checkPeer(text: string): Promise<CheckResult> {
 export async function checkRendezvous(wanted: {
   readonly rendezvous: readonly string[]
   readonly rendezvousProtocol: string
+  readonly env: Variables
 }): Promise<CheckResult[]> {
   if (wanted.rendezvous.length === 0) return []
   const { testRendezvous } = await import('../../net/rendezvous/dht-visit.ts')
-  const statuses = await testRendezvous(wanted.rendezvous, wanted.rendezvousProtocol)
+  const statuses = await testRendezvous(wanted.rendezvous, wanted.rendezvousProtocol, wanted.env)
   return statuses.map(({ address, failure, seen }) => {
     const name = `way to ${address}`
     if (failure === null)

@@ -8,6 +8,7 @@ import { gunzipSync, gzipSync } from 'node:zlib'
 import { packTar, unpackTar } from 'modern-tar'
 import { parse } from 'yaml'
 import * as z from 'zod'
+import { downloaderEnvironment } from '../../../../cli/config/release-downloads.ts'
 import type { Context } from '../../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import {
@@ -159,8 +160,9 @@ const referenceArguments = ({ chart, repo = '', version, plainHTTP }: ChartRefer
 ]
 
 /** Returns Helm's output, or null if Helm is not installed. */
-async function helm(args: readonly string[], hint: string, { io }: Context): Promise<string | null> {
-  const { ok, errno, stdout, why } = await runProgram('helm', args, { env: io.env, timeoutMs: HELM_MS })
+async function helm(args: readonly string[], hint: string, context: Context): Promise<string | null> {
+  const env = downloaderEnvironment(context)
+  const { ok, errno, stdout, why } = await runProgram('helm', args, { env, timeoutMs: HELM_MS })
   if (errno === 'ENOENT') return null
   if (ok) return stdout
   throw new CliError('MUSTER_E_REFUSED', `helm ${args[0]} failed: ${why.replace(/^Error: /m, '')}`, hint)

@@ -1,5 +1,6 @@
 /** Defines the problems that a machine reports while it obtains an official k3s release. */
 import { K3S_FILES, type ReleaseArchitecture } from '../../../../core/kubernetes/k3s-release.ts'
+import { isCausedByProxy, PROXY_HINT } from '../../../base/outbound/proxies.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
 import { OriginError } from '../../../downloads/origin.ts'
 import { DatastoreError, failure } from '../../datastore-problems.ts'
@@ -43,6 +44,7 @@ function hintOf({ code, hint, cause }: ContentError, version: string, arch: Rele
   if (code === 'MUSTER_E_CONTENT_NOBODY') return byHand
   if (code === 'MUSTER_E_CONTENT_CHECKSUM')
     return `muster does not use the downloaded file. Check whether a login page, a proxy or a mirror returns a different file. Alternatively, ${byHand}`
+  if (isCausedByProxy(cause)) return `${PROXY_HINT}. Alternatively, ${byHand}`
   if (cause instanceof OriginError && cause.status === 404)
     return `the download URL has no such release for ${arch}: choose another version with \`muster k3s upgrade VERSION\`. Alternatively, ${byHand}`
   return `give one server access to the internet (for a proxy, set HTTPS_PROXY in /etc/default/muster and restart muster). Alternatively, ${byHand}`

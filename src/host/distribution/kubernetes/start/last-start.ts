@@ -18,6 +18,8 @@ const startedSchema = z.object({
   revision: z.number().int().min(0),
   /** The SHA-256 of all settings that require a restart of k3s or k0s when they change. */
   digest: z.string().regex(/^[0-9a-f]{64}$/),
+  /** The SHA-256 of the machine's proxy settings that containerd was given. It is absent if there was no proxy. */
+  proxy: z.string().max(64).optional(),
   /** The version of k3s or k0s that was started. Despite its name, this field is used for both. */
   k3s: z.string().max(128),
   /** The address of the control plane server that k3s or k0s was told to join at its last start. */

@@ -1,22 +1,37 @@
 /** Adds the cluster's machines to NO_PROXY, so that k3s and k0s do not send traffic between nodes to an HTTP proxy. */
+import { isIPv4 } from 'node:net'
+import ipaddr from 'ipaddr.js'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
-import { isInCidr } from '../../../net/p2p/addresses/addresses.ts'
 import type { MachineNetwork } from '../machine/machine-network.ts'
 
 type Environment = Readonly<Record<string, string>>
 
-/** Extends NO_PROXY with the node's subnet, and with servers outside that subnet, which can exist without a mesh. */
+/**
+ * Returns the subnets of this node and of the servers, which can differ without a mesh. All servers must get the same
+ * text, because k3s runs Helm again for every chart when its controllers move to a server with another NO_PROXY.
+ */
+export function nodeNetworks(
+  { servers }: KubernetesOrder,
+  { interface: own, ranges }: MachineNetwork,
+): string[] {
+  const [ip, length] = ranges.find((range) => range.interface === own)?.cidr.split('/') ?? []
+  if (ip === undefined) return []
+  const networks = [ip, ...servers.map(({ address }) => address)].map((address) =>
+    isIPv4(address) ? `${ipaddr.IPv4.networkAddressFromCIDR(`${address}/${length}`)}/${length}` : address,
+  )
+  return [...new Set(networks)].sort()
+}
+
 export function withNoProxy(
   environment: Environment,
-  { role, settings, servers }: KubernetesOrder,
-  { interface: own, ranges }: MachineNetwork,
+  order: KubernetesOrder,
+  machine: MachineNetwork,
 ): Environment {
-  const network = ranges.find((range) => range.interface === own)?.cidr
+  const networks = nodeNetworks(order, machine)
   const isProxied = Object.keys(environment).some((name) => /^https?_proxy$/i.test(name))
-  if (!isProxied || network === undefined || settings[role].replaceEnv) return environment
+  if (!isProxied || networks.length === 0 || order.settings[order.role].replaceEnv) return environment
   // Go reads no_proxy only if NO_PROXY is empty, so extend whichever is in effect.
   const name = !environment.NO_PROXY && environment.no_proxy ? 'no_proxy' : 'NO_PROXY'
-  const others = servers.map(({ address }) => address).filter((address) => !isInCidr(address, network))
   const existing = environment[name] ? [environment[name]] : []
-  return { ...environment, [name]: [...existing, network, ...others].join() }
+  return { ...environment, [name]: [...existing, ...networks].join() }
 }

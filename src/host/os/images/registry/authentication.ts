@@ -3,18 +3,18 @@
  * neither a mirror nor a redirect target receives the registry's password.
  */
 import type { IncomingMessage } from 'node:http'
-import { request } from 'node:https'
 import * as z from 'zod'
 import { jsonOrNull } from '../../../base/files/json.ts'
+import { reasonOf } from '../../../base/outbound/failure-reason.ts'
+import { sendRequest } from '../../../base/outbound/http-request.ts'
 import { readLimited } from '../../../base/read-limited.ts'
-import { FINAL_STATUS, reasonOf, redactedUrl, secureAgent } from '../../../downloads/origin.ts'
+import { FINAL_STATUS, redactedUrl } from '../../../downloads/origin.ts'
 import { retryAfterMs, retryAfterText } from '../../../downloads/retry-after.ts'
 import { DOCUMENT_BYTES_MAX } from '../oci.ts'
 import { parseChallenges } from './challenges.ts'
 import { PLAIN_REGISTRY, type RegistrySettings } from './reference.ts'
 
 const REDIRECTS_MAX = 8
-const IDLE_TIMEOUT_MS = 30_000
 
 const tokenSchema = z.union([
   z.object({ token: z.string().min(1) }).transform(({ token }) => token),
@@ -129,20 +129,10 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     let at = new URL(url)
     for (let redirects = 0; redirects <= REDIRECTS_MAX; redirects++) {
       const authorization = authorizationFor(at.host)
-      const own = {
-        'user-agent': 'muster',
-        ...headers,
-        ...(authorization === undefined ? {} : { authorization }),
-      }
-      const agent = secureAgent({ caFile: accessTo(at.host).caFile ?? caFile, env })
-      const response = await new Promise<IncomingMessage>((resolve, reject) => {
-        const fail = (error: Error): void =>
-          reject(new RegistryError(reasonOf(error), false, { cause: error }))
-        const asked = request(at, { agent, signal, headers: own })
-        asked.setTimeout(IDLE_TIMEOUT_MS, () => asked.destroy(new Error('no answer')))
-        asked.on('response', resolve)
-        asked.on('error', fail)
-        asked.end()
+      const own = { ...headers, ...(authorization === undefined ? {} : { authorization }) }
+      const outbound = { caFile: accessTo(at.host).caFile ?? caFile, env }
+      const response = await sendRequest(at, { headers: own, signal }, outbound).catch((cause: Error) => {
+        throw new RegistryError(cause.message, false, { cause })
       })
       const { statusCode = 0, headers: given } = response
       if (![301, 302, 303, 307, 308].includes(statusCode) || given.location === undefined)

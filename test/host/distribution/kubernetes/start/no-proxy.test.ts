@@ -8,9 +8,9 @@ const HTTPS_PROXY = 'http://proxy.example:3128'
 
 it.each([
   ['without a proxy', { A: 'b' }, { A: 'b' }],
-  ['with one', { HTTPS_PROXY }, { HTTPS_PROXY, NO_PROXY: '10.86.0.1/16' }],
-  ['with exceptions', { HTTPS_PROXY, NO_PROXY: 'a.b' }, { HTTPS_PROXY, NO_PROXY: 'a.b,10.86.0.1/16' }],
-  ['in small letters', { https_proxy: 'x', no_proxy: 'a' }, { https_proxy: 'x', no_proxy: 'a,10.86.0.1/16' }],
+  ['with one', { HTTPS_PROXY }, { HTTPS_PROXY, NO_PROXY: '10.86.0.0/16' }],
+  ['with exceptions', { HTTPS_PROXY, NO_PROXY: 'a.b' }, { HTTPS_PROXY, NO_PROXY: 'a.b,10.86.0.0/16' }],
+  ['in small letters', { https_proxy: 'x', no_proxy: 'a' }, { https_proxy: 'x', no_proxy: 'a,10.86.0.0/16' }],
 ])('NO_PROXY keeps mesh traffic off any HTTP proxy: %s', (_, given, told) => {
   expect(withNoProxy(given, k3sOrder(), machine)).toEqual(told)
 })
@@ -19,4 +19,12 @@ it('NO_PROXY is not added if the user replaces the environment', () => {
   const plain = plainKubernetes()
   const settings = { ...plain, server: { ...plain.server, replaceEnv: true } }
   expect(withNoProxy({ HTTPS_PROXY }, k3sOrder({ settings }), machine)).toEqual({ HTTPS_PROXY })
+})
+
+it('servers in different subnets get the same NO_PROXY, so that Helm does not run again after a failover', () => {
+  const servers = ['192.0.2.7', '10.1.0.9'].map((address) => ({ ...k3sOrder().self, address }))
+  for (const { address } of servers) {
+    const own = { ...MACHINE, ranges: [{ interface: 'muster0', cidr: `${address}/24` }] }
+    expect(withNoProxy({ HTTPS_PROXY }, k3sOrder({ servers }), own).NO_PROXY).toBe('10.1.0.0/24,192.0.2.0/24')
+  }
 })

@@ -1,0 +1,28 @@
+/** Describes why a connection to a server outside the cluster failed. */
+import { errorCode } from '../../../core/base/error-text.ts'
+import { asError } from '../as-error.ts'
+
+const UNTRUSTED =
+  'the certificate is not signed by a trusted CA; add the CA to the system’s store, or name its PEM file in SSL_CERT_FILE'
+
+const REASONS: Readonly<Record<string, string>> = {
+  ECONNREFUSED: 'connection refused',
+  ECONNRESET: 'the connection broke',
+  EHOSTUNREACH: 'no route to host',
+  ENETUNREACH: 'network unreachable',
+  ENOTFOUND: 'no such host name',
+  EAI_AGAIN: 'the name server does not answer',
+  ETIMEDOUT: 'no answer',
+  ABORT_ERR: 'no answer',
+  ERR_SSL_WRONG_VERSION_NUMBER: 'the port does not use TLS, so its URL must begin with http://',
+  DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED,
+  SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED,
+  UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED,
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNTRUSTED,
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED,
+}
+
+export function reasonOf(error: Error): string {
+  const cause = error instanceof AggregateError ? asError(error.errors[0]) : error
+  return REASONS[errorCode(cause) ?? ''] ?? cause.message.slice(0, 240)
+}

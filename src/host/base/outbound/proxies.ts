@@ -1,0 +1,131 @@
+/**
+ * Chooses the proxy for a URL as curl does. Node's own choice matches neither CIDR ranges nor subdomains in NO_PROXY,
+ * ignores ALL_PROXY, and silently connects directly if it does not support a proxy.
+ */
+import ipaddr from 'ipaddr.js'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import type { HostPort } from '../host-port.ts'
+import { percentDecoded } from '../percent-decoded.ts'
+import { CA_FILE_VARIABLES, type Variables } from './settings.ts'
+
+export interface HttpProxy {
+  /** The proxy's URL, including its credentials. */
+  readonly url: URL
+  /** The proxy's name for messages, such as "the proxy proxy.example:3128 (HTTPS_PROXY)". */
+  readonly name: string
+}
+
+/** A failure that is caused by a proxy or by its setting. The message never contains the password. */
+export class ProxyError extends Error {
+  override readonly name = 'ProxyError'
+}
+
+export const PROXY_HINT =
+  'check the proxy and its setting, which comes from the environment, /etc/default/muster or /etc/environment. To bypass the proxy for a host, add the host to NO_PROXY'
+
+export const isCausedByProxy = (error: unknown): boolean =>
+  error instanceof ProxyError || (error instanceof Error && isCausedByProxy(error.cause))
+
+const SCHEMES = ['http', 'https'] as const
+
+/** Returns the proxy for a URL, or null for a direct connection. @throws ProxyError if the setting is unusable */
+export function proxyFor(target: URL, env: Variables): HttpProxy | null {
+  const proxy = configuredProxy(target, env)
+  if (proxy instanceof ProxyError) throw proxy
+  return proxy
+}
+
+/** Returns a suffix for a failure that either the server or the proxy may have caused, such as an HTTP status. */
+export function viaProxy(target: URL, env: Variables): string {
+  const proxy = configuredProxy(target, env)
+  return proxy === null || proxy instanceof ProxyError ? '' : ` through ${proxy.name}`
+}
+
+export function configuredProxy(target: URL, env: Variables): HttpProxy | ProxyError | null {
+  const variable = variableFor(target.protocol.slice(0, -1), env)
+  if (variable === undefined || exemptions(env).some((entry) => covers(entry, target))) return null
+  return readProxy(variable, env)
+}
+
+export function proxyWarnings(env: Variables): HostProblem[] {
+  return [...new Set(SCHEMES.flatMap((scheme) => variableFor(scheme, env) ?? []))]
+    .map((variable) => readProxy(variable, env))
+    .filter((proxy) => proxy instanceof ProxyError)
+    .map(({ message }) => ({
+      code: 'config.proxy',
+      severity: 'warning',
+      message: `${message}. Connections that need the proxy fail`,
+      hint: 'correct the variable in /etc/default/muster, /etc/environment or the environment, and restart muster',
+    }))
+}
+
+/**
+ * Translates the settings for programs written in Go, such as containerd, restic and Helm. Go ignores ALL_PROXY and
+ * CURL_CA_BUNDLE, prefers upper-case names, and trusts one file in addition to the system's directory of CAs.
+ */
+export function goVariables(env: Variables, caFile: string | null = null): Record<string, string> {
+  const proxies = SCHEMES.map((scheme) => {
+    const variable = variableFor(scheme, env)
+    // Go connects directly if a proxy URL is malformed. A host that cannot exist makes the connection fail instead.
+    const url = variable && (parseProxyUrl(env[variable])?.href ?? 'http://malformed-proxy-setting.invalid')
+    return [`${scheme.toUpperCase()}_PROXY`, url]
+  })
+  const others = {
+    NO_PROXY: exemptions(env).join(),
+    SSL_CERT_FILE: caFile || CA_FILE_VARIABLES.map((name) => env[name]).find(Boolean),
+    SSL_CERT_DIR: env.SSL_CERT_DIR,
+  }
+  return Object.fromEntries([...proxies, ...Object.entries(others)].filter(([, value]) => value))
+}
+
+export const endpointOf = ({ hostname, port, protocol }: URL): HostPort => ({
+  host: hostname.replace(/^\[|\]$/g, ''),
+  port: Number(port || (protocol === 'https:' ? 443 : 80)),
+})
+
+/** curl ignores HTTP_PROXY in upper case, to protect CGI scripts. muster accepts that spelling, as k3s does. */
+const variableFor = (scheme: string, env: Variables): string | undefined =>
+  [`${scheme}_proxy`, 'all_proxy'].flatMap((name) => [name, name.toUpperCase()]).find((name) => env[name])
+
+function readProxy(variable: string, env: Variables): HttpProxy | ProxyError {
+  const url = parseProxyUrl(env[variable])
+  if (url === null)
+    return new ProxyError(
+      `${variable} is not a valid proxy URL: write http://HOST:PORT, and percent-encode special characters in a password`,
+    )
+  if (url.protocol !== 'http:' && url.protocol !== 'https:')
+    return new ProxyError(
+      `${variable} names a ${url.protocol}// proxy, but muster supports only http:// and https:// proxies`,
+    )
+  return { url, name: `the proxy ${url.hostname}:${endpointOf(url).port} (${variable})` }
+}
+
+function parseProxyUrl(text = ''): URL | null {
+  const url = URL.parse(text.includes('://') ? text : `http://${text}`)
+  // An @ after the host means that an unescaped /, ? or # in the password has ended the host early.
+  if (url === null || `${url.pathname}${url.search}${url.hash}`.includes('@')) return null
+  url.username = encodeURIComponent(percentDecoded(url.username))
+  url.password = encodeURIComponent(percentDecoded(url.password))
+  return url
+}
+
+/** Returns the entries of NO_PROXY. `.example.org` and `*.example.org` both become `example.org`. */
+const exemptions = (env: Variables): string[] =>
+  (env.no_proxy || env.NO_PROXY || '')
+    .toLowerCase()
+    .split(/[\s,]+/)
+    .map((entry) => entry.replace(/^\*?\.|\.$/g, ''))
+    .filter((entry) => entry !== '')
+
+function covers(entry: string, target: URL): boolean {
+  const { host, port } = endpointOf(target)
+  if (entry === '*' || entry === host) return true
+  if (ipaddr.isValidCIDR(entry)) {
+    if (!ipaddr.isValid(host)) return false
+    const [address, network] = [ipaddr.process(host), ipaddr.parseCIDR(entry)]
+    return address.kind() === network[0].kind() && address.match(network)
+  }
+  const [, name = '', onlyPort = port] = /^\[?(.*?)\]?(?::(\d+))?$/.exec(entry) ?? []
+  if (Number(onlyPort) !== port) return false
+  return ipaddr.isValid(host) ? name === host : `.${host.replace(/\.$/, '')}`.endsWith(`.${name}`)
+}

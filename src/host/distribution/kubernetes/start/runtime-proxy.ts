@@ -1,0 +1,69 @@
+/**
+ * Passes this machine's proxy and CAs to containerd, for image pulls. k3s and k0s hand variables with the prefix
+ * CONTAINERD_ to containerd alone. k3s would copy unprefixed proxy variables into Helm jobs, where read-only keys could
+ * read the password, and where a difference between servers would make Helm run again.
+ */
+import { hash } from 'node:crypto'
+import type { HostProblem } from '../../../../core/base/problem.ts'
+import { environmentOf } from '../../../../core/old-formats/settings.ts'
+import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import { goVariables } from '../../../base/outbound/proxies.ts'
+import type { Variables } from '../../../base/outbound/settings.ts'
+import { clusterCidrs } from '../../cluster-cidrs.ts'
+import type { MachineNetwork } from '../machine/machine-network.ts'
+import { nodeNetworks } from './no-proxy.ts'
+
+export function runtimeVariables(
+  env: Variables,
+  order: KubernetesOrder,
+  machine: MachineNetwork,
+): Record<string, string> {
+  const variables = applicable(env, order)
+  if (hasProxy(variables)) {
+    // A registry can run in the cluster, and CNI plugins, which inherit containerd's environment, call the API server.
+    const ranges = Object.values(clusterCidrs({ distribution: order.kind, k3s: order.settings })).flat()
+    const internal = [
+      ...nodeNetworks(order, machine),
+      ...ranges,
+      order.address ?? [],
+      '.svc',
+      '.cluster.local',
+    ]
+    variables.NO_PROXY = [variables.NO_PROXY ?? [], ...internal].flat().join()
+  }
+  return Object.fromEntries(Object.entries(variables).map(([name, value]) => [`CONTAINERD_${name}`, value]))
+}
+
+/** Identifies the proxy settings that containerd gets from this machine. Returns undefined if it gets no proxy. */
+export function runtimeProxyDigest(env: Variables, order: KubernetesOrder): string | undefined {
+  const variables = applicable(env, order)
+  return hasProxy(variables) ? hash('sha256', JSON.stringify(variables)) : undefined
+}
+
+/** muster does not restart the service by itself, because all servers may get a new proxy at the same time. */
+export const proxyNotApplied = (service: string): HostProblem => ({
+  code: 'config.proxy-pending',
+  severity: 'warning',
+  message: `image pulls do not use this machine’s current proxy settings, because ${service} was started with other settings`,
+  hint: `run \`systemctl stop ${service}\` on one machine at a time. muster starts the service again with the new settings, and the pods keep running`,
+})
+
+const hasProxy = (variables: Variables): boolean =>
+  Object.keys(variables).some((name) => /^https?_proxy$/i.test(name))
+
+/** Returns the machine's settings that `distribution.env` does not override. Exemptions from both places apply. */
+function applicable(env: Variables, { settings, role }: KubernetesOrder): Record<string, string> {
+  if (settings[role].replaceEnv) return {}
+  const configured: Variables = Object.fromEntries(
+    Object.entries(environmentOf(settings, role)).map(([name, value]) => [
+      name.toUpperCase().replace(/^CONTAINERD_/, ''),
+      value,
+    ]),
+  )
+  const own = goVariables(env)
+  if (configured.NO_PROXY) own.NO_PROXY = [own.NO_PROXY ?? [], configured.NO_PROXY].flat().join()
+  const usesOwnProxy = hasProxy(own) && !hasProxy(configured)
+  return Object.fromEntries(
+    Object.entries(own).filter(([name]) => (name.endsWith('_PROXY') ? usesOwnProxy : !(name in configured))),
+  )
+}

@@ -1,0 +1,63 @@
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { expect, it } from 'vitest'
+import { goVariables, proxyFor } from '../../../../src/host/base/outbound/proxies.ts'
+import { machineOutboundVariables } from '../../../../src/host/base/outbound/settings.ts'
+import { temporaryDirectory } from './tinyproxy.ts'
+
+const ALL_PROXY = 'http://proxy.example:3128'
+const isDirect = (url: string, NO_PROXY: string): boolean =>
+  proxyFor(new URL(url), { ALL_PROXY, NO_PROXY }) === null
+
+it.each([
+  ['http://10.86.3.4:9000', '127.0.0.0/8, 10.86.0.0/16'],
+  ['http://10.86.3.4:9000', '10.86.3.4'],
+  ['http://[fd00::5]', 'fd00::/8'],
+  ['http://[fd00::5]', 'fd00::5'],
+  ['https://s3.example.org', 'example.org'],
+  ['https://S3.example.org', '*.EXAMPLE.org'],
+  ['https://s3.example.org', '.example.org'],
+  ['http://s3.example.org:9000', 's3.example.org:9000'],
+  ['http://anywhere', '*'],
+])('%s bypasses the proxy with NO_PROXY=%s', (url, exempt) => {
+  expect(isDirect(url, exempt)).toBe(true)
+})
+
+it.each([
+  ['http://10.87.3.4', '10.86.0.0/16'],
+  ['http://s3.lan', '10.86.0.0/16'],
+  ['http://[fd00::5]', '10.0.0.0/8'],
+  ['https://my-example.org', 'example.org'],
+  ['http://s3.example.org', 's3.example.org:9000'],
+  ['http://anywhere', ''],
+])('%s uses the proxy with NO_PROXY=%s', (url, exempt) => {
+  expect(isDirect(url, exempt)).toBe(false)
+})
+
+it('a proxy URL without a scheme defaults to http://', () => {
+  expect(proxyFor(new URL('https://a.example'), { https_proxy: 'proxy:3128' })?.url.href).toBe(
+    'http://proxy:3128/',
+  )
+})
+
+it('each setting comes from the environment, or else from /etc/default/muster, or else from /etc/environment', () => {
+  const root = temporaryDirectory()
+  mkdirSync(`${root}/etc/default`, { recursive: true })
+  writeFileSync(
+    `${root}/etc/default/muster`,
+    '\uFEFFexport HTTPS_PROXY="b:1"\r\nHTTP_PROXY=\r\nNO_PROXY=b\r\n',
+  )
+  writeFileSync(`${root}/etc/environment`, 'PATH=/bin\nhttps_proxy=c:1\nhttp_proxy=c:1\nSSL_CERT_FILE=/c\n')
+  expect(machineOutboundVariables({ no_proxy: 'a' }, root)).toEqual({
+    no_proxy: 'a',
+    HTTPS_PROXY: 'b:1',
+    SSL_CERT_FILE: '/c',
+  })
+})
+
+it('a Go program gets curl’s settings in its own syntax, and cannot bypass a malformed proxy', () => {
+  expect(goVariables({ all_proxy: 'me:50%@proxy:1', http_proxy: 'proxy:x', no_proxy: '.a b' })).toEqual({
+    HTTPS_PROXY: 'http://me:50%25@proxy:1/',
+    HTTP_PROXY: 'http://malformed-proxy-setting.invalid',
+    NO_PROXY: 'a,b',
+  })
+})

@@ -1,0 +1,30 @@
+import { expect, it } from 'vitest'
+import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
+import {
+  runtimeProxyDigest,
+  runtimeVariables,
+} from '../../../../../src/host/distribution/kubernetes/start/runtime-proxy.ts'
+import { k3sOrder, MACHINE } from '../../k3s/fixtures.ts'
+
+const machine = { ...MACHINE, ranges: [...MACHINE.ranges, { interface: 'muster0', cidr: '10.86.0.1/16' }] }
+const PROXY = { https_proxy: 'http://shop:hunter2@proxy.example:3128/', no_proxy: 'a.example' }
+const plain = plainKubernetes()
+const orderWith = (server: Partial<typeof plain.server>) =>
+  k3sOrder({ settings: { ...plain, server: { ...plain.server, ...server } } })
+
+it('only containerd gets the machine’s proxy, and cluster traffic bypasses it', () => {
+  const order = orderWith({ args: ['--service-cidr=10.53.0.0/16'], env: { NO_PROXY: 'b.example' } })
+  expect(runtimeVariables({ ...PROXY, CURL_CA_BUNDLE: '/etc/ca.pem' }, order, machine)).toEqual({
+    CONTAINERD_HTTPS_PROXY: PROXY.https_proxy,
+    CONTAINERD_NO_PROXY: 'a.example,b.example,10.86.0.0/16,10.42.0.0/16,10.53.0.0/16,.svc,.cluster.local',
+    CONTAINERD_SSL_CERT_FILE: '/etc/ca.pem',
+  })
+})
+
+it.each([{ env: { HTTPS_PROXY: 'other' } }, { env: { CONTAINERD_https_proxy: '' } }, { replaceEnv: true }])(
+  'the cluster setting %j overrides the machine’s proxy',
+  (server) => {
+    expect(runtimeVariables(PROXY, orderWith(server), machine)).toEqual({})
+    expect(runtimeProxyDigest(PROXY, orderWith(server))).toBeUndefined()
+  },
+)
