@@ -27,15 +27,3 @@ export async function formation(bench: Bench): Promise<Figure[]> {
     },
   ]
 }
-
-export async function formationOfTen(bench: Bench): Promise<Figure[]> {
-  const mesh: number[] = []
-  for (let run = 1; run <= bench.runs; run++) {
-    bench.say(`formation of 10 hosts, run ${run} of ${bench.runs}`)
-    await withLab(bench, 10, 'none', async (setting) => {
-      await startAll(setting)
-      mesh.push((await setting.watch.until('mesh', (view) => isMeshed(view, 10), PATIENCE_MS)) / 1_000)
-    })
-  }
-  return [{ name: '10 hosts: start to mesh', unit: 's', samples: mesh, target: { bound: 'below', value: 8 } }]
-}

@@ -3,7 +3,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { InterfaceBytes, LabHost } from '../machines/host.ts'
 import { DISK_PATH } from '../machines/lab-machine.ts'
 import { leaderHost } from '../machines/view.ts'
-import { withEdgevpn } from './edgevpn.ts'
 import type { Figure } from './figure.ts'
 import { cpuSeconds, type Memory, memory } from './process-cost.ts'
 import { type Bench, startAll, untilReady, withLab } from './setting.ts'
@@ -37,20 +36,11 @@ export function idle(bench: Bench): Promise<Figure[]> {
     const leader = leaderHost(watch.view)
     // Polling would dominate the result.
     watch.stop()
-    return await withEdgevpn(bench, HOSTS, async (others) => {
-      bench.say(`10 idle hosts: settling ${SETTLE_MS / 1_000} s, measuring ${MEASURE_MS / 1_000} s`)
-      await sleep(SETTLE_MS)
-      const ends = await Promise.all([
-        ...lab.hosts.map((host) => ownCost(host, leader)),
-        ...others.map(({ host, pid }) => costOf(host, pid)),
-      ])
-      await sleep(MEASURE_MS)
-      const costs = await Promise.all(ends.map((end) => end()))
-      return [
-        ...ownFigures(costs.filter((cost): cost is OwnCost => 'isLeader' in cost)),
-        ...figuresOfEdgevpn(costs.filter((cost) => !('isLeader' in cost))),
-      ]
-    })
+    bench.say(`10 idle hosts: settling ${SETTLE_MS / 1_000} s, measuring ${MEASURE_MS / 1_000} s`)
+    await sleep(SETTLE_MS)
+    const ends = await Promise.all(lab.hosts.map((host) => ownCost(host, leader)))
+    await sleep(MEASURE_MS)
+    return ownFigures(await Promise.all(ends.map((end) => end())))
   })
 }
 
@@ -86,25 +76,6 @@ function bytesOf(host: LabHost): InterfaceBytes {
   if (bytes === null) throw new Error(`${host.name} has no interface`)
   return bytes
 }
-
-/** EdgeVPN's own process carries the packets, as WireGuard does for muster. */
-const figuresOfEdgevpn = (costs: readonly Cost[]): Figure[] =>
-  costs.length === 0
-    ? []
-    : (
-        [
-          ['sent and received', 'kB/s', ({ sent, received }) => sent + received],
-          ['CPU', '% of a core', ({ cpu }) => cpu],
-          ['RSS', 'MiB', ({ rss }) => rss],
-          ['of that, not pages of its file', 'MiB', ({ own }) => own],
-          ['PSS', 'MiB', ({ proportional }) => proportional],
-        ] as const satisfies readonly (readonly [string, string, (cost: Cost) => number])[]
-      ).map(([what, unit, of]) => ({
-        name: `idle, N=10: EdgeVPN, ${what}`,
-        unit,
-        samples: costs.map(of),
-        target: null,
-      }))
 
 function ownFigures(costs: readonly OwnCost[]): Figure[] {
   const followers = costs.filter((cost) => !cost.isLeader)

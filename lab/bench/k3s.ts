@@ -1,16 +1,8 @@
-/**
- * Kubernetes with muster: compared with a setup by hand, when a server dies, and when machines download it.
- */
-import { appendFile } from 'node:fs/promises'
-import { join } from 'node:path'
-import { installK3s } from '../k3s/install.ts'
-import type { Lab } from '../machines/lab.ts'
-import { SHARED_PATH } from '../machines/lab-machine.ts'
-import { OriginServer } from '../machines/origin.ts'
+/** Compares the time that muster needs to form a Kubernetes cluster with a manual setup. */
 import { isDistributed, isReady, type LabView } from '../machines/view.ts'
 import { startByHand } from './by-hand.ts'
 import type { Figure } from './figure.ts'
-import { type BenchKubernetes, kubernetesOf, VERSION } from './kubernetes.ts'
+import { type BenchKubernetes, kubernetesOf } from './kubernetes.ts'
 import { type Bench, startAll, withLab } from './setting.ts'
 
 /** For the real programs on a busy machine. */
@@ -69,102 +61,4 @@ function byHand(bench: Bench, kubernetes: BenchKubernetes): Promise<number> {
     await startByHand(kubernetes, lab.hosts, PATIENCE_MS)
     return (performance.now() - start) / 1_000
   })
-}
-
-const GRACE_SECONDS = 10
-
-/** From the end of the grace period to three healthy servers. The dead machine, wiped, is the next spare. */
-export async function k3sReplacement(bench: Bench): Promise<Figure[]> {
-  const { kind, settings, prepare } = kubernetesOf({})
-  const samples: number[] = []
-  const more = { promote: 'any', replace_after: `${GRACE_SECONDS}s` }
-  await withLab(
-    bench,
-    SERVERS + 1,
-    kind,
-    async (setting) => {
-      const { lab, watch } = setting
-      await prepare(lab)
-      await startAll(setting)
-      const isWhole = (view: LabView): boolean =>
-        isReady(view, lab.hosts.length) && isDistributed(view, lab.hosts.length)
-      await watch.until('everyone ready', isWhole, PATIENCE_MS)
-      for (let run = 1; run <= bench.runs; run++) {
-        bench.say(`a server dies for good, run ${run} of ${bench.runs}`)
-        const dead = lab.hosts.find((host) => watch.view.get(host.index)?.self.role === 'server')
-        if (dead === undefined) throw new Error('there is no server')
-        const start = performance.now()
-        await lab.powerOff(dead)
-        const isReplaced = (view: LabView): boolean => {
-          const rest = new Map([...view].filter(([index]) => index !== dead.index))
-          return isFormed(rest) && [...rest.values()].every(({ self }) => self.role === 'server')
-        }
-        await watch.until('three healthy servers again', isReplaced, PATIENCE_MS)
-        samples.push((performance.now() - start) / 1_000 - GRACE_SECONDS)
-        if (run === bench.runs) return
-        lab.wipe(dead)
-        await lab.powerOn(dead)
-        await dead.startDaemon()
-        await watch.until('the wiped one is an agent', isWhole, PATIENCE_MS)
-      }
-    },
-    { settings, more },
-  )
-  return [
-    {
-      name: 'k3s server dead for good: end of grace to 3 healthy',
-      unit: 's',
-      samples,
-      target: { bound: 'below', value: 60 },
-    },
-  ]
-}
-
-const TEN = 10
-/** About the size of a release of k3s. */
-const BINARY_MIB = 64
-
-/** Bytes sent by the origin until ten machines without k3s run it. */
-export async function k3sEgress(bench: Bench): Promise<Figure[]> {
-  const samples: number[] = []
-  for (let run = 1; run <= bench.runs; run++) {
-    bench.say(`ten machines fetch ${BINARY_MIB} MiB, run ${run} of ${bench.runs}`)
-    samples.push(
-      await withLab(bench, TEN, 'k3s', async (setting) => {
-        const { lab, watch } = setting
-        const hosts = [...lab.hosts]
-        const origin = await OriginServer.start(lab)
-        const { path, size } = await largeProgram(lab)
-        const file = await origin.publish(path, 'k3s')
-        const download = { [process.arch === 'x64' ? 'amd64' : process.arch]: file }
-        setting.configure({ settings: { version: VERSION, download } })
-        await startAll(setting, hosts)
-        await watch.until('ten run it', (view) => isReady(view, TEN) && isDistributed(view, TEN), PATIENCE_MS)
-        return origin.sent() / size
-      }),
-    )
-  }
-  return [
-    {
-      name: '10 machines fetch k3s: bytes of the origin over one binary',
-      unit: '×',
-      samples,
-      target: { bound: 'below', value: 1.2 },
-    },
-  ]
-}
-
-/** A script that starts the fake, padded to the size of k3s. The shell reads no further than `exec`. */
-async function largeProgram(lab: Lab): Promise<{ path: string; size: number }> {
-  await installK3s(join(lab.directory, 'shared/k3s'), { version: VERSION })
-  const path = join(lab.directory, 'large')
-  const start = `#!/bin/sh\nexec ${SHARED_PATH}/k3s "$@"\n`
-  const size = BINARY_MIB * 1024 * 1024
-  await appendFile(path, start, { mode: 0o755 })
-  const block = new Uint8Array(1024 * 1024)
-  for (let written = start.length; written < size; written += block.length) {
-    for (let at = 0; at < block.length; at += 65_536) crypto.getRandomValues(block.subarray(at, at + 65_536))
-    await appendFile(path, block.subarray(0, Math.min(block.length, size - written)))
-  }
-  return { path, size }
 }

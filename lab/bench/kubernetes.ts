@@ -27,8 +27,8 @@ export interface BenchKubernetes {
   readonly admin: Admin
   /** Below `distribution:`. */
   readonly settings: Readonly<Record<string, unknown>>
-  /** Before the machines are switched on. @param images path of more images */
-  prepare(lab: Lab, images?: string): Promise<void>
+  /** Before the machines are switched on. */
+  prepare(lab: Lab): Promise<void>
 }
 
 export function kubernetesOf(env: NodeJS.ProcessEnv): BenchKubernetes {
@@ -39,7 +39,7 @@ export function kubernetesOf(env: NodeJS.ProcessEnv): BenchKubernetes {
     return {
       ...{ kind: 'k0s', isReal: true, program: k0s, args, admin: ADMINS.k0s },
       settings: { bin: k0s, args, agent: { args: [UNSEEN] } },
-      prepare: (lab, more) => bring([images, more], '/var/lib/k0s/images', lab.hosts),
+      prepare: (lab) => bring(images, '/var/lib/k0s/images', lab.hosts),
     }
   }
   const k3s = fileIn(env, 'K3S_BIN')
@@ -48,8 +48,7 @@ export function kubernetesOf(env: NodeJS.ProcessEnv): BenchKubernetes {
   return {
     ...{ kind: 'k3s', isReal: k3s !== null, program, args, admin: ADMINS.k3s },
     settings: { bin: program, ...(args.length > 0 ? { args } : {}) },
-    prepare: async (lab, more) => {
-      await bring([more], '/var/lib/rancher/k3s/agent/images', lab.hosts)
+    prepare: async (lab) => {
       if (k3s === null)
         await installK3s(join(lab.directory, 'shared/k3s'), { version: VERSION, tempo: TEMPO })
       else for (const host of lab.hosts) await provision(host, k3s)
@@ -58,16 +57,11 @@ export function kubernetesOf(env: NodeJS.ProcessEnv): BenchKubernetes {
 }
 
 /** Lab machines reach no registry, and a k0s node never gets ready without its images. */
-async function bring(
-  archives: readonly (string | null | undefined)[],
-  directory: string,
-  hosts: readonly LabHost[],
-): Promise<void> {
-  const given = archives.filter((path) => typeof path === 'string')
-  if (given.length === 0) return
+async function bring(archive: string | null, directory: string, hosts: readonly LabHost[]): Promise<void> {
+  if (archive === null) return
   const script = `mkdir -p ${directory} && cp "$@" ${directory}/ && sync -f ${directory}`
   for (const host of hosts) {
-    const { exitCode, stderr } = await host.exec(['sh', '-c', script, 'sh', ...given])
+    const { exitCode, stderr } = await host.exec(['sh', '-c', script, 'sh', archive])
     if (exitCode !== 0) throw new Error(stderr)
   }
 }

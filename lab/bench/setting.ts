@@ -5,7 +5,6 @@ import { isKubernetes } from '../../src/core/base/settings.ts'
 import { type ConfigurationOptions, configuration, newToken } from '../machines/configuration.ts'
 import type { StartOptions } from '../machines/host.ts'
 import { CONFIG_PATH, createLab, type Lab } from '../machines/lab.ts'
-import type { Wires } from '../machines/network.ts'
 import type { MusterProgram } from '../machines/program.ts'
 import { isReady } from '../machines/view.ts'
 import { StatusWatch } from '../machines/watch.ts'
@@ -13,11 +12,6 @@ import { StatusWatch } from '../machines/watch.ts'
 export interface Bench {
   readonly program: MusterProgram
   readonly runs: number
-  /** For `images`. */
-  readonly imageMebibytes: number
-  readonly linkMegabits: number
-  /** For `crowd`. */
-  readonly machines: number
   /** On stderr. */
   say(line: string): void
 }
@@ -36,7 +30,6 @@ export async function withLab<T>(
   distribution: ConfigurationOptions['distribution'],
   use: (setting: Setting) => Promise<T>,
   options: Omit<ConfigurationOptions, 'token' | 'distribution'> = {},
-  wires?: Wires,
 ): Promise<T> {
   const token = await newToken(bench.program, hosts, 'bench')
   const common = { token, distribution, ...options }
@@ -45,7 +38,6 @@ export async function withLab<T>(
     hosts,
     config: configuration(common),
     program: bench.program,
-    ...(wires === undefined ? {} : { wires }),
     // Fixed paths of k3s and k0s.
     ownDirectories: isKubernetes(distribution) ? ['/etc', '/var/lib', '/var/log'] : [],
   })

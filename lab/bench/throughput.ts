@@ -1,15 +1,14 @@
 /**
  * Mesh throughput between two of three machines: direct, through the third, and over TCP; compared with plain
- * WireGuard between the same two, and with EdgeVPN on two others.
+ * WireGuard between the same two.
  */
 
 import { MESH_PORT } from '../../src/core/base/mesh-defaults.ts'
 import type { StatusNode } from '../../src/core/status/status.ts'
 import type { LabHost } from '../machines/host.ts'
 import { nodeOf } from '../machines/view.ts'
-import { withEdgevpn } from './edgevpn.ts'
 import type { Figure } from './figure.ts'
-import { between, type Compared, inTurns, repeated } from './iperf.ts'
+import { between, inTurns, repeated } from './iperf.ts'
 import { PLAIN_ADDRESS, plainTunnel } from './plain-tunnel.ts'
 import { type Bench, startAll, untilReady, withLab } from './setting.ts'
 
@@ -36,16 +35,11 @@ export async function throughput(bench: Bench): Promise<Figure[]> {
       one.untilStatus(what, (seen) => test(nodeOf(seen, twoId)), PATIENCE_MS)
 
     const direct = await inTurns(runs, mesh, plain, bench.say)
-    const relayed = await withEdgevpn(bench, 2, async ([here, there]) => {
-      const theirs = here && there ? between(here.host, there.host, there.address) : null
-      const over = theirs && (await inTurns(runs, mesh, theirs, bench.say))
-      // Traffic makes a dead path noticeable.
-      one.spawn(['ping', '-i', '0.5', meshAddress])
-      await block([one, two], (other) => `ip saddr ${other.address} drop`)
-      await until('the third machine passes on UDP', (path) => path?.relay?.udp === true)
-      const through = theirs && (await inTurns(runs, mesh, theirs, bench.say))
-      return { over, through, alone: through?.one ?? (await repeated(runs, mesh)) }
-    })
+    // Traffic makes a dead path noticeable.
+    one.spawn(['ping', '-i', '0.5', meshAddress])
+    await block([one, two], (other) => `ip saddr ${other.address} drop`)
+    await until('the third machine passes on UDP', (path) => path?.relay?.udp === true)
+    const relayed = await repeated(runs, mesh)
     await block([one, two], () => `udp dport ${MESH_PORT} drop`)
     await until('the path is over TCP', (path) => path?.relay?.via === null)
     const overTcp = await inTurns(runs, mesh, plain, bench.say)
@@ -68,22 +62,12 @@ export async function throughput(bench: Bench): Promise<Figure[]> {
       {
         name: 'mesh throughput through a third machine',
         unit: 'Mbit/s',
-        samples: relayed.alone,
+        samples: relayed,
         target: { bound: 'at-least', value: 100 },
       },
-      ...besideEdgevpn('mesh throughput over that of EdgeVPN', relayed.over),
-      ...besideEdgevpn('the same through a third machine', relayed.through),
     ]
   })
 }
-
-const besideEdgevpn = (name: string, compared: Compared | null): Figure[] =>
-  compared === null
-    ? []
-    : [
-        { name, unit: '×', samples: compared.ratios, target: { bound: 'at-least', value: 10 } },
-        { name: 'EdgeVPN throughput beside it', unit: 'Mbit/s', samples: compared.other, target: null },
-      ]
 
 /** Drops what matches on both machines. Replaces the last rule. */
 async function block(hosts: readonly [LabHost, LabHost], ruleFor: (other: LabHost) => string): Promise<void> {

@@ -1,36 +1,25 @@
-/** Changes the core while it is loaded, as MUSTER_MUTANT (a planted bug) or MUSTER_SLIP (a place) says. */
+/** A module hook that plants the bug named by MUSTER_MUTANT while the source is loaded. */
 import { registerHooks } from 'node:module'
 import { posix } from 'node:path'
-import { changed } from '../mutation-testing/site.ts'
-import { slipFrom } from '../mutation-testing/slip.ts'
 import { mutants } from './list.ts'
 import { modelMutants } from './models.ts'
 import { patchesOf } from './mutant.ts'
 import { volumeMutants } from './volumes.ts'
 
-const { MUSTER_MUTANT: name, MUSTER_SLIP: slip } = process.env
-
-/** Changes to the core's files. */
-const edits: { readonly file: string; readonly edit: (text: string) => string }[] = []
-if (slip !== undefined) {
-  const change = slipFrom(slip)
-  edits.push({ file: change.file, edit: (text) => changed(text, change) })
-} else {
-  const mutant = [...mutants, ...modelMutants, ...volumeMutants].find((one) => one.name === name)
-  if (mutant === undefined) throw new Error('MUSTER_MUTANT names no mutant')
-  for (const { file, from, to } of patchesOf(mutant)) {
-    edits.push({ file, edit: (text) => text.replace(from, () => to) })
-  }
-}
+const mutant = [...mutants, ...modelMutants, ...volumeMutants].find(
+  ({ name }) => name === process.env.MUSTER_MUTANT,
+)
+if (mutant === undefined) throw new Error('MUSTER_MUTANT names no mutant')
+const patches = patchesOf(mutant)
 
 registerHooks({
   load(url, context, nextLoad) {
     const loaded = nextLoad(url, context)
-    const here = edits.filter(({ file }) => url.endsWith(posix.join('/src/core', file)))
+    const here = patches.filter(({ file }) => url.endsWith(posix.join('/src/core', file)))
     if (here.length === 0) return loaded
     const { source } = loaded
     let text = typeof source === 'string' ? source : new TextDecoder().decode(source as Uint8Array)
-    for (const { edit } of here) text = edit(text)
+    for (const { from, to } of here) text = text.replace(from, () => to)
     return { ...loaded, source: text }
   },
 })
