@@ -1,8 +1,7 @@
 /**
- * The projects `unit` and `machine` hold three suites (docs/developing.md). MUSTER_SUITE selects `quick`, which is
- * `npm test`, or `extended`. Without the variable both run, and so do the files named `*.slow.test.ts`.
- *
- * The other projects need root, and run only if `--project` names them, as their npm scripts do.
+ * A test's folder and suffix select its project and suite (test/README.md). MUSTER_SUITE limits the projects `unit` and
+ * `machine` to the `quick` or the `extended` suite. The other projects run only if the command line names them, with
+ * `--project` or by a path.
  */
 import { availableParallelism } from 'node:os'
 import { configDefaults, defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
@@ -19,7 +18,9 @@ const MACHINE = ['test/e2e/**/*.test.ts', 'test/**/*.machine?(.slow).test.ts']
 const SMOKE = ['test/e2e/**/*.smoke.test.ts']
 const EXTENDED = ['test/**/*.extended.test.ts']
 const EXCLUDED = [...configDefaults.exclude, ...(suite === 'all' ? [] : ['**/*.slow.test.ts'])]
-const isProjectNamed = process.argv.some((word) => word.startsWith('--project'))
+const isNamed = (pattern: RegExp): boolean =>
+  suite === 'all' && process.argv.slice(2).some((word) => pattern.test(word))
+const isProjectNamed = isNamed(/^--project|\btest\/(k3s|pods|k0s|releases|manual|cloud|boot)\b/)
 
 const footer: string[] = []
 if (suite === 'quick') footer.push('This was the quick suite. `npm run test:extended` runs the longer tests.')
@@ -45,7 +46,7 @@ const unit: Project = {
   // One worker per core, because tests with sockets run against the product's real deadlines.
   maxWorkers: availableParallelism(),
   testTimeout: 300_000,
-  // No time decides a test.
+  // Long enough that a busy computer does not fail a test.
   expect: { poll: { timeout: 120_000 } },
   // A fresh process for each file would spend half of its time on loading the same modules again.
   isolate: false,
@@ -54,34 +55,31 @@ const unit: Project = {
 const machine: Project = {
   name: 'machine',
   setupFiles: 'test/seeded.ts',
-  include: [...(suite === 'quick' || !IS_PRIVILEGED ? SMOKE : MACHINE)],
+  include: suite === 'quick' || !IS_PRIVILEGED ? SMOKE : MACHINE,
   exclude: [...EXCLUDED, ...(suite === 'extended' ? SMOKE : [])],
   globalSetup: IS_PRIVILEGED ? 'test/e2e/packages.ts' : [],
-  // They mostly wait. But some of the slow ones take all of a core.
+  // These tests mostly wait, but some slow ones use a whole core.
   maxWorkers: suite === 'quick' ? availableParallelism() : suite === 'extended' ? 4 : 3,
   testTimeout: 300_000,
   hookTimeout: 300_000,
 }
 
-/** These need a real service manager, or many minutes. */
-const NIGHTLY = ['service-managers', 'os-rollback'].map((name) => `test/k3s/${name}.test.ts`)
 const isReal = [process.env.K3S_BIN, process.env.K0S_BIN].some((path) => path !== undefined && path !== '')
 
 /** muster with k3s and k0s, and how they behave where it relies on them: on the fakes, or on K3S_BIN and K0S_BIN. */
 const k3s: Project = {
   name: 'k3s',
   include: ['test/{k3s,pods,k0s}/**/*.test.ts'],
-  exclude: process.env.K3S_NIGHT === '1' ? [] : NIGHTLY,
   globalSetup: 'test/k3s/setup.ts',
   // They mostly wait, but two cores run no more. A real server needs half a GiB of memory.
   maxWorkers: isReal ? 1 : 2,
   maxConcurrency: 3,
-  // Every wait has its own timeout, which tells what it saw. This one tells nothing.
+  // Each wait has a shorter timeout with a better error message.
   testTimeout: 1_800_000,
   hookTimeout: isReal ? 1_800_000 : 900_000,
 }
 
-/** Beside the released program, which is made from this repository's history. */
+/** Compatibility with earlier releases, which are built from this repository's history. */
 const releases: Project = {
   name: 'releases',
   include: ['test/releases/**/*.test.ts'],
@@ -90,7 +88,7 @@ const releases: Project = {
   hookTimeout: isReal ? 1_800_000 : 600_000,
 }
 
-/** The manual's commands, typed on machines with a real systemd. Each step builds on those before it, hence `--bail`. */
+/** The manual's commands, typed on machines with a real systemd. Each step builds on those before it. */
 const manual: Project = {
   name: 'manual',
   include: ['test/manual/**/*.test.ts'],
@@ -107,15 +105,10 @@ const cloud: Project = {
   hookTimeout: 900_000,
 }
 
-const mayTakeHours =
-  process.env.MUSTER_BOOT === 'all' ||
-  process.argv.some((word) => /from-(zero|blank)|built|end-to-end|encrypted-/.test(word))
-
 /** Whole machines in QEMU. */
 const boot: Project = {
   name: 'boot',
   include: ['test/boot/**/*.test.ts'],
-  exclude: mayTakeHours ? [] : ['test/boot/{from-zero,from-blank,built*,*end-to-end*,encrypted-*}.test.ts'],
   globalSetup: 'test/boot/packages.ts',
   fileParallelism: false,
   testTimeout: 900_000,
@@ -126,6 +119,7 @@ const projects = [unit, machine, ...(isProjectNamed ? [k3s, releases, manual, cl
 
 export default defineConfig({
   test: {
+    bail: isNamed(/\btest\/manual\b/) ? 1 : 0,
     tags: [...REQUIREMENTS],
     reporters: [
       // The other projects have a few long tests, so their progress is worth printing.

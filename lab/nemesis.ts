@@ -1,5 +1,5 @@
 /**
- * `npm run nemesis`: real daemons with real etcd and WireGuard, each on its own lab machine. Clients write to
+ * `npm run lab -- nemesis`: real daemons with real etcd and WireGuard, each on its own lab machine. Clients write to
  * the datastore during faults from a seeded schedule. After all has healed, no write may be lost and no rule
  * broken. The seed does not fix the timing, so a bug may show in one run only.
  */
@@ -81,7 +81,7 @@ async function main(args: readonly string[]): Promise<number> {
     narrator.say(narrator.warn(errorText(error))),
   )
   narrator.say(
-    `seed ${options.seed}, ${options.nodes} machines (again: npm run nemesis -- --seed ${options.seed})`,
+    `seed ${options.seed}, ${options.nodes} machines (again: npm run lab -- nemesis --seed ${options.seed})`,
   )
   const report = await run(options, narrator)
   if (options.json) console.log(JSON.stringify(report, null, 2))

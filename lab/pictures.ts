@@ -1,4 +1,4 @@
-/** `npm run pictures` records the demo and takes a screenshot of its dashboard, for the README. */
+/** `npm run lab -- pictures` records the demo and takes a screenshot of its dashboard, for the README. */
 import { mkdirSync, mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -64,4 +64,4 @@ async function takeScreenshot(pid: string): Promise<void> {
   ])
 }
 
-process.exitCode = await runCommand('usage: npm run pictures', main)
+process.exitCode = await runCommand('usage: npm run lab -- pictures', main)

@@ -1,4 +1,4 @@
-/** `npm run sim:crowd`: what it costs when a thousand machines join, and the leader dies once. */
+/** `npm run sim -- crowd`: what it costs when a thousand machines join, and the leader dies once. */
 import { encode } from '@ipld/dag-cbor'
 import { encodeMessage, MESSAGE_BYTES_MAX, type Message } from '../src/core/protocol.ts'
 import { BYTES_BURST } from '../src/host/base/rate-limit.ts'
@@ -9,7 +9,7 @@ import type { Schedule } from './engine/schedule.ts'
 import type { Trace } from './engine/trace.ts'
 import { runSchedule, type World } from './engine/world.ts'
 
-const USAGE = `usage: node sim/crowd.ts [--machines N] [--json]
+const USAGE = `usage: npm run sim -- crowd [--machines N] [--json]
 
   --machines N  how many (1000)
   --json        one document on stdout

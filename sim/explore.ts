@@ -1,5 +1,5 @@
 /**
- * `npm run sim:explore`: small models of founding, of the plan and of its voters, over the real core, to
+ * `npm run sim -- explore`: small models of founding, of the plan and of its voters, over the real core, to
  * exhaustion. Within the bounds that are printed, messages come in every order, machines crash at every
  * point, and each time comes at every moment.
  *
@@ -34,7 +34,7 @@ import { growingModel, leavingModel, planModel } from './explore/initial-states.
 import type { Model, ModelBounds } from './explore/model.ts'
 import { type SearchResult, type SearchStep, search } from './explore/search.ts'
 
-const USAGE = `usage: node sim/explore.ts [--only WORD] [--terms N] [--crashes N] [--states N] [--json]
+const USAGE = `usage: npm run sim -- explore [--only WORD] [--terms N] [--crashes N] [--states N] [--json]
 
   --only WORD   only the models whose name holds this word: founding, plan
   --terms N     no term above (2)

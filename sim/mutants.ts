@@ -10,7 +10,7 @@ import type { MutantResult } from './mutants/detect.ts'
 import { mutants } from './mutants/list.ts'
 import { type Mutant, patchesOf } from './mutants/mutant.ts'
 
-const USAGE = `usage: node sim/mutants.ts [--seeds N] [--from N] [--only WORD] [--share I/N] [--json]
+const USAGE = `usage: npm run sim -- mutants [--seeds N] [--from N] [--only WORD] [--share I/N] [--json]
 
   --seeds N    give up on a mutant after so many seeds (1000)
   --from N     the first of them (1)

@@ -21,6 +21,7 @@ const USAGE = `usage: npm run sim -- [--fresh [--seeds N]] [--json]
        npm run sim -- --seed N [--everything | --shrink]
        npm run sim -- --schedule FILE [--everything | --shrink]
        npm run sim -- --corpus [--json]
+       npm run sim -- explore|mutants|disks|volumes|volume-mutants|crowd|versions [FLAG…]
 
   Without flags as with --fresh: the corpus, and seeds of this commit's own.
 

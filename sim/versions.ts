@@ -1,5 +1,5 @@
 /**
- * `npm run sim:versions`: checks that seeds end alike on several versions of Node, or a failure could not be
+ * `npm run sim -- versions`: checks that seeds end alike on several versions of Node, or a failure could not be
  * repeated elsewhere. All run one bundle, because older versions cannot run TypeScript; the current one runs
  * the sources, too.
  */
@@ -14,7 +14,7 @@ import { differing, type SeedDigests } from './versions/differing.ts'
 /** The oldest and the newest in use, beside the pinned one. */
 const OTHERS = ['22.23.3', '26.10.0'] as const
 
-const USAGE = `usage: node sim/versions.ts [--node PATH]… [--json]
+const USAGE = `usage: npm run sim -- versions [--node PATH]… [--json]
 
   Compares this Node with the machine's own, and with ${OTHERS.join(' and ')} from npm.
 

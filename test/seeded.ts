@@ -1,4 +1,5 @@
-/** Before each test file: property tests always draw the same cases. PROPERTY_SEED=N plays others. */
+/** Before each test file: property tests always draw the same cases. TEST_SEED=N plays others. */
 import fc from 'fast-check'
+import { TEST_SEED } from './options.ts'
 
-fc.configureGlobal({ seed: Number(process.env.PROPERTY_SEED ?? 1) })
+fc.configureGlobal({ seed: TEST_SEED })

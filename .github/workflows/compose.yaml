@@ -1,4 +1,4 @@
-# Plays docs/compose.md as a user would: with the runner's own Docker, the official k3s, and images from their registries.
+# Follows docs/compose.md as a user would: with the runner's own Docker, the official k3s, and images from their registries.
 name: compose
 on:
   push:

@@ -1,4 +1,4 @@
-# The packages of a release, for both processors, with checksums and an SBOM (docs/developing.md).
+# The packages of a release, for amd64 and arm64, with checksums and an SBOM (docs/developing.md).
 name: packages
 on:
   push:
@@ -10,7 +10,9 @@ permissions:
 jobs:
   full:
     if: github.ref_type == 'tag'
-    uses: ./.github/workflows/full.yaml
+    uses: ./.github/workflows/stages.yaml
+    with:
+      scope: full
 
   build:
     strategy:

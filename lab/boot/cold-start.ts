@@ -1,7 +1,7 @@
 /**
  * How much later muster starts on encrypted disks, after a power cut of two machines that open each other.
  * Their clocks are slowed, so that computing costs about what it would on a small PC, and each wait counts in full.
- * It needs root, two idle cores and some 40 minutes: `npm run bench:cold-start`.
+ * It needs root, two idle cores and some 40 minutes: `npm run lab -- cold-start`.
  */
 import { execa } from 'execa'
 import { installMissing } from '../machines/packages.ts'

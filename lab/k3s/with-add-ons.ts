@@ -69,6 +69,8 @@ export async function supplyAddOns(lab: Lab, images: string): Promise<void> {
       cat >${CONTAINERD_PATH}
       echo nameserver ${host.address} >${RESOLVER_PATH}
       rm -f ${PAUSE_ARCHIVE}
+      # Like muster's OS image, the machine has no iptables, so k3s uses its bundled programs.
+      rm -f /etc/alternatives/ip*tables*
       cp "$@" ${IMAGES_PATH}
       sync -f ${IMAGES_PATH} ${RESOLVER_PATH}`
     const { exitCode, stderr } = await host.exec(['sh', '-ec', script, 'sh', ...archives], {

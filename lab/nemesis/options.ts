@@ -11,7 +11,7 @@ export interface NemesisOptions {
   readonly pace: Pick<ScheduleOptions, 'lengthMs' | 'holdMs' | 'restMs'>
 }
 
-export const USAGE = `usage: npm run nemesis -- [--seed N] [--minutes M | --short] [--nodes N] [--json] [--logs DIR]
+export const USAGE = `usage: npm run lab -- nemesis [--seed N] [--minutes M | --short] [--nodes N] [--json] [--logs DIR]
 
   --seed N      draws the faults (by default another one each time; it is printed)
   --minutes M   how long all takes, about, 2 to 60 (3)

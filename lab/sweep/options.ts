@@ -3,7 +3,7 @@ import { fileIn } from '../machines/real-program.ts'
 import { PHASES, type Phase } from './plan.ts'
 import type { RealK3s } from './site.ts'
 
-export const USAGE = `usage: npm run sweep -- [--seed N] [--nodes N,…] [--phases NAME,…] [--patience S] [--logs DIR]
+export const USAGE = `usage: npm run lab -- sweep [--seed N] [--nodes N,…] [--phases NAME,…] [--patience S] [--logs DIR]
 
   --seed N          draws the cuts (by default another one each time; it is printed)
   --nodes N,…       one cluster after the other with so many machines, 1 to 5 (1,3,2,4,1: 66 cuts)

@@ -2,7 +2,7 @@
 import { registerHooks } from 'node:module'
 import { flagsOf, runCommand, wholeNumber } from '../campaign/flags.ts'
 
-const USAGE = `usage: npm run sim:disks -- [--seeds N] [--from N] [--seed N] [--json]
+const USAGE = `usage: npm run sim -- disks [--seeds N] [--from N] [--seed N] [--json]
 
   --seeds N  how many seeds to run (300)
   --from N   the first seed (1)

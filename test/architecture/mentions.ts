@@ -61,7 +61,7 @@ const anchorOf = (heading: string): string =>
     .replaceAll(' ', '-')
 
 export const readPages = (root: string): DocPage[] =>
-  ['*.md', 'test/README.md', '{docs,sim}/**/*.md']
+  ['*.md', '{test,lab}/README.md', '{docs,sim}/**/*.md']
     .flatMap((at) => globSync(at, { cwd: root }))
     .map((path) => ({ path, text: readFileSync(join(root, path), 'utf8') }))
 

@@ -1,7 +1,6 @@
 /**
  * Tests slots in QEMU with config/grub.cfg, a real kernel, real partitions and power cuts. A boot takes 8 s on an idle
- * core. MUSTER_BOOT=ci runs about ten boots, and MUSTER_BOOT=all cuts the power at every step of an upgrade. By
- * default, the power is cut only at the riskiest steps.
+ * core. The default run has about ten boots. TEST_LONG=1 adds tests, and cuts the power at every step of an upgrade.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,14 +10,14 @@ import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { PreparedImage, SlotStatus } from '../../src/host/os/slot-engine.ts'
 import { leaveOut } from '../left-out.ts'
+import { TEST_LONG } from '../options.ts'
 
 /** The images take several hundred MiB, so they must not be stored on tmpfs. */
 const PARENT = '/var/tmp'
-const scale = process.env.MUSTER_BOOT ?? 'usual'
 
 /** Declares a test that runs in the full run, but not in the gate. */
-function itUsually(name: string, test: () => Promise<void>): void {
-  if (scale === 'ci') leaveOut(name, 'the full run')
+function itIfLong(name: string, test: () => Promise<void>): void {
+  if (!TEST_LONG) leaveOut(name, 'TEST_LONG=1')
   else it(name, test)
 }
 
@@ -66,7 +65,7 @@ async function armed(on: QemuMachine, image: PreparedImage, attempt = 1): Promis
   return on.order({ verb: 'arm', attempt, digest: image.digest, stepwise: false })
 }
 
-itUsually('three consecutive upgrades each keep the previous image in the passive slot', async () => {
+itIfLong('three consecutive upgrades each keep the previous image in the passive slot', async () => {
   await using on = await machine()
   let before = 'v1'
   for (const [attempt, image] of [v2, v1, v2].entries()) {
@@ -104,7 +103,7 @@ it('falls back and reports the reason if GRUB cannot load the image', async () =
   expect(status.fallback?.reason).toBe('unreadable')
 })
 
-itUsually('a trial boot tolerates one power cut, and falls back after a second', async () => {
+itIfLong('a trial boot tolerates one power cut, and falls back after a second', async () => {
   await using on = await machine()
   await armed(on, v2)
   await on.cutPower()
@@ -116,7 +115,7 @@ itUsually('a trial boot tolerates one power cut, and falls back after a second',
   expect(twice).toMatchObject({ version: 'v1', status: { fallback: { reason: 'died' } } })
 })
 
-itUsually('a rollback persists across reboots', async () => {
+itIfLong('a rollback persists across reboots', async () => {
   await using on = await machine()
   await armed(on, v2)
   await on.reboot()
@@ -128,7 +127,7 @@ itUsually('a rollback persists across reboots', async () => {
   }
 })
 
-itUsually('damaged slots fall back to passive and then recovery, which can install an image', async () => {
+itIfLong('damaged slots fall back to passive and then recovery, which can install an image', async () => {
   await using on = await machine()
   await on.order({ verb: 'spoil', slot: 'active', how: 'unreadable' })
   const passive = await on.reboot()
@@ -145,22 +144,19 @@ itUsually('damaged slots fall back to passive and then recovery, which can insta
 const started = (on: QemuMachine): string =>
   [...on.console.matchAll(/\] Command line: .*?\/cOS\/(\w+)\.img/g)].map(([, slot]) => slot).join(' ')
 
-itUsually(
-  'a confirmed system that panics falls back to passive, and a missing root to recovery',
-  async () => {
-    await using on = await machine()
-    await on.order({ verb: 'spoil', slot: 'active', how: 'panics' })
-    const { version, status } = await on.reboot()
-    expect({ version, active: status.slots[0]?.state }).toEqual({ version: 'v0', active: 'bad' })
-    const toPassive = 'active active active passive active passive'
-    expect(started(on)).toBe(toPassive)
-    await on.order({ verb: 'spoil', slot: 'passive', how: 'rootless' })
-    expect((await on.reboot()).status.booted.slot).toBe('recovery')
-    expect(started(on)).toBe(`${toPassive} active passive passive passive recovery active passive recovery`)
-  },
-)
+itIfLong('a confirmed system that panics falls back to passive, and a missing root to recovery', async () => {
+  await using on = await machine()
+  await on.order({ verb: 'spoil', slot: 'active', how: 'panics' })
+  const { version, status } = await on.reboot()
+  expect({ version, active: status.slots[0]?.state }).toEqual({ version: 'v0', active: 'bad' })
+  const toPassive = 'active active active passive active passive'
+  expect(started(on)).toBe(toPassive)
+  await on.order({ verb: 'spoil', slot: 'passive', how: 'rootless' })
+  expect((await on.reboot()).status.booted.slot).toBe('recovery')
+  expect(started(on)).toBe(`${toPassive} active passive passive passive recovery active passive recovery`)
+})
 
-itUsually('three power cuts during the boot end in the active system', async () => {
+itIfLong('three power cuts during the boot end in the active system', async () => {
   await using on = await machine()
   await on.cutPower()
   for (let i = 0; i < 3; i++) await on.bootHalfway()
@@ -187,15 +183,10 @@ const STEPS = [
 ]
 /** A power cut in this range of steps boots the passive slot, which holds the previous system. */
 const PASSIVE = [9, 12] as const
-const SAMPLES: Readonly<Record<string, readonly number[]>> = {
-  ci: [12],
-  usual: [5, 7, 11, 12, 13],
-  all: STEPS.map((_, i) => i),
-}
+const RISKIEST_STEP = 12
 
 describe('the power is cut', () => {
-  const sample = SAMPLES[scale] ?? []
-  const chosen = STEPS.map((step, i) => ({ step, i })).filter(({ i }) => sample.includes(i))
+  const chosen = STEPS.map((step, i) => ({ step, i })).filter(({ i }) => TEST_LONG || i === RISKIEST_STEP)
 
   it.each(chosen)('before step $i, $step: boots, and the upgrade can be repeated', async ({ i }) => {
     await using on = await machine()
@@ -214,7 +205,7 @@ describe('the power is cut', () => {
     }
   })
 
-  itUsually('while an image is written: boots, and the upgrade can be repeated', async () => {
+  itIfLong('while an image is written: boots, and the upgrade can be repeated', async () => {
     await using on = await machine()
     await upgradeUntil(on, 5)
     await on.limitWrites(Math.round(v2.size / 40))

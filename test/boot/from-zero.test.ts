@@ -1,6 +1,6 @@
 /**
  * Converts a container image to a disk with `muster image make`, forms a cluster, and upgrades it through the remote
- * API. MUSTER_BOOT=all uses three machines instead of one. The system is Kairos-like, with musl and busybox.
+ * API. TEST_LONG=1 uses three machines instead of one. The system is Kairos-like, with musl and busybox.
  * MUSTER_BOOT_SYSTEM=debian uses config/debian instead, which takes three times as long.
  */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -24,9 +24,10 @@ import {
   tarOf,
   writeLayout,
 } from '../host/os/images/containers.ts'
+import { TEST_LONG } from '../options.ts'
 
 const PARENT = '/var/tmp'
-const MACHINES = process.env.MUSTER_BOOT === 'all' ? 3 : 1
+const MACHINES = TEST_LONG ? 3 : 1
 const IS_ALONE = MACHINES === 1
 const DISK_GIB = 12
 const MEMORY_MIB = 1_024

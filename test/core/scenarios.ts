@@ -46,7 +46,7 @@ export const scenarios: readonly Told[] = [
     },
   },
   {
-    name: 'a-fourth-joins',
+    name: 'a-fourth-node-joins',
     about:
       'Three machines have founded. A fourth comes later and is admitted as an agent, whatever it claims to be.',
     scenario: {
@@ -57,7 +57,7 @@ export const scenarios: readonly Told[] = [
     },
   },
   {
-    name: 'another-expect',
+    name: 'expect-values-differ',
     about:
       'Three machines have founded. A fourth is told to expect four: it refuses their genesis and says why.',
     scenario: {
@@ -82,7 +82,7 @@ export const scenarios: readonly Told[] = [
     },
   },
   {
-    name: 'a-person-recovers',
+    name: 'an-operator-recovers-the-quorum',
     about:
       'Three servers, two of which are lost for good. The third does nothing by itself. A person is shown what is left,' +
       '\nand begins a new era: it votes alone, and its datastore forgets the others and goes on with its own data.',
@@ -116,7 +116,7 @@ export const scenarios: readonly Told[] = [
     },
   },
   {
-    name: 'an-upgrade-goes-round',
+    name: 'an-upgrade-completes',
     about:
       'Three servers and an agent that boot from slots. A person upgrades them: each stages the image; the servers' +
       '\nreboot one by one, each with the permit of a majority for every step, the leader last; then the agent.',
@@ -145,7 +145,7 @@ export const scenarios: readonly Told[] = [
     },
   },
   {
-    name: 'strangers-stay-agents',
+    name: 'unapproved-nodes-stay-agents',
     about:
       'A cluster of one machine, with place for three. Three strangers with the token come, who would all serve:' +
       '\ntwo are let in as agents, the third is told that it is full. The one voter stays the only one.',

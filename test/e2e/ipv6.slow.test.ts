@@ -33,5 +33,4 @@ it('homes whose routers hide the ports of IPv4 are direct neighbours by IPv6; wh
   )
   const { stdout } = await cluster.host(ONE).exec(['wg', 'show', 'muster0', 'endpoints'])
   for (const machine of [OTHER, SIX_ALONE]) expect(stdout).toContain(`[${sites.sixOf(machine)}]:`)
-  if (process.env.SHOW) console.log((await cluster.host(SIX_ALONE).muster(['status'])).stdout)
 })

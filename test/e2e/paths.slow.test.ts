@@ -129,9 +129,6 @@ describe('machines behind routers', { timeout: 4 * PATIENCE_MS }, () => {
   }
   const goesOn = async (talk: Talk, what: string): Promise<void> => {
     const before = await talk.count()
-    const begunAt = performance.now()
     await untilSeen(cluster.lab.hosts, what, async () => (await talk.count()) > before + 20)
-    if (process.env.SHOW)
-      console.log(what, 'after', Math.round(performance.now() - begunAt), 'ms, for 2000 at least')
   }
 })

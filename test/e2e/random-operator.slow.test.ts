@@ -1,5 +1,5 @@
 /**
- * OPERATOR_SEED=N plays another seed, and OPERATOR_ROUNDS=N makes it longer. MUSTER_TELL=1 prints each step
+ * TEST_SEED=N plays another seed, and TEST_LONG=1 makes it longer. TEST_TRACE=1 prints each step
  * as it is taken. lab/operator/steps.ts says what a seed means.
  */
 import { expect, it } from 'vitest'
@@ -7,22 +7,22 @@ import { RandomOperator } from '../../lab/operator/run.ts'
 import { OperatorSite } from '../../lab/operator/site.ts'
 import { drawSteps } from '../../lab/operator/steps.ts'
 import { errorText } from '../../src/core/base/error-text.ts'
+import { TEST_LONG, TEST_SEED, TEST_TRACE } from '../options.ts'
 import { theProgram } from './cluster.ts'
 
-const SEED = Number(process.env.OPERATOR_SEED ?? 1)
-const ROUNDS = Number(process.env.OPERATOR_ROUNDS ?? 1)
+const ROUNDS = TEST_LONG ? 3 : 1
 
 it('whatever an operator types, no daemon fails, nothing reports a bug, and the cluster gets ready', {
   timeout: ROUNDS * 3_600_000,
 }, async ({ onTestFinished }) => {
-  const steps = await drawSteps(SEED, ROUNDS)
+  const steps = await drawSteps(TEST_SEED, ROUNDS)
   const site = await OperatorSite.create(await theProgram())
   onTestFinished(() => site.lab.destroy())
   const operator = new RandomOperator(site, (line) => {
-    if (process.env.MUSTER_TELL === '1') process.stderr.write(`${line}\n`)
+    if (TEST_TRACE) process.stderr.write(`${line}\n`)
   })
   await operator.play(steps).catch((error: unknown) => {
-    const again = `OPERATOR_SEED=${SEED} OPERATOR_ROUNDS=${ROUNDS} npx vitest run test/e2e/random-operator.slow.test.ts`
+    const again = `TEST_SEED=${TEST_SEED} TEST_LONG=${Number(TEST_LONG)} npm run test:all -- test/e2e/random-operator.slow.test.ts`
     throw new Error(`${operator.transcript.join('\n')}\n\n${errorText(error)}\n\nplay it again: ${again}`)
   })
   // A run in which everything is refused proves nothing.

@@ -1,4 +1,4 @@
-/** Reboots are power cycles that end the datastore's members, too. Five machines; ten with MUSTER_NIGHT. */
+/** Reboots are power cycles that end the datastore's members, too. Five machines; ten with TEST_LONG=1. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
@@ -10,9 +10,10 @@ import { type DatastoreServer, DatastoreWriter } from '../../lab/machines/writer
 import { Downs } from '../../lab/slots/downtime.ts'
 import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem, type SystemImage } from '../../lab/slots/system-image.ts'
+import { TEST_LONG } from '../options.ts'
 import { type Cluster, createCluster, historyOf, keys, PATIENCE_MS, untilReady } from './cluster.ts'
 
-const HOSTS = process.env.MUSTER_NIGHT === undefined ? 5 : 10
+const HOSTS = TEST_LONG ? 10 : 5
 /** Each machine reboots once, and proves healthy for ten seconds. */
 const ROLLOUT_MS = HOSTS * 60_000
 

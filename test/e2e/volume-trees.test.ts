@@ -6,8 +6,9 @@ import { expect, it } from 'vitest'
 import { createRig, PACE } from '../../lab/volumes/rig.ts'
 import { copyConsistently } from '../../src/features/volumes/machine/consistent-copy.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
+import { TEST_SEED } from '../options.ts'
 
-const SEEDS = (process.env.VOLUME_SEEDS ?? '1').split(',').map(Number)
+const SEEDS = [TEST_SEED]
 const ROUNDS = 9
 
 /** Applies changes of the form [operation, a, b], where the numbers select the paths. Then describes the trees. */

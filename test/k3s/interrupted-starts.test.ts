@@ -27,10 +27,9 @@ async function make({ onTestFinished }: TestContext, options: ClusterOptions): P
 }
 
 describeNeeds(['node'], 'five machines that expect five', () => {
-  // Timing bugs need many rounds, so the nightly run has ten on the fake. K3S_ROUNDS=4-6 selects rounds.
+  // Timing bugs need many rounds, so the nightly run has ten on the fake.
   const isLong = testedK3s.has.includes('night') && testedK3s.has.includes('fake')
-  const [first, last] = (process.env.K3S_ROUNDS ?? (isLong ? '1-10' : '1-2')).split('-')
-  const rounds = Array.from({ length: Number(last) - Number(first) + 1 }, (_, i) => Number(first) + i)
+  const rounds = Array.from({ length: isLong ? 10 : 2 }, (_, i) => i + 1)
 
   it.for(rounds)('form one cluster with three servers in start order %i', async (round, test) => {
     const cluster = await make(test, { name: `k3s-five-${round}`, hosts: 5 })

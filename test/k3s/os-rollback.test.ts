@@ -16,7 +16,7 @@ const DATA = '/api/v1/namespaces/default/configmaps'
 
 describe('three servers whose OS images contain k3s', () => {
   itNeeds(
-    ['minor'],
+    ['minor', 'night'],
     'roll back the OS, and restore the datastore to its state before the upgrade',
     async ({ onTestFinished }) => {
       const cluster = await createK3sCluster({

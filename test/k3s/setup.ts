@@ -17,10 +17,4 @@ export async function setup(): Promise<void> {
         : `${name} is ${binary}\n`,
     )
   }
-  if (testedK3s.has.includes('night')) return
-  for (const scenario of [
-    'kept by a real systemd and a real OpenRC',
-    'while all machines roll back their image',
-  ])
-    process.stderr.write(`left out, for it needs night: k3s ${scenario}\n`)
 }

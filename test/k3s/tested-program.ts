@@ -9,10 +9,11 @@ import { WITHOUT_PARTS, withoutKubelet } from '../../lab/k3s/without-kubelet.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { releasesWith } from '../../src/core/kubernetes/releases.ts'
 import { leaveOut } from '../left-out.ts'
+import { TEST_LONG } from '../options.ts'
 
 /**
  * `node`: a kubelet, and so a Node. `containerd`: real containers. `fake`: failures can be injected.
- * `versions`: there is a next version. `rotation`: it can rotate tokens. `night`: long tests, K3S_NIGHT=1.
+ * `versions`: there is a next version. `rotation`: it can rotate tokens. `night`: long tests, TEST_LONG=1.
  * `images`: the release's images are there for its kubelets. `minor`: there is a next minor version.
  */
 export type Capability =
@@ -57,7 +58,7 @@ export function testedProgram(
   withKubelet: readonly string[] = [],
 ): TestedProgram {
   const binary = fileIn(env, `${name}_BIN`)
-  const night: Capability[] = env.K3S_NIGHT === '1' ? ['night'] : []
+  const night: Capability[] = TEST_LONG ? ['night'] : []
   if (binary === null)
     return {
       binary: null,

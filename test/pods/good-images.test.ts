@@ -3,8 +3,9 @@ import { expect, it } from 'vitest'
 import { secondsAddedByChecks } from '../../lab/slots/check-time.ts'
 import { failures, lastPasses, site, useSite } from '../k3s/serving-site.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
+import { TEST_LONG } from '../options.ts'
 
-const GOOD_UPGRADES = process.env.K3S_NIGHT === '1' ? [1, 2, 3, 4, 5] : [1]
+const GOOD_UPGRADES = TEST_LONG ? [1, 2, 3, 4, 5] : [1]
 
 describeNeeds(['containerd', 'images'], 'three servers', () => {
   useSite(3, 0)

@@ -81,6 +81,6 @@ test('wrong flags give the usage and exit code 2', () => {
   ]) {
     const { status, stderr } = explore(null, ...args)
     expect(status).toBe(2)
-    expect(stderr).toContain('usage: node sim/explore.ts')
+    expect(stderr).toContain('usage: npm run sim -- explore')
   }
 })

@@ -1,5 +1,5 @@
 /**
- * Runs a scenario in the simulator, for a test to check the result. MUSTER_TELL=1 also prints the play, like
+ * Runs a scenario in the simulator, for a test to check the result. TEST_TRACE=1 also prints the play, like
  * `npm run sim -- --seed`.
  */
 import { expect } from 'vitest'
@@ -9,6 +9,7 @@ import { type FinalWorld, runSchedule } from '../../sim/engine/world.ts'
 import type { Fault } from '../../sim/faults/list.ts'
 import type { Machine } from '../../sim/machine/machine.ts'
 import { statusOf } from '../../src/core/status/report.ts'
+import { TEST_TRACE } from '../options.ts'
 
 export interface ScenarioResult extends FinalWorld {
   readonly counts: ReadonlyMap<string, number>
@@ -17,11 +18,9 @@ export interface ScenarioResult extends FinalWorld {
   machine(index: number): Machine
 }
 
-const isTold = process.env.MUSTER_TELL === '1'
-
 export async function play(scenario: Scenario): Promise<ScenarioResult> {
   let ending: FinalWorld | null = null
-  const trace = isTold ? createTrace(console.log, { everything: false, hears: true }) : null
+  const trace = TEST_TRACE ? createTrace(console.log, { everything: false, hears: true }) : null
   const { violation, counts, readyAt, excuse } = await runSchedule(scheduleOf(scenario), trace, (end) => {
     ending = end
   })

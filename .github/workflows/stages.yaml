@@ -1,0 +1,60 @@
+# Runs one job for each stage of .ci/stages. At night it runs all stages. gate.yaml and packages.yaml call it too.
+name: stages
+on:
+  schedule:
+    - cron: '17 1 * * *'
+  workflow_dispatch:
+  workflow_call:
+    inputs:
+      scope:
+        description: push or full
+        type: string
+        required: true
+permissions:
+  contents: read
+
+jobs:
+  # This job fails if a stage would be left out without a stated reason.
+  list:
+    runs-on: ubuntu-24.04
+    outputs:
+      matrix: ${{ steps.list.outputs.matrix }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: |
+          matrix=$(.ci/run --matrix "$SCOPE")
+          echo "matrix=$matrix" >>"$GITHUB_OUTPUT"
+        env:
+          SCOPE: ${{ inputs.scope || 'full' }}
+
+  stage:
+    name: ${{ matrix.stage }}
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        include: ${{ fromJSON(needs.list.outputs.matrix) }}
+    runs-on: ubuntu-24.04
+    # A stage has up to 85 minutes after up to 20 for the installation, and must still print its summary.
+    timeout-minutes: 120
+    container:
+      image: node:20-bookworm
+      # The tests create machines from namespaces, control groups, mounts and loop devices.
+      options: --privileged --init --volume /dev:/dev --volume /lib/modules:/lib/modules:ro --volume /tmp --volume /var/tmp
+    env:
+      STAGE: ${{ matrix.stage }}
+      PROGRAMS: ${{ matrix.needs }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # Earlier releases are built from the history.
+          fetch-depth: 0
+      - if: startsWith(matrix.stage, 'slow-')
+        uses: actions/setup-go@v5
+        with:
+          go-version-file: test/e2e/go-dht/go.mod
+          cache: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: echo "$PROGRAMS" | xargs .ci/download /opt/programs >>"$GITHUB_ENV"
+      - run: .ci/in-container "$STAGE"

@@ -1,0 +1,5 @@
+/** The environment variables that change how tests run. test/README.md describes them. */
+
+export const TEST_SEED: number = Number(process.env.TEST_SEED ?? 1)
+export const TEST_LONG: boolean = process.env.TEST_LONG === '1'
+export const TEST_TRACE: boolean = process.env.TEST_TRACE === '1'

@@ -1,0 +1,53 @@
+/** Runs .ci/run with small stage lists in an empty project. */
+import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { expect, it, onTestFinished } from 'vitest'
+
+const CI = join(import.meta.dirname, '../../.ci')
+
+function run(stages: string, ...args: string[]) {
+  const root = mkdtempSync(join(tmpdir(), 'muster-ci-'))
+  onTestFinished(() => rmSync(root, { recursive: true }))
+  cpSync(CI, join(root, '.ci'), { recursive: true })
+  writeFileSync(join(root, '.ci/stages'), `declare -A REASONS=([BY_HAND]='no download')\n${stages}`)
+  // The installation stages do nothing.
+  mkdirSync(join(root, 'node_modules/.bin'), { recursive: true })
+  for (const program of ['npm', 'node_modules/.bin/node']) symlinkSync('/bin/true', join(root, program))
+  return execa(join(root, '.ci/run'), args, { reject: false, env: { PATH: `${root}:${process.env.PATH}` } })
+}
+
+it('the CI gate reports the output and the failure of a stage that ran in the background', async () => {
+  const { stdout, exitCode } = await run(
+    `gate power-cuts 1 true; gate boot 1 'echo no kernel; exit 3'; nightly other 1 false`,
+  )
+  expect(stdout).toContain('no kernel\n<== boot: FAILED (code 3)')
+  expect(stdout).toMatch(/\n3 passed, 1 failed$/)
+  expect(exitCode).toBe(1)
+})
+
+it('.ci/run runs only the named stages, and refuses an unknown name', async () => {
+  const stages = 'gate a 1 true; gate b 1 false; nightly c-1 1 true'
+  expect(await run(stages, 'a', 'c-*')).toMatchObject({
+    exitCode: 0,
+    stdout: expect.stringMatching(/\n3 passed, 0 failed$/),
+  })
+  expect(await run(stages, 'a', 'd')).toMatchObject({ exitCode: 2, stdout: '' })
+})
+
+it('the workflow matrix leaves out a stage only with a stated reason', async () => {
+  expect(await run('nightly a 1 true K3S_BIN; nightly b 1 true BY_HAND', '--matrix', 'full')).toMatchObject({
+    stdout: '[{"stage":"a","needs":"K3S_BIN"}]',
+    stderr: 'left out b: no download',
+  })
+  expect(await run('nightly a 1 true UNKNOWN', '--matrix', 'full')).toMatchObject({ exitCode: 2, stdout: '' })
+})
+
+it('the release workflow includes disaster recovery on the real k3s', async () => {
+  const { stdout } = await execa(join(CI, 'run'), ['--matrix', 'full'])
+  expect(JSON.parse(stdout)).toContainEqual({
+    stage: 'pods-disaster',
+    needs: expect.stringContaining('K3S_BIN'),
+  })
+})
