@@ -1,6 +1,6 @@
 # A configuration for a site without internet access, which lists every download with its checksum. On a connected
 # computer, `muster bundle make offline.yaml` packs the downloads into one file. At the site, run `muster bundle load`
-# on one machine, which shares the files with the others. See docs/offline.md.
+# on one machine, which shares the files with the others. See docs/restricted-networks.md.
 #
 # This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12

@@ -46,7 +46,7 @@ muster:
 
   # A machine is marked as failed if it is unreachable for this long and a majority of servers can reach neither its
   # daemon nor its kubelet. Its pods are removed from their Services, and are rescheduled where possible
-  # (docs/failover.md). This key also runs the k3s Ingress and DNS on several machines. The maximum is 5m, and new
+  # (docs/high-availability.md). This key also runs the k3s Ingress and DNS on several machines. The maximum is 5m, and new
   # clusters use 6s. If the cluster's value is `never` or unset, Kubernetes reschedules the pods after about six
   # minutes.
   # failover_after: 6s
@@ -187,7 +187,7 @@ muster:
     # for muster's own image), kairos-agent, rauc, bootc, rpm-ostree, atomic, ostree, flatcar, transactional-update,
     # snap, talos, k3os, ros, exec and none.
     slots: auto
-    # Your own upgrade program, for any other operating system. docs/systems.md describes its interface.
+    # Your own upgrade program, for any other operating system. docs/operating-systems.md describes its interface.
     # exec: /opt/shop/slots
     # This node's address for talosctl.
     # talos_node: 192.0.2.11
@@ -206,7 +206,7 @@ muster:
     # upgrade started on this machine, like the flag --accept-downtime.
     accept_downtime: false
     # Whether muster disables the operating system's automatic reboots, which can take down several machines at once.
-    # `muster status` lists the services concerned, and docs/systems.md explains how to enable them again.
+    # `muster status` lists the services concerned, and docs/operating-systems.md explains how to enable them again.
     only_muster_reboots: false
     # Whether this machine accepts upgrades from Rollout resources (kubernetes/rollout.yaml) while it leads a k3s or k0s
     # cluster. Anyone who can create that resource can reboot all machines.
@@ -224,7 +224,7 @@ muster:
   # machine, because each machine reports its own problems, and check it with `muster events test`. The format is
   # inferred from the URL, or set to `ntfy` (phones), `slack` (Slack, Mattermost, Google Chat, Discord) or `json`
   # (signed with the key in key_file, mode 0600). For a phone, {webhook: "https://ntfy.sh/TOPIC"} is enough. See
-  # docs/alerts.md.
+  # docs/monitoring.md.
   # events: {webhook: "https://alerts.example.org/muster", key_file: webhook-key, format: json}
 
   discovery:
@@ -251,12 +251,12 @@ muster:
 
   remote:
     # The HTTPS port for remote management with `muster --cluster NAME`. Clients need a key that the cluster knows
-    # (docs/remote.md). 0 disables the port. If the `remote` section exists, the default is 7948.
+    # (docs/remote-access.md). 0 disables the port. If the `remote` section exists, the default is 7948.
     port: 0
     # The IP addresses on which the remote API listens.
     listen: [0.0.0.0, '::']
     # Up to three hosts that run `muster rendezvous`, as HOST or HOST:PORT (default port 4002). Operators can then reach
-    # this server through those hosts from anywhere, even if `port` is 0 (docs/remote-sites.md).
+    # this server through those hosts from anywhere, even if `port` is 0 (docs/rendezvous.md).
     rendezvous: []
 
   # The IDs of the machines that may form the cluster (self.id in `muster status --json`). This protects against a token

@@ -1,5 +1,5 @@
 /**
- * `npm run bench`: measures the figures of docs/figures.md on this machine. A missed target fails nothing:
+ * `npm run bench`: measures the figures of docs/performance.md on this machine. A missed target fails nothing:
  * the machine may be slow.
  */
 import { cpus, release } from 'node:os'

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Acts as the operator's computer for compose.yaml (see docs/remote.md), and runs the proxy.
+# Acts as the operator's computer for compose.yaml (see docs/remote-access.md), and runs the proxy.
 set -eu
 umask 077
 cd /root

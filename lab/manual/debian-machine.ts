@@ -12,12 +12,12 @@ import { DISK_PATH, SHARED_PATH } from '../machines/lab-machine.ts'
 import { until } from '../machines/until.ts'
 
 const PERSON = 'anna'
-/** Everybody types there, root too. */
+/** The working directory of all typed commands, including root's. */
 export const HOME = `/home/${PERSON}`
 
 const BOOT = readFileSync(join(import.meta.dirname, 'boot.sh'), 'utf8')
 const ROOT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
-/** Of muster and of apt, at the end of what the terminal shows. */
+/** Matches a confirmation prompt of muster or apt at the end of the output. */
 const QUESTION = /\[y(?:\/\w)*\/n\] ?$/i
 
 export interface Typing {
@@ -65,7 +65,7 @@ export class DebianMachine {
     await this.#boot()
   }
 
-  /** Before the lab ends, so that its end is not taken for a reboot. */
+  /** Call this before destroying the lab, so that the teardown is not mistaken for a reboot. */
   stayOff(): void {
     this.#isOn = false
   }
@@ -77,7 +77,7 @@ export class DebianMachine {
     if (this.#bootFailure !== null) throw this.#bootFailure
   }
 
-  /** Where the computer has a file of the machine. Not for those below /etc, /usr and /run. */
+  /** Returns the host path of a machine's file. This does not work under /etc, /usr and /run. */
   outside(path: string): string {
     return join(this.#lab.directory, `host-${this.#host.index}/disk/root`, path)
   }
@@ -92,7 +92,7 @@ export class DebianMachine {
     this.#save(name, (path) => writeFileSync(path, text))
   }
 
-  /** As root, without a terminal. */
+  /** Runs a program as root, without a terminal. */
   run(argv: readonly string[], input?: string): Promise<ExecResult> {
     return this.#host.exec([...this.#entrance(), ...argv], input === undefined ? {} : { input })
   }
@@ -119,7 +119,7 @@ export class DebianMachine {
     return { text: `${onScreen(shown)}${stderr}`.trim(), exitCode: exitCode ?? -1 }
   }
 
-  /** Over all boots, also while the machine is off. @param filter arguments of journalctl */
+  /** Reads the journal of all boots, even while the machine is off. @param filter arguments of journalctl */
   async journal(...filter: string[]): Promise<string> {
     const directory = `--directory=${this.outside('/var/log/journal')}`
     return (await execa('journalctl', [directory, '--quiet', '--all', ...filter], { maxBuffer: 1e9 })).stdout
@@ -185,7 +185,7 @@ export class DebianMachine {
 /** Moves the cursor to the top, for a command that draws its screen anew. */
 const CURSOR_HOME = '\x1b[H'
 
-/** Without colours, and without what has been written over. */
+/** Removes colours and overwritten text from terminal output. */
 const onScreen = (output: string): string =>
   stripVTControlCharacters(output.split(CURSOR_HOME).at(-1) ?? '')
     .replace(/\r+\n/g, '\n')

@@ -5,27 +5,27 @@ import { join } from 'node:path'
 const ROOT = join(import.meta.dirname, '../..')
 
 export interface DocCommand {
-  /** Below the root. */
+  /** The path relative to the repository's root. */
   readonly page: string
-  /** Without its comment. It may have several lines. */
+  /** The command without its comment. It may have several lines. */
   readonly text: string
   readonly place: 'block' | 'table' | 'prose'
-  /** The first line of its block, or its own. */
+  /** The line number of the command, or of the start of its code block. */
   readonly line: number
 }
 
 const BLOCK = /^( *)```(\w*)\n([\s\S]*?)^\1```$/gm
-/** A span of code, and the single words after it that are other verbs of its group: `muster node list`, `remove`. */
+/** Matches inline code, and any sibling subcommands after it: `muster node list`, `remove`. */
 const SPAN = /`([^`]+)`((?:, `[a-z]+`)*)/g
 const GROUP = /^muster (?:\w+ (?=[a-z]+(?: |$)))?/
-/** Indented, or the end of a loop. */
+/** Matches a line that continues a command: an indented line, or the end of a loop. */
 const CONTINUATION = /^(\s|done\b)/
 
 export const allPages = (): string[] => ['README.md', ...globSync('docs/*.md', { cwd: ROOT }).sort()]
 
 const read = (page: string): string => readFileSync(join(ROOT, page), 'utf8')
 
-/** Of tables only what begins with `muster`, and of prose every span of code. */
+/** Lists the commands in code blocks, the `muster` commands in tables, and all inline code in prose. */
 export function commandsIn(page: string, markdown = read(page)): DocCommand[] {
   const lineOf = (offset: number): number => markdown.slice(0, offset).split('\n').length
   const inBlocks = blocksIn(markdown).flatMap(({ language, text, offset }) =>
@@ -62,7 +62,7 @@ function typedIn(language: string, text: string): string[] {
   return commands
 }
 
-/** The command that is just this text, or else the only one that begins with it. @throws unless there is one */
+/** Finds a command by its exact text or by a unique prefix. @throws if there is no single match */
 export function command(page: string, beginning: string): DocCommand {
   const all = commandsIn(page).filter(({ text }) => text.startsWith(beginning))
   const exact = all.find(({ text }) => text === beginning)
@@ -72,7 +72,7 @@ export function command(page: string, beginning: string): DocCommand {
   throw new Error(`${page} has ${texts.size} commands that begin with "${beginning}", and a test wants one`)
 }
 
-/** All commands of the block that has this one, so that a line that is added there is typed, too. */
+/** Returns the whole code block around a command, so that tests also run lines that are added later. */
 export function block(page: string, beginning: string): DocCommand[] {
   const { line, place } = command(page, beginning)
   if (place !== 'block')
@@ -87,7 +87,7 @@ export function shownFile(page: string, words: string): string {
   return found.text
 }
 
-/** What a block that shows a terminal has below this command. */
+/** Returns the example output that the page shows for a command. */
 export function shownOutput({ page, text }: DocCommand): string {
   const prompt = `$ ${text}\n`
   const found = blocksIn(read(page)).find((each) => each.text.startsWith(prompt))

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Slots in files, behind the contract of `exec` (docs/systems.md): two images and a boot loader's variables,
+# Slots in files, behind the contract of `exec` (docs/operating-systems.md): two images and a boot loader's variables,
 # each a file that is replaced whole. What boots is chosen by boot-loader.ts.
 #
 #     <slot>/image, digest, version    a and b

@@ -43,7 +43,7 @@ const wholeNumber =
 const HELP = `
 A rendezvous server lets machines with the same token discover each other across networks. Add its address to
 \`discovery.rendezvous\` in their configuration. It also lets operators reach sites behind NAT: add its host name to
-\`remote.rendezvous\` (docs/remote-sites.md).
+\`remote.rendezvous\` (docs/rendezvous.md).
 
 The server needs no token, and serves anyone who can reach it. It keeps IP addresses in memory for two days. It cannot
 decrypt the traffic that it relays. Pass your public key to --operator, so that strangers cannot crowd out your sites.

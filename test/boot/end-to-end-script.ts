@@ -3,14 +3,14 @@
  */
 import { command, shownFile } from '../../lab/manual/pages.ts'
 
-const TUTORIAL = 'docs/getting-started.md'
+const BARE_METAL = 'docs/bare-metal.md'
 
-export const SHOP_FILE = shownFile('docs/new-machines.md', 'token:')
+export const SHOP_FILE = shownFile(BARE_METAL, 'token:')
 
 export const SCENARIO = {
-  newToken: command(TUTORIAL, 'muster token new'),
-  build: command(TUTORIAL, 'sudo muster image build machines.yaml'),
-  serve: command(TUTORIAL, 'sudo muster image serve'),
-  kubeconfig: command(TUTORIAL, 'muster --cluster shop-12 kubeconfig'),
-  upgrade: command(TUTORIAL, 'sudo muster image build machines.yaml &&'),
+  newToken: command('docs/getting-started.md', 'muster token new'),
+  build: command(BARE_METAL, 'sudo muster image build machines.yaml'),
+  serve: command(BARE_METAL, 'sudo muster image serve'),
+  kubeconfig: command(BARE_METAL, 'muster --cluster shop-12 kubeconfig'),
+  upgrade: command('docs/upgrades.md', 'sudo muster image build machines.yaml &&'),
 }

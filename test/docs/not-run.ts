@@ -14,18 +14,18 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   ],
   'test/cloud/cluster.test.ts runs these rules': ['ufw '],
   '.ci/run types it': ['npm test'],
-  'lab/compose/walkthrough.ts plays it': [
+  'lab/compose/walkthrough.ts runs it': [
     'docker compose ',
     'docker network ',
     'docker volume ',
     'kubectl --kubeconfig kubeconfig',
   ],
-  'test/e2e/demo-modes.slow.test.ts plays it': ['npm run demo'],
-  'test/e2e/installed.slow.test.ts plays it with the kind etcd': ['cd /run/muster.run/etcd'],
-  'test/e2e/installed.slow.test.ts plays it, where the tarball is installed': ['tar -tzf muster-'],
-  'test/e2e/service.slow.test.ts plays it': ["sed 's|/usr/bin/env muster|"],
+  'test/e2e/demo-modes.slow.test.ts runs it': ['npm run demo'],
+  'test/e2e/installed.slow.test.ts runs it with the kind etcd': ['cd /run/muster.run/etcd'],
+  'test/e2e/installed.slow.test.ts runs it, where the tarball is installed': ['tar -tzf muster-'],
+  'test/e2e/service.slow.test.ts runs it': ["sed 's|/usr/bin/env muster|"],
 
-  // Other tests run the same verbs, with arguments of their own.
+  // Other tests run the same commands, with arguments of their own.
   'it needs a second cluster: test/e2e/recovery.slow.test.ts, test/pods/disaster.test.ts': [
     'muster snapshot recover',
   ],
@@ -54,15 +54,6 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster upgrade',
   ],
   'it needs the real containerd: test/pods/app-images.test.ts': ['muster app apply --image'],
-  'it needs a laptop and an image: test/cli/upgrade-file.extended.test.ts': [
-    'muster --cluster shop-12 upgrade',
-  ],
-  'it needs a rollout of an image: test/e2e/rollout.slow.test.ts': ['muster --cluster shop-12 rollout'],
-  'test/e2e/laptop.slow.test.ts runs it from a laptop': ['muster --cluster shop-12 run '],
-  'it erases a machine: test/boot/reset.test.ts, test/e2e/laptop.slow.test.ts': [
-    'muster node reset',
-    'muster --cluster shop-12 node reset',
-  ],
   'it needs an origin with releases: test/k3s/offline.test.ts': ['muster bundle'],
   'it needs an origin with releases: test/k3s/changes.test.ts sets such a version': [
     'muster k3s upgrade v1.',
@@ -76,14 +67,6 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster shutdown',
     'muster --cluster shop-12 shutdown',
   ],
-  'it restarts k3s everywhere once more: test/e2e/rotation.slow.test.ts, test/k3s/changes.test.ts': [
-    'muster token rotate',
-  ],
-  'the end-to-end test runs the weekly update in its place; test/e2e/guarded-command.slow.test.ts has other commands':
-    ['muster run --all --drain -- CMD'],
-  'it runs until Ctrl-C: test/e2e/top.test.ts': ['muster top'],
-  'it runs until Ctrl-C: test/features/dashboard/cli.extended.test.ts': ['muster dashboard'],
-  'it runs until Ctrl-C: test/cli/status.test.ts': ['muster status --watch'],
   'test/e2e/installed.slow.test.ts unpacks the tarball below other prefixes, and out of a bundle': [
     'mkdir -p /opt',
     'tar -C /opt',
@@ -93,7 +76,11 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
 
   // No test runs these.
   'no test has kompose': ['kompose '],
-  'no test has SOPS or age': ['mkdir -p ~/.config/sops', 'sops '],
+  'it needs the real kubectl': ['kubectl create secret '],
+  'the package lists install these, and the package tests run this build': [
+    'apt install e2fsprogs',
+    'npm run build',
+  ],
   'it needs a registry and the internet; test/boot/from-zero.test.ts runs the steps of that Dockerfile': [
     'docker ',
   ],
@@ -116,7 +103,9 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster config unset distribution.kubevip',
     'kubectl -n kube-system delete daemonset',
   ],
-  'the end-to-end test types the same verb from docs/remote.md': ['muster context add shop-12 192.0.2.87'],
+  'the end-to-end test types the same command from docs/remote-access.md': [
+    'muster context add shop-12 192.0.2.87',
+  ],
   'the end-to-end test sets the address by the tutorial’s line': ['muster config set address 192.168.'],
-  'cron would run it on Sunday; the end-to-end test types the same verb': ['0 3 * * 0'],
+  'cron would run it on Sunday; the end-to-end test types the same command': ['0 3 * * 0'],
 }

@@ -10,7 +10,7 @@ describe('the reference', () => {
   })
 
   it('shows the keys as reference.yaml explains them', async () => {
-    await expect(keysPage(), CURE).toMatchFileSnapshot('../../docs/keys.md')
+    await expect(keysPage(), CURE).toMatchFileSnapshot('../../docs/configuration.md')
   })
 
   it('has each key, or its section', () => {

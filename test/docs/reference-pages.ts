@@ -72,7 +72,7 @@ export function keysPage(): string {
     ({ rows, comment }) => `- ${[...rows.map((row) => `${row}\\`), ...comment.map(prose)].join('\n  ')}\n`,
   )
   return `<!-- Generated from config/reference.yaml and src/core/base/setting-keys.ts. -->
-# Keys
+# Configuration keys
 
 This page lists all configuration keys under \`muster:\`. Only the token is required.
 [reference.yaml](../config/reference.yaml) contains the same keys as a commented file, and explains which files muster
@@ -82,7 +82,7 @@ Each key has a scope, which determines how you change it after the cluster has f
 
 | Scope | How to change the key |
 |---|---|
-| cluster | [Set it on any server](kubernetes.md#settings-and-versions). |
+| cluster | [Set it on any server](kubernetes.md#change-a-setting). |
 | machine | Edit the machine's configuration file, and restart muster on that machine. |
 | fixed | The key cannot be changed. |
 

@@ -52,7 +52,7 @@ it('--keep leaves machines that answer, until they are taken away', async () => 
 })
 
 it('are all that the page on it names', () => {
-  const page = readFileSync(join(import.meta.dirname, '../../docs/demo.md'), 'utf8')
+  const page = readFileSync(join(import.meta.dirname, '../../docs/compose.md'), 'utf8')
   const rows = page.split('\n').filter((line) => line.startsWith('| `--'))
   const named = new Set(rows.join('\n').match(/--[a-z][a-z0-9-]*/g))
   const played = MODES.flatMap(({ mode }) => mode.filter((word) => word.startsWith('--')))

@@ -160,8 +160,8 @@ describe('the packages', () => {
   })
 })
 
-/** These two also lead into the sources, which no package has. */
-const FOR_DEVELOPERS = ['docs/developing.md', 'docs/protocol.md']
+/** These pages also lead into the sources, which no package has. */
+const FOR_DEVELOPERS = ['docs/architecture.md', 'docs/developing.md', 'docs/protocol.md']
 
 const deadLinks = (root: string): string[] =>
   globSync(['*.md', 'docs/*.md'], { cwd: root }).flatMap((page) =>

@@ -1,6 +1,6 @@
 /**
- * What walkthrough.test.ts takes from the pages. It is apart from the scenario so that `npm test` can tell, without
- * machines, that the pages still have all this, and which of their commands nobody plays.
+ * The commands and files that walkthrough.test.ts takes from the manual. This separate module lets `npm test` check,
+ * without machines, that they still exist, and find the commands that no test runs.
  */
 import { block, command, type DocCommand, shownFile } from '../../lab/manual/pages.ts'
 
@@ -9,12 +9,10 @@ const APPS = 'docs/apps.md'
 const BACKUPS = 'docs/backups.md'
 const INSTALLING = 'docs/installing.md'
 const KUBERNETES = 'docs/kubernetes.md'
-const NETWORK = 'docs/network.md'
-const RECOVERY = 'docs/recovery.md'
-const REMOTE = 'docs/remote.md'
+const MACHINES = 'docs/machines.md'
+const REMOTE = 'docs/remote-access.md'
 const TROUBLESHOOTING = 'docs/troubleshooting.md'
 const UPGRADES = 'docs/upgrades.md'
-const WATCHING = 'docs/watching.md'
 
 export const FILES = {
   tokenOnly: shownFile(TUTORIAL, 'token:'),
@@ -23,12 +21,12 @@ export const FILES = {
 }
 
 export const BLOCKS = {
-  onLaptop: block(TUTORIAL, 'npm run build &&'),
+  onLaptop: block(TUTORIAL, 'npm run build'),
   install: block(TUTORIAL, 'sudo apt install ./muster_'),
   getKubeconfig: block(TUTORIAL, 'sudo muster status --wait'),
   backUpAndRestore: block(BACKUPS, 'muster snapshot save'),
   allowKey: block(REMOTE, 'sudo muster operator add'),
-  runRendezvous: block(NETWORK, 'systemctl enable --now muster-rendezvous'),
+  runRendezvous: block('docs/rendezvous.md', 'systemctl enable --now muster-rendezvous'),
   shrinkDatastore: block(TROUBLESHOOTING, 'etcdctl defrag'),
   remove: block(INSTALLING, 'muster node remove'),
 }
@@ -36,24 +34,24 @@ export const BLOCKS = {
 export const COMMANDS = {
   status: command(TUTORIAL, 'muster status'),
   help: command(TUTORIAL, 'muster help COMMAND'),
-  listNodes: command(TUTORIAL, 'muster node list'),
+  listNodes: command(MACHINES, 'muster node list'),
   setAddress: command(TUTORIAL, 'sudo muster config set address'),
   applyApp: command(TUTORIAL, 'sudo muster app apply'),
   updateApp: command(APPS, 'muster app apply shop.yaml'),
   listApps: command(APPS, 'muster app list'),
   removeApp: command(APPS, 'muster app remove shop'),
   askApp: command(TUTORIAL, 'curl http://'),
-  pin: command(TUTORIAL, 'muster token pin'),
-  set: command(TUTORIAL, 'muster config set KEY'),
-  setFailover: command('docs/failover.md', 'muster config set failover_after'),
+  pin: command(MACHINES, 'muster token pin'),
+  set: command(KUBERNETES, 'muster config set KEY'),
+  setFailover: command('docs/high-availability.md', 'muster config set failover_after'),
   addArgument: command(KUBERNETES, 'sudo muster config add'),
   watchRollout: command(UPGRADES, 'muster rollout status --watch'),
-  rollBack: command(TUTORIAL, 'muster rollout rollback'),
-  upgrade: command(TUTORIAL, 'muster k3s upgrade'),
-  pause: command(TUTORIAL, 'muster rollout pause'),
-  showRollout: command(TUTORIAL, 'muster rollout status'),
+  rollBack: command(UPGRADES, 'muster rollout rollback'),
+  upgrade: command(UPGRADES, 'muster k3s upgrade ./k3s'),
+  pause: command(UPGRADES, 'muster rollout pause'),
+  showRollout: command(UPGRADES, 'muster rollout status'),
   resume: command(UPGRADES, 'muster rollout resume'),
-  reboot: command(TUTORIAL, 'muster run --drain -- reboot'),
+  reboot: command(MACHINES, 'muster run --drain -- reboot'),
   updatePackages: command(UPGRADES, 'muster run --all --drain --timeout'),
   restartMuster: command(BACKUPS, 'systemctl restart muster'),
   waitForRestore: command(BACKUPS, 'muster status --wait ready'),
@@ -61,18 +59,22 @@ export const COMMANDS = {
   logs: command(TROUBLESHOOTING, 'muster logs NODE'),
   events: command(TROUBLESHOOTING, 'muster events'),
   support: command(TROUBLESHOOTING, 'muster support'),
-  history: command(WATCHING, 'muster history'),
+  history: command('docs/monitoring.md', 'muster history'),
   newKey: command(REMOTE, 'muster operator new ~'),
   addContext: command(REMOTE, 'muster context add shop-12'),
+  authorizeColleague: command(REMOTE, 'muster --cluster shop-12 operator add'),
+  listServerIds: command(REMOTE, 'muster --cluster shop-12 node list'),
+  addColleagueContext: command(REMOTE, 'chmod 600 key.pem'),
+  removeKey: command(REMOTE, 'muster operator remove KEY'),
   sites: command(REMOTE, 'muster sites'),
   useContext: command(REMOTE, 'muster context use shop-12'),
-  remoteKubeconfig: command(REMOTE, 'muster --cluster shop-12 kubeconfig'),
+  remoteKubeconfig: command(REMOTE, 'muster --cluster shop-12 kubeconfig --address'),
   onAllClusters: command(REMOTE, 'for shop in'),
-  approve: command(RECOVERY, 'muster node approve NAME --server'),
-  startMuster: command(RECOVERY, 'systemctl start muster'),
-  replace: command(RECOVERY, 'muster node replace OLD NEW'),
-  promote: command(TUTORIAL, 'muster node promote'),
-  demote: command(TUTORIAL, 'muster node demote'),
+  approve: command(MACHINES, 'muster node approve NAME --server'),
+  startMuster: command(MACHINES, 'systemctl start muster'),
+  replace: command(MACHINES, 'muster node replace OLD NEW'),
+  promote: command(MACHINES, 'muster node promote NAME'),
+  demote: command(MACHINES, 'muster node demote NAME'),
 }
 
-export const PLAYED: readonly DocCommand[] = [...Object.values(BLOCKS).flat(), ...Object.values(COMMANDS)]
+export const TESTED: readonly DocCommand[] = [...Object.values(BLOCKS).flat(), ...Object.values(COMMANDS)]

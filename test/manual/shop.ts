@@ -1,4 +1,4 @@
-/** The test environment: a laptop and four machines on a LAN without a way out, and the person who types there. */
+/** The test environment: a laptop and four machines on an isolated LAN. */
 import { appendFileSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'
@@ -11,18 +11,16 @@ import type { StatusDocument } from '../../src/core/status/status.ts'
 import { PATIENCE_MS } from '../k3s/machines.ts'
 
 export const ROOT = join(import.meta.dirname, '../..')
-/** All that was typed and shown, and each machine's journal. They stay after the run. */
+/** The transcript and the machines' journals, which are kept after the run. */
 const RECORDS = join(ROOT, 'dist/manual')
 
-/** What systemd says of a daemon that ended by itself, and what the daemon says then. */
+/** Journal lines that show that the daemon crashed. */
 const FAILURE = /Main process exited|Failed with result|Scheduled restart|timed out\. Killing|"how":"failed"/
 const BUG = 'bug in muster'
 
 export interface Variation {
   /** Values for the command's placeholders. */
   readonly fill?: Readonly<Record<string, string>>
-  /** What follows a command of which a table gives only the verb. */
-  readonly more?: string
   /** The command ends the session, so its exit code says nothing. */
   readonly isCutOff?: boolean
 }
@@ -61,7 +59,7 @@ export class Shop {
     this.laptop = at(5)
   }
 
-  /** On the computer, until the shop closes. The machines see `shared` in it. */
+  /** The lab's temporary directory on the host. The machines mount its `shared` folder. */
   get directory(): string {
     return this.#lab.directory
   }
@@ -70,7 +68,7 @@ export class Shop {
     return [...this.racks, this.laptop]
   }
 
-  /** A web server on the LAN takes the place of k3s' releases, and this one that of the tested release. */
+  /** Serves this binary from a mirror on the LAN, as muster's default k3s release. */
   async offerK3s(path: string, version: string): Promise<void> {
     const variables = await (await OriginServer.start(this.#lab)).publishK3s(path, version)
     const words = Object.entries(variables)
@@ -80,7 +78,7 @@ export class Shop {
     for (const rack of this.racks) await this.shell(rack, script, `[Manager]\nDefaultEnvironment=${words}\n`)
   }
 
-  /** As the person, who has sudo. @returns what the terminal shows. @throws if the command fails */
+  /** Runs a command as the user, who has sudo. @returns what the terminal shows. @throws if the command fails */
   type(machine: DebianMachine, command: DocCommand, variation: Variation = {}): Promise<string> {
     return this.#type(machine, command, variation, false)
   }
@@ -89,7 +87,7 @@ export class Shop {
     return this.#type(machine, command, variation, true)
   }
 
-  /** For a block whose lines need the directory and the variables of those before them. */
+  /** Runs a code block in one shell, so that its lines share variables and the working directory. */
   async typeInOneShell(machine: DebianMachine, block: readonly DocCommand[]): Promise<string> {
     const [first] = block
     if (first === undefined) throw new Error('the block is empty')
@@ -99,21 +97,21 @@ export class Shop {
     return screen
   }
 
-  /** What the pages say in words, or what only the test wants to know. @throws if it fails */
+  /** Runs a step that the manual gives in prose, or a check of the test. @throws if it fails */
   async shell(machine: DebianMachine, script: string, input?: string): Promise<string> {
     const { exitCode, stdout, stderr } = await machine.run(['sh', '-ec', script], input)
     if (exitCode !== 0) throw new Error(`${machine.name}: ${script}: ${stdout}${stderr}`)
     return stdout
   }
 
-  /** By curl, which costs a hundredth of `muster status --json`. */
+  /** Reads the status with curl, which is far cheaper than `muster status --json`. */
   async status(machine: DebianMachine): Promise<StatusDocument> {
     return JSON.parse(
       await this.shell(machine, 'curl -fsS --unix-socket /run/muster.sock http://muster/v1/status'),
     )
   }
 
-  /** Repeats `claim` until it holds, as a person looks again. A daemon that fails meanwhile ends the wait. */
+  /** Retries `claim` until it passes, or until a daemon crashes. */
   async eventually(what: string, claim: () => Promise<unknown>): Promise<void> {
     const failed = new AbortController()
     let looks = 0
@@ -152,10 +150,10 @@ export class Shop {
   async #type(
     machine: DebianMachine,
     command: DocCommand,
-    { fill = {}, more, isCutOff = false }: Variation,
+    { fill = {}, isCutOff = false }: Variation,
     isRoot: boolean,
   ): Promise<string> {
-    const line = [filled(command.text, fill), ...(more === undefined ? [] : [more])].join(' ')
+    const line = filled(command.text, fill)
     const prompt = `${machine.name}${isRoot ? '#' : '$'} ${line}`
     const { text, exitCode }: Screen = await machine.type(line, { isRoot, timeoutMs: PATIENCE_MS })
     this.typed.add(command)

@@ -17,14 +17,14 @@ import { testedK3s } from '../k3s/tested-program.ts'
 import type { Shop } from './shop.ts'
 
 const APP_IMAGE = 'lab.test/busybox:1'
-/** Slower than in other tests: at their tempo a node counts as lost after five seconds on a busy computer. */
+/** Scales the fake k3s' timers. With the other tests' value, a Node counts as lost after five seconds on a busy computer. */
 const TEMPO = 0.3
 
-/** Otherwise an app's objects can be seen, but it does not answer. */
+/** Whether pods really run. With the fake k3s, an app's objects exist, but the app does not answer. */
 export const RUNS_PODS = testedK3s.binary !== null && testedK3s.images !== null
 
 export interface Release {
-  /** On the computer. */
+  /** The binary's path on the host. */
   readonly path: string
   readonly version: string
 }
@@ -62,7 +62,7 @@ async function real(path: string): Promise<Release> {
   return { path, version: await k3sVersion(path) }
 }
 
-/** By k3s' own means, so that muster's configuration stays as the pages show it. */
+/** Prepares a kubelet through k3s' own files, so that muster's configuration stays as the pages show it. */
 async function fitForKubelet(shop: Shop, rack: DebianMachine, appImage: string): Promise<void> {
   const images = rack.outside(IMAGES_PATH)
   mkdirSync(images, { recursive: true })

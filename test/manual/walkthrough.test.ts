@@ -13,11 +13,11 @@ import { type DebianMachine, HOME } from '../../lab/manual/debian-machine.ts'
 import { type DocCommand, filled, shownOutput } from '../../lab/manual/pages.ts'
 import { PATIENCE_MS } from '../k3s/machines.ts'
 import { itNeeds, testedK3s } from '../k3s/tested-program.ts'
-import { BLOCKS, COMMANDS, FILES, PLAYED } from './script.ts'
+import { BLOCKS, COMMANDS, FILES, TESTED } from './script.ts'
 import { ROOT, Shop } from './shop.ts'
 import { appManifest, type Releases, RUNS_PODS, supply } from './supplies.ts'
 
-/** Free, on the machines' LAN. */
+/** An unused address on the machines' LAN. */
 const ADDRESS = '10.77.0.100'
 const AT_ADDRESS = { fill: { '192.0.2.10': ADDRESS } }
 const KUBECONFIG = 'shop-12.yaml'
@@ -32,7 +32,7 @@ let rack3: DebianMachine
 let rack4: DebianMachine
 let debianPackage: string
 
-/** What the person expects of the cluster by now. */
+/** The expected state of the cluster after the steps so far. */
 const now = {
   servers: [] as DebianMachine[],
   agents: [] as DebianMachine[],
@@ -57,6 +57,7 @@ afterAll(() => shop?.close())
 
 const names = (machines: readonly DebianMachine[]): string[] => machines.map(({ name }) => name).sort()
 const members = (): DebianMachine[] => [...now.servers, ...now.agents]
+const publicKeyIn = (screen: string): string => /^12D3KooW\w+$/m.exec(screen)?.[0] ?? `no key in: ${screen}`
 const tokenIn = (screen: string): string => /^muster1\S+$/m.exec(screen)?.[0] ?? `no token in: ${screen}`
 
 async function typeAll(machine: DebianMachine, commands: readonly DocCommand[]): Promise<string> {
@@ -89,7 +90,7 @@ const kubectl = (words: string): Promise<string> =>
 
 const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps'
 
-/** Their data, by name. */
+/** Returns the data of each ConfigMap, by name. */
 async function configMaps(): Promise<Record<string, unknown>> {
   const { items } = JSON.parse(await kubectl(`get --raw ${CONFIG_MAPS}`))
   return Object.fromEntries(
@@ -97,7 +98,7 @@ async function configMaps(): Promise<Record<string, unknown>> {
   )
 }
 
-/** As an app would, past muster. */
+/** Creates a ConfigMap through the Kubernetes API, without muster. */
 async function writeConfigMap(name: string): Promise<void> {
   const administrator = '--cacert server-ca.crt --cert client-admin.crt --key client-admin.key'
   const post = `-H content-type:application/json --data-binary @- https://127.0.0.1:6443${CONFIG_MAPS}`
@@ -105,8 +106,8 @@ async function writeConfigMap(name: string): Promise<void> {
   await shop.shell(rack1, script, JSON.stringify({ metadata: { name }, data: { name } }))
 }
 
-/** As each machine says it, as kubectl on the laptop sees it, and as a customer does. */
-async function expectAllWell(): Promise<void> {
+/** Checks the cluster's health in each machine's status, with kubectl, and with requests to the app. */
+async function expectHealthy(): Promise<void> {
   await shop.eventually('every machine says that all is well', async () => {
     for (const machine of members()) {
       const { self, cluster, nodes, distribution, problems, act } = await shop.status(machine)
@@ -186,7 +187,7 @@ async function soonShown(
 
 const watchRollout = (): Promise<string> => shop.typeAsRoot(rack1, COMMANDS.watchRollout)
 
-/** Each changes when k3s restarts on its machine. */
+/** Returns the systemd invocation ID of k3s on each machine, which changes at a restart. */
 const k3sStarts = (): Promise<string[]> =>
   Promise.all(members().map((machine) => shop.shell(machine, 'systemctl show -P InvocationID k3s k3s-agent')))
 
@@ -214,7 +215,7 @@ it('forms a cluster of three from the file with only the token, and reaches it w
   await Promise.all(now.servers.map((rack) => install(rack, token)))
   expect(await getKubeconfig()).toMatch(/^NAME +STATUS .*\nrack-\d /m)
   expect(await shop.shell(rack1, `stat -c %a ${HOME}/${KUBECONFIG}`)).toBe('600')
-  await expectAllWell()
+  await expectHealthy()
   const status = await shop.typeAsRoot(rack2, COMMANDS.status)
   expect(status).toMatch(
     /^shop-12: formed, 3 of 3 machines, leader rack-\d; this machine rack-2 .* is ready$/m,
@@ -227,7 +228,7 @@ it('sets the shared address, and reaches Kubernetes there', async () => {
   await shop.eventually('the address answers', () => shop.shell(laptop, `ping -c 1 -W 1 ${ADDRESS}`))
   await getKubeconfig()
   expect(readFileSync(laptop.outside(join(HOME, KUBECONFIG)), 'utf8')).toContain(`https://${ADDRESS}:6443`)
-  await expectAllWell()
+  await expectHealthy()
 })
 
 it('applies an app, which answers at the shared address', async () => {
@@ -237,13 +238,13 @@ it('applies an app, which answers at the shared address', async () => {
   await shop.type(rack1, COMMANDS.applyApp)
   expect(await configMaps()).toMatchObject({ shop: { greeting: 'welcome' }, offer: { a: 'b' } })
   await soonShown(rack2, COMMANDS.listApps, (output) => expect(output).toMatch(/^shop .*\bapplied\b/m))
-  await expectAllWell()
+  await expectHealthy()
 })
 
-it('updates the app on another server, is told what that deletes, and nothing restarts', async () => {
+it('lists the deleted objects when an app is updated, and does not restart k3s', async () => {
   const starts = await k3sStarts()
   expect(await updateApp(rack2, 'new-prices')).toMatch(/offer[\s\S]*\[y\/N\]/)
-  await expectAllWell()
+  await expectHealthy()
   expect(await configMaps()).not.toHaveProperty('offer')
   expect(await k3sStarts()).toEqual(starts)
 })
@@ -253,15 +254,15 @@ it('adds a machine with the pinned token, and makes it a spare', async () => {
   expect(pinned).not.toBe(token)
   await install(rack4, pinned)
   now.agents = [rack4]
-  await expectAllWell()
+  await expectHealthy()
   expect(await shop.typeAsRoot(rack1, COMMANDS.listNodes)).toMatch(/^rack-4 .*\bagent\b/m)
   await shop.typeAsRoot(rack1, COMMANDS.approve, { fill: { NAME: rack4.name } })
 })
 
-it('changes a setting of muster, for which nothing restarts', async () => {
+it('changes a muster setting without restarting k3s', async () => {
   const starts = await k3sStarts()
   await shop.typeAsRoot(rack3, COMMANDS.set, { fill: { KEY: 'replace_after', VALUE: '30m' } })
-  await expectAllWell()
+  await expectHealthy()
   await shop.typeAsRoot(rack2, COMMANDS.setFailover, { fill: { 'after 6s': 'after 8s' } })
   await shop.eventually('a third server has both', async () => {
     const settings = await shop.shell(rack1, 'muster config print --plan')
@@ -271,7 +272,7 @@ it('changes a setting of muster, for which nothing restarts', async () => {
   expect(await k3sStarts()).toEqual(starts)
 })
 
-it('changes a setting of k3s, and undoes that, but not the update of the app that came between', async () => {
+it('rolls back a k3s setting without undoing a later app update', async () => {
   const hasIt = async (rack: DebianMachine): Promise<boolean> =>
     (await shop.shell(rack, 'systemctl cat k3s; cat /etc/rancher/k3s/config.yaml')).includes('traefik')
   expect(await shop.type(rack1, COMMANDS.addArgument)).toContain(shownOutput(COMMANDS.addArgument))
@@ -281,7 +282,7 @@ it('changes a setting of k3s, and undoes that, but not the update of the app tha
   await shop.typeAsRoot(rack1, COMMANDS.rollBack)
   await watchRollout()
   expect(await Promise.all(now.servers.map(hasIt))).toEqual([false, false, false])
-  await expectAllWell()
+  await expectHealthy()
 })
 
 itNeeds(['versions'], 'upgrades k3s from a file on one server, with a pause', async () => {
@@ -293,7 +294,7 @@ itNeeds(['versions'], 'upgrades k3s from a file on one server, with a pause', as
   await shop.typeAsRoot(rack1, COMMANDS.resume)
   await watchRollout()
   now.version = releases.next.version
-  await expectAllWell()
+  await expectHealthy()
 })
 
 it('reboots the server that has the shared address', async () => {
@@ -302,31 +303,31 @@ it('reboots the server that has the shared address', async () => {
   if (rack === undefined) throw new Error(`the address is at ${holder}`)
   await shop.typeAsRoot(rack, COMMANDS.reboot, { isCutOff: true })
   await rack.untilBooted(2, PATIENCE_MS)
-  await expectAllWell()
+  await expectHealthy()
 })
 
-it('updates the packages of all machines, of which one then needs a reboot', async () => {
+it('updates the packages of all machines, and reboots only the one that requires it', async () => {
   const boots = members().map((rack) => rack.boots + (rack === rack2 ? 1 : 0))
   await shop.shell(rack2, 'touch /run/reboot-required')
   await shop.typeAsRoot(rack1, COMMANDS.updatePackages)
   await watchRollout()
   expect(members().map((rack) => rack.boots)).toEqual(boots)
-  await expectAllWell()
+  await expectHealthy()
   await soonShown(rack3, COMMANDS.history, (output) => expect(output).toContain('weekly updates'))
 })
 
-it('adds to the files of the servers, and restarts muster there while k3s runs on', async () => {
+it('restarts muster with a changed configuration file, without restarting k3s', async () => {
   const starts = await k3sStarts()
   const added = [FILES.backupFolder, FILES.remote].map((file) => filled(file, { 'muster:\n': '' })).join('')
   for (const rack of now.servers) {
     await shop.shell(rack, `mkdir -p ${BACKUP_FOLDER} && cat >>/etc/muster/muster.yaml`, added)
     await shop.typeAsRoot(rack, COMMANDS.restartMuster)
   }
-  await expectAllWell()
+  await expectHealthy()
   expect(await k3sStarts()).toEqual(starts)
 })
 
-it('backs up, and restores: what was written before is there, and what was written since is gone', async () => {
+it('restores a backup, which keeps earlier objects and removes later ones', async () => {
   await writeConfigMap('before')
   let name = ''
   for (const command of BLOCKS.backUpAndRestore) {
@@ -340,16 +341,16 @@ it('backs up, and restores: what was written before is there, and what was writt
     }
   }
   expect(globSync(`${name}*`, { cwd: rack1.outside(BACKUP_FOLDER) })).not.toEqual([])
-  await shop.typeAsRoot(rack1, COMMANDS.waitForRestore, { more: '--timeout 10m' })
+  await shop.typeAsRoot(rack1, COMMANDS.waitForRestore)
   await shop.eventually('the later object is gone', async () =>
     expect(await configMaps()).not.toHaveProperty('since'),
   )
-  await expectAllWell()
+  await expectHealthy()
   expect(await configMaps()).toHaveProperty('before')
 })
 
-it('commands the cluster from the laptop, with a key', async () => {
-  const key = /^12D3KooW\w+$/m.exec(await shop.type(laptop, COMMANDS.newKey))?.[0] ?? 'no key'
+it('manages the cluster from the laptop with an operator key', async () => {
+  const key = publicKeyIn(await shop.type(laptop, COMMANDS.newKey))
   for (const command of BLOCKS.allowKey)
     await shop.type(rack1, command, command.text.includes('…') ? { fill: { '12D3KooW…': key } } : {})
   const first = { '192.0.2.11': rack1.address }
@@ -362,6 +363,20 @@ it('commands the cluster from the laptop, with a key', async () => {
   expect(await shop.type(laptop, COMMANDS.status)).toContain('shop-12: formed, 4 of 4 machines')
 })
 
+it('authorizes a colleague’s key, which works until it is removed', async () => {
+  // root on the laptop acts as the colleague, because it has its own contexts.
+  const key = publicKeyIn(await shop.shell(laptop, `muster operator new ${HOME}/key.pem`))
+  await shop.type(laptop, COMMANDS.authorizeColleague, { fill: { '12D3KooW…': key } })
+  const [, id = ''] = /^rack-1 server (\w+)$/m.exec(await shop.type(laptop, COMMANDS.listServerIds)) ?? []
+  const fill = { '192.0.2.11': rack1.address, '12D3KooW…': id }
+  await shop.eventually('rack-1 accepts the key', () =>
+    shop.typeAsRoot(laptop, COMMANDS.addColleagueContext, { fill }),
+  )
+  expect(await shop.typeAsRoot(laptop, COMMANDS.sites)).toMatch(/^shop-12 +formed /m)
+  await shop.typeAsRoot(rack1, COMMANDS.removeKey, { fill: { KEY: key } })
+  await soonShown(laptop, COMMANDS.sites, (output) => expect(output).not.toMatch(/^shop-12 +formed /m))
+})
+
 it('runs a rendezvous from the same package', async () => {
   const [start, showLog] = BLOCKS.runRendezvous
   if (start === undefined || showLog === undefined) throw new Error('the block has lost a command')
@@ -372,7 +387,7 @@ it('runs a rendezvous from the same package', async () => {
   await shop.shell(laptop, 'systemctl disable --now muster-rendezvous')
 })
 
-it('looks for what is wrong, and finds nothing', async () => {
+it('runs doctor, logs, events and support on a healthy cluster, without exposing the token', async () => {
   expect(await shop.typeAsRoot(rack4, COMMANDS.doctor)).not.toMatch(/^no /m)
   expect(await shop.typeAsRoot(rack1, COMMANDS.logs, { fill: { NODE: rack4.name } })).toMatch(/\bready\b/)
   expect(await shop.typeAsRoot(rack1, COMMANDS.events)).toContain('rollout')
@@ -382,25 +397,25 @@ it('looks for what is wrong, and finds nothing', async () => {
   expect(await shop.shell(rack1, `tar -xOf ${HOME}/muster-support-*`)).not.toContain(token)
 })
 
-it('makes room in the datastore of a server', async () => {
+it('compacts and defragments etcd on a server', async () => {
   expect(await shop.typeInOneShell(rack2, BLOCKS.shrinkDatastore)).toMatch(
     /compacted revision \d+\nFinished defrag/,
   )
-  await expectAllWell()
+  await expectHealthy()
 })
 
 it('makes the fourth machine a server, and an agent again', async () => {
-  await shop.typeAsRoot(rack1, COMMANDS.promote, { more: rack4.name })
+  await shop.typeAsRoot(rack1, COMMANDS.promote, { fill: { NAME: rack4.name } })
   Object.assign(now, { servers: [rack1, rack2, rack3, rack4], agents: [] })
-  await expectAllWell()
-  await shop.typeAsRoot(rack1, COMMANDS.demote, { more: rack4.name })
+  await expectHealthy()
+  await shop.typeAsRoot(rack1, COMMANDS.demote, { fill: { NAME: rack4.name } })
   Object.assign(now, { servers: [rack1, rack2, rack3], agents: [rack4] })
-  await expectAllWell()
+  await expectHealthy()
 })
 
-it('gives the fourth machine its name back, after it came back wiped', async () => {
+it('gives a wiped machine its old name with `node replace`', async () => {
   const before = (await shop.status(rack4)).self.id
-  // A daemon that is reset would say goodbye, and its successor would get the name without being asked.
+  // Stop the daemon first. A running daemon would leave the cluster, which frees the name automatically.
   await shop.shell(rack4, 'systemctl stop muster; muster reset --yes; rm -r /etc/rancher/node')
   await shop.typeAsRoot(rack4, COMMANDS.startMuster)
   let newcomer = ''
@@ -410,7 +425,7 @@ it('gives the fourth machine its name back, after it came back wiped', async () 
     newcomer = self.name
   })
   await shop.typeAsRoot(rack1, COMMANDS.replace, { fill: { OLD: rack4.name, NEW: newcomer } })
-  await expectAllWell()
+  await expectHealthy()
 })
 
 it('removes the fourth machine from the cluster, and muster from that machine', async () => {
@@ -429,7 +444,7 @@ it('removes the fourth machine from the cluster, and muster from that machine', 
   const left =
     "find /etc /usr/bin /usr/local /usr/lib/systemd /var -iname '*muster*' -o -name 'k3s*'; pgrep -l 'muster|k3s' || true"
   expect(await shop.shell(rack4, left)).toBe('')
-  await expectAllWell()
+  await expectHealthy()
 })
 
 it('removes the app', async () => {
@@ -439,14 +454,14 @@ it('removes the app', async () => {
     expect(await configMaps()).not.toHaveProperty('shop'),
   )
   await soonShown(rack1, COMMANDS.listApps, (output) => expect(output).not.toMatch(/^shop /m))
-  await expectAllWell()
+  await expectHealthy()
 })
 
-it('has typed every command of the script', () => {
+it('has run every command that script.ts takes from the manual', () => {
   const { askApp, upgrade, pause, showRollout, resume } = COMMANDS
   const leftOut = [
     ...(RUNS_PODS ? [] : [askApp]),
     ...(releases.next === null ? [upgrade, pause, showRollout, resume] : []),
   ]
-  expect(new Set(PLAYED.filter((command) => !shop.typed.has(command)))).toEqual(new Set(leftOut))
+  expect(new Set(TESTED.filter((command) => !shop.typed.has(command)))).toEqual(new Set(leftOut))
 })

@@ -89,7 +89,7 @@ export class FirstContext {
     if (this.#heard.size === 0) return []
     if ((port === 0 && rendezvous.length === 0) || keys.length === 0)
       return [
-        `${name} cannot be reached from here: its image lacks \`remote\` or \`operators\` (docs/remote.md)`,
+        `${name} cannot be reached from here: its image lacks \`remote\` or \`operators\` (docs/remote-access.md)`,
       ]
     try {
       if (this.#failure !== null) throw this.#failure

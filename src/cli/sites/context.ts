@@ -14,7 +14,7 @@ import { contextsPath } from './contexts-path.ts'
 
 const HELP = `
 Contexts are stored in $MUSTER_CONTEXTS, or in ~/.config/muster/contexts.yaml by default. The file contains no secrets,
-because keys are stored separately. See docs/remote.md for how to prepare a cluster.
+because keys are stored separately. See docs/remote-access.md for how to prepare a cluster.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 cluster unreachable.`
 

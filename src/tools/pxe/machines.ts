@@ -101,7 +101,7 @@ const STUCK: ReadonlyMap<string | undefined, string> = new Map([
   ],
   [
     STEPS['uefi.efi'],
-    'loaded the boot loader, but did not start it. If its screen says "Access Denied" or "Security Violation", Secure Boot refused it: allow Microsoft’s third-party UEFI CA in the firmware, or switch Secure Boot off (docs/secure-boot.md)',
+    'loaded the boot loader, but did not start it. If its screen says "Access Denied" or "Security Violation", Secure Boot refused it: allow Microsoft’s third-party UEFI CA in the firmware, or switch Secure Boot off (docs/bare-metal.md)',
   ],
   [
     STEPS['unsigned.efi'],

@@ -97,7 +97,7 @@ function renamedLines({ renamed }: ExistingBackup): string[] {
   return [
     `5. muster names a node by the first part of its host name: ${shown.join(', ')}${more}.`,
     '   Volumes on their disks (local-path) stay bound to the old name, and their pods are Pending until you bind them to',
-    '   the new one: see docs/moving-from-k3s.md.',
+    '   the new one: see docs/installing.md.',
   ]
 }
 

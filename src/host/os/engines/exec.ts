@@ -1,4 +1,4 @@
-/** Delegates OS slot operations to a user-supplied program. docs/systems.md defines the program's interface. */
+/** Delegates OS slot operations to a user-supplied program. docs/operating-systems.md defines the program's interface. */
 import * as z from 'zod'
 import { withoutUndefined } from '../../../core/base/without-undefined.ts'
 import {
@@ -119,7 +119,7 @@ function refusal(program: string, command: string, ended: ProgramResult): SlotEr
     return new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
       `${program} does not support ${command}`,
-      'the program must implement all five subcommands described in docs/systems.md',
+      'the program must implement all five subcommands described in docs/operating-systems.md',
     )
   }
   if (ended.exitCode === LATER) {

@@ -1,5 +1,5 @@
 /**
- * Implements the `exec` engine contract (docs/systems.md) on a file with two slots. The extra `boot` command
+ * Implements the `exec` engine contract (docs/operating-systems.md) on a file with two slots. The extra `boot` command
  * simulates a reboot and prints the running version.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
