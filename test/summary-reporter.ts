@@ -10,7 +10,7 @@ function skipReason(test: TestCase): string {
   if (requirement !== undefined) return `needs ${requirement}`
   if (test.meta().isNotApplicable === true) return 'does not apply to the implementation under test'
   const realSystem = /\[left out: (needs .*)\]$/.exec(test.name)?.[1]
-  if (realSystem !== undefined) return `${realSystem} (see docs/developing.md)`
+  if (realSystem !== undefined) return `${realSystem} (see test/README.md)`
   const result = test.result()
   return (result.state === 'skipped' ? result.note : undefined) ?? 'filtered out, or its setup failed'
 }

@@ -1,6 +1,6 @@
 /**
  * Real programs, to compare their answers with the fakes'. Environment variables give their paths
- * (docs/developing.md); without them only the fakes run.
+ * (test/README.md); without them only the fakes run.
  */
 import { spawnSync } from 'node:child_process'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
