@@ -130,7 +130,9 @@ export async function prune(
         (!kind.isNamespaced || (each.metadata.namespace ?? 'default') === namespace),
     )
     if (isWanted || labels?.[label] !== value) continue
-    await objects.delete(kind, namespace, name)
+    await (metadata.finalizers?.length
+      ? objects.markForDeletion(name, kind, namespace)
+      : objects.delete(kind, namespace, name))
     log('info', `Deleted ${kind.kind} ${namespace}/${name}`)
   }
 }

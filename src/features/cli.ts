@@ -5,8 +5,8 @@ export const CLI_FEATURES: readonly CliFeature[] = [
   { commands: { dashboard: async () => (await import('./dashboard/cli/dashboard.ts')).addDashboard } },
   {
     commands: { app: async () => (await import('./apps/cli/app.ts')).addApp },
-    settingsWarnings: async (...change) =>
-      (await import('./apps/cli/manifest-warnings.ts')).manifestWarnings(...change),
+    settingsEffects: async (...change) =>
+      (await import('./apps/cli/manifest-warnings.ts')).manifestEffects(...change),
   },
   {
     commands: {

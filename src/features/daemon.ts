@@ -19,15 +19,16 @@ import { volumesFeature } from './volumes/feature.ts'
 export function startFeatures(context: FeatureContext): Feature[] {
   const backups = backupsFeature(context)
   const shutdown = shutdownFeature(context, backups)
+  const volumes = volumesFeature(context, backups)
   return [
     bundlesFeature(context),
     backups,
     diskEncryptionFeature(context),
     factoryResetFeature(context),
     shutdown,
-    appsFeature(context),
+    appsFeature(context, volumes),
     placementFeature(context, shutdown),
-    volumesFeature(context, backups),
+    volumes,
     recoveryFeature(context, backups),
     longhornFeature(context),
     accessFeature(context),

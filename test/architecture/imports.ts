@@ -188,6 +188,7 @@ const FEATURE_LISTS: Readonly<Record<string, string>> = {
 /** The features that a feature may import. */
 const DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
   alerts: ['shutdown'],
+  apps: ['volumes'],
   dashboard: ['backups', 'volumes'],
   placement: ['shutdown'],
   recovery: ['backups', 'volumes'],

@@ -156,6 +156,26 @@ export function appChecks(of: () => AppCluster): void {
     expect((await done(apply('till.yaml', map('till'), '--dry-run'))).stdout).not.toContain('earlier app')
   })
 
+  it('an earlier version can be listed, printed and rolled back to, also after the app was removed', async () => {
+    const open = async (): Promise<string> =>
+      JSON.parse((await of().call('GET', `${MAPS}/sign`)).text).data.open
+    const changes = async (hours: string): Promise<boolean> =>
+      JSON.parse((await done(apply('sign.yaml', map('sign', 'default', hours), '--json'))).stdout).changed
+    expect([await changes('1-2'), await changes('3-4'), await changes('3-4')]).toEqual([true, true, false])
+    await done(app('rollback', 'sign'))
+    expect(await open()).toBe('1-2')
+    expect((await done(app('history', 'sign'))).stdout).toMatch(
+      /^3 \(current\) .*root@.*rollback to version 1/m,
+    )
+    await done(app('remove', 'sign', '--yes'))
+    expect(`${(await done(app('show', 'sign', '--revision', '2'))).stdout}\n`).toBe(
+      map('sign', 'default', '3-4'),
+    )
+    expect((await app('rollback', 'sign', '--to', '9')).stderr).toContain('has no version 9')
+    await done(app('rollback', 'sign', '--to', '2'))
+    expect(await open()).toBe('3-4')
+  })
+
   it('an HTML page that is configured as a manifest is reported as a problem', async () => {
     const { server } = of()
     const curl = [

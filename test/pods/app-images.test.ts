@@ -1,4 +1,5 @@
 /** `muster app apply --image` from a laptop, with the real containerd and no registry. Each test builds on the last. */
+
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -8,6 +9,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { CONFIG_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { type Cluster, logged, startAll, statusOf } from '../e2e/cluster.ts'
+import { map } from '../k3s/app-checks.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
 import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
@@ -104,15 +106,21 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
     await expect.poll(running, SOON).toEqual(['shop:2', 'shop:2'])
     for (const host of [server, later]) {
       await expect
-        .poll(() => imagesOn(host), SOON)
-        .toMatchObject([{ repoTags: ['docker.io/library/shop:2'], pinned: true }])
+        .poll(
+          async () => (await imagesOn(host)).map(({ repoTags, pinned }) => `${repoTags} ${pinned}`).sort(),
+          SOON,
+        )
+        .toEqual(['docker.io/library/shop:1 true', 'docker.io/library/shop:2 true'])
       expect(JSON.stringify((await statusOf(host)).problems)).not.toContain('app.no-image')
       expect(logged(host, 'datastore.ending')).toEqual([])
     }
   })
 
-  it('an uploaded app image is deleted when its app is removed', async () => {
-    await succeeds(type('--cluster shop app remove shop --yes'))
+  it('is deleted once no kept version needs it', async () => {
+    for (let version = 0; version < 5; version++) {
+      const file = cluster.lab.share('shop.yaml', map(`version-${version}`))
+      await succeeds(type(`--cluster shop app apply ${file} --name shop --yes`))
+    }
     for (const host of [server, later]) await expect.poll(() => imagesOn(host), SOON).toEqual([])
     expect(logged(later, 'content.removed')).toHaveLength(3)
   })

@@ -241,6 +241,35 @@ else
       expect(await kubectl('get configmap lunch -o jsonpath={.data.dish}')).toBe('pie')
     })
 
+    it('empty values and a rollback reset the values, and a values file in the chart’s folder is never uploaded', async () => {
+      writeChart(shared('dinner'), 'dinner', '1.0.0\nkubeVersion: ">=1.36.2-0"', {
+        ...MENU,
+        'values.yaml': 'dish: bread',
+        'values.schema.json': '{"additionalProperties": false, "properties": {"dish": {}}}',
+        'values-live.yaml': `dish: ${LICENCE}`,
+        'templates/once.yaml':
+          '{{ if .Release.IsInstall }}\napiVersion: v1\nkind: Secret\nmetadata: {name: once}\n{{ end }}',
+      })
+      const line = `apply ${SHARED_PATH}/dinner -n shop`
+      const dishAfter = async (command: string): Promise<string> => {
+        await outputOf(app(`${command} --yes`))
+        return await kubectl('get configmap dinner -o jsonpath={.data.dish}')
+      }
+      expect(await dishAfter(line)).toBe('bread')
+      const archive = await kubectl('-n kube-system get helmchart dinner -o jsonpath={.spec.chartContent}')
+      expect(gunzipSync(Buffer.from(archive, 'base64')).includes(LICENCE)).toBe(false)
+      expect(await outputOf(app(`${line} ${values('dish: fish')} --dry-run`))).toContain('Secret shop/once')
+      expect(await dishAfter(`${line} ${values('dish: fish')}`)).toBe('fish')
+      expect(await dishAfter('rollback dinner')).toBe('bread')
+      expect(await dishAfter('rollback dinner --to 2')).toBe('fish')
+      expect(await dishAfter(`${line} ${values('# dish: fish')}`)).toBe('bread')
+      expect(await outputOf(app(line))).toContain('is unchanged')
+      expect(await outputOf(muster('--cluster reader app history dinner', laptop))).toContain('5 (current)')
+      expect(await muster('--cluster reader app show dinner', laptop)).toMatchObject(
+        failure(1, /read-only key/),
+      )
+    })
+
     it('a chart is recovered on a new machine, where it can be upgraded', async () => {
       await outputOf(muster('volume save shop/books'))
       await outputOf(muster('snapshot save last'))
@@ -297,5 +326,11 @@ else
       await outputOf(muster('app remove till --yes'))
       expect(await helm('list -n shop')).not.toContain('till')
       expect(await kubectl('get pvc,deployments -o name')).toBe('')
+    })
+
+    it('a removed chart comes back with its values, its uploaded image and its data', async () => {
+      await outputOf(muster('app rollback till --yes --wait'))
+      await outputOf(muster('volume restore shop/books --yes'))
+      await expect.poll(page, SOON).toMatch(new RegExp(`^1.4.0 \\w+ ${data.split(' ')[1]}$`))
     })
   })

@@ -12,7 +12,7 @@ import { isRecord } from '../../host/base/files/json.ts'
 import { COMMAND_HELP, reasonAndKeyOf } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
-import { settingsWarnings } from '../framework/feature.ts'
+import { settingsEffects, withVolumeBackupOption } from '../framework/feature.ts'
 import { type FileToken, foreignCluster } from '../framework/foreign-token.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
 import { refuseLockout, withOwnKeyOption } from '../operator/allowed-keys.ts'
@@ -49,7 +49,7 @@ Examples:
   muster config apply /etc/muster/muster.yaml --why "k3s v1.34"`
 
 export function addConfigApply(config: CliCommand, context: Context): void {
-  withDowngradeOption(withOwnKeyOption(withChangeOptions(config.command('apply'))))
+  withDowngradeOption(withVolumeBackupOption(withOwnKeyOption(withChangeOptions(config.command('apply')))))
     .option('--keep', 'keep the current values of settings that the files omit')
     .summary('apply a configuration file to the whole cluster')
     .description(
@@ -113,9 +113,8 @@ async function apply(
   }
   const effects = await effectLines(current, wanted, options, context)
   const ifKept = await effectLines(current, kept, options, context)
-  const deletions = (
-    await settingsWarnings(context, current, wanted, manifests, context.connect(options))
-  ).map(plain)
+  const { warnings, protect } = await settingsEffects(current, wanted, manifests, options, context)
+  const deletions = warnings.map(plain)
   reasonAndKeyOf(options, context)
   requireTerminalOrYes(context.io)
   const answer = await ask(
@@ -133,7 +132,7 @@ async function apply(
   const chosen = isYes(answer) ? wanted : fromFile.length > 0 && /^k(eep)?$/i.test(answer) ? kept : null
   if (chosen === null) throw declined()
   await uploadManifests(manifests, options, context)
-  await sendAndPrintSettings(current, chosen, options, context)
+  await protect(() => sendAndPrintSettings(current, chosen, options, context))
 }
 
 async function refuseForeignToken(token: FileToken, options: ApplyOptions, context: Context): Promise<void> {

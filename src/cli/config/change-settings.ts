@@ -22,7 +22,7 @@ import {
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
-import { settingsWarnings } from '../framework/feature.ts'
+import { settingsEffects, type VolumeBackupOption } from '../framework/feature.ts'
 import { type OwnKeyOptions, refuseLockout } from '../operator/allowed-keys.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
@@ -31,7 +31,7 @@ import { restartLines } from './restart-text.ts'
 import { settingsCommand } from './settings-command.ts'
 import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
-export interface ChangeOptions extends OwnKeyOptions {
+export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption {
   readonly dryRun?: true
   readonly acceptDowntime?: true
   readonly allowDowngrade?: true
@@ -90,9 +90,8 @@ export async function changeSettings(
   refuseFixedKeys(changes)
   refuseLockout(current.operators, wanted.operators, options, context)
   const effects = await effectLines(current, wanted, options, context)
-  const deletions = (
-    await settingsWarnings(context, current, wanted, manifests, context.connect(options))
-  ).map(plain)
+  const { warnings, protect } = await settingsEffects(current, wanted, manifests, options, context)
+  const deletions = warnings.map(plain)
   const lines = diffLines(changes, about)
   if (options.dryRun === true) {
     if (options.json !== true) context.print([...lines, ...deletions, ...(note ? [note] : [])].join('\n'))
@@ -112,7 +111,7 @@ export async function changeSettings(
   } else for (const line of deletions) context.printNote(line)
   await uploadManifests(manifests, options, context)
   await prepare()
-  await sendAndPrintSettings(current, wanted, options, context)
+  await protect(() => sendAndPrintSettings(current, wanted, options, context))
 }
 
 export const diffLines = (

@@ -10,6 +10,7 @@ import { splitShellWords } from '../../config/reading/shell-words.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
+import { withVolumeBackupOption } from '../framework/feature.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
 import { withOwnKeyOption } from '../operator/allowed-keys.ts'
 import {
@@ -31,7 +32,7 @@ Example:
   EDITOR=nano muster config edit`
 
 export function addConfigEdit(config: CliCommand, context: Context): void {
-  withDowngradeOption(withOwnKeyOption(withChangeOptions(config.command('edit'))))
+  withDowngradeOption(withVolumeBackupOption(withOwnKeyOption(withChangeOptions(config.command('edit')))))
     .summary('change the cluster’s settings in your editor')
     .description('Opens the settings of the cluster in your editor, and applies what you changed.')
     .addHelpText('after', HELP)

@@ -5,6 +5,7 @@ import { applyEdits, type SettingEdit } from '../../config/cluster/cluster-edits
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
+import { withVolumeBackupOption } from '../framework/feature.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
 import { withOwnKeyOption } from '../operator/allowed-keys.ts'
 import {
@@ -43,7 +44,7 @@ Examples:
   muster config remove distribution.images shop.tar         images and manifests are removed by name`
 
 export function addConfigSet(config: CliCommand, context: Context): void {
-  withDowngradeOption(withOwnKeyOption(withChangeOptions(config.command('set'))))
+  withDowngradeOption(withVolumeBackupOption(withOwnKeyOption(withChangeOptions(config.command('set')))))
     // Allow unknown options, because a setting's value may look like an option, such as --disable=traefik.
     .allowUnknownOption()
     .usage('[options] <key> <value> [<key> <value> …]')
@@ -52,7 +53,7 @@ export function addConfigSet(config: CliCommand, context: Context): void {
     .description('Changes the given settings for all machines. Other settings keep their values.')
     .addHelpText('after', SET_HELP)
     .action((words: string[], options: ChangeOptions) => change(keyValuePairs(words), options, context))
-  withDowngradeOption(withOwnKeyOption(withChangeOptions(config.command('unset'))))
+  withDowngradeOption(withVolumeBackupOption(withOwnKeyOption(withChangeOptions(config.command('unset')))))
     .argument('<key...>', 'keys, such as distribution.args')
     .summary('reset cluster settings to their defaults')
     .description('Resets the given cluster settings to their defaults, for all machines.')
@@ -69,7 +70,7 @@ export function addConfigSet(config: CliCommand, context: Context): void {
       kind === 'add'
         ? 'add items to a list in the cluster settings'
         : 'remove items from a list in the cluster settings'
-    const command = withOwnKeyOption(withChangeOptions(config.command(kind)))
+    const command = withVolumeBackupOption(withOwnKeyOption(withChangeOptions(config.command(kind))))
       // Allow unknown options, because a list item may look like an option, such as --disable=traefik.
       .allowUnknownOption()
       .allowExcessArguments()

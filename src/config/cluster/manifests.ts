@@ -4,7 +4,8 @@ import { basename, isAbsolute } from 'node:path'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import { type ConfigLocation, shown } from '../config-error.ts'
-import type { ChartDownload } from '../manifest/chart-manifest.ts'
+import { type ChartDownload, valuesWarnings } from '../manifest/chart-manifest.ts'
+import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
 import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
 import { besideFile, readBytes } from '../reading/config-files.ts'
@@ -66,7 +67,17 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
       if (!isChartEntry(item)) return [{ name: kept, url: url ?? null, sha256 }]
       if (url !== undefined) download = { url, sha256 }
     }
+    const advise = (warnings: readonly ManifestIssue[]): void => {
+      for (const { message, hint } of warnings)
+        inputs.advice.push({
+          code: 'config.manifest',
+          severity: 'warning',
+          message: `${place.key}: ${message}`,
+          hint,
+        })
+    }
     if (isChartEntry(item)) {
+      advise(valuesWarnings(item.values ?? '', 'values'))
       const archive = file === undefined ? undefined : fromFile(file, place, inputs)
       if (archive === null) return []
       const text = readChartEntry(kept, item, archive?.bytes ?? download, kind)
@@ -95,13 +106,7 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
       bootstrapErrors.push({ ...place, message: reading.message, hint: reading.hint })
       return []
     }
-    for (const { message, hint } of reading.warnings)
-      inputs.advice.push({
-        code: 'config.manifest',
-        severity: 'warning',
-        message: `${place.key}: ${message}`,
-        hint,
-      })
+    advise(reading.warnings)
     const text = content ?? reading.text
     const sha256 = sha256Hex(text)
     const wanted =

@@ -1,8 +1,11 @@
 /** Wraps a Helm chart and its values in a manifest for k3s' Helm controller. */
+
 import { stringify } from 'yaml'
+import * as z from 'zod'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import { isRecord } from '../../host/base/files/json.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
+import { pasteError, valuesOf, WARNINGS_MAX } from './read-manifest.ts'
 
 /** The annotation that marks muster's HelmCharts. Its value identifies the chart together with its values. */
 export const CHART_DIGEST = 'muster.dev/chart-digest'
@@ -62,13 +65,32 @@ export function chartError({ source, values }: Chart): ManifestIssue | null {
   for (const [index, text] of values.entries()) {
     const label = values.length === 1 ? 'the values file' : `values file ${index + 1}`
     for (const document of yamlDocuments(text, label)) {
-      if ('error' in document) return document.error
+      if ('error' in document) return pasteError(text, label) ?? document.error
       if (document.value !== null && !isRecord(document.value))
-        return { message: `${label} is not a YAML map`, hint: 'write lines such as `replicaCount: 2`' }
+        return (
+          pasteError(text, label) ?? {
+            message: `${label} is not a YAML map`,
+            hint: 'write lines such as `replicaCount: 2`',
+          }
+        )
     }
   }
   return null
 }
+
+/** Finds the mistakes that Helm accepts silently: repeated keys, and unusual spaces from copy and paste. */
+export const valuesWarnings = (text: string, file: string): ManifestIssue[] =>
+  [
+    pasteError(text, file) ?? [],
+    ...[...yamlDocuments(text, file)].map((each) => ('error' in each ? [] : each.warnings)),
+  ]
+    .flat()
+    .slice(0, WARNINGS_MAX)
+
+export const hasValues = (files: readonly string[]): boolean =>
+  files.some((text) =>
+    [...yamlDocuments(text)].some((each) => 'error' in each || Object.keys(each.value ?? {}).length > 0),
+  )
 
 /**
  * Builds the manifest that installs a Helm chart. Pass a new `attempt` value to make Helm run again even though the
@@ -122,4 +144,42 @@ export function chartManifest(
       stringify(object, { lineWidth: 0, defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' }),
     )
     .join('---\n')
+}
+
+const wrapperSchema = z.tuple([
+  z.object({ data: z.record(z.string(), z.string()) }),
+  z.object({
+    metadata: z.object({ annotations: z.record(z.string(), z.string()) }),
+    spec: z.object({
+      targetNamespace: z.string(),
+      timeout: z.string().optional(),
+      chartContent: z.string().optional(),
+      chart: z.string().default(''),
+      repo: z.string().optional(),
+      version: z.string().default(''),
+      plainHTTP: z.boolean().optional(),
+    }),
+  }),
+])
+
+/** Reverses {@link chartManifest}. Returns null for any manifest that it did not build for this app. */
+export function chartOfManifest(name: string, text: string): (Chart & { readonly namespace: string }) | null {
+  if (!text.includes(CHART_DIGEST)) return null
+  try {
+    const [{ data }, { metadata, spec }] = wrapperSchema.parse(valuesOf(text))
+    const { targetNamespace: namespace, timeout, chartContent, ...reference } = spec
+    const download = metadata.annotations[CHART_DOWNLOAD]
+    const chart = {
+      namespace,
+      timeout,
+      source: chartContent === undefined ? reference : Buffer.from(chartContent, 'base64'),
+      download: download
+        ? z.object({ url: z.string(), sha256: z.string() }).parse(JSON.parse(download))
+        : undefined,
+      values: Object.values(data).map((file) => Buffer.from(file, 'base64').toString()),
+    }
+    return chartManifest(name, namespace, chart, metadata.annotations[CHART_ATTEMPT]) === text ? chart : null
+  } catch {
+    return null
+  }
 }

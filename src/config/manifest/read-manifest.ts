@@ -14,7 +14,7 @@ export const TOO_LARGE: ManifestIssue = {
   hint: 'split the file into several manifests at the --- separators',
 }
 /** Limits the number of warnings, because a generated file may repeat one mistake in every object. */
-const WARNINGS_MAX = 10
+export const WARNINGS_MAX = 10
 
 export interface ManifestObject {
   readonly apiVersion: string
@@ -145,13 +145,13 @@ const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?${ODD_SPACE.source}`, 'm'
 /**
  * Reports Markdown code fences and Unicode spaces, which usually come from copy and paste. The text is not modified.
  */
-function pasteError(text: string, file: string): ManifestIssue | null {
+export function pasteError(text: string, file: string): ManifestIssue | null {
   const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
   const [fence, space] = [text.search(CODE_FENCE), text.search(ODD_SYNTAX)]
   if (fence >= 0)
     return {
       message: `${file} has a code fence at line ${lineAt(fence)}`,
-      hint: 'delete the Markdown ``` lines from the manifest, because they are not YAML',
+      hint: 'delete the Markdown ``` lines, because they are not YAML',
     }
   if (space < 0) return null
   return {

@@ -11,7 +11,9 @@ import {
   REASON_MAX,
   releaseReportSchema,
   releaseRequestSchema,
+  servedKindSchema,
 } from './app-report.ts'
+import { versionSchema } from './core/history.ts'
 import { imageReportSchema } from './images/app-images.ts'
 
 export const APP_ROUTES = {
@@ -88,6 +90,11 @@ export const WORKLOAD_ROUTES = {
     answer: z.object({ apps: z.array(readinessSchema) }),
     timeoutMs: COMMAND_MS,
   }),
+  /** Lists the kinds that Kubernetes serves. The list is empty if no server can tell. */
+  servedKinds: get('/v1/apps/kinds', 'read', {
+    answer: z.object({ kinds: z.array(servedKindSchema) }),
+    timeoutMs: COMMAND_MS,
+  }),
   /** Returns a container's last log lines. Logs may contain secrets, so this needs the same right as the kubeconfig. */
   containerLog: post('/v1/apps/log', 'datastore', {
     request: containerSchema,
@@ -108,6 +115,24 @@ export const CHART_ROUTES = {
   release: post('/v1/apps/release', 'datastore', {
     request: releaseRequestSchema,
     answer: releaseReportSchema,
+    needsServer: true,
+    isFirstStep: true,
+    isSecret: true,
+  }),
+} satisfies RouteTable
+
+export const HISTORY_ROUTES = {
+  /** Lists an app's kept versions, oldest first, and the names of all apps that have any. */
+  appHistory: get('/v1/apps/history', 'read', {
+    request: z.object({ app: boundedText(253) }),
+    answer: z.object({ versions: z.array(versionSchema), names: z.array(z.string()) }),
+    timeoutMs: COMMAND_MS,
+    needsServer: true,
+  }),
+  /** Returns the manifest of a kept version, including its Secrets, or null if the cluster does not have it. */
+  appManifest: post('/v1/apps/manifest', 'datastore', {
+    request: z.strictObject({ app: boundedText(253), number: z.int() }),
+    answer: z.object({ text: z.string().nullable() }),
     needsServer: true,
     isFirstStep: true,
     isSecret: true,

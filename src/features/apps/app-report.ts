@@ -15,6 +15,14 @@ export const appObjectSchema = z.object({
 })
 export type AppObject = z.infer<typeof appObjectSchema>
 
+/** A kind of object that the Kubernetes API serves. */
+export const servedKindSchema = z.object({
+  apiVersion: z.string().max(512),
+  kind: word,
+  namespaced: z.boolean(),
+})
+export type ServedKind = z.infer<typeof servedKindSchema>
+
 export const straySchema = z.object({
   object: appObjectSchema,
   /** What happened to the Kubernetes object. `taken` means that another app has since applied it, and now owns it. */
@@ -80,6 +88,9 @@ export const releaseReportSchema = z.object({
   rendered: z.string().nullable(),
   /** The values files that were applied last. */
   values: z.array(z.string()),
+  /** The deployed chart's name, and whether Helm has stored any values for it. 0.4.0 reports neither. */
+  chartName: z.string().optional(),
+  hasValues: z.boolean().optional(),
 })
 export type ReleaseReport = z.infer<typeof releaseReportSchema>
 
@@ -92,3 +103,7 @@ export const objectText = ({ kind, namespace, name }: Omit<AppObject, 'group'>):
 /** Whether the object is a custom resource other than a HelmChart. muster cannot check the readiness of those. */
 export const isCustomResource = ({ group }: AppObject): boolean =>
   group.includes('.') && !/\.k8s\.io$|^helm\.cattle\.io$/.test(group)
+
+/** The answer to a command that would delete images which are still needed. */
+export const keptImagesText = (app: string): string =>
+  `the images of ${app} stay until no kept version and no pod needs them`

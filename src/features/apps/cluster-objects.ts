@@ -5,7 +5,7 @@ import { isRecord } from '../../host/base/files/json.ts'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api.ts'
 import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
-import { objectText } from './app-report.ts'
+import { objectText, type ServedKind } from './app-report.ts'
 import type { WantedObject } from './manifest-content.ts'
 
 const resourceSchema = z.object({
@@ -16,8 +16,11 @@ const resourceSchema = z.object({
 })
 type Resource = z.infer<typeof resourceSchema>
 const resourcesSchema = z.object({ resources: z.array(resourceSchema).nullish() })
+const versionSchema = z.object({ groupVersion: z.string() })
 const groupsSchema = z.object({
-  groups: z.array(z.object({ preferredVersion: z.object({ groupVersion: z.string() }) })),
+  groups: z.array(
+    z.object({ preferredVersion: versionSchema, versions: z.array(versionSchema).default([]) }),
+  ),
 })
 const storedSchema = z.object({ metadata: metadataSchema })
 export type StoredObject = z.infer<typeof storedSchema>
@@ -41,6 +44,18 @@ export class ClusterObjects {
 
   async serves(apiVersion: string, kind: string): Promise<boolean> {
     return (await this.#resourcesOf(apiVersion)).some((each) => each.kind === kind)
+  }
+
+  async servedKinds(): Promise<ServedKind[]> {
+    const groups = (await readObject(this.#api, '/apis', groupsSchema))?.groups ?? []
+    const kinds: ServedKind[] = []
+    for (const { groupVersion: apiVersion } of [
+      { groupVersion: 'v1' },
+      ...groups.flatMap(({ versions }) => versions),
+    ])
+      for (const { kind, namespaced } of await this.#resourcesOf(apiVersion).catch(() => []))
+        kinds.push({ apiVersion, kind, namespaced })
+    return kinds
   }
 
   /** Returns the namespace in which the object is created, or null for a cluster-scoped kind. */

@@ -1,4 +1,4 @@
-/** Reports the state of the apps in the plan, and imports their images on every machine. */
+/** Reports the state of the apps in the plan, keeps their history, and imports their images on every machine. */
 
 import { join } from 'node:path'
 import { manifestObjects } from '../../config.ts'
@@ -6,19 +6,26 @@ import { isKubernetes } from '../../core/base/settings.ts'
 import { fileNameSchema } from '../../core/kubernetes/settings.ts'
 import { type BoundRoute, bindRoutes, type Handlers } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { withOwnApi } from '../../host/distribution/control-plane.ts'
+import { hasNode } from '../../host/distribution/k0s/arguments.ts'
+import { isFlagSet } from '../../host/distribution/k3s/user-flags.ts'
+import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../../host/distribution/kubernetes/paths.ts'
 import { manifestDirectory, manifestPath, ownerOf } from '../../host/distribution/manifests/files.ts'
 import { handleCall } from '../../host/net/rpc/call.ts'
 import { platformArchitecture } from '../../host/os/images/oci.ts'
-import { APP_ROUTES, CHART_ROUTES } from './api.ts'
-import { type Apps, startApps } from './apps.ts'
+import { APP_ROUTES, CHART_ROUTES, HISTORY_ROUTES } from './api.ts'
+import { type Apps, noApiHere, rethrowForClient, startApps } from './apps.ts'
 import { chartSupplier } from './charts/archives.ts'
-import { IMAGES_CALL, imageReports } from './image-reports.ts'
+import { type ClaimProtection, guardCommands } from './command-guard.ts'
+import { HistoryRecorder } from './history/recorder.ts'
+import { readHistory, readVersion } from './history/store.ts'
+import { IMAGES_CALL, imageReports, isDiskLow } from './image-reports.ts'
 import { AppImages } from './images/app-images.ts'
 import { localContainerd } from './images/containerd.ts'
 import { workloadRoutes } from './workload-routes.ts'
 
-export function appsFeature(context: FeatureContext): Feature {
+export function appsFeature(context: FeatureContext, volumes: ClaimProtection): Feature {
   const { config, driver } = context
   const { bin, binDirectory, dataDirectory } = config.k3s
   const apps = startApps({
@@ -34,6 +41,13 @@ export function appsFeature(context: FeatureContext): Feature {
   const images = new AppImages({
     ...context,
     architecture: platformArchitecture(),
+    runsPods() {
+      const { k3s: settings, distribution } = context.settings()
+      if (settings === null || context.status().self.role !== 'server') return true
+      return distribution === 'k0s'
+        ? hasNode({ role: 'server', settings })
+        : !isFlagSet(settings.server.args, 'disable-agent')
+    },
     containerd(stopped) {
       const kind = context.settings().distribution
       if (!isKubernetes(kind)) return null
@@ -43,14 +57,25 @@ export function appsFeature(context: FeatureContext): Feature {
     },
   })
   const workloads = workloadRoutes(context, apps)
+  const history = new HistoryRecorder(context)
+  const withApi = async <T>(use: (api: Requests) => Promise<T>): Promise<T> => {
+    if (context.status().self.role !== 'server' || context.settings().k3s === null) throw noApiHere()
+    return await withOwnApi(context, use).catch(rethrowForClient)
+  }
+  const disks = [config.stateDirectory, dataDirectory ?? Object.values(DEFAULT_DATA_DIRECTORY)].flat()
   return {
-    stop: () => Promise.all([apps.stop(), images.stop()]),
-    problems: () => [...apps.problems(), ...images.problems()],
+    aroundCommand: guardCommands(context, history, volumes),
+    stop: () => Promise.all([history.stop(), apps.stop(), images.stop()]),
+    problems: () => [...apps.problems(), ...images.problems(), ...history.problems()],
     routes: appRoutes(apps, async ({ machines }) => ({
       archives: driver.plan()?.archives ?? [],
       machines: machines ? await imageReports(context) : [],
-    })).concat(workloads.routes, bindRoutes(CHART_ROUTES, apps)),
-    peerCalls: [...workloads.peerCalls, ...apps.peerCalls, handleCall(IMAGES_CALL, () => [images.report()])],
+    })).concat(workloads.routes, bindRoutes(CHART_ROUTES, apps), historyRoutes(withApi)),
+    peerCalls: [
+      ...workloads.peerCalls,
+      ...apps.peerCalls,
+      handleCall(IMAGES_CALL, async () => [{ ...images.report(), isDiskLow: await isDiskLow(disks) }]),
+    ],
   }
 }
 
@@ -68,4 +93,22 @@ export const appRoutes = (
       apiVersion,
       hasLeftovers: fileNameSchema.safeParse(app).success && (await apps.hasLeftovers(app)),
     }),
+  })
+
+const historyRoutes = (withApi: <T>(use: (api: Requests) => Promise<T>) => Promise<T>): BoundRoute[] =>
+  bindRoutes(HISTORY_ROUTES, {
+    async appHistory({ app }) {
+      const apps = (await withApi(readHistory)).apps.filter(({ versions }) => versions.length > 0)
+      return {
+        versions: apps.find(({ name }) => name === app)?.versions ?? [],
+        names: apps.map(({ name }) => name),
+      }
+    },
+    appManifest: ({ app, number }) =>
+      withApi(async (api) => {
+        const version = (await readHistory(api)).apps
+          .find(({ name }) => name === app)
+          ?.versions.find((each) => each.number === number)
+        return { text: version === undefined ? null : await readVersion(api, app, version) }
+      }),
   })

@@ -1,5 +1,6 @@
 /** Collects which app images each machine has imported. */
 
+import { statfs } from 'node:fs/promises'
 import * as z from 'zod'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
@@ -25,4 +26,10 @@ export function imageReports({
     .slice(0, MACHINES_MAX)
     .map(async ({ id, name }) => ({ name, report: await itemFrom(ask, id, IMAGES_CALL, {}) }))
   return Promise.all(reports)
+}
+
+/** Whether a disk has less than 15 % free, where the kubelet begins to delete images and volume backups stop. */
+export async function isDiskLow(directories: readonly string[]): Promise<boolean> {
+  const disks = await Promise.all(directories.map((path) => statfs(path).catch(() => null)))
+  return disks.some((disk) => disk !== null && disk.bavail < 0.15 * disk.blocks)
 }

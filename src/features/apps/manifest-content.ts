@@ -1,5 +1,9 @@
 /** Parses a manifest into the objects that are compared with Kubernetes. */
+
 import * as z from 'zod'
+import { fullImageName } from '../../core/status/apps/images.ts'
+import { sha256Hex } from '../../host/base/files/checksum.ts'
+import { ownerOf } from '../../host/distribution/manifests/files.ts'
 import { type AppObject, groupOf } from './app-report.ts'
 
 /** Yields each object of a manifest, and then returns the parse error, or null if there is none. */
@@ -35,3 +39,20 @@ export async function contentOf(bytes: Uint8Array, read: ReadObjects): Promise<M
     objects.push({ apiVersion, group, kind, name, namespace: namespace || null, value: Object(value) })
   }
 }
+
+/** The manifest of an app that is being removed. */
+export const NO_OBJECTS = '# This app is being removed.\napiVersion: v1\nkind: List\nitems: []\n'
+export const NO_OBJECTS_SHA256 = sha256Hex(NO_OBJECTS)
+
+/** Stands for all objects of an app whose manifest is unknown. */
+export const wholeApp = (name: string): AppObject[] => [
+  { group: 'k3s.cattle.io', kind: 'Addon', namespace: 'kube-system', name: ownerOf(name) },
+  { group: 'helm.cattle.io', kind: 'HelmChart', namespace: 'kube-system', name },
+]
+
+/**
+ * Returns every word of the manifest as a possible image name. Reading only the `image:` fields would miss images that
+ * are named in custom resources or Helm values.
+ */
+export const imagesNamedIn = (manifest: string): Set<string> =>
+  new Set([...new Set(manifest.match(/\w[\w./:@-]{0,383}/g))].map(fullImageName))

@@ -1,5 +1,6 @@
 /** Implements the API routes for app readiness (any machine), container logs and namespace creation (servers only). */
 
+import * as z from 'zod'
 import { bindRoutes } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { runsControlPlane, withOwnApi } from '../../host/distribution/control-plane.ts'
@@ -9,8 +10,9 @@ import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import { LISTED_MAX, type Readiness, readinessSchema, WORKLOAD_ROUTES } from './api.ts'
-import { ALL_APPS, REASON_MAX } from './app-report.ts'
+import { ALL_APPS, REASON_MAX, servedKindSchema } from './app-report.ts'
 import { type Apps, noApiHere, rethrowForClient } from './apps.ts'
+import { ClusterObjects } from './cluster-objects.ts'
 import { readCluster, readinessOf } from './readiness.ts'
 
 const READINESS_CALL = peerCall({
@@ -21,6 +23,20 @@ const READINESS_CALL = peerCall({
   timeoutMs: 20_000,
   isRoutine: true,
 })
+
+const KINDS_CALL = peerCall({
+  about: 'served-kinds',
+  request: z.object({}),
+  item: servedKindSchema,
+  itemsMax: 10_000,
+  timeoutMs: 30_000,
+  isRoutine: true,
+})
+
+export const readyApps = async (context: FeatureContext): Promise<string[]> =>
+  ((await itemsFromAnyServer(context, READINESS_CALL, { app: ALL_APPS })) ?? []).flatMap(
+    ({ name, blockers }) => (blockers.length === 0 ? name : []),
+  )
 
 export function workloadRoutes(
   context: FeatureContext,
@@ -51,11 +67,15 @@ export function workloadRoutes(
   }
 
   return {
-    peerCalls: [handleCall(READINESS_CALL, readHere)],
+    peerCalls: [
+      handleCall(READINESS_CALL, readHere),
+      handleCall(KINDS_CALL, () => withApi((api) => new ClusterObjects(api, null).servedKinds())),
+    ],
     routes: bindRoutes(WORKLOAD_ROUTES, {
       readiness: async (request) => ({
         apps: (await itemsFromAnyServer(context, READINESS_CALL, request)) ?? [],
       }),
+      servedKinds: async () => ({ kinds: (await itemsFromAnyServer(context, KINDS_CALL, {})) ?? [] }),
       async containerLog({ namespace, pod, container, previous }) {
         const query = new URLSearchParams({
           container,

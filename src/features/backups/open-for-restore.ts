@@ -16,7 +16,7 @@ import type { BackupOptions, RecoverableBackup } from './backups.ts'
 import { ownImagesOf, type Setup } from './core/setup.ts'
 import { BackupFolder } from './destination.ts'
 import { findBackup } from './find-backup.ts'
-import { adoptManifests, setupWarnings, takeoverOf, unpackManifests } from './takeover.ts'
+import { adoptManifests, imageWarnings, setupWarnings, takeoverOf, unpackManifests } from './takeover.ts'
 
 /** How long the user has to confirm a restore. */
 const OPENED_MS = 60 * 60_000
@@ -78,6 +78,7 @@ export async function openForRestore(
     }
     const remarks = [
       ...takeover.remarks,
+      ...(saved && withSetup ? await imageWarnings(saved, setup?.archives ?? []) : []),
       ...(setup && !withSetup ? setupWarnings(setup, cluster.setup, from) : []),
     ]
     return { ...checked, setup, lostImages, takeover: { ...takeover, remarks } }

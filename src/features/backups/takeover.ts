@@ -4,11 +4,14 @@
  *     <state>/backups/open/<id>/manifests.json    the manifests that fit the restored data
  *     <state>/backups/open/<id>/<sha256>          their files
  */
+
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { gunzip } from 'node:zlib'
+import { at, containersOf } from '../../config/manifest/object-checks.ts'
+import { manifestObjects } from '../../config.ts'
 import { SETTINGS } from '../../core/base/setting-keys.ts'
 import { BOOTSTRAP_FLAGS } from '../../core/kubernetes/bootstrap-flags.ts'
 import { parseFlags, RESERVED } from '../../core/kubernetes/reserved-flags.ts'
@@ -18,6 +21,7 @@ import {
   manifestListSchema,
   manifestsOf,
 } from '../../core/kubernetes/settings.ts'
+import { fullImageName } from '../../core/status/apps/images.ts'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
 import type { Content } from '../../host/downloads/content.ts'
 import { BackupError } from './backup-errors.ts'
@@ -123,6 +127,28 @@ export function setupWarnings(saved: Setup, current: Setup, what: string): strin
   return [
     `the following differ from the backup, and this command does not restore them: ${[...left].join(', ')}. To restore settings and images too, use \`muster snapshot recover ${what}\``,
   ]
+}
+
+/** Names the images of each manifest that are not among the backup's uploads. 0.4.0 could lose an upload unnoticed. */
+export async function imageWarnings(
+  { manifests }: Pick<SavedSettings, 'manifests'>,
+  archives: Setup['archives'],
+): Promise<string[]> {
+  const uploaded = new Set(archives.flatMap(({ images }) => images))
+  const warnings: string[] = []
+  for (const { name, packed } of manifests) {
+    if (packed === null) continue
+    const named = new Set<string>()
+    for await (const object of manifestObjects(await promisify(gunzip)(Buffer.from(packed, 'base64'))))
+      for (const image of containersOf(object).map((container) => at(container, 'image')))
+        if (typeof image === 'string') named.add(fullImageName(image))
+    const absent = [...named.difference(uploaded)]
+    if (absent.length > 0)
+      warnings.push(
+        `The backup has no upload of these images of ${name}, so the machines must have or pull them: ${absent.join(', ')}.`,
+      )
+  }
+  return warnings
 }
 
 const LIST = 'manifests.json'

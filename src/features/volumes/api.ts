@@ -5,6 +5,7 @@ import type { Inferred } from '../../core/base/inferred.ts'
 import type { RouteTable } from '../../host/api/route.ts'
 import { boundedText, COMMAND_MS, get, post, queryFlag } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
+import { claimStateSchema } from './core/claims.ts'
 import { backupsSchema, listingSchema, namedWhySchema, plannedSchema, requestSchema } from './core/listing.ts'
 import { claimSchema } from './core/record.ts'
 import { foundSchema } from './core/snapshots.ts'
@@ -67,6 +68,20 @@ export const VOLUME_ROUTES = {
     request: copyRequestSchema.strict(),
     answer: outcomeOf(z.object({})),
     timeoutMs: 5 * COMMAND_MS,
+    needsServer: true,
+  }),
+} satisfies RouteTable
+
+export const CLAIM_ROUTES = {
+  /** Lists the claims that need a backup before they are deleted. */
+  claims: get('/v1/volumes/claims', 'read', {
+    answer: outcomeOf(z.object({ claims: z.array(claimStateSchema) })),
+    timeoutMs: COMMAND_MS,
+  }),
+  /** Sets whether these claims, once deleted, stay until their volumes are backed up. */
+  holdClaims: post('/v1/volumes/claims', 'datastore', {
+    request: z.strictObject({ claims: z.array(claimSchema).max(4_096), isHeld: z.boolean() }),
+    answer: outcomeOf(z.object({})),
     needsServer: true,
   }),
 } satisfies RouteTable

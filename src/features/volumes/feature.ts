@@ -3,10 +3,13 @@
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import { bindRoutes, jsonLines } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { handleCall } from '../../host/net/rpc/call.ts'
+import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
-import { VOLUME_ROUTES } from './api.ts'
+import { CLAIM_ROUTES, VOLUME_ROUTES } from './api.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { errorOf } from './errors.ts'
+import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
 import { getFile, lendHandler } from './get-file.ts'
 import { deletedClaims, discardCopy, leftoverHandlers, setAsideCopies } from './leftovers.ts'
 import { Volumes } from './volumes.ts'
@@ -14,7 +17,7 @@ import { Volumes } from './volumes.ts'
 export function volumesFeature(
   context: FeatureContext,
   backups: Omit<DatastoreBackups, 'settings'>,
-): Feature {
+): Feature & Pick<FinalBackups, 'holdClaimsOf'> {
   const volumes = new Volumes({
     ...context,
     stateDirectory: context.config.stateDirectory,
@@ -24,9 +27,23 @@ export function volumesFeature(
     everyMs: () => context.settings().volumeBackupsMs ?? null,
   })
   const { ask } = context
+  const finalBackups = new FinalBackups(context, volumes)
+  const claimRoutes = bindRoutes(CLAIM_ROUTES, {
+    async claims() {
+      const claims = await itemsFromAnyServer(context, CLAIMS_CALL, {})
+      return claims === null
+        ? { ok: false as const, message: 'no server can list the claims', hint: 'see `muster status`' }
+        : { ok: true as const, claims }
+    },
+    holdClaims: ({ claims, isHeld }) => volumeAnswer(finalBackups.hold(claims, isHeld).then(() => ({}))),
+  })
   return {
-    stop: () => volumes.stop(),
-    problems: () => [...volumes.problems(), ...volumes.machine.setAside.problems()],
+    stop() {
+      volumes.stop()
+      finalBackups.stop()
+    },
+    holdClaimsOf: (deleted) => finalBackups.holdClaimsOf(deleted),
+    problems: () => [...volumes.problems(), ...finalBackups.problems, ...volumes.machine.setAside.problems()],
     routes: bindRoutes(VOLUME_ROUTES, {
       localVolumes: ({ brief }) => volumeAnswer(volumes.list(brief === '1')),
       volumeBackups: ({ claim }, signal) => volumeAnswer(volumes.backups(claim, signal)),
@@ -36,8 +53,13 @@ export function volumesFeature(
       discardCopy: (copy, signal) =>
         volumeAnswer(volumes.withServer((server) => discardCopy(server, ask, copy, signal))),
       orderVolume: (request, signal) => volumeAnswer(volumes.order(request, signal)),
-    }),
-    peerCalls: [...volumes.peerCalls, lendHandler(volumes), ...leftoverHandlers(volumes)],
+    }).concat(claimRoutes),
+    peerCalls: [
+      handleCall(CLAIMS_CALL, () => finalBackups.claims()),
+      ...volumes.peerCalls,
+      lendHandler(volumes),
+      ...leftoverHandlers(volumes),
+    ],
     metrics: () => [...gaugesOf(volumes.ages())],
     volumeAges: () => volumes.loadAges(),
   }

@@ -3,13 +3,16 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { packTar } from 'modern-tar'
-import { beforeEach, expect, it } from 'vitest'
+import { beforeEach, expect, it, onTestFinished } from 'vitest'
 import { LEVEL } from '../../../src/core/base/levels.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { archivesInUse } from '../../../src/core/kubernetes/app-archives.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { openArchive } from '../../../src/features/apps/cli/image-archive.ts'
 import { checkImages } from '../../../src/features/apps/cli/image-checks.ts'
+import { AppImages } from '../../../src/features/apps/images/app-images.ts'
+import { imageWarnings } from '../../../src/features/backups/takeover.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
 
@@ -75,7 +78,15 @@ async function apply(image: string, archive: Uint8Array, { isArriving = true, fl
     ready: isArriving ? [sumOf(archive)] : [],
     faults: { [sumOf(archive)]: 'the disk is full' },
   }
-  daemon.appImages = () => ({ archives: [FORMER], machines: [{ name: 'rack-2', report }] })
+  daemon.appImages = () => ({
+    archives: [
+      FORMER,
+      ...daemon.orders.flatMap(({ command }) =>
+        command.verb === 'archives' && command.add ? { ...command.add, app: 'shop' } : [],
+      ),
+    ],
+    machines: [{ name: 'rack-2', report }],
+  })
   daemon.onOrder = () => {
     if (daemon.manifestsTaken.length > 0)
       daemon.appsNow = [
@@ -102,13 +113,9 @@ beforeEach(async () => {
   await lab().start()
 })
 
-it('`app apply --image` distributes the new image before the manifest, and drops the old image afterwards', async () => {
+it('the new image is sent before the manifest, and the previous image stays', async () => {
   const { commands, stderr } = await apply('shop:2', await saved(['shop:2']))
-  expect(commands, stderr).toMatchObject([
-    { add: { images: [SHOP] } },
-    { verb: 'manifest' },
-    { drop: [FORMER.sha256] },
-  ])
+  expect(commands, stderr).toMatchObject([{ add: { images: [SHOP] } }, { verb: 'manifest' }])
 })
 
 it('the manifest is not applied while a machine lacks the image', async () => {
@@ -203,4 +210,34 @@ it('a newer archive of an image replaces the older one only for the same archite
     { ...FORMER, size: 2 },
   ]
   expect(archivesInUse([FORMER, arm, newer], new Set(FORMER.images))).toEqual([arm, newer])
+})
+
+it.for([
+  [
+    'runs pods reports a fault',
+    true,
+    { ready: [], faults: { [FORMER.sha256]: expect.stringContaining('containerd') } },
+  ],
+  ['has no kubelet needs no import', false, { ready: [FORMER.sha256] }],
+] as const)('without containerd, a machine that %s', async ([, runsPods, report]) => {
+  const images = new AppImages({
+    architecture: 'amd64',
+    clock: SYSTEM_CLOCK,
+    log: () => undefined,
+    runsPods: () => runsPods,
+    containerd: () => null,
+    driver: { plan: () => ({ archives: [FORMER] }) } as never,
+    content: { keep: async () => [], find: async () => 'archive' } as never,
+  })
+  onTestFinished(() => images.stop())
+  await expect.poll(() => images.report()).toMatchObject(report)
+})
+
+it('disaster recovery names the images of an app that the backup lacks', async () => {
+  const packed = gzipSync(
+    'apiVersion: v1\nkind: Pod\nspec: {containers: [{image: "shop:1"}, {image: "shop:2"}]}',
+  ).toString('base64')
+  expect(
+    await imageWarnings({ manifests: [{ name: 'shop', sha256: '', url: null, packed }] }, [FORMER]),
+  ).toEqual([expect.stringContaining(`them: ${SHOP}.`)])
 })

@@ -13,7 +13,9 @@ import { noApiHere } from '../../../src/features/apps/apps.ts'
 import { chartSupplier } from '../../../src/features/apps/charts/archives.ts'
 import { chartProgress } from '../../../src/features/apps/charts/helm-job.ts'
 import { CONFIG_HASH } from '../../../src/features/apps/charts/release.ts'
-import { NO_OBJECTS_SHA256 } from '../../../src/features/apps/cli/remove.ts'
+import { templateFlags } from '../../../src/features/apps/cli/charts/preview.ts'
+import { wrapperObjects } from '../../../src/features/apps/cli/charts/release.ts'
+import { NO_OBJECTS_SHA256 } from '../../../src/features/apps/manifest-content.ts'
 import { PERMISSIONS } from '../../../src/host/api/remote-access.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
@@ -117,6 +119,44 @@ describe('muster app apply without Helm', () => {
     expect(daemon.orders).toEqual([])
   })
 
+  it.for([
+    ['twice', 'a: 1\na: 2'],
+    ['no-break space', 'a:\n\u00a0\u00a0b: 2'],
+  ] as const)('warns about a values file with "%s"', async ([words, text]) => {
+    expect((await apply(file('till.tgz', ARCHIVE), '-f', file('v.yaml', text))).stderr).toContain(words)
+  })
+
+  it('does not replace the release of another chart without --name', async () => {
+    lab().daemon.appsNow = [
+      {
+        name: 'till',
+        sha256: sha256Hex(''),
+        state: 'applied',
+        reason: null,
+        objects: wrapperObjects('till'),
+      },
+    ]
+    release = { ...release, chartName: 'postgresql' }
+    expect((await apply(file('till.tgz', ARCHIVE), '--yes')).stderr).toContain(
+      'is a release of the chart postgresql',
+    )
+    expect(lab().daemon.orders).toEqual([])
+  })
+
+  it('renders a preview as an upgrade, with the cluster’s version and APIs', () => {
+    expect(
+      templateFlags({ ...release, rendered: '' }, 'v1.36.3+k3s1', [
+        { apiVersion: 'a/v1', kind: 'B', namespaced: true },
+      ]),
+    ).toEqual([
+      '--skip-tests',
+      '--is-upgrade',
+      '--kube-version=v1.36.3+k3s1',
+      '--api-versions=a/v1',
+      '--api-versions=a/v1/B',
+    ])
+  })
+
   it('takes --version as the version of the chart', async () => {
     const { stdout } = await apply('oci://registry.example/till', '--version', '1.4.0', '--pull-in-cluster')
     expect(stdout).toContain('chart till 1.4.0')
@@ -134,6 +174,9 @@ describe('muster app apply without Helm', () => {
     ['larger than 768 KiB', () => [file('till.tgz', randomBytes(768 * 1024 + 1))]],
     ['the archive is damaged', () => [file('till.tgz', ARCHIVE.subarray(0, 50))]],
     ['not a YAML map', () => [file('till.tgz', ARCHIVE), '--values', file('v.yaml', 'a=1')]],
+    ['has a code fence', () => [file('till.tgz', ARCHIVE), '-f', file('v.yaml', '```yaml\na: 1\n```')]],
+    ['pass `--values FILE`', () => [file('till.tgz', ARCHIVE), '--set', 'a=1']],
+    ['needs Helm to pull this chart', () => ['shop/till']],
     ['cannot be combined', () => [file('till.tgz', ARCHIVE), 'values.yaml']],
     ['only for Helm charts', () => ['shop.yaml', '--values', 'values.yaml']],
     ['helm is not on the PATH', () => ['oci://registry.example/till']],

@@ -49,6 +49,7 @@ async function served(body: string | Buffer): Promise<string> {
 function becomes(state: AppReport['state'], reason: string | null = null): void {
   const { daemon } = lab()
   daemon.onOrder = () => {
+    if (daemon.manifestsTaken.length === 0) return
     const { name = '', text = '' } = daemon.manifestsTaken.at(-1) ?? {}
     daemon.appsNow = [{ name, sha256: sumOf(text), state, reason, objects: null }]
   }
@@ -227,8 +228,14 @@ describe('a change of the settings', () => {
       withManifest(old.name, old.sha256, distribution),
       withManifest(name, sumOf(HOURS), distribution),
       [{ name, sha256: sumOf(HOURS), text: HOURS }],
-      { routes: () => ({ apps: async () => [old], hasLeftovers: async () => false }) } as never,
-    )
+      {
+        routes: () => ({
+          apps: async () => [old],
+          hasLeftovers: async () => false,
+          servedKinds: async () => ({ kinds: [] }),
+        }),
+      } as never,
+    ).then((effects) => effects.warnings)
 
   it('warns of objects that a new text lacks', async () => {
     expect(await warnings('shop-1-4', 'k3s')).toEqual([

@@ -318,7 +318,10 @@ export class FakeDaemon implements DaemonView {
   }
 
   settings(): PlanSettings | null {
-    return this.planSettings
+    const { planSettings: plan, appsNow } = this
+    if (!plan?.settings.k3s || appsNow.length === 0) return plan
+    const manifests = appsNow.map(({ name, sha256 }) => ({ name, sha256, url: null }))
+    return { ...plan, settings: { ...plan.settings, k3s: { ...plan.settings.k3s, manifests } } }
   }
 
   loadBundle: FeatureHandlers['loadBundle'] = ({ path }, signal) => this.bundles.load(path, signal)

@@ -14,6 +14,7 @@ import {
   orphanNamespace,
   readHelmChart,
   releaseObjects,
+  renderedOf,
   revisionsOf,
 } from './release.ts'
 
@@ -56,10 +57,9 @@ export async function releaseReport(
     objects: objects.map((each) => appObjectSchema.parse(each)),
     keptOnUninstall: objects.filter(isKeptOnUninstall).map((each) => appObjectSchema.parse(each)),
     withData: await dataObjects(api, release, protect),
-    rendered:
-      current === undefined
-        ? null
-        : [current, ...current.hooks].map(({ manifest }) => manifest).join('\n---\n'),
+    rendered: current === undefined ? null : renderedOf(current),
+    chartName: current?.chart.metadata.name,
+    hasValues: Object.keys(current?.config ?? {}).length > 0,
     values: files.length > 0 ? files : [JSON.stringify(current?.config ?? {})],
   }
 }

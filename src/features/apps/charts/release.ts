@@ -51,6 +51,7 @@ export const readHelmChart = (api: Requests, name: string): Promise<HelmChart | 
 
 const contentSchema = z.object({
   info: section({ description: text }),
+  chart: section({ metadata: section({ name: text }) }),
   manifest: text,
   hooks: listOf(
     z.object({ name: text, manifest: text, events: listOf(text), last_run: section({ phase: text }) }),
@@ -72,6 +73,10 @@ const revisionSchema = z
     },
   }))
 type Revision = z.infer<typeof revisionSchema>
+
+/** Returns the YAML of a revision's objects and hooks. */
+export const renderedOf = (content: z.infer<typeof contentSchema>): string =>
+  [content, ...content.hooks].map(({ manifest }) => manifest).join('\n---\n')
 
 /** Lists the revisions that are not superseded, newest first. */
 export async function revisionsOf(api: Requests, { namespace, name }: ObjectName): Promise<Revision[]> {

@@ -1,4 +1,4 @@
-/** Distributes the images of `app apply --image` before the manifest is applied, and drops unused images afterwards. */
+/** Distributes the images of `app apply --image` before the manifest is applied. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { confirmAndSend, levelLines, raiseFor } from '../../../cli/framework/cluster-command.ts'
@@ -7,25 +7,20 @@ import { CliError } from '../../../cli/framework/errors.ts'
 import { sendFile } from '../../../cli/rollout/send-file.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
-import { type Archive, archivesInUse } from '../../../core/kubernetes/app-archives.ts'
+import { type Archive } from '../../../core/kubernetes/app-archives.ts'
 import type { Command } from '../../../core/plan/commands.ts'
-import { fullImageName } from '../../../core/status/apps/images.ts'
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
-import { APP_ROUTES } from '../api.ts'
-import { type AppOptions, warnAndAsk } from './change-app.ts'
+import { APP_ROUTES, HISTORY_ROUTES } from '../api.ts'
+import { keptImagesText } from '../app-report.ts'
+import { imagesNamedIn } from '../manifest-content.ts'
+import type { AppChange } from './change.ts'
+import { type AppOptions, changedMeanwhile, warnAndAsk } from './change-app.ts'
 import { type GivenArchive, openArchive } from './image-archive.ts'
 import { checkImages } from './image-checks.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
 
 /** The polling interval. Each machine answers at most one request per second. */
 const POLL_MS = 1_500
-
-/**
- * Returns every word of the manifest as a possible image name. Reading only the `image:` fields would miss images that
- * are named in custom resources or Helm values.
- */
-const imagesNamedIn = (manifest: string): Set<string> =>
-  new Set([...new Set(manifest.match(/\w[\w./:@-]{0,383}/g))].map(fullImageName))
 
 const change = (
   app: string,
@@ -77,12 +72,11 @@ export const archiveLine = ({ archive: { images, size } }: GivenArchive): string
   `${joinNames(images)} would be copied to all machines: ${inMebibytes(size)}`
 
 export async function bringImages(
-  app: string,
-  given: readonly GivenArchive[],
+  { name: app, uploads: given, reinstated }: AppChange,
   options: AppOptions,
   context: Context,
 ): Promise<void> {
-  if (given.length === 0) return
+  if (given.length + reinstated.length === 0) return
   if (options.yes !== true) {
     await warnAndAsk(await levelLines(change(app, null), options, context), options, context)
     await raiseFor(change(app, null), options, context)
@@ -94,8 +88,14 @@ export async function bringImages(
     await sendFile(file, false, client, context, archive)
     await confirmAndSend(change(app, archive), null, options, context)
   }
+  for (const archive of reinstated) {
+    await confirmAndSend(change(app, archive), null, options, context)
+    context.printNote(
+      `The earlier build of ${joinNames(archive.images)} is back. Running pods keep their image until they restart.`,
+    )
+  }
   await untilOnMachines(
-    given.map(({ archive }) => archive.sha256),
+    [...given.map(({ archive }) => archive), ...reinstated].map(({ sha256 }) => sha256),
     options,
     context,
   )
@@ -125,19 +125,34 @@ async function untilOnMachines(
   )
 }
 
-/** Removes the app's image archives that its manifest no longer uses. Returns whether there were any. */
-export async function dropUnusedImages(
-  app: string,
-  manifest: string,
+/** Throws if another command made the leader delete an upload before the manifest that needs it had arrived. */
+export async function requireImagesKept(
+  { name, uploads }: AppChange,
   options: AppOptions,
   context: Context,
-): Promise<boolean> {
-  const known = await context.connect(options).routes(APP_ROUTES).appImages({}).catch(nullFromOlderDaemon)
-  const own = known?.archives.filter((archive) => archive.app === app) ?? []
-  if (own.length === 0) return false
-  const kept = archivesInUse(own, imagesNamedIn(manifest))
-  const drop = own.filter((archive) => !kept.includes(archive)).map(({ sha256 }) => sha256)
-  if (drop.length > 0 && !options.dryRun)
-    await confirmAndSend(change(app, null, drop), null, options, context)
-  return drop.length > 0
+): Promise<void> {
+  if (uploads.length === 0) return
+  const { archives } = await context.connect(options).routes(APP_ROUTES).appImages({})
+  if (!uploads.every(({ archive }) => archives.some(({ sha256 }) => sha256 === archive.sha256)))
+    throw changedMeanwhile(name)
+}
+
+/** Removes the uploads of an app whose first `apply` was interrupted. Returns the result, or null if there are none. */
+export async function dropAbandonedImages(
+  app: string,
+  options: AppOptions,
+  context: Context,
+): Promise<string | null> {
+  const client = context.connect(options)
+  const known = await client.routes(APP_ROUTES).appImages({}).catch(nullFromOlderDaemon)
+  const history = await client.routes(HISTORY_ROUTES).appHistory({ app }).catch(nullFromOlderDaemon)
+  const kept = history?.versions.flatMap(({ archives }) => archives.map(({ sha256 }) => sha256)) ?? []
+  const drop =
+    known?.archives.flatMap((each) => (each.app === app && !kept.includes(each.sha256) ? each.sha256 : [])) ??
+    []
+  if (drop.length === 0) return null
+  if (options.dryRun) return `the images of ${app} would be removed`
+  const basis = { app: { name: app, sha256: null } }
+  const answer = await confirmAndSend(change(app, null, drop), null, { ...options, basis }, context)
+  return answer === keptImagesText(app) ? answer : `the images of ${app} are removed`
 }

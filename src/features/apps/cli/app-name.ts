@@ -2,6 +2,9 @@
 
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
+import { type AppObject, type AppReport, objectText } from '../app-report.ts'
+import type { Present, Target } from './change.ts'
+import { inBoth, objectsText, without } from './deletions.ts'
 
 const VERSION = /[-_.]v?\d+(\.\d+)+([-+.][\w.+-]*)?$/i
 
@@ -28,4 +31,74 @@ export function appNameOf(
   // were added through a configuration file can have such names.
   const [versioned, ...others] = present.filter((name) => new RegExp(`^${stem}-v?\\d+-\\d+(-|$)`).test(name))
   return versioned !== undefined && others.length === 0 ? versioned : stem
+}
+
+/** The kinds that unrelated apps often both define, for example through a common kustomize base. */
+const OFTEN_SHARED =
+  /^(Namespace|ConfigMap|\w*Secret|ServiceAccount|\w*Role(Binding)?|NetworkPolicy|ResourceQuota|LimitRange|\w+Class|CustomResourceDefinition|\w*Issuer|Certificate|Middleware)$/
+const isClaim = ({ kind }: AppObject): boolean => kind === 'PersistentVolumeClaim'
+const isWorkload = ({ kind }: AppObject): boolean =>
+  /^(Deployment|StatefulSet|DaemonSet|CronJob|Pod|HelmChart)$/.test(kind)
+
+/** Returns why two lists of objects are evidently different apps, or null if one may be an update of the other. */
+function difference(stored: readonly AppObject[], wanted: readonly AppObject[]): string | null {
+  const [common, dropped, added] = [inBoth(stored, wanted), without(stored, wanted), without(wanted, stored)]
+  if (dropped.length === 0) return null
+  if (common.length === 0) return 'has no objects in common with this manifest'
+  const isSwapped = (test: (object: AppObject) => boolean): boolean => dropped.some(test) && added.some(test)
+  const isDistinctive = ({ kind }: AppObject): boolean => !OFTEN_SHARED.test(kind)
+  if (
+    common.every(({ kind }) => kind === 'Namespace') ||
+    (isSwapped(isDistinctive) && !common.some(isDistinctive))
+  )
+    return `has only ${objectsText(common)} in common with this manifest`
+  const keepsEntrance =
+    common.some(({ kind }) => kind === 'Service') && !isSwapped(({ kind }) => kind === 'Service')
+  return isSwapped(isWorkload) && (dropped.some(isClaim) || !(keepsEntrance || common.some(isWorkload)))
+    ? `has ${objectsText(dropped.filter(isWorkload))} instead of ${objectsText(added.filter(isWorkload))}`
+    : null
+}
+
+function whyAnotherApp(
+  { objects: stored, state, reason }: AppReport,
+  { objects, chart }: Target,
+): string | null {
+  if (stored?.length === 0) return null
+  if (chart?.release.chartName && chart.release.chartName !== chart.name)
+    return `is a release of the chart ${chart.release.chartName}`
+  // Correcting the name, namespace or kind of an app's only object replaces nothing, because it never existed.
+  const isMisnamed =
+    /namespaces "[^"]*" not found|names no namespace|has no name|metadata\.name|no matches for kind|could not find/
+  const isAbsent = ({ namespace }: AppObject): boolean =>
+    stored?.length === 1 ||
+    (reason ?? '').includes(namespace === null ? 'names no namespace' : `"${namespace}" not found`)
+  if (state === 'refused' && isMisnamed.test(reason ?? '') && stored?.every(isAbsent)) return null
+  return (
+    difference(stored ?? [], objects) ??
+    (chart?.wanted ? difference(chart.release.objects, chart.wanted) : null)
+  )
+}
+
+/** Throws if a derived name would replace a different app, or make a second app of an existing one. */
+export function refuseMistakenName({ name, old, others }: Present, target: Target): void {
+  const why = old && whyAnotherApp(old, target)
+  if (why)
+    throw new UsageError(
+      `an app named ${name} already exists, and ${why}`,
+      `to update the app, pass the same --namespace as before; to add a separate app, choose a different --name. Passing \`--name ${name}\` replaces the existing app, and deletes its objects`,
+    )
+  const owner = old === undefined ? others.find((app) => sharedWith(app, target.objects) !== null) : undefined
+  if (owner !== undefined)
+    throw new UsageError(
+      `${sharedWith(owner, target.objects)}`,
+      `\`--name ${owner.name}\` updates that app; \`--name ${name}\` adds a second one anyway`,
+    )
+}
+
+/** Warns if another app defines the same objects. Namespace objects do not count, because apps often share them. */
+export function sharedWith({ name, objects }: AppReport, wanted: readonly AppObject[]): string | null {
+  const [first, ...rest] = inBoth(wanted, objects ?? []).filter(({ kind }) => kind !== 'Namespace')
+  if (first === undefined) return null
+  const more = rest.length === 0 ? '' : ` and ${rest.length} more of these objects`
+  return `the app ${name} already has ${objectText(first)}${more}: two apps would overwrite each other`
 }

@@ -4,6 +4,7 @@ import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { addAppApply } from './apply.ts'
+import { addAppHistory } from './history.ts'
 import { addAppList } from './list.ts'
 import { addAppRemove } from './remove.ts'
 
@@ -13,12 +14,13 @@ export function addApp(program: Command, context: Context): Command {
     .usage('<command> [options]')
     .helpCommand(false)
     .helpGroup(HELP_GROUPS.apps)
-    .summary('apply, list and remove Kubernetes manifests')
+    .summary('apply, list, roll back and remove Kubernetes manifests')
     .description(
       'Manages apps. An app is a Kubernetes manifest that the cluster keeps applied. These commands change no other settings, and do not restart Kubernetes.',
     )
   addAppApply(app, context)
   addAppList(app, context)
+  addAppHistory(app, context)
   addAppRemove(app, context)
   return app
 }

@@ -12,6 +12,7 @@ import {
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { withVolumeBackupOption } from '../../../cli/framework/feature.ts'
 import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
@@ -23,6 +24,7 @@ import type { AppReport } from '../app-report.ts'
 
 export interface AppOptions extends CommandOptions {
   readonly dryRun?: true
+  readonly skipVolumeBackup?: true
   readonly timeout: string
 }
 
@@ -30,7 +32,7 @@ export interface AppOptions extends CommandOptions {
 const POLL_MS = 750
 
 export const withAppOptions = (command: CliCommand): CliCommand =>
-  withYesOption(withCommandOptions(command))
+  withVolumeBackupOption(withYesOption(withCommandOptions(command)))
     .option('--dry-run', 'show and validate the changes without applying them')
     .option('--timeout <duration>', 'how long to wait for Kubernetes', '5m')
 
@@ -83,10 +85,13 @@ export async function sendManifest(
   const client = context.connect(options)
   const taken = text === null ? null : await client.takeManifest({ name, text })
   if (taken?.ok === false) throw new CliError('MUSTER_E_REFUSED', taken.message, taken.hint)
-  const now = (await client.routes(APP_ROUTES).apps({})).find((app) => app.name === name)?.sha256 ?? null
-  if (now !== seen) throw changedMeanwhile(name)
   const file = taken === null ? null : { url: null, sha256: taken.sha256 }
-  await confirmAndSend({ verb: 'manifest', name, file }, null, options, context)
+  await confirmAndSend(
+    { verb: 'manifest', name, file },
+    null,
+    { ...options, basis: { app: { name, sha256: seen } } },
+    context,
+  )
 }
 
 /** Asks the leader to validate a manifest change as a dry run. Kubernetes may still reject the objects later. */
@@ -106,7 +111,7 @@ export const changedMeanwhile = (name: string): CliError =>
 
 /** Waits until Kubernetes applies or rejects the manifest. `doing` describes the operation in the timeout error. */
 export async function settled(
-  { name, sha256 }: Pick<AppReport, 'name' | 'sha256'>,
+  { name, sha256, seen }: Pick<AppReport, 'name' | 'sha256'> & { readonly seen: string | null },
   doing: string,
   options: AppOptions,
   context: Context,
@@ -125,8 +130,9 @@ export async function settled(
         throw error
       })
     const app = apps?.find((each) => each.name === name && each.sha256 === sha256) ?? null
-    // If an earlier poll listed this manifest version and the latest poll does not, someone else has changed the app.
-    if (app === null && apps !== null && last !== null) throw changedMeanwhile(name)
+    // A member that lags behind lists the version from before the command (`seen`), but never a third version.
+    const isBehind = last === null && (apps?.find((each) => each.name === name)?.sha256 ?? null) === seen
+    if (app === null && apps !== null && !isBehind) throw changedMeanwhile(name)
     if (app !== null && app.state !== 'pending') return app
     if (app?.reason != null && app.reason !== last?.reason) context.printNote(`not yet: ${app.reason}`)
     last = app ?? last

@@ -12,10 +12,10 @@ import { plain } from '../../../cli/terminal/plain.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppReport, HELM_FAILED } from '../app-report.ts'
+import { NO_OBJECTS_SHA256 } from '../manifest-content.ts'
 import { releaseOf } from './charts/release.ts'
 import { objectsText, straysOf } from './deletions.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
-import { NO_OBJECTS_SHA256 } from './remove.ts'
 
 const HELP = `
 An app's state is applied, pending, refused, removing or incomplete. "applied" means that all its objects exist in

@@ -17,14 +17,11 @@ import { fetchBytes } from '../../../host/downloads/fetch-text.ts'
 import { type AppObject, groupOf } from '../app-report.ts'
 import type { ManifestSource } from './folders.ts'
 import { expand, renderKustomization } from './folders.ts'
-import { inNamespace } from './namespace.ts'
 
 export interface GivenManifest {
   /** The name of the manifest's file or folder. Null if the manifest came from stdin or from several sources. */
   readonly fileName: string | null
   readonly text: string
-  /** The SHA-256 of the manifest's text after character decoding, so it can differ from the file's own SHA-256. */
-  readonly sha256: string
   readonly objects: readonly AppObject[]
 }
 
@@ -33,14 +30,13 @@ const DOWNLOAD_MS = 5 * 60_000
 
 export interface SourceOptions {
   readonly checksum?: string
-  readonly namespace?: string
   readonly recursive?: true
 }
 
 /** Joins the sources into one manifest. The text of a single file stays unchanged, and so does its checksum. */
 export async function manifestFrom(
   paths: readonly string[],
-  { checksum, namespace, recursive }: SourceOptions,
+  { checksum, recursive }: SourceOptions,
   context: Context,
 ): Promise<GivenManifest> {
   const sources = (await Promise.all(paths.map((path) => expand(path, recursive === true, context)))).flat()
@@ -61,8 +57,7 @@ export async function manifestFrom(
       throw new UsageError(`the app ${TOO_LARGE.message}`, 'split its files into several apps')
     found.push(reading.objects)
   }
-  const { text, objects } =
-    namespace === undefined ? { text: joined, objects: found.flat() } : inNamespace(joined, namespace)
+  const objects = found.flat()
   if (objects.length === 0)
     throw new UsageError(
       'the manifest contains no Kubernetes objects',
@@ -70,7 +65,7 @@ export async function manifestFrom(
     )
   const fileName =
     paths.length === 1 ? nameOf(sources.find((each) => each.isKustomization)?.path ?? paths[0] ?? '-') : null
-  return { fileName, text, sha256: sha256Hex(text), objects: objects.map(appObjectOf) }
+  return { fileName, text: joined, objects: objects.map(appObjectOf) }
 }
 
 function nameOf(path: string): string | null {
@@ -165,7 +160,7 @@ async function read(source: string, label: string, { io }: Context): Promise<Buf
     const why = code === 'ENOENT' ? 'does not exist' : `cannot be read: ${errorText(error)}`
     throw new UsageError(
       `${label} ${why}`,
-      'specify a file, a folder, an https:// URL, or - for the standard input',
+      'specify a file, a folder, an https:// URL, or - for the standard input; for a Helm chart in a repository, add --version',
     )
   }
   return Buffer.concat(chunks)

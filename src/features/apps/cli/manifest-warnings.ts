@@ -1,12 +1,17 @@
 /** Warns about Kubernetes objects that a settings change through `muster config` would delete. */
 
+import type { CliFeature } from '../../../cli/framework/feature.ts'
 import type { LocalManifest } from '../../../config/cluster/manifests.ts'
+import { chartOfManifest, hasValues } from '../../../config/manifest/chart-manifest.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { DaemonApiError } from '../../../host/api/errors.ts'
+import { backupLines, claimsToBackUp, withClaimBackups } from '../../volumes/cli/claim-deletion.ts'
 import { APP_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppObject } from '../app-report.ts'
+import { wholeApp } from '../manifest-content.ts'
+import { unknownPreview } from './charts/preview.ts'
 import { installableRelease } from './charts/release.ts'
 import {
   deletionLines,
@@ -18,6 +23,22 @@ import {
   without,
 } from './deletions.ts'
 import { appObjectOf } from './manifest-source.ts'
+import { scoped, servedKinds } from './namespace.ts'
+
+export const manifestEffects: Required<CliFeature>['settingsEffects'] = async (
+  current,
+  wanted,
+  brought,
+  options,
+  context,
+) => {
+  const { warnings, atRisk } = await manifestWarnings(current, wanted, brought, context.connect(options))
+  const claims = await claimsToBackUp(atRisk, options, context)
+  return {
+    warnings: [...warnings, ...backupLines(claims, options)],
+    protect: (send) => withClaimBackups(claims, options, context, send),
+  }
+}
 
 /**
  * Warns about Kubernetes objects that would be deleted because the new settings change or remove a manifest.
@@ -28,31 +49,42 @@ export async function manifestWarnings(
   wanted: ClusterSettings,
   brought: readonly LocalManifest[],
   client: DaemonClient,
-): Promise<string[]> {
+): Promise<{ warnings: string[]; atRisk: AppObject[] }> {
   const next = wanted.k3s?.manifests ?? []
   const changed = (current.k3s?.manifests ?? []).filter(
     ({ name, sha256 }) => !next.some((each) => each.name === name && each.sha256 === sha256),
   )
   const added = next.filter(({ name }) => !current.k3s?.manifests?.some((each) => each.name === name))
   const warnings: string[] = []
-  for (const { name } of added)
-    if (await client.routes(APP_ROUTES).hasLeftovers({ app: name }).catch(nullFromOlderDaemon))
-      warnings.push(leftoverDeletions(name))
-  for (const { name, sha256, chart } of brought) {
+  const atRisk: AppObject[] = []
+  for (const { name } of added) {
+    if (!(await client.routes(APP_ROUTES).hasLeftovers({ app: name }).catch(nullFromOlderDaemon))) continue
+    warnings.push(leftoverDeletions(name))
+    atRisk.push(...wholeApp(name))
+  }
+  for (const { name, sha256, text, chart } of brought) {
     if (chart === undefined || current.k3s?.manifests?.some((each) => each.sha256 === sha256)) continue
-    if ((await installableRelease({ name, namespace: chart.namespace }, client)).rendered !== null)
+    const release = await installableRelease({ name, namespace: chart.namespace }, client)
+    if (release.rendered === null) continue
+    warnings.push(`Helm upgrades the release ${name}, and deletes the objects that its chart no longer has.`)
+    atRisk.push(...unknownPreview('', release).atRisk)
+    if (release.hasValues && !hasValues(chartOfManifest(name, text)?.values ?? []))
       warnings.push(
-        `Helm upgrades the release ${name}, and deletes the objects that its chart no longer has.`,
+        `The entry of ${name} has no values, so Helm keeps the previous ones. To reset them, set one value to its default.`,
       )
   }
-  if (changed.length === 0) return warnings
+  if (changed.length === 0) return { warnings, atRisk }
+  const kinds = await servedKinds(client)
   const apps =
     (await client.routes(APP_ROUTES).apps({ objects: '1', check: ALL_APPS }).catch(nullFromOlderDaemon)) ?? []
   const objectsOf = (sha256: string): readonly AppObject[] | null => {
     const text = brought.find((each) => each.sha256 === sha256)?.text
     const reading = text === undefined ? null : readManifest(Buffer.from(text), '')
-    if (reading?.kind === 'manifest') return reading.objects.map(appObjectOf)
-    return apps.find((app) => app.sha256 === sha256)?.objects ?? null
+    const objects =
+      reading?.kind === 'manifest'
+        ? reading.objects.map(appObjectOf)
+        : apps.find((app) => app.sha256 === sha256)?.objects
+    return objects?.map((object) => scoped(object, kinds)) ?? null
   }
   const staying = apps.filter(({ name }) => !changed.some((each) => each.name === name))
   const deletions = changed.flatMap(({ name, sha256 }) => {
@@ -60,11 +92,14 @@ export async function manifestWarnings(
     const successor = next.find((each) => each.name === name)
     if (successor !== undefined) {
       const after = objectsOf(successor.sha256)
+      if (before === null || after === null) atRisk.push(...(before ?? wholeApp(name)))
       if (before === null) return [unknownDeletions(name)]
       if (after === null)
         return [`Objects that are no longer in the manifest ${name} will be deleted, with their volumes.`]
       const app = apps.find((each) => each.name === name)
-      return fateOf(without(before, after), app, staying, lacksHeading(name)).lines
+      const { deleted, lines } = fateOf(without(before, after), app, staying, lacksHeading(name))
+      atRisk.push(...deleted)
+      return lines
     }
     const renamed = added.find(
       (each) =>
@@ -79,6 +114,7 @@ export async function manifestWarnings(
         `The manifest ${name} is removed, and k3s leaves its objects. \`muster app remove ${name}\` would delete them.`,
         ...keep,
       ]
+    atRisk.push(...(before ?? wholeApp(name)))
     const lines = deletionLines(before ?? [], staying)
     return [
       `The manifest ${name} is removed, and k0s deletes its objects${before === null ? ', with their volumes.' : ':'}`,
@@ -86,7 +122,7 @@ export async function manifestWarnings(
       ...keep,
     ]
   })
-  return [...warnings, ...deletions]
+  return { warnings: [...warnings, ...deletions], atRisk }
 }
 
 /** Converts an API error to null, because older daemons lack the app routes. @until 15 */

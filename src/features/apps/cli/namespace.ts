@@ -1,16 +1,40 @@
 /** Implements `--namespace` for manifests, with the rules of `kubectl apply --namespace`. */
 import { UsageError } from '../../../cli/framework/errors.ts'
+import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 import { insertNamespace } from '../../../config/manifest/kubernetes-yaml.ts'
 import { at } from '../../../config/manifest/object-checks.ts'
 import { type ManifestObject, objectOf, valuesOf } from '../../../config/manifest/read-manifest.ts'
-import { groupOf, objectText } from '../app-report.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
+import { WORKLOAD_ROUTES } from '../api.ts'
+import { type AppObject, type AppReport, groupOf, objectText, type ServedKind } from '../app-report.ts'
 
-/**
- * Common cluster-scoped kinds as GROUP/KIND, which get no namespace. A kind that is missing here does no harm, because
- * k3s and k0s ignore the namespace of a cluster-scoped object.
- */
+/** Common cluster-scoped kinds as GROUP/KIND. They are used only for kinds that the cluster has not reported. */
 const CLUSTER_SCOPED =
   /^(.*\.k8s\.io)?\/(Namespace|Node|PersistentVolume|ClusterRole(Binding)?|CustomResourceDefinition|APIService|CSIDriver|\w+Class|\w+WebhookConfiguration|\w+AdmissionPolicy(Binding)?)$/
+
+/** Returns the kinds that the cluster serves, or none if it cannot tell. */
+export const servedKinds = (client: DaemonClient): Promise<readonly ServedKind[]> =>
+  client
+    .routes(WORKLOAD_ROUTES)
+    .servedKinds()
+    .then(
+      ({ kinds }) => kinds,
+      (error: unknown) => (isUnknownRoute(error) ? [] : Promise.reject(error)),
+    )
+
+const hasNamespace = (group: string, kind: string, kinds: readonly ServedKind[]): boolean =>
+  kinds.find((each) => each.kind === kind && groupOf(each.apiVersion) === group)?.namespaced ??
+  !CLUSTER_SCOPED.test(`${group}/${kind}`)
+
+/** Removes the namespace of a cluster-scoped object, which Kubernetes ignores. */
+export const scoped = (object: AppObject, kinds: readonly ServedKind[]): AppObject =>
+  hasNamespace(object.group, object.kind, kinds) ? object : { ...object, namespace: null }
+
+export const scopedApp = (app: AppReport, kinds: readonly ServedKind[]): AppReport => ({
+  ...app,
+  objects: app.objects?.map((object) => scoped(object, kinds)) ?? null,
+  strays: app.strays?.map((stray) => ({ ...stray, object: scoped(stray.object, kinds) })),
+})
 
 export function namespaceName(name: string): string {
   if (/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/.test(name)) return name
@@ -21,15 +45,19 @@ export function namespaceName(name: string): string {
 }
 
 /** Sets the namespace of each object that has none. Throws if an object specifies a different namespace. */
-export function inNamespace(text: string, namespace: string): { text: string; objects: ManifestObject[] } {
+export function inNamespace(
+  text: string,
+  namespace: string,
+  kinds: readonly ServedKind[] = [],
+): { text: string; objects: ManifestObject[] } {
   const customKinds = valuesOf(text)
     .filter(
       (value) => at(value, 'kind') === 'CustomResourceDefinition' && at(value, 'spec', 'scope') === 'Cluster',
     )
     .map((value) => `${at(value, 'spec', 'group')}/${at(value, 'spec', 'names', 'kind')}`)
   const isNamespaced = (value: unknown): boolean => {
-    const kind = `${groupOf(String(at(value, 'apiVersion')))}/${at(value, 'kind')}`
-    return !CLUSTER_SCOPED.test(kind) && !customKinds.includes(kind)
+    const [group, kind] = [groupOf(String(at(value, 'apiVersion'))), String(at(value, 'kind'))]
+    return hasNamespace(group, kind, kinds) && !customKinds.includes(`${group}/${kind}`)
   }
   const changed = insertNamespace(text, namespace, isNamespaced)
   const objects = valuesOf(changed).flatMap((value) => objectOf(value) ?? [])

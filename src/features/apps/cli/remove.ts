@@ -7,8 +7,15 @@ import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
-import { sha256Hex } from '../../../host/base/files/checksum.ts'
-import { dropUnusedImages } from './app-images.ts'
+import { parseDuration } from '../../../cli/terminal/duration.ts'
+import {
+  backupLines,
+  claimsToBackUp,
+  untilClaimsDeleted,
+  withClaimBackups,
+} from '../../volumes/cli/claim-deletion.ts'
+import { NO_OBJECTS, NO_OBJECTS_SHA256, wholeApp } from '../manifest-content.ts'
+import { dropAbandonedImages } from './app-images.ts'
 import {
   type AppOptions,
   checked,
@@ -23,13 +30,11 @@ import {
 import { isChartApp, releaseOf } from './charts/release.ts'
 import { fateOf, without } from './deletions.ts'
 
-const NO_OBJECTS = '# This app is being removed.\napiVersion: v1\nkind: List\nitems: []\n'
-export const NO_OBJECTS_SHA256 = sha256Hex(NO_OBJECTS)
-
 const HELP = `
-All objects of the app are deleted together with their volumes, on both k3s and k0s. The command lists them and asks for
-confirmation first. If it is interrupted, \`muster app list\` shows the app as "removing"; run the command again to
-finish.
+All objects of the app are deleted together with their volumes, on both k3s and k0s. The command lists them, asks for
+confirmation, and backs up the volumes first. \`muster app rollback\` brings the app back.
+
+If the command is interrupted, \`muster app list\` shows the app as "removing"; run the command again to finish.
 ${COMMAND_HELP} The output also contains "name" and "deleted". "deleted" is a list of {"group", "kind", "namespace",
 "name"}, or null if unknown.`
 
@@ -46,14 +51,11 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   const apps = await presentApps(options, context)
   const app = apps.find((each) => each.name === name)
   if (app === undefined) {
-    // An app can have images but no manifest, if its first `apply` was interrupted or `muster config`
-    // removed the manifest.
-    if (await dropUnusedImages(name, '', options, context)) {
-      const message = `the images of ${name} ${options.dryRun ? 'would be' : 'are'} removed`
+    const message = await dropAbandonedImages(name, options, context)
+    if (message !== null)
       return options.json
         ? context.printJson({ ok: true, message, name, deleted: [] })
         : context.print(message)
-    }
     const names = apps.map((each) => each.name)
     const hint =
       names.length === 0
@@ -73,10 +75,12 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     heading,
   )
   const deleted = app.objects && fate.deleted
-  const warnings =
+  const claims = await claimsToBackUp(deleted ?? wholeApp(name), options, context)
+  const losses =
     deleted === null
       ? [`No server can tell which objects ${name} has. Kubernetes deletes all of them, with their volumes.`]
       : fate.lines
+  const warnings = [...losses, ...backupLines(claims, options)]
   const print = (message: string, more: readonly string[] = []): void =>
     options.json
       ? context.printJson({ ok: true, message, name, deleted })
@@ -85,10 +89,18 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     await requireManifestAccepted(name, NO_OBJECTS_SHA256, options, context)
   if (options.dryRun) return print(`${name} would be removed`, warnings)
   await warnAndAsk(warnings, options, context)
-  if (app.sha256 !== NO_OBJECTS_SHA256) await sendManifest(name, NO_OBJECTS, app.sha256, options, context)
+  if (app.sha256 !== NO_OBJECTS_SHA256)
+    await withClaimBackups(claims, options, context, () =>
+      sendManifest(name, NO_OBJECTS, app.sha256, options, context),
+    )
   context.printNote(`Waiting for Kubernetes to delete the objects of ${name}.`)
   const doing = `deleted the objects of ${name}`
-  const { state, reason } = await settled({ name, sha256: NO_OBJECTS_SHA256 }, doing, options, context)
+  const { state, reason } = await settled(
+    { name, sha256: NO_OBJECTS_SHA256, seen: app.sha256 },
+    doing,
+    options,
+    context,
+  )
   if (state === 'refused')
     throw new CliError(
       'MUSTER_E_REFUSED',
@@ -115,7 +127,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
         `run \`helm uninstall ${name} --namespace ${after.orphanNamespace}\`, with --no-hooks if a hook fails. Then remove the app again`,
       )
   }
-  await dropUnusedImages(name, '', options, context)
   await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)
+  await untilClaimsDeleted(claims, parseDuration(options.timeout), options, context)
   print(`${name} is removed`)
 }

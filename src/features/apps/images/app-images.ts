@@ -13,6 +13,8 @@ import type { Containerd, StoredImage } from './containerd.ts'
 
 export interface AppImagesOptions extends Pick<FeatureContext, 'content' | 'driver' | 'clock' | 'log'> {
   readonly architecture: string
+  /** False on a server without a kubelet, which only stores the archives. */
+  runsPods(): boolean
   containerd(stopped: AbortSignal): Containerd | null
 }
 
@@ -23,8 +25,12 @@ export const imageReportSchema = z.object({
   /** The checksums of the container image archives that this machine has imported into containerd or does not need. */
   ready: z.array(z.string().max(64)),
   faults: z.record(z.string().max(64), z.string().max(REASON_MAX)),
+  isDiskLow: z.boolean().optional(),
 })
 export type ImageReport = z.infer<typeof imageReportSchema>
+
+const NO_CONTAINERD =
+  'the containerd of k3s or k0s is not running, and muster cannot import images into another container runtime'
 
 const POLL_MS = 3_000
 const RETRY_MS = 20_000
@@ -37,11 +43,14 @@ export class AppImages {
   /** The image archive downloads in progress, keyed by the archive's checksum. */
   readonly #fetches = new Map<string, AbortController>()
   readonly #errors = new Map<string, string>()
-  #ready: string[] = []
+  #ready: { of: string; sums: string[] } = { of: '', sums: [] }
+  /** When containerd was last seen, or when the daemon started. */
+  #containerdAt: number
   #done = { of: '', until: 0 }
 
   constructor(options: AppImagesOptions) {
     this.#options = options
+    this.#containerdAt = options.clock.monotonic()
     this.#loop = new ControllerLoop({
       reconcile: () => this.#reconcile().then(() => POLL_MS),
       onError: (error, failures) => {
@@ -55,14 +64,26 @@ export class AppImages {
   report(): ImageReport {
     return {
       architecture: this.#options.architecture,
-      ready: this.#ready,
+      // An archive that was added again takes its tags back, so a result for another list of archives is outdated.
+      ready:
+        this.#ready.of ===
+        this.#options.driver
+          .plan()
+          ?.archives?.map(({ sha256 }) => sha256)
+          .join()
+          ? this.#ready.sums
+          : [],
       faults: Object.fromEntries(this.#errors),
     }
   }
 
   problems(): HostProblem[] {
-    const failing =
-      this.#options.driver.plan()?.archives?.filter(({ sha256 }) => this.#errors.has(sha256)) ?? []
+    const { driver, clock } = this.#options
+    const mayBeStarting = clock.monotonic() - this.#containerdAt < AGAIN_MS
+    const failing = (driver.plan()?.archives ?? []).filter(
+      ({ sha256 }) =>
+        this.#errors.has(sha256) && !(mayBeStarting && this.#errors.get(sha256) === NO_CONTAINERD),
+    )
     return failing.slice(0, 1).map(({ app, images, sha256 }) => ({
       code: `app.no-image.${app}`,
       severity: 'warning',
@@ -83,6 +104,7 @@ export class AppImages {
     const { archives = [] } = planned
     // Do not contact containerd if no app image was ever uploaded to the cluster: there is nothing to import or delete.
     const containerd = planned.archives === undefined ? null : this.#options.containerd(this.#loop.stopped)
+    if (containerd !== null) this.#containerdAt = clock.monotonic()
     const sums = archives.map(({ sha256 }) => sha256)
     const of = [containerd !== null, ...sums].join()
     if (of === this.#done.of && clock.monotonic() < this.#done.until) return
@@ -97,8 +119,11 @@ export class AppImages {
     for (const archive of archives) {
       const names = archive.images.filter((name) => sources.get(name)?.sha256 === archive.sha256)
       if (names.length === 0 || (await this.#provide(archive, names, containerd))) ready.push(archive.sha256)
+      // Also store an archive whose tags a newer archive has taken, because a rollback may need it.
+      const isSuperseded = names.length === 0 && archive.architectures.includes(architecture)
+      if (isSuperseded && (await content.find(archive.sha256)) === null) this.#fetch(archive)
     }
-    this.#ready = ready
+    this.#ready = { of: sums.join(), sums: ready }
     for (const sha256 of ready) this.#errors.delete(sha256)
     const isTidy = containerd === null || (await this.#removeOthers(containerd, new Set(sources.keys())))
     if (isTidy && ready.length === sums.length) done.until += AGAIN_MS
@@ -112,7 +137,9 @@ export class AppImages {
     const { sha256, app } = archive
     const path = await this.#options.content.find(sha256)
     if (path === null) this.#fetch(archive)
-    if (path === null || containerd === null) return path !== null
+    else if (containerd === null && !this.#options.runsPods()) return true
+    else if (containerd === null) this.#setError(sha256, NO_CONTAINERD)
+    if (path === null || containerd === null) return false
     const stored = await containerd.images()
     if (names.every((name) => stored.some((one) => one.name === name && one.archive === sha256))) return true
     try {

@@ -120,7 +120,7 @@ export class OrderRun {
     const { method } = volume.policy
     if (kind === 'save') {
       if (method === null) throw new Error('an annotation on the claim disables its backups')
-      await backUp(server, volume, method, work)
+      await backUp(server, volume, this.#order.isFinal ? { kind: 'stopped' } : method, work)
     } else if (snapshot !== null) {
       await this.#clear(snapshot, work.signal)
       await this.#fetch(await this.#localSource(snapshot, work), work)

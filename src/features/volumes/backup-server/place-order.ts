@@ -2,6 +2,7 @@
 
 import { randomUUID } from 'node:crypto'
 import { joinNames } from '../../../core/base/join-names.ts'
+import { backupsOfFreshVolume } from '../core/claims.ts'
 import { backupServerOf, homeFor } from '../core/jobs.ts'
 import type { FoundBackups, Planned, VolumeRequest } from '../core/listing.ts'
 import { HOW } from '../core/policy.ts'
@@ -236,7 +237,7 @@ async function targetOf(
 async function backupFor(
   server: BackupServer,
   request: VolumeRequest,
-  { claim, record }: LocalVolume,
+  { claim, name, record }: LocalVolume,
   signal: AbortSignal,
   isAutomatic: boolean,
 ) {
@@ -245,8 +246,11 @@ async function backupFor(
     chooseSnapshot(backups, { at: request.at, live }, record?.cluster ?? cluster, now)
   // If a server's disk has exactly the requested backup, use it without waiting for the S3 bucket to be listed.
   const local = request.at === null ? null : await findBackups(server, claim, signal, true)
-  const found =
+  const listed =
     local !== null && choose(local)?.at === request.at ? local : await findBackups(server, claim, signal)
+  const fresh =
+    request.at === null && !isAutomatic ? backupsOfFreshVolume(listed.backups, { name, record }) : []
+  const found = { ...listed, backups: listed.backups.filter((each) => !fresh.includes(each)) }
   const { backups, silent } = found
   const backup = choose(found)
   const warnings = silent.map(({ name, why }) => `the backups on ${name} could not be listed: ${why}`)
@@ -262,6 +266,10 @@ async function backupFor(
     throw new VolumeError(
       `muster cannot determine which backup to restore: ${[...doubts, ...warnings].join('; ')}`,
       `choose a backup from \`muster volume list ${claim}\`, and restore it with \`muster volume restore ${claim}\``,
+    )
+  if (fresh.length > 0)
+    warnings.push(
+      `${claim} was recently recreated, so this backup is of the deleted claim. To restore the new volume instead, pass --at with a time from \`muster volume list ${claim}\``,
     )
   if (choose(found, true) !== backup)
     warnings.push('there is a newer live copy, which you can select with --live')

@@ -35,6 +35,8 @@ const orderSchema = z.object({
   progress: z.string(),
   /** True if the user has confirmed that the volume shrank on purpose, so the backup is not flagged as data loss. */
   acceptsSize: z.boolean().optional(),
+  /** True for the backup of a deleted claim, whose pods have ended. */
+  isFinal: z.boolean().optional(),
   isCancelled: z.boolean().optional(),
 })
 export type Order = Inferred<typeof orderSchema>

@@ -137,5 +137,8 @@ const lastValue = (args: readonly string[], name: string): string | null =>
   parseFlags(splitKubeletArguments(args).own, RESERVED.k0s.letters).findLast((flag) => flag.name === name)
     ?.value ?? null
 
-export const hasNode = ({ role, settings }: KubernetesOrder): boolean =>
+export const hasNode = ({
+  role,
+  settings,
+}: { readonly role: string } & Pick<KubernetesOrder, 'settings'>): boolean =>
   role === 'agent' || lastValue(settings.server.args, 'enable-worker') !== 'false'

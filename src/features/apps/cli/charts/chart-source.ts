@@ -3,9 +3,7 @@
 import { existsSync } from 'node:fs'
 import { mkdtempDisposable, readdir, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { basename, join, relative } from 'node:path'
-import { gunzipSync, gzipSync } from 'node:zlib'
-import { packTar, unpackTar } from 'modern-tar'
+import { basename, dirname, join, relative } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
 import { downloaderEnvironment } from '../../../../cli/config/release-downloads.ts'
@@ -17,10 +15,13 @@ import {
   type ChartReference,
   chartError,
   EXACT_VERSION,
+  valuesWarnings,
 } from '../../../../config/manifest/chart-manifest.ts'
+import { joinNames } from '../../../../core/base/join-names.ts'
 import { decodeText } from '../../../../host/base/files/text-encoding.ts'
 import { runProgram } from '../../../../host/base/run-program.ts'
 import { bytesFrom } from '../manifest-source.ts'
+import { chartFiles, packChart, possibleValues, unreadValues } from './chart-files.ts'
 
 export interface ChartOptions {
   readonly values?: readonly string[]
@@ -37,9 +38,8 @@ export interface GivenChart extends Chart {
 }
 
 const HELM_MS = 5 * 60_000
-/** Helm's own limit for an unpacked chart. */
-const UNPACKED_BYTES_MAX = 100 * 1024 ** 2
-const FORMS = 'pass one chart: a .tgz archive, a folder with Chart.yaml, an oci:// URL, or a name with --repo'
+const FORMS =
+  'pass one chart: a .tgz archive, a folder with Chart.yaml, an oci:// URL, REPOSITORY/CHART, or a name with --repo'
 
 /** Returns null if the sources are not a chart. */
 export async function chartFrom(
@@ -53,7 +53,7 @@ export async function chartFrom(
   if (sources.length > 1 && sources.some((each) => formOf(each, options) !== null))
     throw new UsageError(
       'a Helm chart cannot be combined with other files',
-      `${FORMS}; pass its values with --values`,
+      `${FORMS}; pass its values with --values, and the release’s name with --name`,
     )
   if (form !== 'remote' && hasRemoteOption)
     throw new UsageError(
@@ -61,7 +61,7 @@ export async function chartFrom(
       'omit the option',
     )
   if (form === null && options.values !== undefined)
-    throw new UsageError('--values is only for Helm charts', FORMS)
+    throw new UsageError('--values is only for Helm charts', `pass manifests without -f, or ${FORMS}`)
   if (form === null) return null
   if (form !== 'archive' && options.checksum !== undefined)
     throw new UsageError(
@@ -69,36 +69,41 @@ export async function chartFrom(
       'omit it, or pass the .tgz file or its URL',
     )
   const values = await Promise.all((options.values ?? []).map((path) => valuesFrom(path, context)))
-  const source = await READERS[form](first, options, context)
+  const source = await READERS[form](first, options, context, values)
   const error = chartError({ source, values })
   if (error !== null) throw new UsageError(error.message, error.hint)
-  const identity =
-    'chart' in source ? { name: basename(source.chart), version: source.version } : await identify(source)
-  return { ...identity, source, values }
+  const chart = await identified({ source, values })
+  const exposed = [
+    ...(form === 'remote' || 'chart' in source ? [] : possibleValues(await chartFiles(source))),
+    ...(options.values ?? []).filter((path) => relative(first, path) === 'values.yaml'),
+  ]
+  if (exposed.length > 0)
+    context.printNote(
+      `warning: read-only keys can read the chart’s files, including ${exposed.join(', ')}. Keep secret values outside the chart, or list their files in .helmignore`,
+    )
+  return chart
 }
 
-function formOf(source: string, { repo, version }: ChartOptions): keyof typeof READERS | null {
+function formOf(source: string, { repo, version, values }: ChartOptions): keyof typeof READERS | null {
   if (repo !== undefined || source.startsWith('oci://')) return 'remote'
   if (existsSync(join(source, 'Chart.yaml'))) return 'folder'
   if (CHART_ARCHIVE.test(source)) return 'archive'
   // REPOSITORY/CHART refers to a repository from `helm repo add`.
-  return version !== undefined && /^[\w-]+\/[\w-]+$/.test(source) && !existsSync(source) ? 'remote' : null
+  const isPath = existsSync(source) || ((version ?? values) === undefined && existsSync(dirname(source)))
+  return /^\w[\w.-]*\/[\w-]+$/.test(source) && !isPath ? 'remote' : null
 }
 
 const READERS = {
   archive: (source, { checksum }, context) => bytesFrom(source, checksum, context),
-  async folder(source, { values = [] }, context) {
+  async folder(source, { values: paths = [] }, context, values) {
     const hint = 'correct the chart; if it lacks dependencies, run `helm dependency build` in its folder'
-    const entries = await unpack(await helmArchive(['package', '--', source], hint, context))
-    // Leave out the user's values files, because read-only keys can read the ConfigMap in which k3s stores the archive.
-    const omitted = values.map((path) => relative(source, path)).filter((path) => path !== 'values.yaml')
-    const packed = entries.filter(({ header }) => !omitted.includes(header.name.replace(/^[^/]+\//, '')))
-    // Reset the file timestamps, so that packaging an unchanged folder gives the same checksum and causes no upgrade.
-    const files = packed.map(({ header, data }) => ({
-      header: { ...header, mtime: new Date(0) },
-      body: data ?? '',
-    }))
-    return gzipSync(await packTar(files))
+    const passed = paths.map((path) => relative(source, path)).filter((path) => path !== 'values.yaml')
+    const all = await chartFiles(await helmArchive(['package', '--', source], hint, context))
+    const files = all.filter(({ path }) => !passed.includes(path))
+    const unread = unreadValues(files, values)
+    if (unread.length > 0)
+      context.printNote(`The chart is uploaded without ${joinNames(unread)}, which no template reads.`)
+    return await packChart(files.filter(({ path }) => !unread.includes(path)))
   },
   async remote(chart, { repo, version = '', plainHttp, pullInCluster }, context) {
     if (repo !== undefined && !(plainHttp ? /^https?:\/\// : /^https:\/\//).test(repo))
@@ -110,7 +115,7 @@ const READERS = {
     if (pullInCluster !== true)
       return await helmArchive(
         ['pull', ...referenceArguments(reference)],
-        'check the name and the version; a private chart needs `helm registry login` or `helm repo add`',
+        'no file or folder has this name, so muster took it for a chart. Check the name and the version; a private chart needs `helm registry login` or `helm repo add`',
         context,
       )
     if (URL.parse(repo ?? chart)?.username)
@@ -126,22 +131,35 @@ const READERS = {
   },
 } satisfies Record<
   string,
-  (source: string, options: ChartOptions, context: Context) => Promise<Chart['source']>
+  (
+    source: string,
+    options: ChartOptions,
+    context: Context,
+    values: readonly string[],
+  ) => Promise<Chart['source']>
 >
 
 async function valuesFrom(path: string, context: Context): Promise<string> {
   const { text } = decodeText(await bytesFrom(path, undefined, context))
   if (text === null) throw new UsageError(`${path} is not UTF-8 text`, 'save the values as YAML in UTF-8')
+  for (const { message, hint } of valuesWarnings(text, path))
+    context.printNote(`warning: ${message} (${hint})`)
   return text
 }
 
-const unpack = (archive: Uint8Array) =>
-  unpackTar(gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX }))
+export async function identified(chart: Chart): Promise<GivenChart> {
+  const { source, download } = chart
+  const identity =
+    'chart' in source
+      ? { name: basename(download?.url.split('?')[0] ?? source.chart), version: source.version }
+      : await identify(source)
+  return { ...chart, ...identity }
+}
 
 async function identify(archive: Uint8Array): Promise<Pick<GivenChart, 'name' | 'version'>> {
   try {
-    const entry = (await unpack(archive)).find(({ header }) => /^[^/]+\/Chart\.yaml$/.test(header.name))
-    const metadata: unknown = parse(new TextDecoder().decode(entry?.data), {
+    const entry = (await chartFiles(archive)).find(({ path }) => path === 'Chart.yaml')
+    const metadata: unknown = parse(new TextDecoder().decode(entry?.body), {
       schema: 'failsafe',
       uniqueKeys: false,
     })

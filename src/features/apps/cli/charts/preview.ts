@@ -1,21 +1,21 @@
-/** Predicts which objects Helm adds and deletes, by rendering the chart locally. */
+/** Predicts which objects Helm adds and deletes, from the locally rendered chart. */
 
-import type { Context } from '../../../../cli/framework/context.ts'
-import type { Chart } from '../../../../config/manifest/chart-manifest.ts'
 import { at } from '../../../../config/manifest/object-checks.ts'
 import { objectOf, valuesOf } from '../../../../config/manifest/read-manifest.ts'
-import { errorText } from '../../../../core/base/error-text.ts'
-import type { AppObject, ReleaseReport } from '../../app-report.ts'
-import type { ApplyOptions } from '../apply.ts'
+import type { AppObject, ReleaseReport, ServedKind } from '../../app-report.ts'
 import { deletionLines, objectsText, without } from '../deletions.ts'
 import { appObjectOf } from '../manifest-source.ts'
-import { renderChart } from './chart-source.ts'
+import { scoped } from '../namespace.ts'
 
-/** The predicted effect of applying a chart. `rendered`, `added` and `deleted` are null if rendering failed. */
-interface Preview {
+/** The predicted effect of applying a chart. A null field is unknown, because the chart was not rendered. */
+export interface ChartPreview {
   readonly rendered: string | null
+  /** The release's objects afterwards. */
+  readonly wanted: readonly AppObject[] | null
   readonly added: readonly AppObject[] | null
   readonly deleted: readonly AppObject[] | null
+  /** Everything that Helm may delete, including what it then creates anew. */
+  readonly atRisk: readonly AppObject[]
   /** The warnings that the user must confirm. */
   readonly lines: readonly string[]
 }
@@ -26,56 +26,67 @@ const objectsIn = (rendered: string) =>
     return object === null ? [] : { object, hook: at(value, 'metadata', 'annotations', 'helm.sh/hook') }
   })
 
-/**
- * Renders the chart locally. The API versions of the installed release's objects are passed to Helm as available,
- * because templates may omit objects whose API seems to be missing.
- */
-async function render(name: string, chart: Chart, release: ReleaseReport, context: Context) {
-  const apis = objectsIn(release.rendered ?? '').flatMap(({ object: { apiVersion, kind } }) => [
-    apiVersion,
-    `${apiVersion}/${kind}`,
-  ])
-  const flags = ['--skip-tests', ...new Set(apis.map((api) => `--api-versions=${api}`))]
-  const rendered = await renderChart(name, release.namespace, chart, flags, context)
-  return rendered === null ? null : { rendered, objects: objectsIn(rendered) }
+const placedIn = ({ namespace }: ReleaseReport, object: AppObject): AppObject => ({
+  ...object,
+  namespace: object.namespace ?? namespace,
+})
+
+const hookClaims = (rendered: string, release: ReleaseReport): AppObject[] =>
+  objectsIn(rendered).flatMap(({ object, hook }) =>
+    object.kind === 'PersistentVolumeClaim' && String(hook).includes('upgrade')
+      ? placedIn(release, appObjectOf(object))
+      : [],
+  )
+
+/** Tells `helm template` what Helm finds out in the cluster. If `kinds` is empty, the release shows which APIs exist. */
+export function templateFlags(
+  release: ReleaseReport,
+  version: string | null,
+  kinds: readonly ServedKind[],
+): string[] {
+  const served = kinds.length > 0 ? kinds : objectsIn(release.rendered ?? '').map(({ object }) => object)
+  const apis = served.flatMap(({ apiVersion, kind }) => [apiVersion, `${apiVersion}/${kind}`])
+  return [
+    '--skip-tests',
+    ...(release.rendered === null ? [] : ['--is-upgrade']),
+    ...(version === null ? [] : [`--kube-version=${version}`]),
+    ...new Set(apis.map((api) => `--api-versions=${api}`)),
+  ]
 }
 
-export async function previewChart(
-  name: string,
-  chart: Chart,
+export const unchangedPreview = ({ isDeployed, rendered, objects }: ReleaseReport): ChartPreview => ({
+  rendered: isDeployed ? rendered : null,
+  wanted: objects,
+  added: [],
+  deleted: [],
+  atRisk: [],
+  lines: [],
+})
+
+export const unknownPreview = (why: string, release: ReleaseReport): ChartPreview => ({
+  rendered: null,
+  wanted: null,
+  added: null,
+  deleted: null,
+  atRisk: [...without(release.objects, release.withData), ...hookClaims(release.rendered ?? '', release)],
+  lines:
+    release.objects.length > 0 || release.rendered
+      ? [why, 'Helm deletes any objects that are no longer in the chart, except PersistentVolumeClaims.']
+      : [],
+})
+
+export function previewOf(
+  rendered: string,
   release: ReleaseReport,
-  isSame: boolean,
-  { dryRun, image }: ApplyOptions,
-  context: Context,
-): Promise<Preview> {
-  if (isSame)
-    return { rendered: release.isDeployed ? release.rendered : null, added: [], deleted: [], lines: [] }
-  let why = 'helm is not on the PATH'
-  const result = await render(name, chart, release, context).catch((error: unknown) => {
-    if (dryRun) throw error
-    why = errorText(error)
-    return null
-  })
-  if (result === null) {
-    const line = `muster cannot preview the chart: ${why}`
-    const isUpgrade = release.objects.length > 0 || Boolean(release.rendered)
-    if (!isUpgrade && (dryRun || image)) context.printNote(`warning: ${line}`)
-    const lines = isUpgrade
-      ? [line, 'Helm deletes any objects that are no longer in the chart, except PersistentVolumeClaims.']
-      : []
-    return { rendered: null, added: null, deleted: null, lines }
+  kinds: readonly ServedKind[],
+): ChartPreview {
+  const placed = (object: AppObject): AppObject => scoped(placedIn(release, object), kinds)
+  const onlyIn = (these: readonly AppObject[], those: readonly AppObject[]): AppObject[] => {
+    const others = those.map(placed)
+    return these.filter((object) => without([placed(object)], others).length > 0)
   }
-  const placed = (object: AppObject): AppObject => ({
-    ...object,
-    namespace: object.namespace ?? release.namespace,
-  })
-  const onlyIn = (these: readonly AppObject[], those: readonly AppObject[]): AppObject[] =>
-    these.filter((object) => without([placed(object)], those.map(placed)).length > 0)
-  const { rendered, objects } = result
-  const wanted = objects.flatMap(({ object, hook }) => (hook ? [] : appObjectOf(object)))
-  const recreated = objects.filter(
-    ({ object, hook }) => object.kind === 'PersistentVolumeClaim' && String(hook).includes('upgrade'),
-  )
+  const wanted = objectsIn(rendered).flatMap(({ object, hook }) => (hook ? [] : appObjectOf(object)))
+  const recreated = hookClaims(rendered, release)
   const dropped = onlyIn(release.objects, wanted)
   const deleted = without(dropped, [...release.withData, ...release.keptOnUninstall])
   const kept = without(dropped, deleted)
@@ -84,12 +95,19 @@ export async function previewChart(
       ? []
       : ['The chart no longer has these objects. Helm deletes them:', ...deletionLines(deleted, [])]),
     ...recreated.map(
-      ({ object }) =>
+      (object) =>
         `The PersistentVolumeClaim ${object.name} is a Helm hook, so each upgrade deletes its data.`,
     ),
     ...(kept.length === 0
       ? []
       : [`The chart no longer has ${objectsText(kept)}. The upgrade does not delete these objects.`]),
   ]
-  return { rendered, added: onlyIn(wanted, release.objects), deleted, lines }
+  return {
+    rendered,
+    added: onlyIn(wanted, release.objects),
+    wanted: wanted.map(placed),
+    deleted,
+    atRisk: [...deleted, ...recreated],
+    lines,
+  }
 }

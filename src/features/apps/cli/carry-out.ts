@@ -1,0 +1,167 @@
+/** Performs a confirmed change of an app, and checks that it has taken effect. */
+import { requireCurrent } from '../../../cli/framework/cluster-command.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import { untilClaimsDeleted, withClaimBackups } from '../../volumes/cli/claim-deletion.ts'
+import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
+import type { AppObject, AppReport, ReleaseReport } from '../app-report.ts'
+import { archivesFor, bringImages, requireImagesKept } from './app-images.ts'
+import type { AppChange, Target } from './change.ts'
+import { type AppOptions, checked, sendManifest, settled } from './change-app.ts'
+import { releaseOf } from './charts/release.ts'
+import { HELM_TIMEOUT_MS } from './charts/target.ts'
+import { objectsText, straysOf, without } from './deletions.ts'
+import type { DeployOptions } from './deploy.ts'
+import { nullFromOlderDaemon } from './manifest-warnings.ts'
+import { explainFailure } from './wait.ts'
+
+/** How much longer than Helm's timeout the command waits, so that it can show Helm's error about a hook that hangs. */
+const HELM_MARGIN_MS = 3 * 60_000
+
+/** Returns the objects that the app has afterwards. `claims` are backed up before they are deleted. */
+export async function carryOut(
+  change: AppChange,
+  claims: readonly string[],
+  options: DeployOptions,
+  context: Context,
+): Promise<readonly AppObject[]> {
+  const { name, sha256, old, target, isSameManifest, uploads, reinstated, missing, added } = change
+  const { chart } = target
+  const seen = old?.sha256 ?? null
+  const basis = { app: { name, sha256: seen } }
+  const timeoutMs = parseDuration(options.timeout)
+  await bringImages(change, { ...options, basis }, context)
+  if (target.namespace !== undefined) await createNamespace(target.namespace, options, context)
+  if (chart && !isSameManifest)
+    await releaseOf({ name, namespace: chart.release.namespace, protect: true }, context.connect(options))
+  // An unchanged manifest is sent too if it comes with images, because the servers then record a new version.
+  if (isSameManifest && uploads.length + reinstated.length === 0)
+    await requireCurrent(basis, options, context)
+  else
+    await withClaimBackups(claims, options, context, () =>
+      sendManifest(name, target.text, seen, options, context),
+    )
+  const doing = chart
+    ? `Helm to ${chart.release.rendered === null ? 'install' : 'upgrade'}`
+    : 'Kubernetes to apply'
+  if (!isSameManifest) context.printNote(`Waiting for ${doing} ${name}.`)
+  else if (old && !chart) await applyAgain(old, options, context)
+  const explain = async (): Promise<void> =>
+    chart && options.wait ? explainFailure(name, options, context) : undefined
+  const marginMs = chart && timeoutMs >= HELM_TIMEOUT_MS ? HELM_MARGIN_MS : 0
+  const app = await settled({ name, sha256, seen }, `applied ${name}`, options, context, marginMs).catch(
+    async (error: unknown) => {
+      await explain()
+      throw error
+    },
+  )
+  if (app.state === 'refused') await explain()
+  const objects = chart ? await deployedObjects(app, chart, options, context) : target.objects
+  const hasNewClaim = (added ?? []).some(({ kind }) => kind === 'PersistentVolumeClaim')
+  await requireWhole(app, hasNewClaim || (!chart && missing.length > 0), options, context)
+  await requireImagesKept(change, options, context)
+  await untilClaimsDeleted(claims, timeoutMs, options, context)
+  return objects
+}
+
+async function deployedObjects(
+  app: AppReport,
+  { release, rendered }: Required<Target>['chart'],
+  options: DeployOptions,
+  context: Context,
+): Promise<AppObject[]> {
+  const after = await releaseOf({ name: app.name, namespace: release.namespace }, context.connect(options))
+  requireDeployed(app, after)
+  // If the chart could not be rendered locally, check the --image archives against the objects that Helm deployed.
+  if (rendered === null) await archivesFor(options.image ?? [], after.rendered, false, options, context)
+  const unused = without(after.withData, after.objects)
+  if (unused.length > 0)
+    context.printNote(
+      `The chart no longer has ${objectsText(unused)}. muster keeps the data until you delete it with kubectl.`,
+    )
+  return after.objects
+}
+
+/**
+ * Throws unless the app is applied and its Helm release is deployed. The app's state alone is not enough, because
+ * muster 0.3.0 reports a chart as applied before Helm has run.
+ */
+function requireDeployed({ name, state, reason }: AppReport, { isDeployed, error }: ReleaseReport): void {
+  if (state === 'applied' && isDeployed) return
+  const why = error ?? reason
+  if (why === null)
+    throw new CliError(
+      'MUSTER_E_NOT_REACHED',
+      `Helm has not deployed ${name} yet`,
+      'run the command again to wait longer',
+    )
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    `Helm cannot deploy ${name}: ${why}`,
+    `correct the chart or its values, and apply it again; the release is neither rolled back nor uninstalled. \`muster app rollback ${name}\` undoes an upgrade`,
+    { name, reason: why },
+  )
+}
+
+/** Creates the namespace given with --namespace. A failure is only a warning, because agents have no Kubernetes API. */
+async function createNamespace(name: string, options: AppOptions, context: Context): Promise<void> {
+  const answer = await context
+    .connect(options)
+    .routes(WORKLOAD_ROUTES)
+    .createNamespace({ name })
+    .catch((error: unknown) => {
+      context.printNote(`warning: cannot ensure that the namespace ${name} exists: ${errorText(error)}`)
+      return null
+    })
+  if (answer?.isNew) context.printNote(`Created the namespace ${name}.`)
+}
+
+async function applyAgain(app: AppReport, options: AppOptions, context: Context): Promise<void> {
+  const { name, sha256 } = app
+  const answer = await context
+    .connect(options)
+    .routes(APP_ROUTES)
+    .applyAgain({ name, sha256 })
+    .catch(nullFromOlderDaemon)
+  if (answer?.hasBegun) return context.printNote(`Waiting for Kubernetes to apply ${name} again.`)
+  const missing = straysOf(app, 'deleted')
+  if (missing.length === 0) return
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    `${name} is missing ${objectsText(missing)}, and this machine cannot reapply it`,
+    'run the command on a server, or with --cluster and an operator’s key',
+  )
+}
+
+/**
+ * Throws unless the app is applied and all its objects exist. An object that was terminating during the apply can be
+ * missing even though the apply succeeded.
+ */
+async function requireWhole(
+  app: AppReport,
+  mayLack: boolean,
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  const { name, state, reason } = app
+  const missing = mayLack ? straysOf(await checked(app, options, context), 'deleted') : []
+  if (missing.length > 0)
+    throw new CliError(
+      'MUSTER_E_NOT_REACHED',
+      `the app ${name} is still missing ${objectsText(missing)}, which Kubernetes has not finished deleting`,
+      'run the command again after the deletion has finished; Kubernetes deletes a PersistentVolumeClaim only when no pod uses it, so delete that pod. `muster volume restore` then brings the data back',
+    )
+  if (state === 'applied') return
+  const absent = /namespaces "([a-z0-9-]+)" not found/.exec(reason ?? '')?.[1]
+  const fix = absent
+    ? `add that Namespace to the manifest or pass \`--namespace ${absent}\``
+    : 'correct and reapply the manifest'
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    `Kubernetes refuses ${name}: ${reason}`,
+    `the manifest’s other objects may have been applied; ${fix}, undo an update with \`muster app rollback ${name}\`, or remove it with \`muster app remove ${name}\``,
+    { name, reason },
+  )
+}

@@ -1,0 +1,74 @@
+/** Looks into a chart's archive. Read-only keys can read the ConfigMap in which k3s stores it. */
+import { gunzipSync, gzipSync } from 'node:zlib'
+import { packTar, unpackTar } from 'modern-tar'
+import { stringify } from 'yaml'
+import type { Chart } from '../../../../config/manifest/chart-manifest.ts'
+import { yamlDocuments } from '../../../../config/manifest/kubernetes-yaml.ts'
+import { isRecord } from '../../../../host/base/files/json.ts'
+
+/** Helm's own limit for an unpacked chart. */
+const UNPACKED_BYTES_MAX = 100 * 1024 ** 2
+const HELM_FILE =
+  /^(charts\/[^/]+\/)*((templates|crds)\/.*|charts\/[^/]+\.tgz|(Chart|requirements)\.(yaml|lock)|values\.(yaml|schema\.json))$/
+const NAMED_LIKE_VALUES = /values|secret/i
+const DATA_FILE = /\.(ya?ml|json|env)\b/i
+
+/** Returns the archive's files, with their paths below the chart's folder. */
+export async function chartFiles(archive: Uint8Array) {
+  const entries = await unpackTar(gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX }))
+  return entries.map(({ header, data }) => ({
+    header,
+    body: Buffer.from(data ?? []),
+    path: header.name.replace(/^[^/]+\//, ''),
+  }))
+}
+type ChartFile = Awaited<ReturnType<typeof chartFiles>>[number]
+
+/** Returns the files that Helm does not read by itself, and that may hold values. */
+export const possibleValues = (files: readonly ChartFile[]): string[] =>
+  files.flatMap(({ path, body }) =>
+    body.length > 0 && !HELM_FILE.test(path) && (DATA_FILE.test(path) || NAMED_LIKE_VALUES.test(path))
+      ? path
+      : [],
+  )
+
+/**
+ * Returns the possible values files that no template reads. A template can compute a path for `.Files`, so in such a
+ * chart only the top-level files qualify that are named like values and that the chart never mentions.
+ */
+export function unreadValues(files: readonly ChartFile[], values: readonly string[]): string[] {
+  const code = [
+    ...files.filter(({ path }) => HELM_FILE.test(path)).map(({ body }) => body.toString()),
+    ...values,
+  ].join('\n')
+  if (!/\.Files\b/.test(code)) return possibleValues(files)
+  return possibleValues(files).filter((path) => {
+    const stem = /^(values|secrets?)[-_.](?=[^/]+$)/.exec(path)?.[0]
+    return (
+      stem !== undefined && !code.includes(path) && !code.includes(`"${stem}`) && !code.includes('Glob "*')
+    )
+  })
+}
+
+/** Resets the timestamps, so that packaging an unchanged folder gives the same checksum and causes no upgrade. */
+export const packChart = async (files: readonly ChartFile[]): Promise<Buffer> =>
+  gzipSync(
+    await packTar(files.map(({ header, body }) => ({ header: { ...header, mtime: new Date(0) }, body }))),
+  )
+
+/** Returns values that change nothing. They repeat one of the chart's defaults, because its schema may allow no other key. */
+export async function neutralValues(source: Chart['source']): Promise<string> {
+  const files = 'chart' in source ? [] : await chartFiles(source)
+  const [document] = yamlDocuments(
+    files.find(({ path }) => path === 'values.yaml')?.body.toString() ?? '',
+  ).filter((each) => 'value' in each && each.value !== null)
+  const defaults = Object.entries(
+    document && 'value' in document && isRecord(document.value) ? document.value : {},
+  )
+  const map = defaults.find(([, value]) => isRecord(value))
+  const [key, value] = map
+    ? [map[0], {}]
+    : (defaults.find(([, each]) => ['string', 'boolean'].includes(typeof each)) ??
+      defaults.find(([, each]) => each !== null) ?? ['global', {}])
+  return stringify({ [key]: value }, { defaultStringType: 'QUOTE_DOUBLE' })
+}

@@ -1,0 +1,69 @@
+/** Builds the manifest that installs a Helm chart in this cluster, and predicts its effect. */
+import type { Context } from '../../../../cli/framework/context.ts'
+import { CliError } from '../../../../cli/framework/errors.ts'
+import { parseDuration } from '../../../../cli/terminal/duration.ts'
+import { chartManifest, hasValues, NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
+import { errorText } from '../../../../core/base/error-text.ts'
+import { sha256Hex } from '../../../../host/base/files/checksum.ts'
+import type { ReleaseReport, ServedKind } from '../../app-report.ts'
+import type { Present, Target } from '../change.ts'
+import { straysOf } from '../deletions.ts'
+import type { DeployOptions } from '../deploy.ts'
+import { neutralValues } from './chart-files.ts'
+import { type GivenChart, renderChart } from './chart-source.ts'
+import { type ChartPreview, previewOf, templateFlags, unchangedPreview, unknownPreview } from './preview.ts'
+import { installableRelease, wrapperObjects } from './release.ts'
+
+/** Helm's default timeout for a hook. */
+export const HELM_TIMEOUT_MS = 5 * 60_000
+const RESET = '# Added by muster, because Helm reuses the previous values if it gets none.\n'
+
+async function valuesFor(given: GivenChart, release: ReleaseReport): Promise<string[]> {
+  const files = (given.values.length > 0 ? given.values : release.values).filter(
+    (text) => !text.startsWith(RESET),
+  )
+  const wouldReuse = !hasValues(files) && (release.hasValues || hasValues(release.values))
+  return wouldReuse ? [...files, `${RESET}${await neutralValues(given.source)}`] : files
+}
+
+export async function chartTarget(
+  given: GivenChart,
+  { name, old }: Present,
+  kinds: readonly ServedKind[],
+  options: DeployOptions,
+  context: Context,
+): Promise<Target> {
+  const client = context.connect(options)
+  if ((await client.settings()).settings.distribution === 'k0s')
+    throw new CliError('MUSTER_E_REFUSED', NEEDS_K3S.message, NEEDS_K3S.hint)
+  const release = await installableRelease({ name, namespace: options.namespace }, client)
+  const timeoutMs = parseDuration(options.timeout)
+  const timeout = timeoutMs > HELM_TIMEOUT_MS ? `${timeoutMs}ms` : given.timeout
+  const chart = { ...given, values: await valuesFor(given, release), timeout }
+  const needsRetry = old?.state === 'refused' || straysOf(old, 'deleted').length > 0
+  const text = chartManifest(name, release.namespace, chart, needsRetry ? old?.sha256 : release.attempt)
+  const preview = async (): Promise<ChartPreview> => {
+    if (old?.sha256 === sha256Hex(text)) return unchangedPreview(release)
+    let why = chart.download ? 'only the servers have its archive' : 'helm is not on the PATH'
+    try {
+      const flags = templateFlags(release, (await client.status()).distribution.version, kinds)
+      const rendered = chart.download
+        ? null
+        : await renderChart(name, release.namespace, chart, flags, context)
+      if (rendered !== null) return previewOf(rendered, release, kinds)
+    } catch (error) {
+      if (options.dryRun) throw error
+      why = errorText(error)
+    }
+    const line = `muster cannot preview the chart: ${why}`
+    const unknown = unknownPreview(line, release)
+    if (unknown.lines.length === 0 && (options.dryRun || options.image)) context.printNote(`warning: ${line}`)
+    return unknown
+  }
+  return {
+    text,
+    objects: wrapperObjects(name),
+    summary: `chart ${chart.name} ${chart.version} in the namespace ${release.namespace}`,
+    chart: { ...(await preview()), name: chart.name, release },
+  }
+}

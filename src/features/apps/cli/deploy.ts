@@ -1,0 +1,121 @@
+/** Runs the sequence that `app apply` and `app rollback` share: read, compute the change, preview or ask, and act. */
+import type { Context } from '../../../cli/framework/context.ts'
+import type { Archive } from '../../../core/kubernetes/app-archives.ts'
+import { backupLines, claimsToBackUp, restoreHints } from '../../volumes/cli/claim-deletion.ts'
+import { APP_ROUTES } from '../api.ts'
+import type { AppReport, ServedKind } from '../app-report.ts'
+import { archiveLine, archivesFor } from './app-images.ts'
+import { refuseMistakenName } from './app-name.ts'
+import { carryOut } from './carry-out.ts'
+import { type AppChange, changeOf, type Target } from './change.ts'
+import { type AppOptions, checked, requireManifestAccepted, shown, warnAndAsk } from './change-app.ts'
+import type { GivenChart } from './charts/chart-source.ts'
+import { chartTarget } from './charts/target.ts'
+import { objectsText } from './deletions.ts'
+import type { GivenManifest } from './manifest-source.ts'
+import { appObjectOf } from './manifest-source.ts'
+import { nullFromOlderDaemon } from './manifest-warnings.ts'
+import { inNamespace, scoped, scopedApp, servedKinds } from './namespace.ts'
+import { readyLines, untilReady } from './wait.ts'
+
+export interface DeployOptions extends AppOptions {
+  readonly namespace?: string | undefined
+  readonly wait?: true
+  readonly image?: readonly string[]
+}
+
+interface Deployment {
+  readonly name: string
+  readonly source: Pick<GivenManifest, 'text' | 'objects'> | GivenChart
+  /** The cluster's apps, from which the name or the version was chosen. */
+  readonly apps: readonly AppReport[]
+  readonly isNameDerived?: boolean
+  readonly stored?: readonly Archive[]
+}
+
+export async function deploy(
+  deployment: Deployment,
+  options: DeployOptions,
+  context: Context,
+): Promise<void> {
+  const change = await readChange(deployment, options, context)
+  const { name, sha256, isSameManifest, hasNewImages, missing, added, deleted } = change
+  const claims = await claimsToBackUp(change.atRisk, options, context)
+  const warnings = [...change.warnings, ...backupLines(claims, options)]
+  const newClaims = (added ?? []).filter(({ kind }) => kind === 'PersistentVolumeClaim')
+  const hints = await restoreHints(
+    newClaims.map(
+      (claim) => `${claim.namespace ?? change.target.chart?.release.namespace ?? 'default'}/${claim.name}`,
+    ),
+    context.connect(options),
+  )
+  const changed = !isSameManifest || hasNewImages || missing.length > 0
+  const message = `${name} ${resultText(change, options.dryRun === true)}`
+  const print = (more: readonly string[], urls?: readonly string[]): void =>
+    options.json
+      ? context.printJson({ ok: true, message, name, sha256, changed, added, deleted, urls })
+      : context.print([message, ...more].map(shown).join('\n'))
+  if (options.dryRun) {
+    if (!isSameManifest) await requireManifestAccepted(name, sha256, options, context)
+    return print([...warnings, ...change.uploads.map(archiveLine), ...hints])
+  }
+  if (change.warnings.length > 0) await warnAndAsk(warnings, options, context)
+  for (const hint of hints) context.printNote(hint)
+  const objects = await carryOut(change, claims, options, context)
+  const urls = options.wait && (await untilReady(change, options, context))
+  print(urls ? readyLines(name, urls, objects) : [], urls)
+}
+
+/** Asks the cluster for everything that the change depends on. It changes nothing. */
+async function readChange(
+  { name, source, apps, isNameDerived, stored = [] }: Deployment,
+  options: DeployOptions,
+  context: Context,
+): Promise<AppChange> {
+  const client = context.connect(options)
+  const routes = client.routes(APP_ROUTES)
+  const kinds = await servedKinds(client)
+  const listed = apps.find((app) => app.name === name)
+  const old = listed && scopedApp(await checked(listed, options, context), kinds)
+  const present = {
+    name,
+    old,
+    others: apps.filter((app) => app !== listed).map((app) => scopedApp(app, kinds)),
+    hasLeftovers: old === undefined && (await routes.hasLeftovers({ app: name })),
+    archives: (await routes.appImages({}).catch(nullFromOlderDaemon))?.archives ?? [],
+  }
+  const target =
+    'text' in source
+      ? manifestTarget(source, options, kinds)
+      : await chartTarget(source, present, kinds, options, context)
+  if (isNameDerived) refuseMistakenName(present, target)
+  const rendered = target.chart ? target.chart.rendered : target.text
+  const uploads = await archivesFor(options.image ?? [], rendered, old !== undefined, options, context)
+  return changeOf(present, target, { uploads, stored })
+}
+
+function manifestTarget(
+  given: Pick<GivenManifest, 'text' | 'objects'>,
+  { namespace }: DeployOptions,
+  kinds: readonly ServedKind[],
+): Target {
+  const placed = namespace === undefined ? null : inNamespace(given.text, namespace, kinds)
+  const objects = (placed?.objects.map(appObjectOf) ?? given.objects).map((object) => scoped(object, kinds))
+  return {
+    text: (placed ?? given).text,
+    objects,
+    summary: `${objects.length} object${objects.length === 1 ? '' : 's'}`,
+    namespace: objects.some((object) => object.namespace === namespace) ? namespace : undefined,
+  }
+}
+
+function resultText(
+  { old, target, isSameManifest, hasNewImages, missing }: AppChange,
+  isPreview: boolean,
+): string {
+  if (!isSameManifest || hasNewImages)
+    return `${isPreview ? `would be ${old ? 'updated' : 'added'}` : 'is applied'}: ${target.summary}`
+  if (missing.length > 0)
+    return `${isPreview ? 'is unchanged, and applying it would recreate' : 'is applied, and got back'} ${objectsText(missing)}`
+  return `${isPreview ? 'is unchanged' : 'is applied, and is unchanged'}${target.chart ? `: ${target.summary}` : ''}`
+}

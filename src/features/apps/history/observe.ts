@@ -1,0 +1,84 @@
+/** Reads the apps of the current plan, and finds the uploaded images that each of them names. */
+import { readFile } from 'node:fs/promises'
+import { chartManifest, chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
+import { manifestsOf } from '../../../core/kubernetes/settings.ts'
+import type { Plan } from '../../../core/plan/plan.ts'
+import { sha256Hex } from '../../../host/base/files/checksum.ts'
+import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
+import type { Content } from '../../../host/downloads/content.ts'
+import { chartProgress } from '../charts/helm-job.ts'
+import { readHelmChart, renderedOf, revisionsOf } from '../charts/release.ts'
+import type { CurrentApp, Observation } from '../core/history.ts'
+import { imagesNamedIn, NO_OBJECTS_SHA256 } from '../manifest-content.ts'
+import { readHistory } from './store.ts'
+
+type Reading = Pick<CurrentApp, 'content' | 'images'>
+
+/** Returns a function that observes a plan. It remembers its readings, because a manifest can have megabytes. */
+export function planObserver(find: Content['find']): (api: Requests, plan: Plan) => Promise<Observation> {
+  let known = new Map<string, Reading>()
+  return async (api, { era, settings, history, archives = [] }) => {
+    // The history also lists the archives that an app needs but the plan has lost.
+    const recorded = (await readHistory(api)).apps.flatMap(({ versions }) => versions.at(-1)?.archives ?? [])
+    const uploaded = new Set([...archives, ...recorded].flatMap(({ images }) => images))
+    const readings = new Map<string, Reading>()
+    const apps: CurrentApp[] = []
+    const unread: string[] = []
+    for (const { name, sha256 } of manifestsOf(settings.k3s)) {
+      if (sha256 === NO_OBJECTS_SHA256) continue
+      const path = await find(sha256)
+      if (path === null) {
+        unread.push(name)
+        continue
+      }
+      const key = [name, sha256, ...uploaded].join()
+      const reading = known.get(key) ?? (await readApp(api, name, await readFile(path, 'utf8'), uploaded))
+      if (reading.images !== null) readings.set(key, reading)
+      apps.push({ name, sha256, ...reading, ...lastChange(history, name) })
+    }
+    known = readings
+    return { era, index: history.at(-1)?.index ?? 0, apps, unread, archives }
+  }
+}
+
+function lastChange(
+  history: Plan['history'],
+  name: string,
+): Pick<CurrentApp, 'index' | 'at' | 'who' | 'why'> {
+  const entry = history.findLast(({ cause, by }) =>
+    cause === 'manifest'
+      ? by?.why?.split('; ')[0] === `set ${name}`
+      : cause === 'restore' || (cause === 'configured' && by?.why?.includes('distribution.manifests')),
+  )
+  return {
+    index: entry?.cause === 'manifest' ? entry.index : 0,
+    at: entry?.at ?? null,
+    who: entry?.by?.who ?? null,
+    why: entry?.by?.why?.replace(/^set [^;]+(; )?/, '') || null,
+  }
+}
+
+async function readApp(
+  api: Requests,
+  name: string,
+  text: string,
+  uploaded: ReadonlySet<string>,
+): Promise<Reading> {
+  const chart = chartOfManifest(name, text)
+  const content = sha256Hex(
+    chart ? chartManifest(name, chart.namespace, { ...chart, timeout: undefined }) : text,
+  )
+  if (uploaded.size === 0) return { content, images: uploaded }
+  const objects = chart ? await deployedObjects(api, name, text) : text
+  return { content, images: objects === null ? null : imagesNamedIn(objects).intersection(uploaded) }
+}
+
+/** Returns the YAML that Helm has deployed for this manifest of a chart app, or null if Helm has not deployed it. */
+async function deployedObjects(api: Requests, name: string, manifest: string): Promise<string | null> {
+  const chart = await readHelmChart(api, name)
+  if (!chart?.digest || !manifest.includes(`"${chart.digest}"`)) return null
+  const [newest] = await revisionsOf(api, chart)
+  const { kind } = await chartProgress(chart, { api, isLeader: false, stalledMs: () => 0 })
+  const isStable = newest !== undefined && newest.number === (await revisionsOf(api, chart))[0]?.number
+  return kind === 'deployed' && isStable ? renderedOf(newest.content()) : null
+}

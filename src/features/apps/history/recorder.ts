@@ -1,0 +1,209 @@
+/**
+ * Records each app version that enters the plan, whichever command put it there. Every server records. The leader also
+ * deletes the image archives that nothing needs, and old versions when space runs out.
+ */
+import { readFile } from 'node:fs/promises'
+import { errorText } from '../../../core/base/error-text.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { ARCHIVES_CHARACTERS_MAX } from '../../../core/kubernetes/app-archives.ts'
+import { manifestsOf } from '../../../core/kubernetes/settings.ts'
+import { isServer, type Plan } from '../../../core/plan/plan.ts'
+import { fullImageName } from '../../../core/status/apps/images.ts'
+import { backOffMs, ControllerLoop } from '../../../host/base/controller-loop.ts'
+import type { FeatureContext } from '../../../host/daemon/feature.ts'
+import { leadsControlPlane, withOwnApi } from '../../../host/distribution/control-plane.ts'
+import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
+import { mapPods } from '../../../host/distribution/kubernetes/pods.ts'
+import {
+  type History,
+  missingArchives,
+  NO_HISTORY,
+  neededArchives,
+  type Observation,
+  recordVersions,
+  trimOldest,
+  unusedArchives,
+} from '../core/history.ts'
+import { imageReports } from '../image-reports.ts'
+import { readyApps } from '../workload-routes.ts'
+import { planObserver } from './observe.ts'
+import { changeHistory } from './store.ts'
+
+const POLL_MS = 2_000
+/** How often pods and disks are checked. Machines also get this time to free space before the next version is deleted. */
+const RECHECK_MS = 60_000
+/** How long the status reports deleted versions. */
+const REPORT_MS = 24 * 3_600_000
+
+const appsKeyOf = (plan: Plan | null): string =>
+  JSON.stringify([
+    plan?.datastore.epoch,
+    plan?.settings.k3s?.manifests,
+    plan?.archives?.map(({ sha256 }) => sha256),
+  ])
+
+const imagesOfPods = async (api: Requests): Promise<string[]> =>
+  (
+    await mapPods(api, {}, ({ spec, isFinished }) =>
+      isFinished ? [] : [...spec.initContainers, ...spec.containers].map(({ image }) => fullImageName(image)),
+    )
+  ).flat()
+
+export class HistoryRecorder {
+  readonly #context: FeatureContext
+  readonly #loop: ControllerLoop
+  readonly #observe: ReturnType<typeof planObserver>
+  #history: History = NO_HISTORY
+  #done = { key: '', until: 0 }
+  #trimmedAt: number
+
+  constructor(context: FeatureContext) {
+    this.#context = context
+    this.#observe = planObserver(context.content.find)
+    this.#trimmedAt = context.clock.monotonic()
+    this.#loop = new ControllerLoop({
+      reconcile: () => this.#pass().then(() => POLL_MS),
+      onError: (error, failures) => {
+        context.log(failures === 10 ? 'warn' : 'debug', 'app.history-failed', { message: errorText(error) })
+        return backOffMs(failures, POLL_MS, RECHECK_MS / 4)
+      },
+      isCoalesced: true,
+    })
+  }
+
+  stop(): void {
+    void this.#loop.stop()
+  }
+
+  problems(): HostProblem[] {
+    const { apps } = this.#history
+    const archives = this.#context.driver.plan()?.archives ?? []
+    const problems = apps.flatMap(({ name, versions, isRemoved }): HostProblem[] => {
+      const lost = isRemoved
+        ? []
+        : versions.slice(-1).flatMap((version) => missingArchives(version, archives))
+      return lost.slice(0, 1).map(({ images }) => ({
+        code: `app.no-image.${name}`,
+        severity: 'warning',
+        message: `the cluster no longer has the uploaded image ${images[0]} of ${name}, so backups lack it too`,
+        hint: `run \`muster app apply FILE --name ${name} --image ARCHIVE\``,
+      }))
+    })
+    const trimmed = apps.flatMap(({ name, isTrimmed }) => (isTrimmed ? name : []))
+    if (trimmed.length > 0)
+      problems.push({
+        code: 'app.history-trimmed',
+        severity: 'warning',
+        message: `muster deleted the oldest versions of ${joinNames(trimmed)} with their images, because a disk or the list of uploaded images was nearly full`,
+        hint: 'free up disk space; `muster app history NAME` lists the remaining versions. This warning ends after a day, or with the app’s next version',
+      })
+    return problems
+  }
+
+  /** Records the current plan now. Does nothing on an agent. */
+  async record(): Promise<void> {
+    const plan = this.#plan()
+    if (plan !== null) await withOwnApi(this.#context, (api) => this.#record(api, plan))
+  }
+
+  /** Returns the archives that a kept version or a pod needs, or null if this machine cannot tell. */
+  async needed(): Promise<ReadonlySet<string> | null> {
+    const plan = this.#plan()
+    return (
+      plan &&
+      (await withOwnApi(this.#context, async (api) => {
+        const seen = await this.#record(api, plan)
+        return neededArchives(this.#history, seen, await imagesOfPods(api))
+      }))
+    )
+  }
+
+  /** Returns the plan if this machine is a server, unless the datastore is being replaced. */
+  #plan(): Plan | null {
+    const plan = this.#context.driver.plan()
+    const isUsable = plan?.settings.k3s != null && plan.datastore.remains === null
+    return isUsable && isServer(plan, this.#context.self) ? plan : null
+  }
+
+  async #change(api: Requests, change: (history: History) => History): Promise<void> {
+    this.#history = await changeHistory(api, change, async (sha256) => {
+      const path = await this.#context.content.find(sha256)
+      if (path === null) throw new Error('this server no longer has the manifest')
+      return await readFile(path)
+    })
+  }
+
+  async #record(api: Requests, plan: Plan): Promise<Observation> {
+    const seen = await this.#observe(api, plan)
+    await this.#change(api, (history) => recordVersions(history, seen))
+    return seen
+  }
+
+  async #pass(): Promise<void> {
+    const { clock } = this.#context
+    const plan = this.#plan()
+    if (plan === null) this.#history = NO_HISTORY
+    const hasApps =
+      plan?.archives !== undefined ||
+      plan?.settings.k3s?.manifests !== undefined ||
+      this.#history.apps.length > 0
+    const key = appsKeyOf(plan)
+    if (plan === null || !hasApps || (key === this.#done.key && clock.monotonic() < this.#done.until)) return
+    await withOwnApi(this.#context, async (api) => {
+      const seen = await this.#record(api, plan)
+      if (leadsControlPlane(this.#context)) await this.#prune(api, plan, seen)
+      this.#done = { key, until: clock.monotonic() + (seen.unread.length > 0 ? POLL_MS : RECHECK_MS) }
+    })
+  }
+
+  async #prune(api: Requests, plan: Plan, seen: Observation): Promise<void> {
+    const { clock, driver } = this.#context
+    const sinceTrim = clock.monotonic() - this.#trimmedAt
+    if (sinceTrim >= REPORT_MS && this.#history.apps.some(({ isTrimmed }) => isTrimmed))
+      await this.#change(api, (history) => ({
+        ...history,
+        apps: history.apps.map((app) => ({ ...app, isTrimmed: false })),
+      }))
+    const hasUnused = unusedArchives(this.#history, seen, []).length > 0
+    const canTrim =
+      trimOldest(
+        this.#history,
+        seen,
+        [],
+        seen.apps.map(({ name }) => name),
+      ) !== this.#history
+    const mustTrim = canTrim && sinceTrim >= RECHECK_MS && (await this.#lacksSpace(seen))
+    if (!hasUnused && !mustTrim) return
+    const podImages = await imagesOfPods(api)
+    if (mustTrim && unusedArchives(this.#history, seen, podImages).length === 0) {
+      const ready = await readyApps(this.#context)
+      await this.#change(api, (history) => trimOldest(history, seen, podImages, ready))
+      this.#trimmedAt = clock.monotonic()
+    }
+    // Delete one archive. That changes the plan, and so starts the next pass.
+    const [unused] = unusedArchives(this.#history, seen, podImages)
+    if (unused === undefined || appsKeyOf(driver.plan()) !== appsKeyOf(plan)) return
+    const { app, sha256, images } = unused
+    const basis = {
+      app: {
+        name: app,
+        sha256: manifestsOf(plan.settings.k3s).find(({ name }) => name === app)?.sha256 ?? null,
+      },
+    }
+    await driver.command(
+      { verb: 'archives', app, add: null, drop: [sha256] },
+      {
+        who: 'muster',
+        why: `no kept version of ${app} needs this upload of ${images[0]}`,
+        operator: null,
+        basis,
+      },
+    )
+  }
+
+  async #lacksSpace({ archives }: Observation): Promise<boolean> {
+    if (JSON.stringify(archives).length > 0.75 * ARCHIVES_CHARACTERS_MAX) return true
+    return (await imageReports(this.#context)).some(({ report }) => report?.isDiskLow)
+  }
+}

@@ -1,0 +1,104 @@
+/**
+ * Stores the app history in kube-system, so that it needs no format level and is part of every datastore backup. One
+ * ConfigMap lists the versions. Their manifests are in Secrets, compressed and split to fit the size limit.
+ */
+import { isDeepStrictEqual, promisify } from 'node:util'
+import { gunzip, gzip } from 'node:zlib'
+import * as z from 'zod'
+import { MANIFEST_BYTES_MAX } from '../../../config/manifest/read-manifest.ts'
+import { sha256Hex } from '../../../host/base/files/checksum.ts'
+import { jsonOrNull } from '../../../host/base/files/json.ts'
+import { secretPath } from '../../../host/distribution/kubernetes/api.ts'
+import { hasStatus, nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
+import { patchObject, type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
+import { metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
+import { type History, historySchema, NO_HISTORY, type Version } from '../core/history.ts'
+
+const NAME = 'muster-app-history'
+const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
+const PATH = `${CONFIG_MAPS}/${NAME}`
+const PART_BYTES = 900 * 1024
+const TRIES_MAX = 5
+
+const storedSchema = z
+  .object({ metadata: metadataSchema, data: section({ history: text }) })
+  .transform(({ metadata, data }) => ({
+    metadata,
+    history: historySchema.safeParse(jsonOrNull(data.history)).data,
+  }))
+const partSchema = z.object({ data: section({ part: text }) })
+
+const prefixOf = (app: string, { number, sha256 }: Version): string =>
+  `muster-app-version.${sha256Hex(`${app} ${number} ${sha256}`).slice(0, 32)}`
+const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: string }> =>
+  new Map(
+    apps.flatMap(({ name, versions }) =>
+      versions.map((each) => [prefixOf(name, each), { app: name, sha256: each.sha256 }] as const),
+    ),
+  )
+
+export const readHistory = async (api: Requests): Promise<History> =>
+  (await readObject(api, PATH, storedSchema))?.history ?? NO_HISTORY
+
+/** Updates the history by compare-and-swap. A manifest is stored before it is listed, and deleted after it is unlisted. */
+export async function changeHistory(
+  api: Requests,
+  change: (history: History) => History,
+  manifestOf: (sha256: string) => Promise<Buffer>,
+): Promise<History> {
+  for (let tries = 1; ; tries++) {
+    const stored = await readObject(api, PATH, storedSchema)
+    const before = stored?.history ?? NO_HISTORY
+    const history = change(before)
+    if (isDeepStrictEqual(history, before) || (stored === null && history.apps.length === 0)) return history
+    const [had, has] = [manifestsIn(before), manifestsIn(history)]
+    for (const [prefix, { app, sha256 }] of has)
+      if (!had.has(prefix)) await writeParts(api, prefix, app, await manifestOf(sha256))
+    const data = { history: JSON.stringify(history) }
+    try {
+      if (stored === null) await api.request('POST', CONFIG_MAPS, { metadata: { name: NAME }, data })
+      else await patchObject(api, PATH, stored, { data })
+    } catch (error) {
+      if (tries < TRIES_MAX && hasStatus(error, 409)) continue
+      throw error
+    }
+    for (const prefix of had.keys()) if (!has.has(prefix)) await deleteParts(api, prefix)
+    return history
+  }
+}
+
+/** Compresses each part separately, so that parts from servers with different zlib versions fit together. */
+async function writeParts(api: Requests, prefix: string, app: string, manifest: Buffer): Promise<void> {
+  for (let part = 0; part * PART_BYTES < manifest.length; part++) {
+    const packed = await promisify(gzip)(manifest.subarray(part * PART_BYTES, (part + 1) * PART_BYTES))
+    const metadata = { name: `${prefix}.${part}`, labels: { 'muster.dev/history': `${app}.app` } }
+    await nullOnStatus(
+      409,
+      api.request('POST', secretPath('kube-system'), { metadata, data: { part: packed.toString('base64') } }),
+    )
+  }
+}
+
+const partPaths = (prefix: string): string[] =>
+  Array.from({ length: Math.ceil(MANIFEST_BYTES_MAX / PART_BYTES) }, (_, part) =>
+    secretPath('kube-system', `${prefix}.${part}`),
+  )
+
+async function deleteParts(api: Requests, prefix: string): Promise<void> {
+  for (const path of partPaths(prefix))
+    if ((await nullOnStatus(404, api.request('DELETE', path))) === null) return
+}
+
+/** Returns a version's manifest, or null if its Secrets were deleted or changed. */
+export async function readVersion(api: Requests, app: string, version: Version): Promise<string | null> {
+  const parts: Buffer[] = []
+  for (const path of partPaths(prefixOf(app, version))) {
+    const secret = await readObject(api, path, partSchema)
+    if (secret === null) break
+    parts.push(Buffer.from(secret.data.part, 'base64'))
+  }
+  const manifest = await promisify(gunzip)(Buffer.concat(parts), {
+    maxOutputLength: MANIFEST_BYTES_MAX,
+  }).catch(() => '')
+  return sha256Hex(manifest) === version.sha256 ? manifest.toString() : null
+}

@@ -1,0 +1,155 @@
+/** Backs up volumes on behalf of the commands that delete their claims. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
+import type { VolumeBackupOption as Options } from '../../../cli/framework/feature.ts'
+import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
+import { CLAIM_ROUTES, VOLUME_ROUTES } from '../api.ts'
+import { type ClaimState, claimsDeletedWith, type DeletedObject, heldClaimHint } from '../core/claims.ts'
+import { newestFirst } from '../core/snapshots.ts'
+import { accepted, followOrder } from './follow.ts'
+import { timeText } from './text.ts'
+
+const POLL_MS = 1_500
+/** The number of polls that Kubernetes gets to pass a deletion on to claims and pods. */
+const CASCADE_POLLS = 10
+
+const noBackup = (what: string, error: unknown): CliError =>
+  new CliError(
+    'MUSTER_E_REFUSED',
+    `cannot back up ${what}: ${errorText(error)}`,
+    'nothing was deleted. Fix the cause, or pass --skip-volume-backup to delete the data without a new backup',
+  )
+
+async function listClaims(client: DaemonClient): Promise<readonly Pick<ClaimState, 'claim' | 'parents'>[]> {
+  try {
+    return accepted(await client.routes(CLAIM_ROUTES).claims()).claims
+  } catch (error) {
+    if (!isUnknownRoute(error)) throw error
+    // 0.4.0 knows only the names of the claims. @until 16
+    const { volumes } = accepted(await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
+    return volumes
+      .filter(({ isScheduled }) => isScheduled)
+      .map(({ claim }) => ({
+        claim,
+        parents: [`PersistentVolumeClaim ${claim}`, `Namespace ${claim.split('/')[0]}`],
+      }))
+  }
+}
+
+/** Returns the claims that these deletions destroy, and throws if one cannot be backed up. It changes nothing. */
+export async function claimsToBackUp(
+  deleted: readonly DeletedObject[],
+  options: Options,
+  context: Context,
+): Promise<string[]> {
+  const client = context.connect(options)
+  if (deleted.length === 0 || !(await client.settings()).settings.volumeBackupsMs) return []
+  const all = await listClaims(client).catch((error: unknown) => {
+    if (options.skipVolumeBackup) return []
+    throw noBackup('the volumes that this change may delete', error)
+  })
+  const claims = claimsDeletedWith(deleted, all)
+  for (const claim of options.skipVolumeBackup ? [] : claims) {
+    const answer = await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim, dryRun: true })
+    if (!answer.ok) throw noBackup(claim, answer.message)
+  }
+  return claims
+}
+
+export const backupLines = (claims: readonly string[], { skipVolumeBackup }: Options): string[] =>
+  claims.length === 0
+    ? []
+    : [
+        skipVolumeBackup
+          ? `muster makes no new backup of ${joinNames(claims)}.`
+          : `muster first backs up ${joinNames(claims)}.`,
+      ]
+
+/**
+ * Backs up the claims while their pods still run, and then calls `send`, which deletes them. That backup shows that the
+ * final backup can succeed, while the command can still stop.
+ */
+export async function withClaimBackups(
+  claims: readonly string[],
+  options: Options,
+  context: Context,
+  send: () => Promise<void>,
+): Promise<void> {
+  if (claims.length === 0) return await send()
+  const client = context.connect(options)
+  const hold = async (isHeld: boolean): Promise<unknown> =>
+    accepted(await client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld }))
+  if (options.skipVolumeBackup) {
+    await send()
+    // A server holds the claims of every command that it receives. Agents and older servers hold none.
+    await hold(false)
+      .catch(() => hold(false))
+      .catch(() => undefined)
+    return
+  }
+  for (const claim of claims) {
+    context.printNote(`Backing up ${claim}.`)
+    try {
+      const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim }))
+      await followOrder(client, claim, id, context)
+    } catch (error) {
+      throw noBackup(claim, error)
+    }
+  }
+  await hold(true).catch((error: unknown) => {
+    if (!isUnknownRoute(error)) throw noBackup(joinNames(claims), error)
+    context.printNote('warning: this server’s muster is too old to back up what the pods write from now on')
+  })
+  await send()
+}
+
+/** Waits until the deleted claims have their final backups and are gone, unless a pod keeps using them. */
+export async function untilClaimsDeleted(
+  claims: readonly string[],
+  timeoutMs: number,
+  options: Options,
+  context: Context,
+): Promise<void> {
+  if (claims.length === 0 || options.skipVolumeBackup) return
+  const routes = context.connect(options).routes(CLAIM_ROUTES)
+  const over = context.io.timeout(timeoutMs)
+  context.printNote(`Waiting for the final backup of ${joinNames(claims)}.`)
+  for (let polls = 0; !over.aborted; polls++, await sleep(POLL_MS)) {
+    const answer = await routes.claims().catch((error: unknown) => (isUnknownRoute(error) ? 'older' : null))
+    if (answer === 'older') return
+    if (!answer?.ok) continue
+    const left = answer.claims.filter(({ claim }) => claims.includes(claim))
+    const failed = left.find(({ error }) => error !== null)
+    if (failed?.error) throw new CliError('MUSTER_E_NOT_REACHED', failed.error, heldClaimHint(failed.claim))
+    if (left.some(({ isDeleted, isInUse }) => polls < CASCADE_POLLS || (isDeleted && !isInUse))) continue
+    for (const { claim } of left.filter(({ isInUse }) => isInUse))
+      context.printNote(`A pod still uses ${claim}. When that pod ends, the claim is backed up and deleted.`)
+    return
+  }
+  throw new CliError(
+    'MUSTER_E_NOT_REACHED',
+    `the final backup of ${joinNames(claims)} has not finished`,
+    'the servers delete each claim after its backup: see `muster volume list`',
+  )
+}
+
+/** Names the backups of earlier claims that had the same names as these new claims. */
+export async function restoreHints(claims: readonly string[], client: DaemonClient): Promise<string[]> {
+  const routes = client.routes(VOLUME_ROUTES)
+  const listing = claims.length === 0 ? null : await routes.localVolumes({ brief: '1' }).catch(() => null)
+  if (!listing?.ok) return []
+  const hints = claims.map(async (claim) => {
+    if (listing.volumes.some((volume) => volume.claim === claim)) return []
+    const found = await routes.volumeBackups({ claim }, AbortSignal.timeout(20_000)).catch(() => null)
+    const { id } = (await client.status()).cluster
+    const last = newestFirst(found?.ok ? found.backups : []).find(({ cluster }) => cluster === id)
+    return last === undefined
+      ? []
+      : `${claim} starts empty. To get its earlier data back, run \`muster volume restore ${claim} --at ${timeText(last.at)}\` once its pod has started.`
+  })
+  return (await Promise.all(hints)).flat()
+}

@@ -1,0 +1,77 @@
+/** Decides which PersistentVolumeClaims a deletion destroys, and when a deleted claim may go. */
+
+import * as z from 'zod'
+import type { Inferred } from '../../../core/base/inferred.ts'
+import { HOW } from './policy.ts'
+import { awaitsRecovery, type ClusterView, claimSchema, type LocalVolume, machineCalled } from './record.ts'
+import type { Snapshot } from './snapshots.ts'
+
+export const claimStateSchema = z.object({
+  claim: claimSchema,
+  /** The objects whose deletion also deletes the claim, as {@link parentKey} names them. */
+  parents: z.array(z.string()),
+  /** True if the claim is terminating. */
+  isDeleted: z.boolean(),
+  /** True if a terminating claim is mounted by a pod that is not terminating. */
+  isInUse: z.boolean(),
+  /** Why the final backup of a terminating claim has failed. */
+  error: z.string().nullable(),
+})
+export type ClaimState = Inferred<typeof claimStateSchema>
+
+export interface DeletedObject {
+  readonly kind: string
+  readonly namespace: string | null
+  readonly name: string
+}
+
+/** A claim names its Helm release but not the HelmChart's namespace, and its owner's API group but not the CRD. */
+export function parentKey({ kind, namespace, name }: DeletedObject): string {
+  if (kind === 'CustomResourceDefinition') return `${kind} ${name.slice(name.indexOf('.') + 1)}`
+  return ['Namespace', 'HelmChart', 'Addon'].includes(kind)
+    ? `${kind} ${name}`
+    : `${kind} ${namespace ?? 'default'}/${name}`
+}
+
+export function claimsDeletedWith(
+  objects: readonly DeletedObject[],
+  all: readonly Pick<ClaimState, 'claim' | 'parents'>[],
+): string[] {
+  const keys = new Set(objects.map(parentKey))
+  return all.flatMap(({ claim, parents }) => (parents.some((key) => keys.has(key)) ? claim : []))
+}
+
+/**
+ * Whether a terminating claim must stay for its final backup. That backup's order has the claim's UID as its ID, so
+ * every server recognises its result.
+ */
+export function awaitsFinalBackup(volume: LocalVolume, uid: string, view: ClusterView): boolean {
+  const { policy, record, machine } = volume
+  if (!view.everyMs || policy.method === null) return false
+  if (record?.order) return true
+  const hasData = !awaitsRecovery(volume, view) && machineCalled(view, machine) !== null
+  return hasData && !(record?.outcome?.id === uid && record.outcome.ok)
+}
+
+export function heldClaimHint(claim: string): string {
+  const [namespace, name] = claim.split('/')
+  return `muster keeps the claim, and keeps trying. To delete it without that backup, run \`kubectl annotate --overwrite -n ${namespace} pvc ${name} ${HOW}=none\``
+}
+
+const NEW_VOLUME_MS = 3_600_000
+
+/**
+ * Returns the backups that a restore passes over by default. A recreated claim starts empty and is backed up at once, so
+ * the scheduled backups of its first hour must not hide the last backup of the deleted claim.
+ */
+export function backupsOfFreshVolume<T extends Snapshot>(
+  all: readonly T[],
+  { name, record }: Pick<LocalVolume, 'name' | 'record'>,
+): T[] {
+  const own = all.filter(({ volume }) => volume === name)
+  const times = own.map(({ at }) => at)
+  const isRecreated = all.some(({ volume, cluster }) => volume !== name && cluster === record?.cluster)
+  return isRecreated && !record?.outcome?.ok && Math.max(...times) - Math.min(...times) < NEW_VOLUME_MS
+    ? own
+    : []
+}

@@ -1,0 +1,187 @@
+/**
+ * Backs up a volume after its last write and before its claim disappears. A command that deletes a claim first gives it
+ * a finalizer. Any server removes that finalizer once the claim's pods have ended and the volume is backed up.
+ */
+import * as z from 'zod'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { ControllerLoop } from '../../host/base/controller-loop.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { runsControlPlane } from '../../host/distribution/control-plane.ts'
+import { listObjects } from '../../host/distribution/kubernetes/objects.ts'
+import { metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
+import { peerCall } from '../../host/net/rpc/call.ts'
+import { type BackupServer, wakeServers } from './backup-server/backup-server.ts'
+import { BUSY_MS, IDLE_MS } from './backup-server/scheduler.ts'
+import {
+  awaitsFinalBackup,
+  type ClaimState,
+  claimStateSchema,
+  claimsDeletedWith,
+  type DeletedObject,
+  heldClaimHint,
+} from './core/claims.ts'
+import { backupServerOf } from './core/jobs.ts'
+import { policyOf } from './core/policy.ts'
+import type { LocalVolume, Order } from './core/record.ts'
+import { errorOf } from './errors.ts'
+import { parentsOf, readClaims, setHeld } from './kubernetes/claims.ts'
+import { readInventory } from './kubernetes/inventory.ts'
+import { podsUsing } from './kubernetes/pods.ts'
+import { changeRecord } from './kubernetes/records.ts'
+import type { Volumes } from './volumes.ts'
+
+export const CLAIMS_CALL = peerCall({
+  about: 'claims',
+  request: z.object({}),
+  item: claimStateSchema,
+  itemsMax: 150_000,
+  timeoutMs: 30_000,
+  isRoutine: true,
+})
+
+/** How long a server polls quickly after it has put a finalizer on a claim. */
+const EXPECT_DELETION_MS = 5 * 60_000
+
+const objectSchema = z.object({
+  metadata: metadataSchema,
+  spec: section({ persistentVolumeReclaimPolicy: text }),
+})
+
+const failureOf = (volume: LocalVolume | undefined, uid: string): string | null => {
+  const outcome = volume?.record?.outcome
+  return outcome?.id === uid && !outcome.ok ? outcome.message : null
+}
+
+export class FinalBackups {
+  readonly #volumes: Volumes
+  readonly #loop: ControllerLoop
+  #heldAt = Number.NEGATIVE_INFINITY
+  problems: readonly HostProblem[] = []
+
+  constructor(context: FeatureContext, volumes: Volumes) {
+    this.#volumes = volumes
+    this.#loop = new ControllerLoop({
+      reconcile: async () =>
+        runsControlPlane(context) && context.status().restore === undefined
+          ? await volumes.withServer((server) => this.#pass(server))
+          : IDLE_MS,
+      onError: (error) => {
+        context.log('debug', 'volume.not-looked', { message: errorOf(error).message })
+        return IDLE_MS
+      },
+      isCoalesced: true,
+    })
+  }
+
+  stop(): void {
+    void this.#loop.stop()
+  }
+
+  /** Lists the claims that need a backup before they are deleted, including those that muster cannot back up. */
+  claims(): Promise<ClaimState[]> {
+    return this.#volumes.withServer(async ({ api }) => {
+      const claims = await readClaims(api)
+      if (claims.length === 0) return []
+      const { volumes } = await readInventory(api)
+      const namespaces = (await listObjects(api, '/api/v1/namespaces', objectSchema)).map(
+        ({ metadata }) => metadata,
+      )
+      const erased = (await listObjects(api, '/api/v1/persistentvolumes', objectSchema)).flatMap(
+        ({ metadata, spec }) =>
+          ['Delete', 'Recycle'].includes(spec.persistentVolumeReclaimPolicy) ? metadata.name : [],
+      )
+      const states: ClaimState[] = []
+      for (const stored of claims) {
+        const { claim, metadata, volumeName, isDeleted } = stored
+        const volume = volumes.find((each) => each.claim === claim)
+        if (policyOf(metadata.annotations).method === null || !(volume || erased.includes(volumeName)))
+          continue
+        const pods = isDeleted ? await podsUsing(api, claim) : []
+        states.push({
+          claim,
+          parents: parentsOf(stored, namespaces),
+          isDeleted,
+          isInUse: pods.some(({ machine, isLeaving }) => machine !== null && !isLeaving),
+          error: failureOf(volume, metadata.uid),
+        })
+      }
+      return states
+    })
+  }
+
+  /** Adds or removes the finalizer of these claims. */
+  hold(claims: readonly string[], isHeld: boolean): Promise<void> {
+    return this.#volumes.withServer(async ({ api, clock }) => {
+      for (const stored of await readClaims(api))
+        if (claims.includes(stored.claim)) await setHeld(api, stored, isHeld)
+      this.#heldAt = clock.monotonic()
+      this.#loop.wake()
+    })
+  }
+
+  async holdClaimsOf(deleted: readonly DeletedObject[]): Promise<void> {
+    const claims = claimsDeletedWith(deleted, await this.claims())
+    if (claims.length > 0) await this.hold(claims, true)
+  }
+
+  async #pass(server: BackupServer): Promise<number> {
+    const { api, clock } = server
+    const held = (await readClaims(api)).filter(({ isHeld, isDeleted }) => isHeld && isDeleted)
+    const volumes = held.length === 0 ? [] : (await readInventory(api)).volumes
+    const problems: HostProblem[] = []
+    for (const stored of held) {
+      const {
+        claim,
+        metadata: { uid },
+      } = stored
+      const volume = volumes.find((each) => each.claim === claim)
+      if (volume === undefined || !awaitsFinalBackup(volume, uid, server.view())) {
+        await setHeld(api, stored, false)
+        continue
+      }
+      const failure = failureOf(volume, uid)
+      if (failure !== null)
+        problems.push({
+          code: `volume.not-deleted.${claim}`,
+          severity: 'warning',
+          message: `the deleted claim ${claim} has no final backup: ${failure}`,
+          hint: heldClaimHint(claim),
+        })
+      // Kubernetes starts no new pod with a terminating claim, so the volume cannot change after this check.
+      if (!volume.record?.order && (await podsUsing(api, claim)).every(({ machine }) => machine === null))
+        await orderFinalBackup(server, volume, uid, this.#loop.stopped)
+    }
+    this.problems = problems
+    return problems.length === 0 && clock.monotonic() - this.#heldAt < EXPECT_DELETION_MS ? BUSY_MS : IDLE_MS
+  }
+}
+
+async function orderFinalBackup(
+  server: BackupServer,
+  volume: LocalVolume,
+  id: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const view = server.view()
+  // Retry on this server, because 0.4.0 ignores `isFinal` and would run a dump command without a pod.
+  const by = (failureOf(volume, id) === null && backupServerOf(volume, view)?.id) || view.self
+  for (const peer of view.machines.filter((each) => each.id === by))
+    await server.call(peer, 'wake', null, signal)
+  const order: Order = {
+    id,
+    kind: 'save',
+    isFinal: true,
+    step: 'ordered',
+    by,
+    at: view.now,
+    cluster: view.cluster,
+    to: volume.machine,
+    snapshot: null,
+    object: volume.object,
+    progress: 'beginning',
+  }
+  await changeRecord(server, volume, (record) =>
+    record.order === null && awaitsFinalBackup({ ...volume, record }, id, view) ? { order } : {},
+  )
+  wakeServers(server)
+}

@@ -1,0 +1,107 @@
+import { describe, expect, it } from 'vitest'
+import { chartManifest, chartOfManifest } from '../../../src/config/manifest/chart-manifest.ts'
+import type { AppObject, AppReport } from '../../../src/features/apps/app-report.ts'
+import { refuseMistakenName } from '../../../src/features/apps/cli/app-name.ts'
+import { neutralValues, packChart, unreadValues } from '../../../src/features/apps/cli/charts/chart-files.ts'
+import { inNamespace, scoped } from '../../../src/features/apps/cli/namespace.ts'
+
+describe('a derived name', () => {
+  const objectsOf = (list: string): AppObject[] =>
+    list.split(' ').map((word) => {
+      const [kind = '', name = ''] = word.replace('PVC', 'PersistentVolumeClaim').split('/')
+      return { group: '', kind, name, namespace: 'live' }
+    })
+  const check = (stored: string, wanted: string, reason: string | null = null) => {
+    const old: AppReport = {
+      name: 'live',
+      sha256: '',
+      state: reason ? 'refused' : 'applied',
+      reason,
+      objects: objectsOf(stored),
+    }
+    return () =>
+      refuseMistakenName(
+        { name: 'live', old, others: [], hasLeftovers: false, archives: [] },
+        { text: '', summary: '', objects: objectsOf(wanted) },
+      )
+  }
+
+  it.for<[string, string, string?]>([
+    ['Namespace/live PVC/shop', 'Namespace/live PVC/blog'],
+    ['Secret/pull PVC/shop', 'Secret/pull Deployment/blog'],
+    ['PVC/data Deployment/shop', 'PVC/data Deployment/blog'],
+    ['Deployment/redis Deployment/shop PVC/shop', 'Deployment/redis Deployment/blog'],
+    ['Deployment/shop PVC/shop', 'Deployment/blog', 'no matches for kind "Ingres"'],
+  ])('does not replace %s with %s', (given) => {
+    expect(check(...given)).toThrow('already exists')
+  })
+
+  it.for<[string, string, string?]>([
+    ['Namespace/live', 'Namespace/live Deployment/shop'],
+    ['Deployment/shop PVC/old', 'Deployment/shop PVC/new'],
+    ['Service/shop Deployment/shop', 'Service/shop StatefulSet/shop'],
+    ['ConfigMap/Hours', 'ConfigMap/hours', 'metadata.name: Invalid value'],
+  ])('updates %s to %s', (given) => {
+    expect(check(...given)).not.toThrow()
+  })
+})
+
+it('--namespace does not apply to a kind that the cluster reports as cluster-scoped', () => {
+  const kinds = [{ apiVersion: 'example.org/v1', kind: 'ClusterIssuer', namespaced: false }]
+  const text = 'apiVersion: example.org/v1\nkind: ClusterIssuer\nmetadata: {name: acme, namespace: other}\n'
+  expect(inNamespace(text, 'web', kinds).text).toBe(text)
+  expect(
+    scoped({ group: 'example.org', kind: 'ClusterIssuer', name: 'acme', namespace: 'web' }, kinds).namespace,
+  ).toBeNull()
+})
+
+describe('a chart', () => {
+  const filesOf = (files: Record<string, string>) =>
+    Object.entries(files).map(([path, text]) => ({
+      path,
+      body: Buffer.from(text),
+      header: { name: `till/${path}`, size: text.length },
+    }))
+
+  it.for<[string, string[]]>([
+    ['kind: Pod', ['values-live.yaml', 'sites/rome.yml']],
+    ['.Files.Glob "sites/*"', ['values-live.yaml']],
+    ['.Files.Get (printf "values-%s.yaml" .Values.site)', []],
+  ])('with the template `%s` is uploaded without %j', ([template, omitted]) => {
+    const others = [
+      'values.yaml',
+      'values-live.yaml',
+      'sites/rome.yml',
+      'charts/db/values.yaml',
+      'crds/secret.yaml',
+    ]
+    expect(
+      unreadValues(
+        filesOf({
+          'templates/a.yaml': template,
+          ...Object.fromEntries(others.map((path) => [path, 'a: 1'])),
+        }),
+        [],
+      ),
+    ).toEqual(omitted)
+  })
+
+  it.for([
+    ['---\nport: 80\nimage: {tag: 1}', '"image": {}\n'],
+    ['debug: no', '"debug": false\n'],
+    ['# none', '"global": {}\n'],
+  ] as const)('with the defaults %j has its values reset by %j', async ([defaults, neutral]) => {
+    expect(await neutralValues(await packChart(filesOf({ 'values.yaml': defaults })))).toBe(neutral)
+  })
+
+  it.for([
+    Buffer.from('archive'),
+    { chart: 'till', repo: 'http://charts.example', version: '1.0.0', plainHTTP: true },
+  ])('is read back from its stored manifest (%#)', (source) => {
+    const chart = { source, values: ['a: 1', 'b: 2'], timeout: '9ms' }
+    expect(chartOfManifest('till', chartManifest('till', 'shop', chart, 'again'))).toEqual({
+      ...chart,
+      namespace: 'shop',
+    })
+  })
+})

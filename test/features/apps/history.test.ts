@@ -1,0 +1,160 @@
+import { randomBytes } from 'node:crypto'
+import { setImmediate } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import type { AppArchive } from '../../../src/core/kubernetes/app-archives.ts'
+import {
+  type History,
+  NO_HISTORY,
+  type Observation,
+  recordVersions,
+  trimOldest,
+  unusedArchives,
+} from '../../../src/features/apps/core/history.ts'
+import { changeHistory, readHistory, readVersion } from '../../../src/features/apps/history/store.ts'
+import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
+import { fakeKubeSystem } from './kube-system.ts'
+
+const upload = (image: string, build = ''): AppArchive => ({
+  app: 'shop',
+  sha256: sha256Hex(image + build),
+  size: 1,
+  images: [image],
+  architectures: ['amd64'],
+})
+/** Observes a plan in which the manifest of the app "shop" is just the name of its image. Null means that it is removed. */
+const plan = (
+  index: number,
+  image: string | null,
+  archives: AppArchive[],
+  changes: Partial<Observation['apps'][number]> = {},
+): Observation => ({
+  era: 'era',
+  index,
+  unread: [],
+  archives,
+  apps:
+    image === null
+      ? []
+      : [
+          {
+            name: 'shop',
+            sha256: sha256Hex(image),
+            content: image,
+            index,
+            at: null,
+            who: null,
+            why: null,
+            images: new Set([image]),
+            ...changes,
+          },
+        ],
+})
+const recorded = (...plans: Observation[]): History => plans.reduce(recordVersions, NO_HISTORY)
+const versionsOf = ({ apps }: History) => apps[0]?.versions ?? []
+const contentsOf = (history: History): string =>
+  versionsOf(history)
+    .map(({ content }) => content)
+    .join('')
+const sumsOf = (history: History) => versionsOf(history).map(({ archives }) => archives[0]?.sha256)
+const UPLOADS = [...'abcdef'].map((image) => upload(image))
+const SIX = recorded(...[...'abcdef'].map((image, i) => plan(i, image, UPLOADS.slice(0, i + 1))))
+const NOW = plan(5, 'f', UPLOADS)
+
+describe('an uploaded image', () => {
+  it('is deleted when its version leaves the last five, unless a pod uses it', () => {
+    expect(contentsOf(SIX)).toBe('bcdef')
+    expect(unusedArchives(SIX, NOW, [])).toEqual([upload('a')])
+    expect(unusedArchives(SIX, NOW, ['a'])).toEqual([])
+  })
+
+  it.for<[string, Observation]>([
+    ['its app is removed', plan(6, null, UPLOADS.slice(1))],
+    ['its manifest has not been sent yet', plan(6, 'f', [...UPLOADS.slice(1), upload('g')], { index: 5 })],
+    ['Helm has not deployed the chart', plan(6, 'g', UPLOADS, { images: null })],
+    ['the server lacks the manifest', { ...plan(6, null, UPLOADS), unread: ['shop'] }],
+    ['the server lags behind', plan(4, 'e', UPLOADS)],
+    ['another app names it', plan(6, 'a', UPLOADS, { name: 'till' })],
+  ])('stays if %s', ([, seen]) => {
+    expect(unusedArchives(recordVersions(SIX, seen), seen, [])).toEqual([])
+  })
+
+  it('stays with its version when its tag is uploaded again, and applying the new build adds a version', () => {
+    const [first, second] = [upload('a'), upload('a', 'rebuilt')]
+    const uploaded = recorded(plan(1, 'a', [first]), plan(2, 'a', [first, second], { index: 1 }))
+    expect(sumsOf(uploaded)).toEqual([first.sha256])
+    expect(sumsOf(recordVersions(uploaded, plan(3, 'a', [first, second])))).toEqual([
+      first.sha256,
+      second.sha256,
+    ])
+  })
+})
+
+it('retrying a failed chart does not push out earlier versions', () => {
+  expect(contentsOf(recordVersions(SIX, plan(6, 'f', UPLOADS, { sha256: 'retried' })))).toBe('bcdef')
+})
+
+it('disk pressure deletes the oldest versions first, and spares the previous version of an app that is not ready', () => {
+  const trimmed = (times: number, ready: string[]): History =>
+    times === 0 ? SIX : trimOldest(trimmed(times - 1, ready), NOW, [], ready)
+  expect([trimmed(1, []), trimmed(9, []), trimmed(9, ['shop'])].map(contentsOf)).toEqual(['cdef', 'ef', 'f'])
+  expect(trimOldest(SIX, NOW, [...'bcde'], ['shop'])).toBe(SIX)
+})
+
+it('a manifest larger than one Secret is read back whole, and not at all if a part is lost', async () => {
+  const [api, text] = [fakeKubeSystem(), randomBytes(1_500_000).toString('base64')]
+  const history = await changeHistory(
+    api,
+    () => recorded(plan(1, text, [], { content: '' })),
+    async () => Buffer.from(text),
+  )
+  const read = () => readVersion(api, 'shop', versionsOf(history)[0] ?? expect.fail())
+  expect((await read()) === text).toBe(true)
+  api.objects.delete([...api.objects.keys()][1] ?? '')
+  expect(await read()).toBeNull()
+})
+
+it.for([1, 2, 3, 4, 5, 6, 7, 8])(
+  'lagging and crashing servers keep each listed version in order, readable and with its image (seed %i)',
+  async (seed) => {
+    let draws = 0
+    const below = (limit: number): number =>
+      Number.parseInt(sha256Hex(`${seed} ${draws++}`).slice(0, 8), 16) % limit
+    const crash = new Error('crash')
+    let isFaulty = true
+    const api = fakeKubeSystem(async () => {
+      for (let turns = below(3); turns > 0; turns--) await setImmediate()
+      if (isFaulty && below(12) === 0) throw crash
+    })
+    const plans: Observation[] = []
+    let archives: AppArchive[] = []
+    const serve = async (seen: Observation): Promise<void> => {
+      const history = await changeHistory(
+        api,
+        (old) => recordVersions(old, seen),
+        async () => Buffer.from(`${seen.index}`),
+      )
+      const unused = unusedArchives(history, seen, [])
+      archives = archives.filter((each) => !unused.includes(each))
+    }
+    for (let index = 0; index < 20; index++) {
+      archives = [...archives, upload(`${index}`)]
+      plans.unshift(plan(index, below(6) === 0 ? null : `${index}`, archives))
+      isFaulty = true
+      await Promise.all(
+        [0, below(2), below(8)]
+          .flatMap((lag) => plans[lag] ?? [])
+          .map((seen) => serve(seen).catch((error: unknown) => expect(error).toBe(crash))),
+      )
+      isFaulty = false
+      let previous = -1
+      for (const version of versionsOf(await readHistory(api))) {
+        expect(Number(version.content)).toBeGreaterThan(previous)
+        expect(await readVersion(api, 'shop', version)).toBe(version.content)
+        expect(archives).toContainEqual(upload(version.content))
+        previous = Number(version.content)
+      }
+    }
+    expect(versionsOf(await readHistory(api))).toHaveLength(5)
+    expect(archives.length).toBeLessThan(10)
+  },
+)

@@ -1,0 +1,100 @@
+/** Tests the backups that precede the deletion of a claim, with a complete daemon and the real restic. */
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { type Cluster, startAll, statusOf } from '../e2e/cluster.ts'
+import { localVolume } from '../host/observe/health/kubernetes.ts'
+import { map, sumOf } from './app-checks.ts'
+import { createK3sCluster, serversOf } from './clusters.ts'
+import { callApi, PATIENCE_MS } from './machines.ts'
+import { localClaim } from './objects.ts'
+import { describeNeeds } from './tested-program.ts'
+import { SOON, succeeds } from './volume-checks.ts'
+
+const CLAIMS = '/api/v1/namespaces/default/persistentvolumeclaims'
+
+describeNeeds(['node'], 'the claim of an app', () => {
+  let cluster: Cluster
+  let server: LabHost
+  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: PATIENCE_MS })
+  const muster = (line: string) => succeeds(tries(line))
+  const exists = async (name: string) => (await callApi(server, 'GET', `${CLAIMS}/${name}`)).status === 200
+
+  /** A volume without a directory cannot be backed up. */
+  async function install(name: string, hasDirectory: boolean): Promise<void> {
+    const volume = localVolume(name, server.name, 'default')
+    if (hasDirectory) await succeeds(server.exec(['mkdir', '-p', `${volume.spec.local.path}/books`]))
+    const claim = { ...localClaim(name), apiVersion: 'v1', kind: 'PersistentVolumeClaim' }
+    await muster(`app apply ${cluster.lab.share(`${name}.json`, JSON.stringify(claim))} -n default`)
+    await callApi(server, 'POST', '/api/v1/persistentvolumes', { body: volume })
+  }
+
+  beforeAll(async () => {
+    cluster = await createK3sCluster({ name: 'claim-deletion', hosts: 1 })
+    server = cluster.host(1)
+    await startAll([server])
+    await serversOf(cluster, [server])
+  })
+  afterAll(() => cluster.lab.destroy())
+
+  it('is backed up before it is deleted, and a rollback names the backup', async () => {
+    await install('till', true)
+    expect(await muster('app remove till --dry-run')).toContain('first backs up default/till')
+    await muster('app remove till --yes')
+    expect(await exists('till')).toBe(false)
+    expect(await muster('app rollback till --dry-run')).toContain('muster volume restore default/till --at')
+  })
+
+  it('stops every command that would delete it if its backup fails, unless --skip-volume-backup is passed', async () => {
+    await install('stock', false)
+    const file = cluster.lab.share('stock.yaml', map('stock'))
+    for (const line of [
+      'app remove stock',
+      `app apply ${file} --name stock`,
+      `config set distribution.manifests [${file}]`,
+    ])
+      expect(await tries(`${line} --yes`)).toMatchObject({
+        exitCode: 1,
+        stderr: expect.stringContaining('--skip-volume-backup'),
+      })
+    expect((await callApi(server, 'GET', `${CLAIMS}/stock`)).text).toMatch(/^(?!.*deletionTimestamp).*"uid"/s)
+    await muster('app remove stock --yes --skip-volume-backup')
+    await expect.poll(() => exists('stock'), SOON).toBe(false)
+  })
+
+  it('outlasts its deletion through the API while its backup fails, until it gets the annotation from the hint', async () => {
+    await install('menu', false)
+    const post = (path: string, body: object) =>
+      succeeds(
+        server.exec([
+          'curl',
+          '-sf',
+          '--unix-socket',
+          '/run/muster.sock',
+          '--json',
+          JSON.stringify(body),
+          `http://muster/v1/${path}`,
+        ]),
+      )
+    await post('manifests', { name: 'menu', text: map('menu') })
+    await post('commands/manifest', { name: 'menu', file: { url: null, sha256: sumOf(map('menu')) } })
+    await expect
+      .poll(async () => (await statusOf(server)).problems, SOON)
+      .toContainEqual(
+        expect.objectContaining({
+          code: 'volume.not-deleted.default/menu',
+          hint: expect.stringContaining('muster.dev/backup=none'),
+        }),
+      )
+    await callApi(server, 'PATCH', `${CLAIMS}/menu`, {
+      body: { metadata: { annotations: { 'muster.dev/backup': 'none' } } },
+    })
+    await expect.poll(() => exists('menu'), SOON).toBe(false)
+  })
+
+  it('is deleted without a backup if volume backups are off', async () => {
+    await install('notes', false)
+    await muster('config set volume_backups never --yes')
+    await muster('app remove notes --yes')
+    await expect.poll(() => exists('notes'), SOON).toBe(false)
+  })
+})

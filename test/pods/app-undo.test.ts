@@ -1,0 +1,176 @@
+/** Breaks an app with a volume while a client writes to it, and undoes each mistake. The tests build on each other. */
+import { cpSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
+import { writeImages } from '../../lab/kubernetes/images.ts'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { STATE_PATH } from '../../lab/machines/lab.ts'
+import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { type Cluster, createCluster, logged, startAll, statusOf } from '../e2e/cluster.ts'
+import { serversOf } from '../k3s/clusters.ts'
+import { K3S_LAB, PATIENCE_MS } from '../k3s/machines.ts'
+import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
+import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
+
+/** Confirms a row only after it is synced. */
+const SERVER = `busybox mkdir -p /www/cgi-bin
+busybox printf '#!%s sh\\n%s\\n' $(busybox which busybox) 'echo $QUERY_STRING >>/www/data/rows && busybox sync /www/data/rows && busybox printf "\\r\\nok"' >/www/cgi-bin/add
+busybox chmod +x /www/cgi-bin/add
+exec busybox httpd -f -p 8080 -h /www`
+const LEDGER = `apiVersion: v1
+kind: Namespace
+metadata: {name: shop}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: books, namespace: shop, annotations: {muster.dev/backup-pause: 30s}}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: ledger, namespace: shop}
+spec:
+  selector: {matchLabels: {app: ledger}}
+  strategy: {type: Recreate}
+  template:
+    metadata: {labels: {app: ledger, build: first}}
+    spec:
+      hostNetwork: true
+      terminationGracePeriodSeconds: 3
+      containers: [{name: web, image: "ledger:1", imagePullPolicy: Never, volumeMounts: [{name: data, mountPath: /www/data}]}]
+      volumes: [{name: data, persistentVolumeClaim: {claimName: books}}]
+`
+
+describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded image', () => {
+  let cluster: Cluster
+  let server: LabHost
+  const confirmed: string[] = []
+
+  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: 2 * PATIENCE_MS })
+  const muster = (line: string) => succeeds(tries(line))
+  const sh = (script: string) => succeeds(server.exec(['sh', '-ec', script]))
+  const apply = (text: string, flags = '--yes') =>
+    tries(`app apply ${cluster.lab.share('ledger.yaml', text)} ${flags}`)
+  const get = async (path: string) =>
+    (await server.exec(['curl', '-fsm', '40', `http://127.0.0.1:8080/${path}`])).stdout
+  const versions = async (): Promise<{ version: number }[]> =>
+    JSON.parse(await muster('app history ledger --json')).versions
+
+  async function upload(name: string, script: string): Promise<string> {
+    await writeImages(join(cluster.lab.directory, 'shared/ledger.tar'), [
+      { names: [name], files: ['/usr/bin/busybox'], command: ['busybox', 'sh', '-ec', script] },
+    ])
+    return `--image ${SHARED_PATH}/ledger.tar`
+  }
+  async function addRow(): Promise<boolean> {
+    const row = crypto.randomUUID()
+    return (await get(`cgi-bin/add?${row}`)).endsWith('ok') && confirmed.push(row) > 0
+  }
+  /** The client keeps writing until the mistake has taken the app down. */
+  async function breakWith(mistake: () => Promise<unknown>): Promise<void> {
+    await Promise.all([mistake(), expect.poll(addRow, { ...SOON, interval: 300 }).toBe(false)])
+  }
+  async function expectAllRows(): Promise<void> {
+    await expect.poll(addRow, SOON).toBe(true)
+    const rows = await get('data/rows')
+    expect(confirmed.filter((row) => !rows.includes(row))).toEqual([])
+  }
+  async function form(host: LabHost, backups: string): Promise<void> {
+    server = host
+    await sh(`${backups} /var/lib/usb`)
+    await startAll([server])
+    await serversOf(cluster, [server])
+  }
+
+  beforeAll(async () => {
+    cluster = await createCluster({
+      ...K3S_LAB,
+      name: 'app-undo',
+      hosts: 2,
+      expect: 1,
+      distribution: 'k3s',
+      settings: { bin: testedK3s.binary, args: [...WITH_ADD_ONS, '--disable=traefik'] },
+      more: { backups: { folder: '/var/lib/usb' } },
+    })
+    await supplyAddOns(cluster.lab, testedK3s.images ?? '')
+    await form(cluster.host(1), 'mkdir')
+    await succeeds(apply(LEDGER, await upload('ledger:1', SERVER)))
+    await expectAllRows()
+  })
+  afterAll(() => cluster?.lab.destroy())
+
+  it('is rolled back after a typo in its image tag', async () => {
+    await breakWith(() => succeeds(apply(LEDGER.replace('ledger:1', 'ledger:l'))))
+    await muster('app rollback ledger')
+    await expectAllRows()
+  })
+
+  it('is rolled back after a crashing build was uploaded under the same tag', async () => {
+    await breakWith(async () =>
+      succeeds(apply(LEDGER.replace('first', 'second'), await upload('ledger:1', 'exit 1'))),
+    )
+    await muster('app rollback ledger')
+    await expectAllRows()
+  })
+
+  it('is rolled back after Kubernetes applied only a part of its manifest', async () => {
+    const broken = LEDGER.replace('  strategy', '  replicas: 0\n  strategy').replace('WriteOnce', 'WriteMany')
+    await breakWith(async () => expect((await apply(broken)).stderr).toContain('Kubernetes refuses ledger'))
+    await muster('app rollback ledger')
+    await expectAllRows()
+  })
+
+  it('gets its last write back with the printed command, after a renamed claim deleted its volume', async () => {
+    await breakWith(() =>
+      succeeds(apply(LEDGER.replace('name: books', 'name: boks').replace('first', 'third'))),
+    )
+    const { stderr } = await tries('app rollback ledger --yes --wait')
+    await muster(
+      `${/`muster (volume restore shop\/books .*?)`/.exec(stderr)?.[1] ?? expect.fail(stderr)} --yes`,
+    )
+    await expectAllRows()
+  })
+
+  it('gets its last write back after it was removed, although the new empty volume has a backup', async () => {
+    await breakWith(() => muster('app remove ledger --yes'))
+    await muster('app rollback ledger --wait')
+    await expect.poll(async () => (await listedOn(server, 'shop/books')).backup, SOON).not.toBeNull()
+    await muster('volume restore shop/books --yes')
+    await expectAllRows()
+  })
+
+  it('keeps five versions, and deletes the upload that only an older version needed', async () => {
+    expect((await versions()).map(({ version }) => version)).toEqual([5, 6, 7, 8, 9])
+    await expect.poll(() => muster('history'), SOON).toMatch(/no\s+kept\s+version\s+of\s+ledger/)
+  })
+
+  it('comes back with every confirmed row and its history after the loss of all machines', async () => {
+    await muster('volume save shop/books')
+    await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +1 of 1 volumes/)
+    await muster('snapshot save last')
+    await sh(`cp -a /var/lib/usb ${DISK_PATH}`)
+    cpSync(join(server.place.stateDirectory, '../usb'), join(cluster.lab.directory, 'shared/usb'), {
+      recursive: true,
+    })
+    await cluster.lab.powerOff(server)
+    await form(cluster.host(2), `cp -a ${SHARED_PATH}/usb`)
+    expect(await muster('snapshot recover --yes')).toContain('Everything in the backup came back')
+    await expectAllRows()
+    expect(await muster('app show ledger --revision 8')).toContain('boks')
+  })
+
+  it('loses its old versions and their image when the disk is nearly full, and the status says so', async () => {
+    await succeeds(
+      apply(LEDGER.replace('ledger:1', 'ledger:2'), `${await upload('ledger:2', `${SERVER} -v`)} --wait`),
+    )
+    await sh(`case $(findmnt -no SOURCE -T ${STATE_PATH}) in /dev/loop*) ;; *) exit 1 ;; esac
+      fallocate -l $(( $(stat -fc '(%a - %b * 13 / 100) * %S' ${STATE_PATH}) )) ${DISK_PATH}/filler`)
+    await expect
+      .poll(async () => (await statusOf(server)).problems.map(({ code }) => code), SOON)
+      .toContain('app.history-trimmed')
+    expect(await versions()).toMatchObject([{ version: 10, current: true }])
+    await expect.poll(() => logged(server, 'app.image-removed'), SOON).toHaveLength(1)
+    await expectAllRows()
+  })
+})
