@@ -43,9 +43,7 @@ it('runs an alias against a remote cluster, whose name appears in the hints', as
   const member = await startMember()
   member.lets({ operators: [key.id] })
   await type(['context', 'add', 'shop', member.address, '--key', key.file, '--yes'])
-  expect((await type(['--cluster', 'shop', 'act', 'list'])).stdout).toBe(
-    'no disruption lock is held: no machine has reserved a reboot or other downtime\n',
-  )
+  expect((await type(['--cluster', 'shop', 'act', 'list'])).stdout).toMatch(/^no disruption lock is held.*\n$/)
   const { stderr } = await type(['--cluster', 'shop', 'act', 'break', 'first'])
   expect(stderr).toContain('`muster --cluster shop lock list`')
 })

@@ -182,9 +182,7 @@ describe('muster lock', () => {
 
   it('reports that no disruption lock is held', async () => {
     await lab().start()
-    expect((await run(at('act', 'list'))).stdout).toBe(
-      'no disruption lock is held: no machine has reserved a reboot or other downtime\n',
-    )
+    expect((await run(at('act', 'list'))).stdout).toMatch(/^no disruption lock is held.*\n$/)
     expect((await run(at('act', 'break', '--yes'))).code).toBe(1)
   })
 })

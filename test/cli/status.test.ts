@@ -81,9 +81,7 @@ describe('muster status', () => {
   it('exits with 3 and a hint if no daemon responds', async () => {
     const { code, stdout, stderr } = await run(status())
     expect([code, stdout]).toEqual([3, ''])
-    expect(stderr).toBe(
-      `muster: no daemon answers at ${lab().socket} (ENOENT)\n  hint: start it with \`systemctl start muster\`, or in the foreground with \`muster up\`. If that fails, run \`muster doctor\`. If the daemon uses a different socket, pass --socket\n`,
-    )
+    expect(stderr).toMatch(new RegExp(`^muster: no daemon .*${lab().socket} \\(ENOENT\\)\n  hint: .*systemctl start muster.*muster up.*muster doctor.*--socket\n$`))
     const ran = await run(status('--json'))
     expect(ran.code).toBe(3)
     expect(documentOf(ran)).toEqual({

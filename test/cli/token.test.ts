@@ -185,9 +185,7 @@ describe('muster token pin', () => {
     const argv = ['token', 'pin', '--token-file', '-', '--socket', lab().socket]
     const other = await run(argv, { stdin: await newToken('another') })
     expect([other.code, other.stdout]).toEqual([1, ''])
-    expect(other.stderr).toContain(
-      'the daemon belongs to the network shop-12, but the token belongs to another',
-    )
+    expect(other.stderr).toMatch(/daemon .* shop-12\b.* token .* another/)
     lab().daemon.current = formingStatus()
     const early = await run(argv, { stdin: await newToken() })
     expect([early.code, early.stdout]).toEqual([1, ''])

@@ -1,4 +1,5 @@
 /** Creates a test's configuration files in a temporary directory. */
+import { expect } from 'vitest'
 import { createHash } from 'node:crypto'
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -78,6 +79,13 @@ export function errorsOf(files: readonly string[], more: Partial<ConfigInputs> =
 /** Formats an error as `line key: message`. */
 export const short = ({ line, key, message }: ConfigIssue): string =>
   `${line ?? '-'} ${key ?? '-'}: ${message}`
+
+/** Matches a formatted error at `line key` whose message has these facts, as whole words and in this order. */
+export function errorAt(location: string, ...facts: string[]): unknown {
+  const quoted = (text: string): string => text.replace(/\W/g, '\\$&')
+  const rest = facts.map((fact) => `.*(?<!\\w)${quoted(fact)}(?!\\w)`).join('')
+  return expect.stringMatching(new RegExp(`^${quoted(location)}: ${rest}`))
+}
 
 /** Builds a minimal configuration with additional lines below `muster:`. */
 export const muster = (...lines: readonly string[]): string =>

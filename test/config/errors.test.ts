@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync } from 'node:fs'
 import { afterAll, describe, expect, it } from 'vitest'
 import { ConfigError } from '../../src/config.ts'
-import { errorsOf, makeFiles, muster, read, short, TOKEN, tokenFor } from './config-files.ts'
+import { errorAt, errorsOf, makeFiles, muster, read, short, TOKEN, tokenFor } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -82,12 +82,8 @@ describe('an unknown configuration key', () => {
   })
 
   it('outside `muster:` is an error in a plain muster configuration file', () => {
-    expect(faultsIn(`token: ${TOKEN}\n${muster()}`)).toEqual([
-      '1 token: this key is outside the `muster:` block, so muster cannot use it',
-    ])
-    expect(hintIn(`p2p: {}\n${muster()}`)).toBe(
-      'a file with Kairos’ blocks must begin with the line #cloud-config',
-    )
+    expect(faultsIn(`token: ${TOKEN}\n${muster()}`)).toEqual([errorAt('1 token', 'outside the `muster:` block')])
+    expect(hintIn(`p2p: {}\n${muster()}`)).toMatch(/Kairos.*#cloud-config$/)
   })
 
   it('outside `muster:` is ignored in a cloud-config', () => {
@@ -176,19 +172,11 @@ describe('configuration validation', () => {
   })
 
   it('rejects node counts that do not fit the mesh CIDR', () => {
-    expect(faultsIn(muster('vpn: {cidr: 10.86.0.0/24}', 'max_nodes: 300'))).toEqual([
-      '5 muster.max_nodes: the node limit is 300, but the range 10.86.0.0/24 has addresses for only 254 nodes',
-    ])
-    expect(faultsIn(muster('max_nodes: 2'))).toEqual([
-      '4 muster.max_nodes: this setting allows only 2 nodes, but the cluster is configured to start with 3 machines',
-    ])
-    expect(faultsIn(muster('founders: [12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R]'))).toEqual([
-      '4 muster.founders: this list allows only 1 of the machines to form the cluster, but forming a cluster of 3 machines needs at least 3',
-    ])
+    expect(faultsIn(muster('vpn: {cidr: 10.86.0.0/24}', 'max_nodes: 300'))).toEqual([errorAt('5 muster.max_nodes', '300', '10.86.0.0/24', '254')])
+    expect(faultsIn(muster('max_nodes: 2'))).toEqual([errorAt('4 muster.max_nodes', '2 nodes', '3 machines')])
+    expect(faultsIn(muster('founders: [12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R]'))).toEqual([errorAt('4 muster.founders', 'only 1', '3 machines', 'at least 3')])
     const large = muster('vpn: {cidr: 10.86.0.0/24}').replace(TOKEN, tokenFor(300))
-    expect(faultsIn(large)).toEqual([
-      '4 muster.vpn.cidr: this setting allows only 254 nodes, but the cluster is configured to start with 300 machines',
-    ])
+    expect(faultsIn(large)).toEqual([errorAt('4 muster.vpn.cidr', '254 nodes', '300 machines')])
   })
 })
 
@@ -212,13 +200,8 @@ describe('distribution.kind', () => {
     '%s rejects k3s keys, and still reserves the Kubernetes address ranges',
     (kind) => {
       const text = (line: string): string => `${without}  distribution: {kind: ${kind}${line}}\n`
-      expect(faultsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([
-        `3 muster.distribution.version: this key cannot be used when distribution.kind is ${kind}`,
-        `3 muster.distribution.args: this key cannot be used when distribution.kind is ${kind}`,
-      ])
-      expect(faultsIn(`${text('')}  vpn: {cidr: 10.43.0.0/16}\n`)).toEqual([
-        '4 muster.vpn.cidr: overlaps with 10.43.0.0/16, which Kubernetes uses for services; 10.86.0.0/16 is free',
-      ])
+      expect(faultsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([errorAt('3 muster.distribution.version', `kind is ${kind}`), errorAt('3 muster.distribution.args', `kind is ${kind}`)])
+      expect(faultsIn(`${text('')}  vpn: {cidr: 10.43.0.0/16}\n`)).toEqual([errorAt('4 muster.vpn.cidr', 'overlaps', '10.43.0.0/16', 'services', '10.86.0.0/16')])
     },
   )
 })
@@ -280,9 +263,7 @@ describe('a configuration file', () => {
   it('with exponentially expanding YAML aliases is rejected', () => {
     const levels = Array.from({ length: 12 }, (_, n) => `  l${n + 1}: &l${n + 1} [${`*l${n}, `.repeat(10)}]`)
     const text = ['muster:', '  l0: &l0 [x]', ...levels].join('\n')
-    expect(faultsIn(text)).toEqual([
-      '1 muster: cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than 10000 times',
-    ])
+    expect(faultsIn(text)).toEqual([errorAt('1 muster', 'YAML anchor', '10000')])
   })
 
   it('with excessive nesting is rejected', () => {

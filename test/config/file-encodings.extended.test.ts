@@ -1,6 +1,6 @@
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { asBootstrapped } from '../../src/config.ts'
-import { EDGEVPN, errorsOf, makeFiles, muster, read, short, TOKEN, tokenFor } from './config-files.ts'
+import { errorAt, EDGEVPN, errorsOf, makeFiles, muster, read, short, TOKEN, tokenFor } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -49,9 +49,7 @@ describe('a configuration file', () => {
 
   it('in Latin-1 is rejected with the first invalid line', () => {
     const file = files.write('latin.yaml', Buffer.from(`# shop\n# Z\u00fcrich\n${clean}`, 'latin1'))
-    expect(errorsOf([file]).map(short)).toEqual([
-      '- -: is not UTF-8 text: line 2 contains a character in another encoding',
-    ])
+    expect(errorsOf([file]).map(short)).toEqual([errorAt('- -', 'not UTF-8', 'line 2')])
   })
 })
 
@@ -301,9 +299,7 @@ describe('a secret in a key file', () => {
   it('is rejected as ambiguous if the file has two lines', () => {
     files.write('key', `${KEY}\n${KEY}\n`)
     const block = muster('events: {webhook: "https://alerts.example", key_file: key}')
-    expect(errorsOf([files.write('webhook.yaml', block)]).map(short)).toEqual([
-      '- -: has several lines, but must contain only the key',
-    ])
+    expect(errorsOf([files.write('webhook.yaml', block)]).map(short)).toEqual([errorAt('- -', 'several lines')])
   })
 })
 

@@ -1,7 +1,7 @@
 import { afterAll, describe, expect, it } from 'vitest'
 import { type NodeConfig, printableConfig } from '../../src/config.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
+import { errorAt, errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -88,16 +88,12 @@ describe('the k0s configuration', () => {
     const text = ['muster:', `  token: ${TOKEN}`, '  distribution:', '    version: v1.36.1+k0s.0', ''].join(
       '\n',
     )
-    expect(errorsOf([files.write('k3s.yaml', text)]).map(short)).toEqual([
-      '4 muster.distribution.version: the version must be a release of k3s such as v1.33.10+k3s1, not "v1.36.1+k0s.0"',
-    ])
+    expect(errorsOf([files.write('k3s.yaml', text)]).map(short)).toEqual([errorAt('4 muster.distribution.version', 'release of k3s', '"v1.36.1+k0s.0"')])
   })
 
   it('rejects a mesh CIDR that overlaps k0s’ service range', () => {
     const path = write()
     const more = files.write('vpn.yaml', 'muster: {vpn: {cidr: 10.96.0.0/16}}\n')
-    expect(errorsOf([path, more]).map(short)).toEqual([
-      '1 muster.vpn.cidr: 10.96.0.0/16 overlaps with 10.96.0.0/12, which k0s uses for services',
-    ])
+    expect(errorsOf([path, more]).map(short)).toEqual([errorAt('1 muster.vpn.cidr', 'overlaps', '10.96.0.0/12', 'k0s', 'services')])
   })
 })

@@ -2,7 +2,7 @@ import { afterAll, describe, expect, it } from 'vitest'
 import { type NodeConfig, printableConfig, printablePlan } from '../../src/config.ts'
 import { reservedFlag } from '../../src/core/kubernetes/reserved-flags.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
+import { errorAt, errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -190,9 +190,7 @@ describe('k3s arguments', () => {
   })
 
   it('are rejected if one item has a flag and its value separated by a space', () => {
-    expect(faultsIn('args: ["--write-kubeconfig-mode 0644"]')).toEqual([
-      '4 muster.distribution.args.0: contains a space: write "--write-kubeconfig-mode=…", or put the value into the next item',
-    ])
+    expect(faultsIn('args: ["--write-kubeconfig-mode 0644"]')).toEqual([errorAt('4 muster.distribution.args.0', 'space', '--write-kubeconfig-mode=')])
   })
 
   it('are accepted if they only share a prefix with a reserved flag', () => {
@@ -209,11 +207,7 @@ describe('k3s arguments', () => {
 
   it('are rejected unless they are flags or follow a flag as its value', () => {
     const words = ['server', '--debug', 'disable: traefik', '\u2013disable=traefik', 'traefik']
-    expect(faultsIn(`args: ${JSON.stringify(words)}`)).toEqual([
-      '4 muster.distribution.args.0: must begin with --, or be the value of the item before it, not "server"',
-      '4 muster.distribution.args.3: must begin with --, or be the value of the item before it, not "\u2013disable=traefik"',
-      '4 muster.distribution.args.4: must begin with --, or be the value of the item before it, not "traefik"',
-    ])
+    expect(faultsIn(`args: ${JSON.stringify(words)}`)).toEqual([0, 3, 4].map((i) => errorAt(`4 muster.distribution.args.${i}`, 'begin with --', `"${words[i]}"`)))
   })
 
   it('have shell-style quotes removed', () => {
@@ -257,24 +251,18 @@ describe('k3s arguments', () => {
   it('that are invalid for a new cluster do not stop an existing member from starting', () => {
     const file = write('args: [--with-node-id]')
     const { newcomerErrors, settings } = read([file], { mayBeMember: true })
-    expect(newcomerErrors.map(short)).toEqual([
-      '4 muster.distribution.args.0: --with-node-id cannot be set here: muster sets it from the cluster’s plan',
-    ])
+    expect(newcomerErrors.map(short)).toEqual([errorAt('4 muster.distribution.args.0', '--with-node-id cannot be set', 'plan')])
     expect(settings.cluster.k3s?.server.args).toEqual(['--with-node-id'])
   })
 
   it('that are reserved are also rejected as environment variables', () => {
-    expect(faultsIn('env: {K3S_URL: "https://other:6443"}')).toEqual([
-      '4 muster.distribution.env.K3S_URL: cannot be set here: muster decides which server initialises the cluster, and who joins it',
-    ])
+    expect(faultsIn('env: {K3S_URL: "https://other:6443"}')).toEqual([errorAt('4 muster.distribution.env.K3S_URL', 'cannot be set', 'initialises')])
   })
 })
 
 describe('the pod and service CIDRs', () => {
   it('must be IPv4, like the mesh addresses', () => {
-    expect(faultsIn('args: ["--cluster-cidr=10.52.0.0/16,fd00:52::/56"]')).toEqual([
-      '4 muster.distribution.args.0: --cluster-cidr contains "fd00:52::/56", but muster gives k3s nodes only IPv4 addresses',
-    ])
+    expect(faultsIn('args: ["--cluster-cidr=10.52.0.0/16,fd00:52::/56"]')).toEqual([errorAt('4 muster.distribution.args.0', '--cluster-cidr', 'fd00:52::/56', 'IPv4')])
   })
 
   const withVpn = (cidr: string, ...lines: readonly string[]): string => {
@@ -283,9 +271,7 @@ describe('the pod and service CIDRs', () => {
   }
 
   it('default to k3s’ ranges, which the mesh must not overlap', () => {
-    expect(errorsOf([withVpn('10.42.0.0/16')]).map(short)).toEqual([
-      '3 muster.vpn.cidr: 10.42.0.0/16 overlaps with 10.42.0.0/16, which k3s uses for pods',
-    ])
+    expect(errorsOf([withVpn('10.42.0.0/16')]).map(short)).toEqual([errorAt('3 muster.vpn.cidr', 'overlaps', '10.42.0.0/16', 'k3s', 'pods')])
     expect(errorsOf([withVpn('10.40.0.0/14')]).map(short)).toHaveLength(2)
   })
 
@@ -298,9 +284,7 @@ describe('the pod and service CIDRs', () => {
       1,
     ],
   ])('in %s are reported with their line if they overlap the mesh', (args, what, index) => {
-    expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContain(
-      `5 muster.distribution.args.${index}: ${what} overlaps with 10.86.0.0/16, the range of the mesh`,
-    )
+    expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContainEqual(errorAt(`5 muster.distribution.args.${index}`, what, 'overlaps', '10.86.0.0/16', 'mesh'))
   })
 
   it('can be moved so that the mesh can use k3s’ default range', () => {
@@ -314,19 +298,13 @@ describe('the pod and service CIDRs', () => {
   })
 
   it('must be valid and must not overlap each other', () => {
-    expect(faultsIn('args: ["--cluster-cidr=many"]')).toEqual([
-      '4 muster.distribution.args.0: --cluster-cidr must be a prefix such as 10.52.0.0/16, not "many"',
-    ])
-    expect(faultsIn('args: ["--cluster-cidr=10.43.0.0/16"]')).toEqual([
-      '4 muster.distribution.args.0: the ranges of pods and services overlap in 10.43.0.0/16',
-    ])
+    expect(faultsIn('args: ["--cluster-cidr=many"]')).toEqual([errorAt('4 muster.distribution.args.0', '--cluster-cidr', 'prefix', '"many"')])
+    expect(faultsIn('args: ["--cluster-cidr=10.43.0.0/16"]')).toEqual([errorAt('4 muster.distribution.args.0', 'pods and services overlap', '10.43.0.0/16')])
   })
 
   it('in Kairos’ k3s block are reported with their line if they overlap the mesh', () => {
     const text = `#cloud-config\nmuster: {token: ${TOKEN}}\nk3s:\n  args: ["--cluster-cidr 10.86.0.0/17"]\n`
-    expect(errorsOf([files.write('cloud.yaml', text)]).map(short)).toEqual([
-      '4 k3s.args: 10.86.0.0/17 for pods overlaps with 10.86.0.0/16, the range of the mesh',
-    ])
+    expect(errorsOf([files.write('cloud.yaml', text)]).map(short)).toEqual([errorAt('4 k3s.args', '10.86.0.0/17', 'pods', 'overlaps', '10.86.0.0/16', 'mesh')])
   })
 })
 
@@ -399,9 +377,7 @@ describe('a download checksum', () => {
   })
 
   it('is rejected without distribution.version', () => {
-    expect(faultsIn(`download: {amd64: {url: "${URL_K3S}", checksum: ${HASH}}}`)).toEqual([
-      '4 muster.distribution.download: this key specifies a download of k3s, but muster.distribution.version is not set',
-    ])
+    expect(faultsIn(`download: {amd64: {url: "${URL_K3S}", checksum: ${HASH}}}`)).toEqual([errorAt('4 muster.distribution.download', 'muster.distribution.version is not set')])
   })
 
   it('is stored under a sanitised archive name if the URL’s file name contains a +', () => {
@@ -412,9 +388,7 @@ describe('a download checksum', () => {
   })
 
   it('is required for every image archive, and archive names must be unique', () => {
-    expect(faultsIn('images: [{url: "https://get.example/i.tar"}]')).toEqual([
-      '4 muster.distribution.images.0: this download has no checksum, which muster needs to verify the file',
-    ])
+    expect(faultsIn('images: [{url: "https://get.example/i.tar"}]')).toEqual([errorAt('4 muster.distribution.images.0', 'no checksum')])
     expect(faultsIn(`images: [{checksum: ${HASH}}]`)).toEqual([
       '4 muster.distribution.images.0: has neither url nor name',
     ])

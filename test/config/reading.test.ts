@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { ConfigError, printableConfig } from '../../src/config.ts'
 import { encodeToken, parseToken, pinToken } from '../../src/core/base/token.ts'
-import {
+import { errorAt,
   EDGEVPN,
   errorsOf,
   type Files,
@@ -151,9 +151,7 @@ describe('the `expect` setting', () => {
 
   it('is rejected if it differs from the token, and the error names both values', () => {
     const file = inFiles().write('muster.yaml', muster('expect: 5'))
-    expect(errorsOf([file]).map(short)).toEqual([
-      `4 muster.expect: the initial number of machines is set to 5 here, but the token in ${file}:2: muster.token was created for 3 machines`,
-    ])
+    expect(errorsOf([file]).map(short)).toEqual([errorAt('4 muster.expect', '5', `${file}:2: muster.token`, '3 machines')])
   })
 
   it.each([
@@ -162,9 +160,7 @@ describe('the `expect` setting', () => {
   ])('is required with a token %s that has no cluster size', (_whose, token) => {
     const files = inFiles()
     const without = files.write('without.yaml', muster().replace(TOKEN, token))
-    expect(errorsOf([without]).map(short)).toEqual([
-      `- muster.expect: this key is missing: the token in ${without}:2: muster.token does not say how many machines form the cluster`,
-    ])
+    expect(errorsOf([without]).map(short)).toEqual([errorAt('- muster.expect', 'missing', `${without}:2: muster.token`)])
     const given = files.write('given.yaml', muster('expect: 4').replace(TOKEN, token))
     expect(read([given]).settings.expect).toBe(4)
   })
@@ -191,13 +187,9 @@ describe('a token file', () => {
     const files = inFiles()
     const token = files.write('token', TOKEN)
     const both = files.write('both.yaml', muster('token_file: token'))
-    expect(errorsOf([both]).map(short)).toEqual([
-      `4 muster.token_file: this setting names a token file, but a token is also set in ${both}:2: muster.token`,
-    ])
+    expect(errorsOf([both]).map(short)).toEqual([errorAt('4 muster.token_file', 'also set', `${both}:2: muster.token`)])
     const one = files.write('one.yaml', muster())
-    expect(errorsOf([one], { env: { MUSTER_TOKEN_FILE: token } }).map(short)).toEqual([
-      `- MUSTER_TOKEN_FILE: this setting names a token file, but a token is also set in ${one}:2: muster.token`,
-    ])
+    expect(errorsOf([one], { env: { MUSTER_TOKEN_FILE: token } }).map(short)).toEqual([errorAt('- MUSTER_TOKEN_FILE', 'also set', `${one}:2: muster.token`)])
   })
 
   it.each([

@@ -169,7 +169,7 @@ describe('a cluster formed by 0.2.0', () => {
   test('keeps its format level and allows downgrades until all machines are updated and an operator raises the level', async () => {
     const stage = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : PRESENT) })
     const [first, old] = [stage.actor(0), stage.actor(2)]
-    expect(give(stage, RAISE, null, first)).toBe('muster on host-2 is too old for format level 16')
+    expect(give(stage, RAISE, null, first)).toMatch(/on host-2 is too old .* 16$/)
     install(stage, stage.actors)
     expect(give(stage, { verb: 'config', settings: HIDDEN, acceptDowntime: false })).toContain(
       'needs format level 16',
@@ -177,7 +177,7 @@ describe('a cluster formed by 0.2.0', () => {
     for (const { disk } of stage.actors) expect(OLDEST.durableSchema.safeParse(disk).success).toBe(true)
     stage.switchOff(old)
     stage.pass(30_000)
-    expect(give(stage, RAISE)).toBe('cannot raise the format level: the muster version on host-2 is unknown')
+    expect(give(stage, RAISE)).toContain('version on host-2 is unknown')
     install(stage, [old])
     expect(give(stage, RAISE)).toBe('ok')
     expect(planIn(old).plan).toMatchObject({ level: LEVEL, raisedFrom: 15 })

@@ -1,4 +1,6 @@
-/** Warnings about a configuration file. Each play writes the file as a person might, and then as the hint says. */
+/**
+ * Scenarios for configuration warnings. Each writes a file with a typical mistake, and then fixes it as the hint says.
+ */
 import { chmodSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ProblemRow } from '../../src/core/base/problem.ts'
@@ -8,9 +10,10 @@ import type { HintMachine, Plays } from './scenarios.ts'
 type Cure = string | ((hint: string, machine: HintMachine) => unknown)
 
 /**
- * @param cure the file's new text, or what else to do
+ * Builds a scenario that edits the configuration.
+ * @param fix the file's new text, or a function that fixes the problem
  * @param beside other files by name, with text and mode. `ROOT` in the configuration stands for their directory.
- * @param lasting a warning that stays, because its cause does
+ * @param lasting a warning that remains because its cause remains.
  */
 const edited =
   (

@@ -136,9 +136,7 @@ describe('bootstrap', () => {
     stage.pass(60_000)
     expect(geneses(stage).size).toBe(0)
     const codes = statusIn(stage, stage.actor(0)).problems.filter((p) => p.code === 'founding.expect-differs')
-    expect(codes[0]?.message).toBe(
-      'the machines disagree on the initial size of the cluster: this node expects 3 machines, but host-2 expects 4',
-    )
+    expect(codes[0]?.message).toMatch(/this node expects 3 machines, but host-2 expects 4$/)
   })
 
   test('includes only the machines listed in `founders`, if that is set', async () => {

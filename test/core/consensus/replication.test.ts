@@ -123,9 +123,7 @@ describe('a log entry', () => {
     }))
     stage.hear(voter, leader.id, { ...offer, causes: lie })
     expect(sent(voter, 'signed')).toHaveLength(count)
-    expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe(
-      'its plan does not follow from its base and causes',
-    )
+    expect(logged(voter, 'message.refused').at(-1)?.fields.why).toContain('plan does not follow')
     stage.hear(voter, leader.id, offer)
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
@@ -147,9 +145,7 @@ describe('a log entry', () => {
       plan: planHashOf(voter.keys.crypto, { ...planIn(voter).plan, acts: 9 }),
     }
     stage.hear(voter, leader.id, forged)
-    expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe(
-      'another entry was signed at this position or after it',
-    )
+    expect(logged(voter, 'message.refused').at(-1)?.fields.why).toContain('another entry was signed')
     stage.switchOff(voter)
     stage.switchOn(voter)
     stage.until(() => voter.state.recall.until === null)

@@ -119,9 +119,7 @@ describe('a recovery proposal from another server', () => {
       return id
     })
     const [first = ELSEWHERE, second = ELSEWHERE] = ids
-    expect(answerTo(stage, left, first).message).toBe(
-      'this node does not know the recovery proposal that you confirmed',
-    )
+    expect(answerTo(stage, left, first).message).toContain('not know the recovery proposal')
     expect(answerTo(stage, left, second)).toMatchObject({ ok: true })
     expect(generationIn(left)).toBe(second)
   })

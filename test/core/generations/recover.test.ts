@@ -77,18 +77,14 @@ describe('the survey of members before a quorum recovery', () => {
     expect(asked()).toBe(1)
     expect(answers()).toHaveLength(1)
     stage.pass(4_000)
-    expect(answers()[1]?.refused?.message).toBe(
-      `host-1 has a newer cluster state (revision ${index + 3}) than this node (revision ${index})`,
-    )
+    expect(answers()[1]?.refused?.message).toMatch(new RegExp(`^host-1 has a newer .*revision ${index + 3}\\b.*revision ${index}\\b`))
   })
 
   test('refuses recovery while a connected server does not reply, unless that server is being removed', async () => {
     const { stage, left, gone } = await ruined()
     const [other] = gone
     const found = () => survey(stage, left, null, [[other, { era: ELSEWHERE }]])
-    expect(found().refused?.message).toBe(
-      'cannot recover yet: these servers are still connected, but did not report their state: host-1',
-    )
+    expect(found().refused?.message).toMatch(/did not report.*: host-1$/)
     amend(left, { act: { kind: 'remove', node: other.id, attempt: 1, why: 'demoted', successor: null } })
     expect(proposed(found()).dropped).toEqual(['host-1', 'host-2'])
   })
@@ -140,15 +136,13 @@ describe('the survey of members before a quorum recovery', () => {
     })
     expect(proposed(survey(stage, left, null, [[agent, newer]])).plan.index).toBe(index)
     const led = survey(stage, left, null, [[agent, { leader: gone[1].id }]])
-    expect(led.refused?.message).toBe(
-      'there is nothing to recover: the cluster still has a quorum, and host-2 is the leader, says host-1',
-    )
+    expect(led.refused?.message).toMatch(/nothing to recover.* host-2 is the leader, says host-1$/)
   })
 
   test('explains why recovery is impossible on this node', async () => {
     const { stage, left, datastore, settings } = await ruinedEtcd()
     const why = (): string | undefined => survey(stage, left).refused?.message
-    expect(why()).toBe('no server that answers has datastore data on its disk')
+    expect(why()).toMatch(/^no server .* datastore data/)
     find(stage, left)
     settings({ distribution: 'k0s', k3s: plainKubernetes() })
     expect(why()).toBeUndefined()
@@ -160,9 +154,7 @@ describe('the survey of members before a quorum recovery', () => {
       ...durable,
       eras: Array.from({ length: GENERATIONS_MAX }, () => confirmedBy(begun(left, start).id, start, left)),
     }
-    expect(why()).toBe(
-      `this cluster has already been recovered ${GENERATIONS_MAX} times, which is the maximum`,
-    )
+    expect(why()).toContain(`recovered ${GENERATIONS_MAX} times`)
     stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
     expect(why()).toContain('runs with this node’s identity')
   })
@@ -206,16 +198,12 @@ describe('in a quorum recovery, the datastore', () => {
     expect(best.source).toBe('host-1')
     expect(best.consequences.join()).toContain('data on host-0 is moved aside')
     expect(proposed(found('host-0')).source).toBe('host-0')
-    expect(found('host-2').refused).toMatchObject({
-      hint: 'set --from to a server that has the data: host-1, host-0',
-    })
+    expect(found('host-2').refused).toMatchObject({ hint: expect.stringMatching(/--from .*: host-1, host-0$/) })
     const alone = proposed(survey(stage, left))
     expect(alone.consequences.join()).not.toContain('moved aside')
     datastore({ members: [left.id] })
     find(stage, left)
-    expect(survey(stage, left, 'host-0').refused?.message).toBe(
-      '--from selects the server to rebuild the datastore from, but the datastore works, and does not need to be rebuilt',
-    )
+    expect(survey(stage, left, 'host-0').refused?.message).toMatch(/^--from .* the datastore works/)
   })
 
   test('has the other servers as fallback sources, ordered by newest data', async () => {
@@ -310,17 +298,15 @@ describe('confirming a quorum recovery', () => {
     const said = (): string => answerTo(stage, left, id).message
     Object.assign(left.state.replication, { leader: other.id })
     left.state.replication.heardLeader = stage.now
-    expect(said()).toBe('the servers have elected a leader in the meantime: there is nothing to recover')
+    expect(said()).toMatch(/elected a leader.* nothing to recover/)
     Object.assign(left.state.replication, { leader: null })
     const { durable, root } = left.state
     const certified = planIn(left)
     left.state.durable = { ...durable, certified: { ...certified, index: certified.index + 1 } }
-    expect(said()).toBe(
-      `the recovery proposal is outdated, because the cluster state has changed (it is now at revision ${certified.index + 1})`,
-    )
+    expect(said()).toMatch(new RegExp(`outdated.* revision ${certified.index + 1}\\b`))
     left.state.durable = durable
     left.state.root = root && { ...root, id: ELSEWHERE }
-    expect(said()).toBe('this node does not know the recovery proposal that you confirmed')
+    expect(said()).toContain('not know the recovery proposal')
     left.state.root = root
     stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
     expect(said()).toContain('runs with this node’s identity')

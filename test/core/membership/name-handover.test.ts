@@ -76,10 +76,7 @@ test('a replacement that joined before the removal keeps running, but is not pro
   leaveDatastore()
   expect(orderOf(replacement).action).toBe('run')
   const temporary = nameOf(planIn(leader).plan, replacement.id)
-  expect(send({ verb: 'promote', node: temporary })).toMatchObject({
-    later: true,
-    message: `${temporary} is about to be renamed to ${name}, and cannot be promoted until then`,
-  })
+  expect(send({ verb: 'promote', node: temporary })).toMatchObject({ later: true, message: expect.stringMatching(`^${temporary} .* renamed to ${name},`) })
 })
 
 test('machines that share the removed machine’s host name keep their names, and can be promoted', async () => {

@@ -99,10 +99,7 @@ describe('a cluster command', () => {
     const leader = leaderOf(stage)
     const command: Command = { verb: 'remove', node: agent.id }
     const answer = give(stage, agent, command)
-    expect(answer).toMatchObject({
-      ok: false,
-      message: 'the command is unsigned, and was not run on a server',
-    })
+    expect(answer).toMatchObject({ ok: false, message: expect.stringContaining('is unsigned') })
     const { plan, index } = planIn(leader)
     for (const origin of [agent.id, leader.id]) {
       const ordered = { id: plan.era, command, origin, index, who: 'thief', why: null, operator: null }

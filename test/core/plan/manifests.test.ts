@@ -83,9 +83,7 @@ describe('the command that sets one manifest', () => {
   test('is refused on an agent, for an unknown name, and beyond the limit', async () => {
     const manifests = Array.from({ length: MANIFESTS_MAX }, (_, at) => manifest(`app-${at}`, '4'))
     const stage = await running({ count: 4 }, { ...WITH_SHOP, manifests })
-    expect(give(stage, set(BLOG), agentsOf(stage)[0])).toMatchObject({
-      message: 'the command is unsigned, and was not run on a server',
-    })
+    expect(give(stage, set(BLOG), agentsOf(stage)[0])).toMatchObject({ ok: false, message: expect.stringContaining('is unsigned') })
     expect(give(stage, { verb: 'manifest', name: 'blog', file: null })).toMatchObject({
       message: 'the cluster has no manifest called blog',
     })

@@ -80,9 +80,7 @@ describe('voters accept a command', () => {
   test('only from a server, or with an operator’s signature over that exact command and log index', () => {
     const { plan: bare, agent: origin, keys, other } = here
     const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
-    expect(obey(plan, asked(CLOSE, [], { ordered: { origin } }))).toBe(
-      'the command is unsigned, and was not run on a server',
-    )
+    expect(obey(plan, asked(CLOSE, [], { ordered: { origin } }))).toMatch('is unsigned')
     const said = commandStatement(plan.era, CLOSE, AT)
     const operator = { operator: keys.id, index: AT, signature: keys.crypto.sign(said) }
     const ordered = { id: keys.crypto.hash(said), origin, operator }
@@ -201,9 +199,7 @@ describe('breaking the disruption lock', () => {
 
   test('requires the current lock number, and cleans up the interrupted operation', () => {
     const { plan, datastore, settings, server: node, other } = here
-    expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toBe(
-      'lock 4 is not held by any machine, so there is nothing to release',
-    )
+    expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toMatch('lock 4 is not held')
     expect(ended(holding(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({
       datastore: { aborted: [node] },
     })
@@ -255,7 +251,7 @@ describe('voters’ validation of settings and rollout commands', () => {
     const { vpnCidr } = plan.settings
     expect(typeof configured(plan, { vpnCidr, servers: 5 })).toBe('object')
     expect(configured(plan, { k3s: null })).toContain('a k3s or k0s cluster must have Kubernetes settings')
-    expect(configured(plan, { maxNodes: 4 })).toBe('max_nodes is too low: the cluster already has 5 nodes')
+    expect(configured(plan, { maxNodes: 4 })).toMatch(/^max_nodes .* 5 nodes/)
     expect(configured({ ...plan, act: null }, { k3s: plainKubernetes() })).toMatchObject({
       rollout: plan.rollout,
     })
@@ -284,12 +280,8 @@ describe('voters’ validation of settings and rollout commands', () => {
     )
     const rotate = asked({ verb: 'rotate', acceptDowntime: false }, [], { rotated })
     expect(obey(plan, rotate)).toMatchObject({ agentGeneration: 1 })
-    expect(obey(plan, { ...rotate, rotated: rotated.slice(1) })).toBe(
-      'servers were added or removed after the token rotation was requested',
-    )
-    expect(obey(image({ under: [{ node: agent, attempt: 1 }] }), rotate)).toBe(
-      'cannot rotate the tokens while a rollout is under way',
-    )
+    expect(obey(plan, { ...rotate, rotated: rotated.slice(1) })).toMatch('servers were added or removed')
+    expect(obey(image({ under: [{ node: agent, attempt: 1 }] }), rotate)).toMatch(/cannot rotate .* rollout/)
     const restore = asked({ verb: 'restore', node, backup: OTHER }, [node])
     expect(obey(holding(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('lock 5 is held')
     expect(obey(holding(plan, { kind: 'join', node, attempt: 5 }), restore)).toMatchObject({

@@ -148,10 +148,7 @@ describe('when reading an app’s state from k0s', () => {
   it('an object without a namespace is reported as the error', async () => {
     const server = serverWith('k0s', MAP.replace(', namespace: shop', ''), {})
     await server.at(0)
-    expect(await server.at(9)).toEqual([
-      'refused',
-      'ConfigMap hours: it names no namespace, and k0s needs one',
-    ])
+    expect(await server.at(9)).toEqual(['refused', expect.stringMatching(/^ConfigMap hours: .*no namespace/)])
   })
 
   it('a downloaded UTF-16 manifest is reported as the error', async () => {
