@@ -18,12 +18,12 @@ exit codes: 0 all were ready and nothing grew too large, 1 a rule broke or a bou
 
 const FOUNDERS = 3
 const APART_MS = 20
-/** Only one message in this many is measured, once there was one for each machine. */
+/** After one message per machine has been measured, only one in this many is. */
 const WEIGHED_ONE_IN = 16
-/** Some ten times what was measured. */
+/** This limit is about ten times the measured value. */
 const SENT_BYTES_MAX = 100 * 1024 * 1024
 const BEHIND_EVERY = 4
-/** Half of the machines have fewer, however many there are. The leader is connected with all. */
+/** The limit for the median number of connections, at any cluster size. The leader is connected to all machines. */
 const CONNECTIONS_MAX = 2 * CONNECTIONS_KEPT
 
 interface Weight {
@@ -36,7 +36,7 @@ interface Weight {
 function createScale(machines: number) {
   const kinds = new Map<Message['kind'], Weight>()
   const sent = new Map<number, Map<Message['kind'], number>>()
-  /** Bytes from each to each. */
+  /** The bytes sent between each pair of machines. */
   const pairs = new Map<string, number>()
   const known = new WeakMap<Message, number>()
   let world: World | null = null
@@ -149,7 +149,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     ...(result.readyAt === null ? ['not all were ready'] : []),
     ...(largest > MESSAGE_BYTES_MAX ? [`a message has ${largest} bytes`] : []),
     ...(sentBytes.median > SENT_BYTES_MAX ? [`half of them sent more than ${sentBytes.median} bytes`] : []),
-    // Within the burst nobody is throttled, so the simulator need not do it.
+    // Traffic within the burst limit is never throttled, so the simulator need not model throttling.
     ...(sentToOne.most > BYTES_BURST ? [`one sent another ${sentToOne.most} bytes`] : []),
     ...(connections.median > CONNECTIONS_MAX ? [`half of them have ${connections.median} connections`] : []),
   ]

@@ -1,4 +1,4 @@
-/** `npm run sim`: many seeds, what happened in them, and what broke. */
+/** Runs many seeds, and reports their events and violations. */
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -104,7 +104,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   return summary.violations.length === 0 ? 0 : 1
 })
 
-/** The same for one commit, another for the next. */
+/** Derives the first seed from the current commit, so that each commit tests different seeds. */
 function freshSeed(): number {
   const { stdout } = spawnSync('git', ['rev-parse', 'HEAD'], { encoding: 'utf8', cwd: import.meta.dirname })
   return Number.parseInt(sha256(new TextEncoder().encode(stdout?.trim() ?? '')).slice(0, 10), 16)
@@ -157,7 +157,7 @@ async function small(schedule: Schedule, runs: number, out: string | undefined):
   writeFileSync(path, `${JSON.stringify({ found, schedule: shrunk.schedule }, null, 2)}\n`)
   console.log(`\nshrunk in ${shrunk.runs} runs: ${sizeOf(schedule)} → ${sizeOf(shrunk.schedule)}`)
   console.log(`  npm run sim -- --schedule ${path}\n`)
-  // A core that throws ends the play, which has been told up to that point.
+  // If the core throws, the trace has already been printed up to that point.
   return await replay(shrunk.schedule, false).catch((error: unknown) => {
     console.log(String(error))
     return 1

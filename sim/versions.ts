@@ -11,7 +11,7 @@ import { build } from 'esbuild'
 import { flagsOf, runCommand, UsageError } from './campaign/flags.ts'
 import { differing, type SeedDigests } from './versions/differing.ts'
 
-/** The oldest and the newest in use, beside the pinned one. */
+/** The oldest and newest Node.js versions to compare with the pinned one. */
 const OTHERS = ['22.23.3', '26.10.0'] as const
 
 const USAGE = `usage: npm run sim -- versions [--node PATH]… [--json]
@@ -54,7 +54,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   }
 })
 
-/** npm's scripts find the pinned one first. */
+/** Finds the system's Node.js, skipping the pinned one that npm scripts put first in PATH. */
 function nodeInPath(): string[] {
   const directories = (process.env.PATH ?? '')
     .split(delimiter)
@@ -69,7 +69,7 @@ function versionOf(node: string): string {
   return stdout.trim()
 }
 
-/** Below node_modules, where the next `npm ci` removes it. */
+/** Installs a Node.js version inside node_modules, where the next `npm ci` removes it. */
 function installed(version: string): string {
   const directory = join(ROOT, 'node_modules/.cache/muster-versions', version)
   const name = `node-${process.platform}-${process.arch}`

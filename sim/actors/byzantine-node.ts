@@ -29,7 +29,7 @@ export interface LiarPlan {
 const MEMORY = 200
 const STALL_MS = 200
 /** The interval at which the node renews its record to keep it fresh. */
-const BOAST_MS = 5_000
+const ADVERTISE_MS = 5_000
 
 export function createLiar(world: World, index: number, plan: LiarPlan, keys: Keys): Endpoint {
   const random = randomFrom(world.seed, 'liar')
@@ -299,7 +299,7 @@ export function createLiar(world: World, index: number, plan: LiarPlan, keys: Ke
   let boasts = 0
   let invented = digest(keys.crypto.hash(randomBytes(bragging, 8)))
   const brag = (): void => {
-    world.at(world.now + BOAST_MS, brag)
+    world.at(world.now + ADVERTISE_MS, brag)
     if (bragging.perMille(100)) invented = digest(keys.crypto.hash(randomBytes(bragging, 8)))
     boasts += 1
     const { networkId: network, expect } = world.machines[0]?.settings ?? { networkId: invented, expect: 3 }

@@ -13,7 +13,7 @@ import { CLUSTER } from '../engine/defaults.ts'
 import type { Random } from '../engine/random.ts'
 
 /** Builds a record that claims to be the best server. It has the attacker's keys, whichever node it names. */
-export const boast = (keys: Keys, { id, seq, network, expect, name }: Boast): NodeRecord => ({
+export const boast = (keys: Keys, { id, seq, network, expect, name }: ForgedFields): NodeRecord => ({
   id,
   seq,
   session: 'lie',
@@ -38,7 +38,7 @@ export const boast = (keys: Keys, { id, seq, network, expect, name }: Boast): No
   rules: LEVEL,
 })
 
-type Boast = Pick<NodeRecord, 'id' | 'seq' | 'network' | 'expect'> & { readonly name: string }
+type ForgedFields = Pick<NodeRecord, 'id' | 'seq' | 'network' | 'expect'> & { readonly name: string }
 
 /** Builds a proposal that is consistent with its promises, which the attacker forged in other nodes' names. */
 export function inventProposal(

@@ -49,13 +49,13 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
   let boots = 0
   let isPowered = false
   let errands = 0
-  let errand: GuardedCommand | null = null
+  let guarded: GuardedCommand | null = null
   let watched: string | null = null
   /** The processes that have exited, with their exit codes if known. */
   const ended = new Map<string, number | null>()
 
   const told = (text: string): void => world.trace?.machine(machine, text)
-  const isCurrent = (one: GuardedCommand): boolean => errand === one
+  const isCurrent = (one: GuardedCommand): boolean => guarded === one
   const later = (ms: number, one: GuardedCommand, run: () => void): void =>
     world.at(world.now + ms, () => {
       if (isCurrent(one)) run()
@@ -63,8 +63,8 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
 
   /** Returns the number of this machine's disruption lock, as the CLI would read it from the status. */
   const ownLock = (): number | null => {
-    const act = machine.state?.durable.certified?.plan.act
-    return act?.kind === 'run' && act.node === machine.keys.id ? act.attempt : null
+    const lock = machine.state?.durable.certified?.plan.act
+    return lock?.kind === 'run' && lock.node === machine.keys.id ? lock.attempt : null
   }
 
   const ask = (one: GuardedCommand): void => {
@@ -107,7 +107,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     if (world.now < one.until) return false
     // Exit code 125 means that the command was never permitted to start.
     if (one.step === 'waits') ended.set(one.process, 125)
-    errand = null
+    guarded = null
     const attempt = ownLock()
     if (attempt !== null && one.fault.says) machine.handle({ kind: 'errand.cancel', attempt })
     counters.add('errands given up')
@@ -144,11 +144,11 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
 
   const gone = (one: GuardedCommand, code: number | null): void => {
     if (one.step === 'runs') ended.set(one.process, code)
-    errand = null
+    guarded = null
   }
 
   const look = (): void => {
-    if (watched === null || machine.state === null || errand?.process === watched) return
+    if (watched === null || machine.state === null || guarded?.process === watched) return
     if (orders.runs(watched)) return
     machine.handle({ kind: 'errand.over', process: watched, code: ended.get(watched) ?? null })
     watched = null
@@ -173,22 +173,22 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
       orders.stopped(power)
       if (!power) return
       isPowered = false
-      const one = errand
+      const one = guarded
       if (one === null) return
       if (one.step === 'runs' && one.fault.how === 'stops') machine.datastore.hang(false)
       gone(one, null)
     },
     run: (fault, calmAt) => {
-      if (errand !== null || machine.state === null) return
+      if (guarded !== null || machine.state === null) return
       errands += 1
       const until = Math.min(world.now + fault.patienceMs, calmAt)
       const process = `process ${machine.index} ${errands}`
-      errand = { fault, process, until, calmAt, step: 'asks', request: null, attempt: 0 }
+      guarded = { fault, process, until, calmAt, step: 'asks', request: null, attempt: 0 }
       told(`is to run a command under an act: ${fault.how}`)
-      ask(errand)
+      ask(guarded)
     },
     answered: ({ request, ok, later: isLater }) => {
-      const one = errand
+      const one = guarded
       if (one?.request !== request) return
       one.request = null
       const isBegun = ok && one.step === 'waits'
@@ -198,7 +198,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
       }
       if (!ok && !isLater && one.step === 'asks') {
         counters.add('errands refused')
-        errand = null
+        guarded = null
         return
       }
       const next = one.step === 'waits' && !isLater ? ask : ok || one.step === 'waits' ? begin : ask
@@ -210,7 +210,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
       lookAgain(process)
     },
     get isRunning() {
-      return errand?.step === 'runs'
+      return guarded?.step === 'runs'
     },
     get boots() {
       return boots

@@ -43,7 +43,7 @@ const MEANINGS: Readonly<Record<string, string>> = {
 }
 
 /** The required events, in addition to the faults' own counters. */
-const HAPPENINGS = [
+const REQUIRED_EVENTS = [
   'foundings',
   'adoptions',
   'geneses taken over',
@@ -89,7 +89,7 @@ const HAPPENINGS = [
 
 /** The counters that must be non-zero in every campaign with at least {@link ENOUGH_SEEDS} seeds. */
 export const MUST_MOVE: readonly string[] = [
-  ...HAPPENINGS,
+  ...REQUIRED_EVENTS,
   ...new Set(Object.values(FAULTS).flatMap(({ counters = [] }) => counters)),
 ]
 

@@ -72,7 +72,7 @@ const DISKS: readonly (readonly number[])[] = [[0], [0], [1], [0, 1, 2, 8, 40], 
 export type Subject = (schedule: Schedule, random: Random) => Schedule
 
 /** The order matters: for example, a token rotation builds on an earlier revocation. */
-const SUBJECTS: readonly Subject[] = [
+const EXTENSIONS: readonly Subject[] = [
   withPeople,
   withNewSettings,
   withNewImages,
@@ -91,7 +91,7 @@ const SUBJECTS: readonly Subject[] = [
 export function drawSchedule(seed: number): Schedule {
   const random = randomFrom(seed, 'schedule')
   const plain = drawMachinesAndFaults(seed, random)
-  const { faults, ...drawn } = SUBJECTS.reduce((schedule, subject) => subject(schedule, random), plain)
+  const { faults, ...drawn } = EXTENSIONS.reduce((schedule, subject) => subject(schedule, random), plain)
   return { ...drawn, faults: faults.toSorted((a, b) => a.at - b.at) }
 }
 

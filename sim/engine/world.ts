@@ -86,7 +86,7 @@ const STEPS_PER_MOMENT_OF_EACH = 400
 const NEW_LIFE: ReadonlySet<string> = new Set(['wipe', 'forget'])
 const SETTLE_LOOK_MS = 500
 /** Large clusters are checked less often, because checking a thousand machines takes a second. */
-const CROWD_LOOK_MS = 1_500
+const LARGE_CHECK_MS = 1_500
 const WATCH_MS = 1_000
 /** All machines must stay ready for this long. */
 const QUIET_MS = 3_000
@@ -249,7 +249,7 @@ export async function runSchedule(
     } else if (now - schedule.calmAt >= schedule.boundMs) {
       violate(11, `${schedule.boundMs / 1000} s after the last fault ${lacking ?? 'not all are there'}`)
     }
-    queue.add(now + (plans.length < CROWD_FROM ? SETTLE_LOOK_MS : CROWD_LOOK_MS), lookWhetherReady)
+    queue.add(now + (plans.length < CROWD_FROM ? SETTLE_LOOK_MS : LARGE_CHECK_MS), lookWhetherReady)
   }
   if (schedule.endAt === null) queue.add(schedule.calmAt + 1, lookWhetherReady)
   else {

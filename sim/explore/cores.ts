@@ -38,9 +38,9 @@ export interface Cores {
   readonly first: readonly Local[]
   readonly firstLetters: readonly number[]
   readonly asked: () => number
-  claimsOf(letter: number): readonly number[]
+  claimsOf(envelope: number): readonly number[]
   claim(key: number, value: number): StatedValue
-  hears(local: Local, letter: number): CoreAnswer | null
+  hears(local: Local, envelope: number): CoreAnswer | null
   moves(local: Local, move: number): CoreAnswer | null
   readonly moveNames: readonly string[]
 }
@@ -121,9 +121,9 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
   const settings = settingsOf(model)
   const locals: Local[] = []
   const letters: SentMessage[] = []
-  const letterClaims: (readonly number[])[] = []
+  const messageClaims: (readonly number[])[] = []
   const known = new Map<string, number>()
-  const knownLetters = new Map<string, number>()
+  const knownMessages = new Map<string, number>()
   const machineOf = new Map(keys.map(({ id }, i) => [id, i]))
   let asked = 0
 
@@ -147,13 +147,13 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
       return [number, numberOf(valueNumbers, valueTexts, value)]
     })
 
-  const mail = (letter: SentMessage): number => {
-    const text = `${letter.from} ${letter.to} ${textOf(letter.message)}`
-    let number = knownLetters.get(text)
+  const mail = (envelope: SentMessage): number => {
+    const text = `${envelope.from} ${envelope.to} ${textOf(envelope.message)}`
+    let number = knownMessages.get(text)
     if (number === undefined) {
-      number = letters.push(letter) - 1
-      letterClaims.push(numbered(model.said(letter)))
-      knownLetters.set(text, number)
+      number = letters.push(envelope) - 1
+      messageClaims.push(numbered(model.said(envelope)))
+      knownMessages.set(text, number)
     }
     return number
   }
@@ -291,15 +291,15 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
       (a, b) => a - b,
     ),
     asked: () => asked,
-    claimsOf: (letter) => letterClaims[letter] ?? [],
+    claimsOf: (envelope) => messageClaims[envelope] ?? [],
     claim: (key, value) => ({
       rule: rules[key] ?? 0,
       key: keyTexts[key] ?? '',
       value: valueTexts[value] ?? '',
     }),
-    hears: (local, letter) =>
-      remembered(local, letter, () => {
-        const { sender, message } = letters[letter] ?? { sender: keysAt(0).id, message: null }
+    hears: (local, envelope) =>
+      remembered(local, envelope, () => {
+        const { sender, message } = letters[envelope] ?? { sender: keysAt(0).id, message: null }
         return message === null ? null : ask(local, () => ({ kind: 'message', from: sender, message }))
       }),
     moves: (local, move) =>

@@ -26,10 +26,10 @@ export function disksAfter(
     now[machine] = moved.next
     sent.push(...moved.said)
     for (; heard < sent.length; heard++) {
-      const letter = sent[heard] ?? -1
-      const to = cores.letters[letter]?.to ?? -1
+      const envelope = sent[heard] ?? -1
+      const to = cores.letters[envelope]?.to ?? -1
       const isDeaf = only !== null && move === moves.at(-1) && to !== only
-      const answer = isDeaf || now[to] === undefined ? null : cores.hears(now[to], letter)
+      const answer = isDeaf || now[to] === undefined ? null : cores.hears(now[to], envelope)
       if (answer === null) continue
       now[to] = answer.next
       sent.push(...answer.said.filter((said) => !sent.includes(said)))

@@ -67,9 +67,9 @@ export interface Model {
    * Whether the message, and any reply to it, can have no further effect. Such a message is dropped, which merges
    * states that differ only in it.
    */
-  isOver(letter: SentMessage, receiver: NodeState, sender: NodeState): boolean
+  isOver(envelope: SentMessage, receiver: NodeState, sender: NodeState): boolean
   onDisk(id: NodeId, durable: Durable): readonly StatedValue[]
-  said(letter: SentMessage): readonly StatedValue[]
+  said(envelope: SentMessage): readonly StatedValue[]
   faultOfStep(
     before: Durable,
     after: Durable,

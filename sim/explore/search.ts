@@ -62,19 +62,19 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     const to: number[][] = Array.from({ length: machines }, () => [])
     const near: number[][] = to.map(() => [])
     for (const number of letters) {
-      const letter = cores.letters[number]
-      if (letter === undefined) continue
-      to[letter.to]?.push(number)
-      near[letter.to]?.push(number)
-      near[letter.from]?.push(number)
+      const envelope = cores.letters[number]
+      if (envelope === undefined) continue
+      to[envelope.to]?.push(number)
+      near[envelope.to]?.push(number)
+      near[envelope.from]?.push(number)
     }
-    const claims = letters.flatMap((letter) => cores.claimsOf(letter))
+    const claims = letters.flatMap((envelope) => cores.claimsOf(envelope))
     mails.push({ letters, to, near, claims })
     knownMails.set(text, mails.length - 1)
     return mails.length - 1
   }
   /** Only messages from or to `machine` can have become irrelevant. */
-  const lettersAfter = (
+  const messagesAfter = (
     row: Int32Array,
     number: number,
     machine: number,
@@ -82,27 +82,28 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
   ): number => {
     const mail = mails[number]
     if (mail === undefined) return number
-    const gone = mail.near[machine]?.filter((letter) => isOver(row, letter)) ?? []
-    const come = said.filter((letter) => !mail.letters.includes(letter) && !isOver(row, letter))
+    const gone = mail.near[machine]?.filter((envelope) => isOver(row, envelope)) ?? []
+    const come = said.filter((envelope) => !mail.letters.includes(envelope) && !isOver(row, envelope))
     if (gone.length === 0 && come.length === 0) return number
-    const left = gone.length === 0 ? mail.letters : mail.letters.filter((letter) => !gone.includes(letter))
+    const left =
+      gone.length === 0 ? mail.letters : mail.letters.filter((envelope) => !gone.includes(envelope))
     return mailOf([...left, ...come].sort((a, b) => a - b))
   }
   const isOver = (row: Int32Array, number: number): boolean => {
-    const letter = cores.letters[number]
-    if (letter === undefined) return false
-    const receiver = cores.locals[row[letter.to] ?? -1]
+    const envelope = cores.letters[number]
+    if (envelope === undefined) return false
+    const receiver = cores.locals[row[envelope.to] ?? -1]
     // A sender outside the model has no state, and the check does not need it.
-    const sender = letter.from < machines ? cores.locals[row[letter.from] ?? -1] : receiver
+    const sender = envelope.from < machines ? cores.locals[row[envelope.from] ?? -1] : receiver
     if (receiver === undefined || sender === undefined) return false
-    if (!model.isOver(letter, receiver.state, sender.state)) return false
+    if (!model.isOver(envelope, receiver.state, sender.state)) return false
     return isReallyOver(row, number, receiver)
   }
   /** A message that counts as irrelevant must change nothing, and neither may any answer to it. */
   const isReallyOver = (row: Int32Array, number: number, receiver: Local): boolean => {
     const answer = cores.hears(receiver, number)
     if (answer === null) return true
-    if (answer.next === receiver && answer.said.every((letter) => isOver(row, letter))) return true
+    if (answer.next === receiver && answer.said.every((envelope) => isOver(row, envelope))) return true
     doubt ??= `a letter that was taken for over is not: ${cores.letters[number]?.message.kind}`
     return false
   }
@@ -166,7 +167,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
         machine,
         heard: code >= 0 ? (cores.letters[code] ?? null) : null,
         move: code >= 0 ? '' : (cores.moveNames[-1 - code] ?? ''),
-        said: (answer?.said ?? []).flatMap((letter) => cores.letters[letter] ?? []),
+        said: (answer?.said ?? []).flatMap((envelope) => cores.letters[envelope] ?? []),
       })
     }
     return path
@@ -197,8 +198,8 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
       const theirs = conflictOf(next.claims, local.claims)
       if (theirs !== null) return theirs
     }
-    for (const letter of answer.said) {
-      const claims = cores.claimsOf(letter)
+    for (const envelope of answer.said) {
+      const claims = cores.claimsOf(envelope)
       const said = conflictOf(claims, mail.claims)
       if (said !== null) return said
       for (let other = 0; other < machines; other++) {
@@ -231,7 +232,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     transitions += 1
     for (let i = 0; i < width; i++) row[i] = rows[at * width + i] ?? 0
     row[machine] = answer.next.number
-    row[machines] = lettersAfter(row, row[machines] ?? 0, machine, answer.said)
+    row[machines] = messagesAfter(row, row[machines] ?? 0, machine, answer.said)
     if (!add(row, at, machine, code)) return
     const wrong = wrongIn(row, machine, answer)
     if (wrong !== null) found = { ...wrong, path: pathTo(count - 1) }
@@ -251,7 +252,8 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
   while (isRunning()) {
     for (; at < count && isRunning(); at++) {
       takeAll(at, (machine, local, mail) => {
-        for (const letter of mail.to[machine] ?? []) take(at, machine, letter, cores.hears(local, letter))
+        for (const envelope of mail.to[machine] ?? [])
+          take(at, machine, envelope, cores.hears(local, envelope))
         for (let move = 0; move < crash; move++) take(at, machine, -1 - move, cores.moves(local, move))
       })
     }

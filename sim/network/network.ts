@@ -121,7 +121,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
   const links: (Link | undefined)[][] = []
   /** Links are tracked per endpoint, because most pairs in a large cluster never have one. */
   const neighbours: Set<number>[] = []
-  const isCrowd = size >= CROWD_FROM
+  const isLarge = size >= CROWD_FROM
   const random: Random = randomFrom(world.seed, 'network')
   const { counters } = world
 
@@ -188,13 +188,13 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
   const connections: number[] = []
   const isFull = ({ index }: Endpoint): boolean => {
     const members = world.machines[index]?.state?.durable.certified?.plan.members.length ?? 0
-    return isCrowd && (connections[index] ?? 0) >= members + (plan.strangersMax ?? NON_MEMBER_CONNECTIONS_MAX)
+    return isLarge && (connections[index] ?? 0) >= members + (plan.strangersMax ?? NON_MEMBER_CONNECTIONS_MAX)
   }
   const count = (link: Link, change: 1 | -1): void => {
     for (const { to } of link.lanes) connections[to.index] = (connections[to.index] ?? 0) + change
   }
 
-  const relays = createRelays(isCrowd ? plan.behindEvery : undefined, random, (index) =>
+  const relays = createRelays(isLarge ? plan.behindEvery : undefined, random, (index) =>
     linksOf(index).flatMap(({ up, lanes: [{ from, to }] }) =>
       up ? (from.index === index ? to.index : from.index) : [],
     ),
@@ -289,7 +289,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
 
   const deliver = (lane: Lane, content: Message | Uint8Array): void => {
     if (lane.told === null) return
-    if (isCrowd) {
+    if (isLarge) {
       lane.budgets ??= limitsOfPeer(world.now)
       if (!lane.budgets.messages.take(1, world.now)) {
         counters.add('messages beyond the budget')
@@ -367,13 +367,13 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
 
   const send = (from: number, to: NodeId, message: Message): void => {
     const target = indexOf(to, from)
-    const link = isCrowd ? linkUp(from, target) : linkOf(from, target)
+    const link = isLarge ? linkUp(from, target) : linkOf(from, target)
     const lane = laneOf(from, target)
     const sender = endpoints[from]?.id()
     if (link === undefined || lane === undefined || sender == null) return
     if (laneOf(target, from)?.told !== to || !link.up) {
       counters.add('unsendable')
-      if (!isCrowd) return
+      if (!isLarge) return
       lane.outbox.push({ at: world.now, message })
       if (lane.outbox.length > FRAMES_MAX) lane.outbox.shift()
       if (!link.up) tryLater(link, plan.delaysMs)
@@ -402,7 +402,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       links.push([])
       neighbours.push(new Set())
       endpoints.push(endpoint)
-      if (!isCrowd) for (const other of endpoints) linkUp(endpoint.index, other.index)
+      if (!isLarge) for (const other of endpoints) linkUp(endpoint.index, other.index)
     },
     joined: (index) => {
       const id = endpoints[index]?.id()
@@ -413,7 +413,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
         }
         indexes.set(id, index)
       }
-      if (isCrowd) keepSome(index)
+      if (isLarge) keepSome(index)
       for (const link of linksOf(index)) tryLater(link, plan.discoverMs)
     },
     left: (index, silent) => {
@@ -441,7 +441,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     },
     cut: (from, to, oneWay, isMeshSpared = false) => {
       const spared = isMeshSpared ? 1 : 0
-      if (isCrowd) for (const a of from) for (const b of to) linkUp(a, b)
+      if (isLarge) for (const a of from) for (const b of to) linkUp(a, b)
       const lanes = from.flatMap((a) =>
         to.flatMap((b) => [laneOf(a, b) ?? [], oneWay ? [] : (laneOf(b, a) ?? [])].flat()),
       )
@@ -466,8 +466,8 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
         for (const link of affected) if (!link.up && !isBlocked(link)) tryLater(link, plan.redialMs)
       }
     },
-    passes: (a, b) => a === b || (linkOf(a, b)?.lanes.every(isMeshOpen) ?? isCrowd),
-    connects: (a, b) => a === b || (linkOf(a, b)?.lanes.every(isOpen) ?? isCrowd),
+    passes: (a, b) => a === b || (linkOf(a, b)?.lanes.every(isMeshOpen) ?? isLarge),
+    connects: (a, b) => a === b || (linkOf(a, b)?.lanes.every(isOpen) ?? isLarge),
     peersOf: (index, sinceMs = 0) =>
       endpoints
         .filter((other) => {

@@ -71,7 +71,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
     held.set(id, [...known, { at: now, certified }])
   }
   let broken: string | null = null
-  const breakWord = (): void => {
+  const markEquivocation = (): void => {
     if (broken === null) counters()?.add('copied disks that gave their word in ignorance')
     broken ??= 'a copied disk broke its word before it was found'
   }
@@ -112,7 +112,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
       if (rule === 2 && who !== undefined) {
         counters()?.add('excused: a copied disk broke its word')
         // Two records with the same sequence number do no lasting harm, and no other rule depends on them.
-        if (!message.includes(' record ')) breakWord()
+        if (!message.includes(' record ')) markEquivocation()
         return
       }
       if (broken === null) violate(rule, message)
@@ -153,14 +153,15 @@ export function createCopies(violate: Violate, world: () => World): Copies {
       if ((isVote && !message.pre) || message.kind === 'signed') checkBeside(machine)
       if (isVote && !message.pre) {
         const known = polls.get(`${candidate} ${message.term}`)
-        if (known !== undefined && isBefore(known, forgotten)) breakWord()
+        if (known !== undefined && isBefore(known, forgotten)) markEquivocation()
       }
       if (message.kind !== 'signed' && message.kind !== 'offer') return
       const { term, index } = message
       // The copy knows what it signs now, so that cannot reveal a stale disk.
       if (isBefore(entry.remembered, message)) entry.remembered = { term, index }
       if (message.kind === 'offer') return
-      if (index < forgotten.index || (index === forgotten.index && term !== forgotten.term)) breakWord()
+      if (index < forgotten.index || (index === forgotten.index && term !== forgotten.term))
+        markEquivocation()
       // Other nodes with equally stale disks may have diverged, and this copy may have followed them.
       const isThere = index === forgotten.index && term === forgotten.term
       const { forgottenPlan } = entry
@@ -169,7 +170,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
         forgottenPlan !== null &&
         planHashOf(machine.keys.crypto, forgottenPlan) !== message.plan
       ) {
-        breakWord()
+        markEquivocation()
         entry.forgotten = NOWHERE
       }
       // A clone does not know what the other machine with its key signs.
@@ -187,7 +188,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
         const [earlier, later] = newest.index < certified.index ? [newest, certified] : [certified, newest]
         newestAlone.set(plan.era, later)
         const isOne = later.index > earlier.index || contentOf(later.plan) === contentOf(earlier.plan)
-        if (ids.has(id) && !(isOne && continues(later.plan, earlier.plan))) breakWord()
+        if (ids.has(id) && !(isOne && continues(later.plan, earlier.plan))) markEquivocation()
       }
     },
     surplus: (promisers) =>

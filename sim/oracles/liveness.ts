@@ -107,7 +107,7 @@ export function expectable(world: World): {
   if (world.oracles.eras.hasRivals()) return { machines: [], excuse: 'two eras in the place of one' }
   // A machine that reports that it needs an operator need not become ready.
   const able = on.filter(
-    (machine) => asksForPerson(world, machine) === null && !isKeptOnTrial(world, machine),
+    (machine) => needsOperator(world, machine) === null && !isKeptOnTrial(world, machine),
   )
   const alive = new Set(able.map((machine) => machine.keys.id))
   const expects = new Set(on.map((machine) => machine.settings.expect))
@@ -172,7 +172,7 @@ export function owes(world: World): string | null {
   const { replaceAfterMs, promote, servers: wanted } = plan.settings
   const machineOf = (id: NodeId): Machine | undefined =>
     world.machines.find(({ keys, state }) => keys.id === id && state !== null)
-  if (plan.act !== null && keepsTurn(world, plan, plan.act, machineOf(plan.act.node))) {
+  if (plan.act !== null && keepsLock(world, plan, plan.act, machineOf(plan.act.node))) {
     const unaware = world.machines.find((machine) => isUnaware(world, plan, machine))
     if (unaware !== undefined)
       return `act ${plan.act.attempt} waits for a person, and ${unaware.name} does not say so`
@@ -218,18 +218,18 @@ export function owes(world: World): string | null {
  * returned, cannot start with the new settings, or may not fall back from an unhealthy image while another server is
  * lost.
  */
-function keepsTurn(
+function keepsLock(
   world: World,
   { voters }: Plan,
-  act: DisruptionLock,
+  lock: DisruptionLock,
   holder: Machine | undefined,
 ): boolean {
-  if (act.kind === 'run')
-    return holder === undefined || asks(world, holder) || awaitsUnknownReboot(holder, act)
-  if (act.kind !== 'upgrade' && act.kind !== 'reboot') return false
-  if (holder === undefined || (act.kind === 'upgrade' && !holder.datastore.isReady())) return true
+  if (lock.kind === 'run')
+    return holder === undefined || asks(world, holder) || awaitsUnknownReboot(holder, lock)
+  if (lock.kind !== 'upgrade' && lock.kind !== 'reboot') return false
+  if (holder === undefined || (lock.kind === 'upgrade' && !holder.datastore.isReady())) return true
   const mayGoBack = voters.length > 2 && voters.every((id) => !isLost(world, id))
-  return act.kind === 'reboot' && isSickOnTrial(holder) && !mayGoBack
+  return lock.kind === 'reboot' && isSickOnTrial(holder) && !mayGoBack
 }
 
 /** After an abort, the daemon cannot tell whether the command will reboot the machine, so it asks an operator. */
@@ -261,16 +261,16 @@ const isLost = (world: World, id: NodeId): boolean => {
 }
 
 const asks = (world: World, machine: Machine | undefined): boolean =>
-  machine !== undefined && asksForPerson(world, machine) !== null
+  machine !== undefined && needsOperator(world, machine) !== null
 
 const waitsToJoin = (plan: Plan, id: NodeId): boolean =>
   plan.settings.distribution !== 'none' && plan.voters.includes(id) && !plan.datastore.members.includes(id)
 
 const isLeft = (world: World, store: Datastore, machine: Machine): boolean =>
-  machine.state !== null && machine.datastore.data?.store === store && asksForPerson(world, machine) === null
+  machine.state !== null && machine.datastore.data?.store === store && needsOperator(world, machine) === null
 
 /** Returns the reason if the machine reports that it needs an operator, and otherwise null. */
-function asksForPerson(world: World, machine: Machine): string | null {
+function needsOperator(world: World, machine: Machine): string | null {
   const { state, keys } = machine
   if (state === null) return null
   // No peer talks to a revoked machine, so it need not know of its revocation.

@@ -27,7 +27,7 @@ export interface People {
 /** Commands under any other name come from the attacker. */
 export const OPERATOR = 'operator'
 /** The maximum age of the leader's view, given failure detection delays and slow disks. */
-const PICTURE_MS = 15_000
+const VIEW_AGE_MS = 15_000
 /** The maximum time from the leader's decision to its commit on slow disks. */
 const CERTIFIED_MS = 4_000
 /** This exceeds every simulated grace period for a dead server. */
@@ -55,7 +55,7 @@ const COMMANDS: Readonly<Record<string, readonly Command['verb'][]>> = {
 export function createPeople(violate: Violate, world: () => World): People {
   const wasThere = (machine: Machine): boolean => {
     const { now } = world()
-    return (machine.state !== null && !machine.paused) || now - machine.leftAt < PICTURE_MS
+    return (machine.state !== null && !machine.paused) || now - machine.leftAt < VIEW_AGE_MS
   }
   const given = new Map<string, number>()
   const lines = new Map<string, Set<string>>()
@@ -119,7 +119,7 @@ export function createPeople(violate: Violate, world: () => World): People {
           .machines.filter(wasThere)
           .flatMap(({ keys, formerIds, leftAt }) => [
             keys.id,
-            ...(world().now - leftAt < PICTURE_MS ? formerIds.slice(-1) : []),
+            ...(world().now - leftAt < VIEW_AGE_MS ? formerIds.slice(-1) : []),
           ]),
       )
       for (const [what, ids] of [

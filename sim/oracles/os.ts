@@ -29,7 +29,7 @@ export function createOsOracle(
   const latest = new Map<NodeId, string>()
   const givenBack = new Set<string>()
   /** The time since which each machine's stored plan has had no rollout step for it. */
-  const turnless = new Map<NodeId, number>()
+  const withoutStepSince = new Map<NodeId, number>()
 
   const checkServer = (machine: Machine, plan: Plan, kind: 'reboot' | 'run', attempt: number): void => {
     const { id } = machine.keys
@@ -204,7 +204,7 @@ export function createOsOracle(
     },
     tried: (machine, attempt, awakeMs) => {
       const { name, keys, leftAt } = machine
-      const since = turnless.get(keys.id)
+      const since = withoutStepSince.get(keys.id)
       const plan = machine.disk.durable?.certified?.plan
       if (since === undefined || plan === undefined || copies.has(keys.id)) return
       if (!plan.members.some(({ id }) => id === keys.id)) return
@@ -229,8 +229,8 @@ export function createOsOracle(
       if (accepted !== null && accepted !== before?.voting.accepted) checkEntry(id, accepted)
       const plan = durable.certified?.plan
       if (plan === undefined || plan === before?.certified?.plan) return
-      if ([plan.act, ...(plan.os?.under ?? [])].some((turn) => turn?.node === id)) turnless.delete(id)
-      else if (!turnless.has(id)) turnless.set(id, world().now)
+      if ([plan.act, ...(plan.os?.under ?? [])].some((turn) => turn?.node === id)) withoutStepSince.delete(id)
+      else if (!withoutStepSince.has(id)) withoutStepSince.set(id, world().now)
       checkThrough(plan)
       checkHalted(plan)
       checkReturned(plan, before?.certified?.plan ?? null)

@@ -103,11 +103,11 @@ export function createPlanOracle(
       if (index > (era.revoked.get(member.id) ?? index))
         violate(10, `${member.id} was revoked, and is in plan ${index}`)
     }
-    const isLawful = (id: NodeId): boolean =>
+    const isAuthorized = (id: NodeId): boolean =>
       plan.members.some((member) => member.id === id && member.role === 'server') ||
       (plan.act?.kind === 'remove' && plan.act.node === id) ||
       plan.departed.some((left) => left.id === id && left.why === 'revoked')
-    const intruder = plan.voters.find((id) => !isLawful(id))
+    const intruder = plan.voters.find((id) => !isAuthorized(id))
     if (intruder !== undefined) violate(9, `${intruder} votes in plan ${index}, and is no server`)
     // A revoked node may come back with another key, as long as it knows the current token.
     const knows = plan.departed.some(

@@ -25,7 +25,7 @@ const READ_EVERY = 97
 const STALE_LOOKS = 12
 const LOOK_MS = 500
 /** The time that a node needs to detect a lost leader and to wait for an election. */
-const LONELY_MS = 50_000
+const NO_QUORUM_MS = 50_000
 /** A repeatedly frozen machine can still appear alive if it ran within this time. */
 const SIGNS_MS = 10_000
 
@@ -37,7 +37,7 @@ const lacksKey = (file: ClusterSettings, plan: ClusterSettings): boolean =>
   Object.keys(plan.k3s ?? {}).some((key) => !(key in (file.k3s ?? {})))
 
 /** A period in which one daemon process has no quorum. */
-interface Loneliness {
+interface QuorumLoss {
   readonly id: string
   /** When the status last reported what is missing. */
   saidAt: number
@@ -56,7 +56,7 @@ export function createStatusOracle(
   /** Term of the plan on each machine's disk. A new term changes the status, which is then read at once. */
   const terms = new Map<number, number>()
   const followed = new Set<number>()
-  const lonely = new Map<number, Loneliness>()
+  const isolated = new Map<number, QuorumLoss>()
 
   const read = (machine: Machine): void => {
     const { state, keys, disk } = machine
@@ -193,7 +193,7 @@ export function createStatusOracle(
     return reached.length < quorumOf(settings.expect) ? 'founders' : null
   }
 
-  const noteUnreached = (machine: Machine, { unreached }: Loneliness): void => {
+  const noteUnreached = (machine: Machine, { unreached }: QuorumLoss): void => {
     const { machines, network, now } = world()
     for (const voter of machine.disk.durable?.certified?.plan.voters ?? []) {
       // If a dead voter's disk runs in another machine, that machine is the voter.
@@ -206,7 +206,7 @@ export function createStatusOracle(
     }
   }
 
-  const unsaid = (machine: Machine, { unreached }: Loneliness): string | null => {
+  const unsaid = (machine: Machine, { unreached }: QuorumLoss): string | null => {
     const { state, disk } = machine
     if (state === null) return null
     const { cluster, problems, waitingFor } = machine.core.statusOf(state, machine.clock())
@@ -218,7 +218,7 @@ export function createStatusOracle(
     const wallMs = machine.clock() + state.wallOffsetMs
     // The wait restarts whenever peers appear or disappear, so it may be too recent to be a problem.
     const isNew = waitingFor.some(
-      (text) => wallMs - Date.parse(/since ([^)]*)/.exec(text)?.[1] ?? '') < LONELY_MS,
+      (text) => wallMs - Date.parse(/since ([^)]*)/.exec(text)?.[1] ?? '') < NO_QUORUM_MS,
     )
     if (said.length === 0 && cluster.era === null && isNew) return null
     if (said.length === 0) return `names no problem, and waits for ${waitingFor.join('; ')}`
@@ -233,7 +233,7 @@ export function createStatusOracle(
     const unnamed = plan?.voters.find(
       (voter) =>
         voter !== machine.keys.id &&
-        world().now - (unreached.get(voter) ?? world().now) >= LONELY_MS &&
+        world().now - (unreached.get(voter) ?? world().now) >= NO_QUORUM_MS &&
         !text.includes(memberOf(plan, voter)?.name ?? voter),
     )
     return unnamed === undefined ? null : `does not name ${unnamed}, who is missing`
@@ -251,20 +251,20 @@ export function createStatusOracle(
       const { now, machines, counters } = world()
       for (const machine of machines) {
         const { index, keys } = machine
-        if (!isUp(machine) || now - machine.awakeSince < LONELY_MS || missing(machine) === null) {
-          lonely.delete(index)
+        if (!isUp(machine) || now - machine.awakeSince < NO_QUORUM_MS || missing(machine) === null) {
+          isolated.delete(index)
           continue
         }
-        const known = lonely.get(index)
+        const known = isolated.get(index)
         const entry =
           known?.id === keys.id ? known : { id: keys.id, saidAt: now, unreached: new Map<string, number>() }
-        lonely.set(index, entry)
+        isolated.set(index, entry)
         noteUnreached(machine, entry)
         if ((now / 1_000 + index) % 5 !== 0) continue
         counters.add('statuses without a quorum')
         const silence = unsaid(machine, entry)
         if (silence === null) entry.saidAt = now
-        else if (now - entry.saidAt >= LONELY_MS) {
+        else if (now - entry.saidAt >= NO_QUORUM_MS) {
           violate(11, `${keys.id} has long been without a quorum, and its status ${silence}`)
         }
       }

@@ -16,7 +16,7 @@ export const withOwnCommands: Subject = (schedule, random) => {
     const at = random.between(Math.min(20_000, calmAt), calmAt - TAIL_MS)
     // In some seeds, operators run the command on all machines at once.
     const everywhere = random.perMille(300)
-    const errand = {
+    const guarded = {
       at,
       kind: 'errand',
       how: random.pick(['reboots', 'reboots', 'stops', 'nothing'] as const),
@@ -26,7 +26,7 @@ export const withOwnCommands: Subject = (schedule, random) => {
       acceptDowntime: random.perMille(400),
     } as const
     const chosen = everywhere ? machines.map((_, index) => index) : [random.below(machines.length)]
-    faults.push(...chosen.map((machine) => ({ ...errand, machine })))
+    faults.push(...chosen.map((machine) => ({ ...guarded, machine })))
     const how = ['crash', 'crash', 'cut', 'pause', 'hang'] as const
     if (random.perMille(400))
       faults.push(huntFrom(random, at, { calmAt, how, perMille: 250, holderPerMille: 600 }))

@@ -15,9 +15,9 @@ const ON_TRIAL_MS = 300_000
 const BOUND_MS = 2_400_000
 
 export const withNewImages: Subject = (schedule, random) => {
-  const isCrowd = schedule.machines.length > 9
+  const isLarge = schedule.machines.length > 9
   const isOne = schedule.machines.every(({ expect }) => expect === schedule.machines[0]?.expect)
-  if (isCrowd || !isOne || !random.perMille(200)) return schedule
+  if (isLarge || !isOne || !random.perMille(200)) return schedule
   const calmAt = Math.max(schedule.calmAt, random.pick([120_000, 250_000]))
   const upgrades = drawUpgrades(random, schedule.machines.length, calmAt)
   const wayBack = drawRollback(random, upgrades)

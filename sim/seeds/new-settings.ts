@@ -13,8 +13,8 @@ const NEXT = ['v1.30.4+k3s1', 'v1.31.2+k3s1', 'v1.31.2+k3s1', 'v1.32.0+k3s2', 'v
 const QUIET_MS = 40_000
 
 export const withNewSettings: Subject = (schedule, random) => {
-  const isCrowd = schedule.machines.length > 9
-  if (schedule.cluster.distribution !== 'etcd' || isCrowd || !random.perMille(330)) return schedule
+  const isLarge = schedule.machines.length > 9
+  if (schedule.cluster.distribution !== 'etcd' || isLarge || !random.perMille(330)) return schedule
   const k3s: KubernetesSettings = { ...plainKubernetes(), version: random.perMille(800) ? BASE : null }
   // Machines that expect different cluster sizes never form one cluster.
   const isOne = schedule.machines.every(({ expect }) => expect === schedule.machines[0]?.expect)
@@ -54,9 +54,9 @@ function drawRollouts(random: Random, count: number, calmAt: number): Fault[] {
   for (const to of ['pause', 'resume', 'resume'] as const) {
     if (random.perMille(200)) faults.push({ kind: 'steer', at: when(), machine: random.below(count), to })
   }
-  const mended = { server: plainKubernetes().server, agent: plainKubernetes().agent, artefacts: [] }
+  const fixed = { server: plainKubernetes().server, agent: plainKubernetes().agent, artefacts: [] }
   if (random.perMille(700)) {
-    faults.push({ kind: 'configure', at: calmAt, machine: 0, k3s: mended, acceptDowntime: true })
+    faults.push({ kind: 'configure', at: calmAt, machine: 0, k3s: fixed, acceptDowntime: true })
   }
   if (random.perMille(250)) faults.push(huntBeside(random, from, calmAt))
   return faults

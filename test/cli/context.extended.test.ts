@@ -79,9 +79,9 @@ describe('the CLI with a remote cluster', () => {
 
   it('tries the next address if one does not respond, and saves the address that worked', async () => {
     const { type, member, contexts } = await met()
-    const silent = createServer().listen(0, '127.0.0.1')
-    await once(silent, 'listening')
-    const { port } = silent.address() as AddressInfo
+    const unreachable = createServer().listen(0, '127.0.0.1')
+    await once(unreachable, 'listening')
+    const { port } = unreachable.address() as AddressInfo
     const text = readFileSync(contexts, 'utf8')
     writeFileSync(
       contexts,
@@ -91,7 +91,7 @@ describe('the CLI with a remote cluster', () => {
     )
     expect((await type(['--cluster', 'shop', 'status'])).code).toBe(0)
     expect(readFileSync(contexts, 'utf8')).toContain(`reached: ${member.address}`)
-    silent.close()
+    unreachable.close()
   })
 
   it('exits with 3 and a clear message if no member responds', async () => {

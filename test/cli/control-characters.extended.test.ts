@@ -9,7 +9,7 @@ import { run, Screen } from './run.ts'
 const lab = useDaemon()
 
 /** Control characters that a terminal would interpret, except for muster's own line feeds. */
-const OBEYED = /(?!\n)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u
+const CONTROL_CHARACTERS = /(?!\n)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u
 const hostile = fc.oneof(
   fc.string({ unit: 'binary' }),
   fc
@@ -69,18 +69,18 @@ describe('untrusted text from peers', () => {
 
   it('never puts control characters on the terminal, as text or as JSON', async () => {
     await lab().start()
-    const verbs = [['status'], ['status', '--json'], ['history'], ['history', '--json'], ['adopt']]
+    const commands = [['status'], ['status', '--json'], ['history'], ['history', '--json'], ['adopt']]
     await fc.assert(
       fc.asyncProperty(hostile, async (text) => {
         lab().daemon.current = statusOf(text)
         lab().daemon.history = () =>
           historyOfThree().map((entry) => ({ ...entry, cause: text, at: text, text }))
         lab().daemon.answer = { ok: text.length % 2 === 0, message: text, hint: null, later: false }
-        for (const verb of verbs) {
+        for (const command of commands) {
           const screens = { stdout: new Screen(true), stderr: new Screen(true) }
           const env = { NO_COLOR: '1', MUSTER_SOCKET: lab().socket }
-          const { stdout, stderr } = await run(verb, { ...screens, env })
-          expect(stdout + stderr, verb.join(' ')).not.toMatch(OBEYED)
+          const { stdout, stderr } = await run(command, { ...screens, env })
+          expect(stdout + stderr, command.join(' ')).not.toMatch(CONTROL_CHARACTERS)
         }
       }),
       { numRuns: 100 },
@@ -104,7 +104,7 @@ it('JSON output escapes control characters without changing its value', () => {
     fc.property(fc.jsonValue({ stringUnit: 'binary' }), (value) => {
       const text = jsonText(value)
       expect(JSON.parse(text)).toEqual(JSON.parse(JSON.stringify(value)))
-      expect(text).not.toMatch(OBEYED)
+      expect(text).not.toMatch(CONTROL_CHARACTERS)
     }),
   )
 })

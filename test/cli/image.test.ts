@@ -116,14 +116,14 @@ it.each(['4', '4 apples', '-1GB', ''])('`image make` rejects the invalid size --
 it.each(['stick', 'serve'])(
   '`image %s` exits with 1 for an unusable disk image or network interface',
   { tags: ['root'] },
-  async (verb) => {
+  async (command) => {
     const other = join(directory, 'other.img')
     writeFileSync(other, 'something')
-    const rest = verb === 'stick' ? [join(directory, 'stick.img')] : ['--interface', 'lo']
-    const ran = await run(['image', verb, other, ...rest])
+    const rest = command === 'stick' ? [join(directory, 'stick.img')] : ['--interface', 'lo']
+    const ran = await run(['image', command, other, ...rest])
     expect(ran.code).toBe(1)
     expect(ran.stderr).toMatch(
-      verb === 'stick' ? /is not a disk image that muster built\n.*muster image make/ : /lo has no IPv4/,
+      command === 'stick' ? /is not a disk image that muster built\n.*muster image make/ : /lo has no IPv4/,
     )
   },
 )
@@ -174,8 +174,8 @@ it.each([
 })
 
 it('`image serve` warns and continues if the cloud-config has a key from a newer release', () => {
-  const remarks: string[] = []
+  const warnings: string[] = []
   const file = configured(`#cloud-config\nmuster: {token: ${tokenFor(3)}, teleport: true}\n`)
-  expect(clusterIn(file, (text) => remarks.push(text))).toBeNull()
-  expect(remarks).toEqual([expect.stringMatching(/muster\.teleport: .*cannot show them join/)])
+  expect(clusterIn(file, (text) => warnings.push(text))).toBeNull()
+  expect(warnings).toEqual([expect.stringMatching(/muster\.teleport: .*cannot show them join/)])
 })

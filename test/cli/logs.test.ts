@@ -80,8 +80,11 @@ it('`muster logs --follow` runs until it is interrupted', async () => {
 it('`muster logs` reports an unreachable machine and invalid options with distinct exit codes', async () => {
   expect((await run(logs())).code).toBe(3)
   await lab().start()
-  const silent = await run(logs('rack-2'))
-  expect([silent.code, silent.stderr]).toEqual([1, expect.stringContaining('rack-2 does not answer')])
+  const unreachable = await run(logs('rack-2'))
+  expect([unreachable.code, unreachable.stderr]).toEqual([
+    1,
+    expect.stringContaining('rack-2 does not answer'),
+  ])
   for (const wrong of [
     ['--since', 'yesterday'],
     ['--lines', '-1'],

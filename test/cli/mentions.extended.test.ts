@@ -78,7 +78,7 @@ it('every muster command and flag mentioned in the source or the manual exists',
     ...readSources(ROOT, ['src']).map((source) => ({ path: source.path, texts: textsOf(source) })),
     ...documents.map((path) => ({ path, texts: [readFileSync(join(ROOT, path), 'utf8')] })),
   ]
-  const faults: string[] = []
+  const errors: string[] = []
   let count = 0
   for (const { path, texts } of told) {
     const examples = texts.flatMap((text) =>
@@ -87,10 +87,10 @@ it('every muster command and flag mentioned in the source or the manual exists',
     for (const mention of [...texts.flatMap(mentionsIn), ...examples]) {
       count += 1
       const unknown = await unknownIn(mention)
-      if (unknown !== null) faults.push(`${path}: \`muster ${mention}\`: there is no ${unknown}`)
+      if (unknown !== null) errors.push(`${path}: \`muster ${mention}\`: there is no ${unknown}`)
     }
   }
-  expect(faults).toEqual([])
+  expect(errors).toEqual([])
   expect(count).toBeGreaterThan(100)
 })
 
@@ -118,10 +118,10 @@ const unknownKeysIn = (text: string): string[] =>
 
 it('every nested configuration key mentioned in the source or the manual exists', () => {
   const paths = globSync(['src/**/*.ts', 'README.md', 'docs/*.md'], { cwd: ROOT })
-  const faults = paths.flatMap((path) =>
+  const errors = paths.flatMap((path) =>
     unknownKeysIn(readFileSync(join(ROOT, path), 'utf8')).map((key) => `${path}: there is no ${key}`),
   )
-  expect(faults).toEqual([])
+  expect(errors).toEqual([])
   expect(unknownKeysIn('set muster.vpn.range or muster.vpn.cidr in muster.told.yaml')).toEqual([
     'muster.vpn.range',
   ])

@@ -40,10 +40,10 @@ describe('muster node', () => {
 
   it.each([['revoke'], ['remove'], ['reset'], ['replace', 'rack-4']])(
     '%s warns about encrypted disks before it changes anything',
-    async (verb, ...more) => {
+    async (action, ...more) => {
       lab().daemon.departureWarnings = ({ leaving }) => ({ warnings: [`unprotected without ${leaving}`] })
       await lab().start()
-      const words = at('node', verb, 'rack-1', ...more)
+      const words = at('node', action, 'rack-1', ...more)
       const warning = `unprotected without ${node(0).id}`
       expect((await run(words, { isInteractive: true, stdin: 'n\n' })).stderr).toContain(warning)
       expect(lab().daemon.orders).toEqual([])
@@ -70,9 +70,9 @@ describe('muster node', () => {
     })
   })
 
-  it.each([['remove'], ['revoke'], ['demote']])('%s requires --yes when it cannot prompt', async (verb) => {
+  it.each([['remove'], ['revoke'], ['demote']])('%s requires --yes when it cannot prompt', async (action) => {
     await lab().start()
-    const { code, stderr } = await run(at('node', verb, 'rack-1'))
+    const { code, stderr } = await run(at('node', action, 'rack-1'))
     expect(code).toBe(2)
     expect(stderr).toContain('add --yes')
     expect(lab().daemon.orders).toEqual([])

@@ -8,13 +8,13 @@ import { TOKEN } from '../config/config-files.ts'
 import { formingStatus, readyStatus } from '../host/api/fixtures.ts'
 import { NOW, run } from './run.ts'
 
-const card = (name: string, ips: readonly string[], more: Partial<Link> = {}): Link => ({
+const nic = (name: string, ips: readonly string[], more: Partial<Link> = {}): Link => ({
   ...{ name, address: '52:54:00:00:00:01', kind: null, isConnected: true, ips },
   ...more,
 })
 const FACTS: ScreenFacts = {
   name: 'rack-1',
-  links: [card('enp3s0', ['192.0.2.11/24'])],
+  links: [nic('enp3s0', ['192.0.2.11/24'])],
   muster: { kind: 'running', status: formingStatus() },
   cloudConfig: null,
 }
@@ -30,10 +30,10 @@ function withProblems(...given: readonly Partial<StatusProblem>[]): Partial<Scre
 describe('the console screen', () => {
   it('shows the host name, the network interfaces, and what the cluster waits for', () => {
     const links = [
-      card('enp4s0', [], { isConnected: false }),
-      card('enp3s0', ['169.254.7.7/16']),
-      card('cni0', ['10.42.0.1/24'], { kind: 'bridge' }),
-      card('veth1', [], { kind: 'veth' }),
+      nic('enp4s0', [], { isConnected: false }),
+      nic('enp3s0', ['169.254.7.7/16']),
+      nic('cni0', ['10.42.0.1/24'], { kind: 'bridge' }),
+      nic('veth1', [], { kind: 'veth' }),
     ]
     expect(`\n${shown({ links })}`).toMatchInlineSnapshot(`
       "
@@ -70,7 +70,7 @@ describe('the console screen', () => {
     const status = { ...formingStatus(), waitingFor: [long.message] }
     const usual = { code: 'network.no-interface', severity: 'error', since: NOW.toISOString() } as const
     const problems = [1, 2].map(() => ({ ...usual, ...long }))
-    const links = Array.from({ length: 9 }, (_, i) => card(`eth${i}`, Array(9).fill('2001:db8::1/64')))
+    const links = Array.from({ length: 9 }, (_, i) => nic(`eth${i}`, Array(9).fill('2001:db8::1/64')))
     const lines = shown({
       links,
       muster: { kind: 'running', status: { ...status, problems } },

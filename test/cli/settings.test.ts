@@ -46,9 +46,9 @@ async function config(
 ): Promise<CommandResult> {
   lab().daemon.planSettings = { index: 4, settings: planned }
   await lab().start()
-  const [verb = '', ...rest] = words
+  const [action = '', ...rest] = words
   try {
-    return await run(['config', verb, '--socket', lab().socket, ...rest], surroundings)
+    return await run(['config', action, '--socket', lab().socket, ...rest], surroundings)
   } finally {
     await lab().stop()
   }

@@ -81,7 +81,11 @@ describe('muster status', () => {
   it('exits with 3 and a hint if no daemon responds', async () => {
     const { code, stdout, stderr } = await run(status())
     expect([code, stdout]).toEqual([3, ''])
-    expect(stderr).toMatch(new RegExp(`^muster: no daemon .*${lab().socket} \\(ENOENT\\)\n  hint: .*systemctl start muster.*muster up.*muster doctor.*--socket\n$`))
+    expect(stderr).toMatch(
+      new RegExp(
+        `^muster: no daemon .*${lab().socket} \\(ENOENT\\)\n  hint: .*systemctl start muster.*muster up.*muster doctor.*--socket\n$`,
+      ),
+    )
     const ran = await run(status('--json'))
     expect(ran.code).toBe(3)
     expect(documentOf(ran)).toEqual({
@@ -156,9 +160,9 @@ describe('muster status --wait', () => {
       message: 'no mesh path to rack-2',
       hint: 'check UDP',
     }
-    const remark: StatusProblem = { ...problem, severity: 'info', message: 'quiet' }
+    const warning: StatusProblem = { ...problem, severity: 'info', message: 'quiet' }
     const waitingFor = ['1 more machine: 2 of 3 are here (since 2026-01-02T03:04:20.000Z)']
-    const forming = { ...formingStatus(), waitingFor, problems: [problem, remark] }
+    const forming = { ...formingStatus(), waitingFor, problems: [problem, warning] }
     lab().daemon.current = forming
     const { code, stdout, stderr } = await waitInVain(['--wait', 'ready', '--timeout', '5m'])
     expect([code, stdout]).toEqual([1, ''])
@@ -202,9 +206,9 @@ describe('muster status --wait', () => {
 
   it('times out if the daemon accepts the connection but never responds', async () => {
     const over = new AbortController()
-    const silent = createServer(() => over.abort()).listen(lab().socket)
+    const unreachable = createServer(() => over.abort()).listen(lab().socket)
     const { code, stderr } = await run(status('--wait', 'ready'), { timeout: over.signal })
-    silent.close()
+    unreachable.close()
     expect(code).toBe(3)
     expect(stderr).toContain('the daemon did not answer within 60 s')
   })

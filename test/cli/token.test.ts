@@ -75,7 +75,7 @@ version  1
   it('shows the fields of a token from a file, stdin, an argument or the configuration', async () => {
     const token = await newToken()
     const file = write('token', `# the shop's\n\n${token}\n`)
-    const silent = [
+    const quiet = [
       await run(['token', 'inspect', '--file', file]),
       await run(['token', 'inspect', '--file', '-'], { stdin: `# comment\n\n  ${token}  \nmore` }),
       await run(['token', 'inspect', '-'], { stdin: token }),
@@ -87,7 +87,7 @@ version  1
         write('other.yaml', `muster: {token_file: ${file}, distribution: {kind: none}}`),
       ]),
     ]
-    for (const ran of silent) expect(ran).toEqual({ code: 0, stdout: SHOWN, stderr: '' })
+    for (const ran of quiet) expect(ran).toEqual({ code: 0, stdout: SHOWN, stderr: '' })
     const { stdout, stderr } = await run(['token', 'inspect', token])
     expect(stdout).toBe(SHOWN)
     expect(stderr).toContain('warning: others can see arguments')

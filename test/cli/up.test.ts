@@ -34,8 +34,8 @@ it('`muster up` passes files, environment and flags to the daemon, and returns i
 })
 
 it('`muster up` prints configuration errors and exits with 2', async () => {
-  const fault = { ...NOWHERE, file: '/etc/muster/a.yaml', line: 3, message: 'is odd', hint: 'make it even' }
-  const { code, stderr } = await run(['up'], { runDaemon: () => Promise.reject(new ConfigError([fault])) })
+  const error = { ...NOWHERE, file: '/etc/muster/a.yaml', line: 3, message: 'is odd', hint: 'make it even' }
+  const { code, stderr } = await run(['up'], { runDaemon: () => Promise.reject(new ConfigError([error])) })
   expect(code).toBe(2)
   expect(stderr).toBe('muster: /etc/muster/a.yaml:3: is odd\n  hint: make it even\n')
 })

@@ -7,7 +7,7 @@ import { errorAt, errorsOf, makeFiles, muster, read, short, TOKEN, tokenFor } fr
 const files = makeFiles()
 afterAll(() => files.remove())
 
-const faultsIn = (text: string | Uint8Array): readonly string[] =>
+const errorsIn = (text: string | Uint8Array): readonly string[] =>
   errorsOf([files.write('muster.yaml', text)]).map(short)
 
 const hintIn = (text: string): string | undefined => errorsOf([files.write('muster.yaml', text)])[0]?.hint
@@ -37,14 +37,14 @@ describe('a configuration error', () => {
   })
 
   it('in a list points to the item’s line', () => {
-    expect(faultsIn(muster('discovery:', '  peers:', '    - 10.0.0.1', '    - 10.0.0.300'))).toEqual([
+    expect(errorsIn(muster('discovery:', '  peers:', '    - 10.0.0.1', '    - 10.0.0.300'))).toEqual([
       '7 muster.discovery.peers.1: is not a valid address: "10.0.0.300"',
     ])
   })
 
   it('behind a YAML alias points to the line of the anchored key', () => {
     const text = `#cloud-config\nbase: &base\n  vpn:\n    mode: tunnel\nmuster: *base\n`
-    expect(faultsIn(text)).toContain('4 muster.vpn.mode: must be wireguard or none, not "tunnel"')
+    expect(errorsIn(text)).toContain('4 muster.vpn.mode: must be wireguard or none, not "tunnel"')
   })
 
   it('has a hint that points to the reference file', () => {
@@ -82,7 +82,9 @@ describe('an unknown configuration key', () => {
   })
 
   it('outside `muster:` is an error in a plain muster configuration file', () => {
-    expect(faultsIn(`token: ${TOKEN}\n${muster()}`)).toEqual([errorAt('1 token', 'outside the `muster:` block')])
+    expect(errorsIn(`token: ${TOKEN}\n${muster()}`)).toEqual([
+      errorAt('1 token', 'outside the `muster:` block'),
+    ])
     expect(hintIn(`p2p: {}\n${muster()}`)).toMatch(/Kairos.*#cloud-config$/)
   })
 
@@ -159,12 +161,12 @@ describe('configuration validation', () => {
       '4 muster.backups.s3: has a link-local host: such addresses belong to services of the machine or the cloud, not to S3',
     ],
     ['max_nodes:', '4 muster.max_nodes: has no value: it must be a whole number from 1 to 4096'],
-  ])('rejects %s', (line, fault) => {
-    expect(faultsIn(muster(line))).toEqual([fault])
+  ])('rejects %s', (line, error) => {
+    expect(errorsIn(muster(line))).toEqual([error])
   })
 
   it('rejects server_preference: prefer together with role: agent', () => {
-    expect(faultsIn(muster('role: agent', 'server_preference: prefer'))).toEqual([
+    expect(errorsIn(muster('role: agent', 'server_preference: prefer'))).toEqual([
       expect.stringMatching(
         /^5 muster.server_preference: the server preference is prefer, but .*:4: muster.role specifies that/,
       ),
@@ -172,11 +174,15 @@ describe('configuration validation', () => {
   })
 
   it('rejects node counts that do not fit the mesh CIDR', () => {
-    expect(faultsIn(muster('vpn: {cidr: 10.86.0.0/24}', 'max_nodes: 300'))).toEqual([errorAt('5 muster.max_nodes', '300', '10.86.0.0/24', '254')])
-    expect(faultsIn(muster('max_nodes: 2'))).toEqual([errorAt('4 muster.max_nodes', '2 nodes', '3 machines')])
-    expect(faultsIn(muster('founders: [12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R]'))).toEqual([errorAt('4 muster.founders', 'only 1', '3 machines', 'at least 3')])
+    expect(errorsIn(muster('vpn: {cidr: 10.86.0.0/24}', 'max_nodes: 300'))).toEqual([
+      errorAt('5 muster.max_nodes', '300', '10.86.0.0/24', '254'),
+    ])
+    expect(errorsIn(muster('max_nodes: 2'))).toEqual([errorAt('4 muster.max_nodes', '2 nodes', '3 machines')])
+    expect(errorsIn(muster('founders: [12D3KooWLPwjdiBPdzh6tbB21ZBoCxPfxhzf64Thaaz1ZHTBrj9R]'))).toEqual([
+      errorAt('4 muster.founders', 'only 1', '3 machines', 'at least 3'),
+    ])
     const large = muster('vpn: {cidr: 10.86.0.0/24}').replace(TOKEN, tokenFor(300))
-    expect(faultsIn(large)).toEqual([errorAt('4 muster.vpn.cidr', '254 nodes', '300 machines')])
+    expect(errorsIn(large)).toEqual([errorAt('4 muster.vpn.cidr', '254 nodes', '300 machines')])
   })
 })
 
@@ -191,7 +197,7 @@ describe('distribution.kind', () => {
   })
 
   it('rejects an unknown value', () => {
-    expect(faultsIn(`${without}  distribution: {kind: k8s}\n`)).toEqual([
+    expect(errorsIn(`${without}  distribution: {kind: k8s}\n`)).toEqual([
       '3 muster.distribution.kind: must be k3s, k0s, etcd or none, not "k8s"',
     ])
   })
@@ -200,8 +206,13 @@ describe('distribution.kind', () => {
     '%s rejects k3s keys, and still reserves the Kubernetes address ranges',
     (kind) => {
       const text = (line: string): string => `${without}  distribution: {kind: ${kind}${line}}\n`
-      expect(faultsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([errorAt('3 muster.distribution.version', `kind is ${kind}`), errorAt('3 muster.distribution.args', `kind is ${kind}`)])
-      expect(faultsIn(`${text('')}  vpn: {cidr: 10.43.0.0/16}\n`)).toEqual([errorAt('4 muster.vpn.cidr', 'overlaps', '10.43.0.0/16', 'services', '10.86.0.0/16')])
+      expect(errorsIn(text(', version: v1.33.10+k3s1, args: []'))).toEqual([
+        errorAt('3 muster.distribution.version', `kind is ${kind}`),
+        errorAt('3 muster.distribution.args', `kind is ${kind}`),
+      ])
+      expect(errorsIn(`${text('')}  vpn: {cidr: 10.43.0.0/16}\n`)).toEqual([
+        errorAt('4 muster.vpn.cidr', 'overlaps', '10.43.0.0/16', 'services', '10.86.0.0/16'),
+      ])
     },
   )
 })
@@ -243,31 +254,31 @@ describe('a configuration file', () => {
       'muster: *gone\n',
       '1 muster: cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than 10000 times',
     ],
-  ])('with %s is refused', (_what, text, fault) => {
-    const [found] = faultsIn(text)
-    expect(found?.startsWith(fault)).toBe(true)
+  ])('with %s is refused', (_what, text, error) => {
+    const [found] = errorsIn(text)
+    expect(found?.startsWith(error)).toBe(true)
   })
 
   it('with a duplicate key is rejected at the second occurrence', () => {
-    expect(faultsIn(muster('vpn:', '  mode: none', '  mode: wireguard'))).toEqual([
+    expect(errorsIn(muster('vpn:', '  mode: none', '  mode: wireguard'))).toEqual([
       '6 muster.vpn.mode: appears twice in the same map',
     ])
-    expect(faultsIn(`${muster()}muster: {}\n`)).toEqual(['4 muster: appears twice in the same map'])
+    expect(errorsIn(`${muster()}muster: {}\n`)).toEqual(['4 muster: appears twice in the same map'])
   })
 
   it('can reference one YAML anchor 4,096 times', () => {
     const text = `${muster()}  nonsense: [&dns {a: b}, ${'*dns, '.repeat(4_096)}]\n`
-    expect(faultsIn(text)).toEqual([expect.stringContaining('muster.nonsense: unknown key')])
+    expect(errorsIn(text)).toEqual([expect.stringContaining('muster.nonsense: unknown key')])
   })
 
   it('with exponentially expanding YAML aliases is rejected', () => {
     const levels = Array.from({ length: 12 }, (_, n) => `  l${n + 1}: &l${n + 1} [${`*l${n}, `.repeat(10)}]`)
     const text = ['muster:', '  l0: &l0 [x]', ...levels].join('\n')
-    expect(faultsIn(text)).toEqual([errorAt('1 muster', 'YAML anchor', '10000')])
+    expect(errorsIn(text)).toEqual([errorAt('1 muster', 'YAML anchor', '10000')])
   })
 
   it('with excessive nesting is rejected', () => {
-    expect(faultsIn(`muster: ${'['.repeat(200_000)}`)[0]).toMatch(
+    expect(errorsIn(`muster: ${'['.repeat(200_000)}`)[0]).toMatch(
       /^(-|1) -: (cannot be read as|is not valid) YAML/,
     )
   })

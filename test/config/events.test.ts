@@ -28,7 +28,7 @@ it.each([
   [`key_file: ${KEY}`, 'needs webhook too'],
   ['webhook: "https://ntfy.sh/shop", format: mail', 'must be json, ntfy or slack, not "mail"'],
 ])('the alert setting %s is rejected: %s', (events, message) => {
-  expect(errorsOf([written(events)]).map((fault) => fault.message)).toEqual([message])
+  expect(errorsOf([written(events)]).map((error) => error.message)).toEqual([message])
 })
 
 it('names the length limit when it rejects a webhook URL that is too long', () => {

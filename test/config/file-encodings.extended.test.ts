@@ -1,6 +1,16 @@
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { asBootstrapped } from '../../src/config.ts'
-import { errorAt, EDGEVPN, errorsOf, makeFiles, muster, read, short, TOKEN, tokenFor } from './config-files.ts'
+import {
+  EDGEVPN,
+  errorAt,
+  errorsOf,
+  makeFiles,
+  muster,
+  read,
+  short,
+  TOKEN,
+  tokenFor,
+} from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -92,9 +102,9 @@ describe('a cloud-config', () => {
   it.each(['# cloud-config', '#Cloud-Config', '#cloud_config'])(
     'with the misspelt header %s gets a hint',
     (line) => {
-      const faults = errorsOf([files.write('header.yaml', `${line}\n${block}hostname: x\n`)])
+      const errors = errorsOf([files.write('header.yaml', `${line}\n${block}hostname: x\n`)])
       const hint = /begin with the line #cloud-config, but line 1 is spelled differently$/
-      expect(faults.map(({ hint }) => hint)).toEqual([hint, hint].map((each) => expect.stringMatching(each)))
+      expect(errors.map(({ hint }) => hint)).toEqual([hint, hint].map((each) => expect.stringMatching(each)))
     },
   )
 
@@ -179,8 +189,8 @@ describe('the hint for a configuration typo', () => {
   })
 
   it('suggests the correct spelling of `token` instead of creating a new token', () => {
-    const faults = errorsOf([files.write('key.yaml', `muster: {tokn: ${TOKEN}}\n`)])
-    expect(faults.map(({ hint }) => hint)).toEqual(['did you mean muster.token?'])
+    const errors = errorsOf([files.write('key.yaml', `muster: {tokn: ${TOKEN}}\n`)])
+    expect(errors.map(({ hint }) => hint)).toEqual(['did you mean muster.token?'])
   })
 })
 
@@ -269,8 +279,8 @@ describe('a pasted token', () => {
         message: expect.stringContaining('missing (rendezvous, mdns, max_message_size)'),
       }),
     )
-    const [fault] = errorsOf([files.write('short.yaml', muster().replace(TOKEN, `"${TOKEN.slice(0, -2)}"`))])
-    expect(fault).toMatchObject({ line: 2, hint: 'copy the whole token again' })
+    const [error] = errorsOf([files.write('short.yaml', muster().replace(TOKEN, `"${TOKEN.slice(0, -2)}"`))])
+    expect(error).toMatchObject({ line: 2, hint: 'copy the whole token again' })
   })
 })
 
@@ -299,7 +309,9 @@ describe('a secret in a key file', () => {
   it('is rejected as ambiguous if the file has two lines', () => {
     files.write('key', `${KEY}\n${KEY}\n`)
     const block = muster('events: {webhook: "https://alerts.example", key_file: key}')
-    expect(errorsOf([files.write('webhook.yaml', block)]).map(short)).toEqual([errorAt('- -', 'several lines')])
+    expect(errorsOf([files.write('webhook.yaml', block)]).map(short)).toEqual([
+      errorAt('- -', 'several lines'),
+    ])
   })
 })
 
@@ -314,8 +326,8 @@ describe('a configuration file with thousands of unknown keys', () => {
     ],
     ['within it', muster(...keys), 'and 9980 more unknown keys from here on'],
   ])('%s reports only the first twenty', (_where, text, last) => {
-    const faults = errorsOf([files.write('large.yaml', text)])
-    expect(faults).toHaveLength(21)
-    expect(faults.at(-1)?.message).toBe(last)
+    const errors = errorsOf([files.write('large.yaml', text)])
+    expect(errors).toHaveLength(21)
+    expect(errors.at(-1)?.message).toBe(last)
   })
 })

@@ -21,7 +21,7 @@ const write = (...lines: readonly string[]): string =>
     ].join('\n'),
   )
 const withKeys = (...lines: readonly string[]): NodeConfig => read([write(...lines)])
-const faultsIn = (...lines: readonly string[]): readonly string[] => errorsOf([write(...lines)]).map(short)
+const errorsIn = (...lines: readonly string[]): readonly string[] => errorsOf([write(...lines)]).map(short)
 
 describe('the k0s configuration', () => {
   it('defaults to the preinstalled binary and k0s’ own data directory', () => {
@@ -78,22 +78,26 @@ describe('the k0s configuration', () => {
     ['args: ["--kubelet-extra-args=--node-ip=1.2.3.4"]', 'args.0: --node-ip cannot be set here'],
     ['agent: {args: ["--labels=a=b"]}', 'agent.args.0: --labels cannot be set here'],
     ['env: {K0S_TOKEN: x}', 'env.K0S_TOKEN: cannot be set here'],
-  ])('rejects %s and names the key', (line, fault) => {
-    const found = faultsIn(line)
+  ])('rejects %s and names the key', (line, error) => {
+    const found = errorsIn(line)
     expect(found).toHaveLength(1)
-    expect(found[0]).toContain(`muster.distribution.${fault}`)
+    expect(found[0]).toContain(`muster.distribution.${error}`)
   })
 
   it('is required for a k0s version, which k3s rejects', () => {
     const text = ['muster:', `  token: ${TOKEN}`, '  distribution:', '    version: v1.36.1+k0s.0', ''].join(
       '\n',
     )
-    expect(errorsOf([files.write('k3s.yaml', text)]).map(short)).toEqual([errorAt('4 muster.distribution.version', 'release of k3s', '"v1.36.1+k0s.0"')])
+    expect(errorsOf([files.write('k3s.yaml', text)]).map(short)).toEqual([
+      errorAt('4 muster.distribution.version', 'release of k3s', '"v1.36.1+k0s.0"'),
+    ])
   })
 
   it('rejects a mesh CIDR that overlaps k0s’ service range', () => {
     const path = write()
     const more = files.write('vpn.yaml', 'muster: {vpn: {cidr: 10.96.0.0/16}}\n')
-    expect(errorsOf([path, more]).map(short)).toEqual([errorAt('1 muster.vpn.cidr', 'overlaps', '10.96.0.0/12', 'k0s', 'services')])
+    expect(errorsOf([path, more]).map(short)).toEqual([
+      errorAt('1 muster.vpn.cidr', 'overlaps', '10.96.0.0/12', 'k0s', 'services'),
+    ])
   })
 })

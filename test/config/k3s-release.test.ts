@@ -5,8 +5,8 @@ import { readReleaseSource } from '../../src/config/local/k3s-release.ts'
 import { OFFICIAL_K3S, releaseUrl } from '../../src/core/kubernetes/k3s-release.ts'
 
 function read(env: Record<string, string>) {
-  const faults: ConfigIssue[] = []
-  return { ...readReleaseSource(env, faults), refused: faults.map(({ key }) => key) }
+  const errors: ConfigIssue[] = []
+  return { ...readReleaseSource(env, errors), refused: errors.map(({ key }) => key) }
 }
 
 it('k3s is downloaded from the official release named in the manual if the override variables are unset or empty', () => {

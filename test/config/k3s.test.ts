@@ -19,7 +19,7 @@ const write = (...lines: readonly string[]): string =>
   )
 const withKeys = (...lines: readonly string[]): NodeConfig => read([write(...lines)])
 const k3sOf = (...lines: readonly string[]) => withKeys(...lines).settings.cluster.k3s
-const faultsIn = (...lines: readonly string[]): readonly string[] => errorsOf([write(...lines)]).map(short)
+const errorsIn = (...lines: readonly string[]): readonly string[] => errorsOf([write(...lines)]).map(short)
 
 describe('the k3s configuration', () => {
   it('defaults to the preinstalled binary and k3s’ own defaults', () => {
@@ -147,8 +147,8 @@ describe('the k3s configuration', () => {
       'kubevip: {interface: eth0}',
       '4 muster.distribution.kubevip.interface: this kube-vip setting has no effect without distribution.kubevip.eip',
     ],
-  ])('refuses %s', (line, fault) => {
-    expect(faultsIn(line)).toEqual([fault])
+  ])('refuses %s', (line, error) => {
+    expect(errorsIn(line)).toEqual([error])
   })
 })
 
@@ -171,18 +171,18 @@ describe('k3s arguments', () => {
     ['--supervisor-port=9345', 'muster needs the default port'],
   ])('reject the reserved %s with its line and the reason', (argument, why) => {
     const flag = argument === '-t' ? 'token' : /^--([a-z-]+)/.exec(argument)?.[1]
-    expect(faultsIn('args:', '  - --disable=traefik', `  - ${argument}`)).toEqual([
+    expect(errorsIn('args:', '  - --disable=traefik', `  - ${argument}`)).toEqual([
       `6 muster.distribution.args.1: --${flag} cannot be set here: ${why}`,
     ])
-    expect(faultsIn(`agent: {args: ["${argument}"]}`)).toHaveLength(1)
+    expect(errorsIn(`agent: {args: ["${argument}"]}`)).toHaveLength(1)
   })
 
   it('cannot set reserved options indirectly through --kubelet-arg', () => {
     const why = 'cannot be set here: muster sets it from the cluster’s plan'
-    expect(faultsIn('args: ["--kubelet-arg=node-ip=10.0.0.1"]')).toEqual([
+    expect(errorsIn('args: ["--kubelet-arg=node-ip=10.0.0.1"]')).toEqual([
       `4 muster.distribution.args.0: --node-ip ${why}`,
     ])
-    expect(faultsIn('args: ["--kubelet-arg", "hostname-override=x"]')).toEqual([
+    expect(errorsIn('args: ["--kubelet-arg", "hostname-override=x"]')).toEqual([
       `4 muster.distribution.args.0: --hostname-override ${why}`,
     ])
     // Existing clusters may already use this argument.
@@ -190,7 +190,9 @@ describe('k3s arguments', () => {
   })
 
   it('are rejected if one item has a flag and its value separated by a space', () => {
-    expect(faultsIn('args: ["--write-kubeconfig-mode 0644"]')).toEqual([errorAt('4 muster.distribution.args.0', 'space', '--write-kubeconfig-mode=')])
+    expect(errorsIn('args: ["--write-kubeconfig-mode 0644"]')).toEqual([
+      errorAt('4 muster.distribution.args.0', 'space', '--write-kubeconfig-mode='),
+    ])
   })
 
   it('are accepted if they only share a prefix with a reserved flag', () => {
@@ -207,7 +209,9 @@ describe('k3s arguments', () => {
 
   it('are rejected unless they are flags or follow a flag as its value', () => {
     const words = ['server', '--debug', 'disable: traefik', '\u2013disable=traefik', 'traefik']
-    expect(faultsIn(`args: ${JSON.stringify(words)}`)).toEqual([0, 3, 4].map((i) => errorAt(`4 muster.distribution.args.${i}`, 'begin with --', `"${words[i]}"`)))
+    expect(errorsIn(`args: ${JSON.stringify(words)}`)).toEqual(
+      [0, 3, 4].map((i) => errorAt(`4 muster.distribution.args.${i}`, 'begin with --', `"${words[i]}"`)),
+    )
   })
 
   it('have shell-style quotes removed', () => {
@@ -251,18 +255,24 @@ describe('k3s arguments', () => {
   it('that are invalid for a new cluster do not stop an existing member from starting', () => {
     const file = write('args: [--with-node-id]')
     const { newcomerErrors, settings } = read([file], { mayBeMember: true })
-    expect(newcomerErrors.map(short)).toEqual([errorAt('4 muster.distribution.args.0', '--with-node-id cannot be set', 'plan')])
+    expect(newcomerErrors.map(short)).toEqual([
+      errorAt('4 muster.distribution.args.0', '--with-node-id cannot be set', 'plan'),
+    ])
     expect(settings.cluster.k3s?.server.args).toEqual(['--with-node-id'])
   })
 
   it('that are reserved are also rejected as environment variables', () => {
-    expect(faultsIn('env: {K3S_URL: "https://other:6443"}')).toEqual([errorAt('4 muster.distribution.env.K3S_URL', 'cannot be set', 'initialises')])
+    expect(errorsIn('env: {K3S_URL: "https://other:6443"}')).toEqual([
+      errorAt('4 muster.distribution.env.K3S_URL', 'cannot be set', 'initialises'),
+    ])
   })
 })
 
 describe('the pod and service CIDRs', () => {
   it('must be IPv4, like the mesh addresses', () => {
-    expect(faultsIn('args: ["--cluster-cidr=10.52.0.0/16,fd00:52::/56"]')).toEqual([errorAt('4 muster.distribution.args.0', '--cluster-cidr', 'fd00:52::/56', 'IPv4')])
+    expect(errorsIn('args: ["--cluster-cidr=10.52.0.0/16,fd00:52::/56"]')).toEqual([
+      errorAt('4 muster.distribution.args.0', '--cluster-cidr', 'fd00:52::/56', 'IPv4'),
+    ])
   })
 
   const withVpn = (cidr: string, ...lines: readonly string[]): string => {
@@ -271,7 +281,9 @@ describe('the pod and service CIDRs', () => {
   }
 
   it('default to k3s’ ranges, which the mesh must not overlap', () => {
-    expect(errorsOf([withVpn('10.42.0.0/16')]).map(short)).toEqual([errorAt('3 muster.vpn.cidr', 'overlaps', '10.42.0.0/16', 'k3s', 'pods')])
+    expect(errorsOf([withVpn('10.42.0.0/16')]).map(short)).toEqual([
+      errorAt('3 muster.vpn.cidr', 'overlaps', '10.42.0.0/16', 'k3s', 'pods'),
+    ])
     expect(errorsOf([withVpn('10.40.0.0/14')]).map(short)).toHaveLength(2)
   })
 
@@ -284,7 +296,9 @@ describe('the pod and service CIDRs', () => {
       1,
     ],
   ])('in %s are reported with their line if they overlap the mesh', (args, what, index) => {
-    expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContainEqual(errorAt(`5 muster.distribution.args.${index}`, what, 'overlaps', '10.86.0.0/16', 'mesh'))
+    expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContainEqual(
+      errorAt(`5 muster.distribution.args.${index}`, what, 'overlaps', '10.86.0.0/16', 'mesh'),
+    )
   })
 
   it('can be moved so that the mesh can use k3s’ default range', () => {
@@ -298,13 +312,19 @@ describe('the pod and service CIDRs', () => {
   })
 
   it('must be valid and must not overlap each other', () => {
-    expect(faultsIn('args: ["--cluster-cidr=many"]')).toEqual([errorAt('4 muster.distribution.args.0', '--cluster-cidr', 'prefix', '"many"')])
-    expect(faultsIn('args: ["--cluster-cidr=10.43.0.0/16"]')).toEqual([errorAt('4 muster.distribution.args.0', 'pods and services overlap', '10.43.0.0/16')])
+    expect(errorsIn('args: ["--cluster-cidr=many"]')).toEqual([
+      errorAt('4 muster.distribution.args.0', '--cluster-cidr', 'prefix', '"many"'),
+    ])
+    expect(errorsIn('args: ["--cluster-cidr=10.43.0.0/16"]')).toEqual([
+      errorAt('4 muster.distribution.args.0', 'pods and services overlap', '10.43.0.0/16'),
+    ])
   })
 
   it('in Kairos’ k3s block are reported with their line if they overlap the mesh', () => {
     const text = `#cloud-config\nmuster: {token: ${TOKEN}}\nk3s:\n  args: ["--cluster-cidr 10.86.0.0/17"]\n`
-    expect(errorsOf([files.write('cloud.yaml', text)]).map(short)).toEqual([errorAt('4 k3s.args', '10.86.0.0/17', 'pods', 'overlaps', '10.86.0.0/16', 'mesh')])
+    expect(errorsOf([files.write('cloud.yaml', text)]).map(short)).toEqual([
+      errorAt('4 k3s.args', '10.86.0.0/17', 'pods', 'overlaps', '10.86.0.0/16', 'mesh'),
+    ])
   })
 })
 
@@ -312,7 +332,7 @@ describe('a k3s argument in a YAML block scalar', () => {
   it('loses its trailing newline, and is rejected with an embedded newline', () => {
     const folded = ['args:', '      - >', '        --kubelet-arg=max-pods=200']
     expect(k3sOf(...folded)?.server.args).toEqual(['--kubelet-arg=max-pods=200'])
-    expect(faultsIn('args: ["--debug\\nExecStop=/bin/false"]')).toEqual([
+    expect(errorsIn('args: ["--debug\\nExecStop=/bin/false"]')).toEqual([
       expect.stringContaining('contains a line break'),
     ])
   })
@@ -372,12 +392,14 @@ describe('a download checksum', () => {
       `{url: "ftp://get.example/k3s", checksum: ${HASH}}`,
       '5 muster.distribution.download.amd64.url: must begin with https:// or http://',
     ],
-  ])('that is missing or invalid is rejected: %s', (amd64, fault) => {
-    expect(faultsIn('version: v1.33.10+k3s1', `download: {amd64: ${amd64}}`)).toEqual([fault])
+  ])('that is missing or invalid is rejected: %s', (amd64, error) => {
+    expect(errorsIn('version: v1.33.10+k3s1', `download: {amd64: ${amd64}}`)).toEqual([error])
   })
 
   it('is rejected without distribution.version', () => {
-    expect(faultsIn(`download: {amd64: {url: "${URL_K3S}", checksum: ${HASH}}}`)).toEqual([errorAt('4 muster.distribution.download', 'muster.distribution.version is not set')])
+    expect(errorsIn(`download: {amd64: {url: "${URL_K3S}", checksum: ${HASH}}}`)).toEqual([
+      errorAt('4 muster.distribution.download', 'muster.distribution.version is not set'),
+    ])
   })
 
   it('is stored under a sanitised archive name if the URL’s file name contains a +', () => {
@@ -388,11 +410,13 @@ describe('a download checksum', () => {
   })
 
   it('is required for every image archive, and archive names must be unique', () => {
-    expect(faultsIn('images: [{url: "https://get.example/i.tar"}]')).toEqual([errorAt('4 muster.distribution.images.0', 'no checksum')])
-    expect(faultsIn(`images: [{checksum: ${HASH}}]`)).toEqual([
+    expect(errorsIn('images: [{url: "https://get.example/i.tar"}]')).toEqual([
+      errorAt('4 muster.distribution.images.0', 'no checksum'),
+    ])
+    expect(errorsIn(`images: [{checksum: ${HASH}}]`)).toEqual([
       '4 muster.distribution.images.0: has neither url nor name',
     ])
-    expect(faultsIn(`images: [{name: a, checksum: ${HASH}}, {name: a, checksum: ${OTHER}}]`)).toEqual([
+    expect(errorsIn(`images: [{name: a, checksum: ${HASH}}, {name: a, checksum: ${OTHER}}]`)).toEqual([
       '4 muster.distribution.images: names "a" twice',
     ])
   })
@@ -405,9 +429,9 @@ describe('the URL of an external datastore', () => {
     const config = withKeys(`external_db: ${ADDRESS}`)
     expect(config.k3s.externalDb?.reveal()).toBe(ADDRESS)
     expect(printableConfig(config) + JSON.stringify(config)).not.toContain(PASSWORD)
-    const [fault] = errorsOf([write(`external_db: db:${PASSWORD}`)])
-    expect(fault?.message).toBe('must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)')
-    expect(JSON.stringify(fault)).not.toContain(PASSWORD)
+    const [error] = errorsOf([write(`external_db: db:${PASSWORD}`)])
+    expect(error?.message).toBe('must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)')
+    expect(JSON.stringify(error)).not.toContain(PASSWORD)
   })
 
   it('can come from a file, and can list several etcd endpoints', () => {
@@ -436,14 +460,14 @@ describe('the URL of an external datastore', () => {
       /^5 .*external_db_file: this key names a file with the database URL, but a URL is also set in/,
     ],
     [['external_db_file: missing'], /missing does not exist$/],
-  ])('is rejected for %j', (lines, fault) => {
-    expect(faultsIn(...lines)).toEqual([expect.stringMatching(fault)])
+  ])('is rejected for %j', (lines, error) => {
+    expect(errorsIn(...lines)).toEqual([expect.stringMatching(error)])
   })
 
   it('is not echoed in the error if its file has invalid content', () => {
     files.write('wrong', PASSWORD)
-    const [fault] = errorsOf([write('external_db_file: wrong')])
-    expect(fault?.message).toMatch(/^must begin with/)
-    expect(JSON.stringify(fault)).not.toContain(PASSWORD)
+    const [error] = errorsOf([write('external_db_file: wrong')])
+    expect(error?.message).toMatch(/^must begin with/)
+    expect(JSON.stringify(error)).not.toContain(PASSWORD)
   })
 })

@@ -3,7 +3,17 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { KAIROS_TABLE } from '../../src/config/kairos/kairos.ts'
 import { ConfigError, type NodeConfig } from '../../src/config.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { errorAt, EDGEVPN, EDGEVPN_YAML, errorsOf, makeFiles, read, short, TOKEN, tokenFor } from './config-files.ts'
+import {
+  EDGEVPN,
+  EDGEVPN_YAML,
+  errorAt,
+  errorsOf,
+  makeFiles,
+  read,
+  short,
+  TOKEN,
+  tokenFor,
+} from './config-files.ts'
 
 const KIND = 'muster: {distribution: {kind: k3s}}'
 
@@ -185,8 +195,8 @@ describe('the translation of Kairos keys', () => {
       'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)',
     ],
   ])('rejects %s: %s', (key, value, message) => {
-    const [fault] = errorsOf([write(withKey(key, value))])
-    expect(fault).toMatchObject({ key, message, line: key.startsWith('p2p') ? 2 : 3 })
+    const [error] = errorsOf([write(withKey(key, value))])
+    expect(error).toMatchObject({ key, message, line: key.startsWith('p2p') ? 2 : 3 })
   })
 })
 
@@ -226,7 +236,9 @@ describe('Kairos’ p2p block', () => {
   })
 
   it('is rejected without a token', () => {
-    expect(errorsOf([write(`p2p: {minimum_nodes: 3}\n${KIND}`)]).map(short)).toEqual([errorAt('- muster.token', 'missing', 'token_file')])
+    expect(errorsOf([write(`p2p: {minimum_nodes: 3}\n${KIND}`)]).map(short)).toEqual([
+      errorAt('- muster.token', 'missing', 'token_file'),
+    ])
   })
 
   it('is rejected if it contradicts the size or network of its muster token', () => {
@@ -238,7 +250,11 @@ describe('Kairos’ p2p block', () => {
         /^the initial number of machines is set to 5 here, but the token .* was created for 3 machines$/,
       ),
     })
-    expect(errorsOf([text('network_id: prod')])[0]).toMatchObject({ line: 4, key: 'p2p.network_id', message: expect.stringMatching(/differs .* shop-12$/) })
+    expect(errorsOf([text('network_id: prod')])[0]).toMatchObject({
+      line: 4,
+      key: 'p2p.network_id',
+      message: expect.stringMatching(/differs .* shop-12$/),
+    })
     expect(read([text('network_id: shop-12')]).settings.network).toBe('shop-12')
   })
 

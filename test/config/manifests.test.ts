@@ -17,7 +17,7 @@ const write = (list: string, kind = 'k3s'): string =>
   )
 const configOf = (list: string, kind?: string) => read([write(list, kind)])
 const manifestsOf = (list: string, kind?: string) => configOf(list, kind).settings.cluster.k3s?.manifests
-const faultsIn = (list: string) => errorsOf([write(list)]).map(short)
+const errorsIn = (list: string) => errorsOf([write(list)]).map(short)
 
 describe('a manifest in the configuration', () => {
   it('can be a URL, a relative file path or inline content', () => {
@@ -77,13 +77,13 @@ describe('a manifest in the configuration', () => {
     ['[{file: lost.yaml}]', 'lost.yaml does not exist'],
   ] as const)('%s is refused: %s', ([list, message]) => {
     files.write('shop.yaml', SHOP)
-    expect(faultsIn(list)).toEqual([expect.stringContaining(message)])
+    expect(errorsIn(list)).toEqual([expect.stringContaining(message)])
   })
 
   it('can be given as a bare file name', () => {
     files.write('shop.yaml', SHOP)
     expect(manifestsOf('[shop.yaml]')).toEqual([{ name: 'shop', url: null, sha256: sumOf(SHOP) }])
-    expect(faultsIn('["https://get.example/shop.yaml"]')).toEqual([
+    expect(errorsIn('["https://get.example/shop.yaml"]')).toEqual([
       expect.stringContaining('has no checksum'),
     ])
   })
@@ -93,7 +93,7 @@ describe('a manifest in the configuration', () => {
     files.write('shop.yaml', saved)
     for (const text of [saved, SHOP])
       expect(manifestsOf(`[{file: shop.yaml, checksum: ${sumOf(text)}}]`)).toHaveLength(1)
-    expect(faultsIn(`[{file: shop.yaml, checksum: ${HASH}}]`)).toEqual([
+    expect(errorsIn(`[{file: shop.yaml, checksum: ${HASH}}]`)).toEqual([
       expect.stringContaining(`shop.yaml has the checksum ${sumOf(saved)}`),
     ])
   })
@@ -117,7 +117,7 @@ describe('a manifest in the configuration', () => {
 
   it('must have a unique name', () => {
     const item = `{name: shop.yaml, checksum: ${HASH}}`
-    expect(faultsIn(`[${item}, ${item}]`)).toEqual([
+    expect(errorsIn(`[${item}, ${item}]`)).toEqual([
       expect.stringContaining('lists the manifest name "shop" twice'),
     ])
   })

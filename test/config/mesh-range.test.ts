@@ -27,8 +27,8 @@ describe('the mesh CIDR', () => {
     ['127.0.0.0/8', /^overlaps with 127\.0\.0\.0\/8/],
     ['169.254.7.0/24', /^overlaps with 169\.254\.0\.0\/16/],
     ['224.1.0.0/16', /^overlaps with 224\.0\.0\.0\/4/],
-  ])('must not be %s', (cidr, fault) => {
-    expect(cidrError(cidr)).toMatch(fault)
+  ])('must not be %s', (cidr, error) => {
+    expect(cidrError(cidr)).toMatch(error)
   })
 
   it.each([
@@ -36,9 +36,9 @@ describe('the mesh CIDR', () => {
     ['10.42.0.0/16', /^overlaps with 10\.42\.0\.0\/16/],
     ['10.43.128.0/24', /^overlaps with 10\.43\.0\.0\/16, which Kubernetes uses for services/],
     ['10.40.0.0/14', /^overlaps with 10\.42\.0\.0\/16/],
-  ])('may be %s only if Kubernetes does not use that range', (cidr, fault) => {
+  ])('may be %s only if Kubernetes does not use that range', (cidr, error) => {
     expect(cidrError(cidr)).toBeNull()
-    expect(kubernetesError(cidr)).toMatch(fault)
+    expect(kubernetesError(cidr)).toMatch(error)
     expect(kubernetesError('10.86.0.0/16')).toBeNull()
   })
 

@@ -17,7 +17,7 @@ const KEYS = [...musterKeys().map((key) => `muster.${key}`), ...KAIROS_TABLE.map
 const PIECE = 16
 
 /** Returns all output from reading this configuration. Rethrows anything that is not a ConfigError. */
-function saidOf(text: string): string {
+function outputOf(text: string): string {
   const file = files.write('any.yaml', text)
   try {
     const config = read([file])
@@ -83,7 +83,7 @@ const document = fc
 
 describe('reading a configuration file', () => {
   it('throws only ConfigError for arbitrary text', () => {
-    fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 200 }), (text) => void saidOf(text)))
+    fc.assert(fc.property(fc.string({ unit: 'binary', maxLength: 200 }), (text) => void outputOf(text)))
   })
 
   it('throws only ConfigError and leaks no secret for arbitrary YAML fragments', () => {
@@ -126,7 +126,7 @@ describe('reading a configuration file', () => {
     )
     fc.assert(
       fc.property(fc.array(piece, { maxLength: 20 }), (pieces) => {
-        const said = saidOf(pieces.join(''))
+        const said = outputOf(pieces.join(''))
         expectNoPiece(said, SECRET)
         expectNoPiece(said, EDGEVPN)
       }),
@@ -137,7 +137,7 @@ describe('reading a configuration file', () => {
   it('leaks no secret that appears as any key or value', () => {
     fc.assert(
       fc.property(document, fc.boolean(), (data, isCloud) => {
-        const said = saidOf((isCloud ? '#cloud-config\n' : '') + stringify(data))
+        const said = outputOf((isCloud ? '#cloud-config\n' : '') + stringify(data))
         expectNoPiece(said, SECRET)
         expectNoPiece(said, EDGEVPN)
       }),
@@ -149,7 +149,7 @@ describe('reading a configuration file', () => {
     const whole = `#cloud-config\nmuster:\n  token: ${SECRET}\n  distribution: {kind: etcd}\np2p: {network_token: "${EDGEVPN}"}\n`
     fc.assert(
       fc.property(fc.nat({ max: whole.length }), fc.nat({ max: 40 }), (from, length) => {
-        const said = saidOf(whole.slice(0, from) + whole.slice(from + length))
+        const said = outputOf(whole.slice(0, from) + whole.slice(from + length))
         expectNoPiece(said, SECRET)
         expectNoPiece(said, EDGEVPN)
       }),

@@ -1,8 +1,9 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { ConfigError, printableConfig } from '../../src/config.ts'
 import { encodeToken, parseToken, pinToken } from '../../src/core/base/token.ts'
-import { errorAt,
+import {
   EDGEVPN,
+  errorAt,
   errorsOf,
   type Files,
   makeFiles,
@@ -151,7 +152,9 @@ describe('the `expect` setting', () => {
 
   it('is rejected if it differs from the token, and the error names both values', () => {
     const file = inFiles().write('muster.yaml', muster('expect: 5'))
-    expect(errorsOf([file]).map(short)).toEqual([errorAt('4 muster.expect', '5', `${file}:2: muster.token`, '3 machines')])
+    expect(errorsOf([file]).map(short)).toEqual([
+      errorAt('4 muster.expect', '5', `${file}:2: muster.token`, '3 machines'),
+    ])
   })
 
   it.each([
@@ -160,7 +163,9 @@ describe('the `expect` setting', () => {
   ])('is required with a token %s that has no cluster size', (_whose, token) => {
     const files = inFiles()
     const without = files.write('without.yaml', muster().replace(TOKEN, token))
-    expect(errorsOf([without]).map(short)).toEqual([errorAt('- muster.expect', 'missing', `${without}:2: muster.token`)])
+    expect(errorsOf([without]).map(short)).toEqual([
+      errorAt('- muster.expect', 'missing', `${without}:2: muster.token`),
+    ])
     const given = files.write('given.yaml', muster('expect: 4').replace(TOKEN, token))
     expect(read([given]).settings.expect).toBe(4)
   })
@@ -187,9 +192,13 @@ describe('a token file', () => {
     const files = inFiles()
     const token = files.write('token', TOKEN)
     const both = files.write('both.yaml', muster('token_file: token'))
-    expect(errorsOf([both]).map(short)).toEqual([errorAt('4 muster.token_file', 'also set', `${both}:2: muster.token`)])
+    expect(errorsOf([both]).map(short)).toEqual([
+      errorAt('4 muster.token_file', 'also set', `${both}:2: muster.token`),
+    ])
     const one = files.write('one.yaml', muster())
-    expect(errorsOf([one], { env: { MUSTER_TOKEN_FILE: token } }).map(short)).toEqual([errorAt('- MUSTER_TOKEN_FILE', 'also set', `${one}:2: muster.token`)])
+    expect(errorsOf([one], { env: { MUSTER_TOKEN_FILE: token } }).map(short)).toEqual([
+      errorAt('- MUSTER_TOKEN_FILE', 'also set', `${one}:2: muster.token`),
+    ])
   })
 
   it.each([
@@ -201,7 +210,7 @@ describe('a token file', () => {
     const files = inFiles()
     if (text !== undefined) files.write('token', text)
     const file = files.write('muster.yaml', `muster: {token_file: token, ${kind}}`)
-    expect(errorsOf([file]).map((fault) => fault.message)).toEqual([expect.stringMatching(message)])
+    expect(errorsOf([file]).map((error) => error.message)).toEqual([expect.stringMatching(message)])
   })
 
   it('gets a warning if it is world-readable, as does a configuration file with a token', () => {
@@ -230,8 +239,8 @@ describe('a token in the wrong place', () => {
     ['state', `state: /${TOKEN}`],
     ['state', `state: ${EDGEVPN}`],
   ])('(%s) is rejected without being printed', (key, line) => {
-    const [fault] = errorsOf([inFiles().write('muster.yaml', muster(line))])
-    expect(fault).toMatchObject({
+    const [error] = errorsOf([inFiles().write('muster.yaml', muster(line))])
+    expect(error).toMatchObject({
       key: `muster.${key}`,
       message: 'is a network token: only `token` may hold it',
     })
@@ -290,11 +299,11 @@ describe('the default configuration directories', () => {
 
   it('are listed with a hint if they contain no configuration', () => {
     const { directory } = inFiles()
-    const [fault] = errorsOf([], { root: directory })
-    expect(fault?.message).toBe(
+    const [error] = errorsOf([], { root: directory })
+    expect(error?.message).toBe(
       `no configuration found in ${directory}/etc/muster/*.yaml, ${directory}/oem/*.yaml, ${directory}/usr/local/cloud-config/*.yaml`,
     )
-    expect(fault?.hint).toMatch(/muster token new .* \/etc\/muster\/muster\.yaml/)
+    expect(error?.hint).toMatch(/muster token new .* \/etc\/muster\/muster\.yaml/)
   })
 
   it('are ignored with --config or MUSTER_CONFIG, and --config takes precedence', () => {
@@ -436,7 +445,7 @@ describe('the printed configuration', () => {
   })
 })
 
-describe('what is said of the operating system', () => {
+describe('the `os` configuration block', () => {
   const osOf = (...keys: string[]) => {
     const files = inFiles()
     files.write('password', 'hunter2\n')
@@ -445,7 +454,7 @@ describe('what is said of the operating system', () => {
     return read([files.write('muster.yaml', muster(...lines))])
   }
 
-  it('is nothing by itself', () => {
+  it('has defaults for every key', () => {
     expect(osOf().os).toEqual({
       slots: 'auto',
       exec: null,
@@ -460,7 +469,7 @@ describe('what is said of the operating system', () => {
     })
   })
 
-  it('has checks with a time, a time for pods to leave, and registries with their secret in a file', () => {
+  it('accepts health checks, timeouts, and registries with a password file', () => {
     const config = osOf(
       '{health: ["test -e /well"], health_timeout: 5s, drain_timeout: 0s, registries: [{host: docker.io, mirror: "m:5000/hub"}, {host: "reg.example:5000", username: robot, password_file: password, ca_file: DIR/ca.pem}]}',
     )
@@ -474,7 +483,7 @@ describe('what is said of the operating system', () => {
     expect(printableConfig(config) + JSON.stringify(config.os)).not.toContain('hunter2')
   })
 
-  it('is warned of where its program is not there, or cannot be run', () => {
+  it('gets a warning if the `exec` program is missing or not executable', () => {
     const message = expect.stringMatching(
       /muster\.yaml:\d+: muster\.os\.exec: \S+ is missing or not executable/,
     )

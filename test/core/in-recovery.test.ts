@@ -24,7 +24,7 @@ async function withStandIn(code: StandIn['code'], count = 3) {
   slots.set(stage.actors.indexOf(machine), { code, message: 'it fell', hint: 'mend it' })
   machine.said.length = 0
   stage.switchOn(machine)
-  const mend = (): void => {
+  const repair = (): void => {
     stage.switchOff(machine)
     slots.clear()
     // The recovery system changed only a copy of the state.
@@ -32,7 +32,7 @@ async function withStandIn(code: StandIn['code'], count = 3) {
     stage.switchOn(machine)
     stage.pass(60_000)
   }
-  return { stage, machine, other, mend }
+  return { stage, machine, other, repair }
 }
 
 const codesOn = (stage: Cast, actor: Actor): string[] =>
@@ -80,7 +80,7 @@ describe('for a machine in the recovery system', async () => {
 })
 
 test('a machine in the recovery system is shown as in recovery rather than unreachable, until it is repaired', async () => {
-  const { stage, machine, other, mend } = await withStandIn('boot.recovery')
+  const { stage, machine, other, repair } = await withStandIn('boot.recovery')
   expect(eventsOn(stage, other)).toEqual([`problem.appeared: ${machine.claim.name} says: it fell`])
   for (const member of [leaderOf(stage), other]) {
     expect(codesOn(stage, member)).toEqual([`node.recovery.${machine.claim.name}`])
@@ -88,7 +88,7 @@ test('a machine in the recovery system is shown as in recovery rather than unrea
     expect(shown).toMatchObject({ alive: false, inRecovery: true })
   }
   expect(codesOn(stage, machine)).toEqual(['boot.recovery'])
-  mend()
+  repair()
   for (const member of stage.actors) expect(codesOn(stage, member)).toEqual([])
 })
 
@@ -116,11 +116,11 @@ test('a server in the recovery system is replaced like an unreachable server', a
 })
 
 test('a machine that booted its passive slot stays an active member, and every node reports the fallback', async () => {
-  const { stage, machine, other, mend } = await withStandIn('boot.passive')
+  const { stage, machine, other, repair } = await withStandIn('boot.passive')
   expect(eventsOn(stage, machine)).toEqual([`problem.appeared: ${machine.claim.name}: it fell`])
   expect(statusIn(stage, machine).self.stage).toBe('ready')
   expect(codesOn(stage, machine)).toEqual(['boot.passive'])
   expect(codesOn(stage, other)).toEqual([`node.stopped.${machine.claim.name}`])
-  mend()
+  repair()
   for (const member of stage.actors) expect(codesOn(stage, member)).toEqual([])
 })

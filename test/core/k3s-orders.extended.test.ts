@@ -37,7 +37,7 @@ describe('k3s servers', () => {
   })
 
   describe('whose join fails with a permanent error', () => {
-    const FAULT: HostProblem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' }
+    const ERROR: HostProblem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' }
     /** The first server is healthy, and a second server cannot join. */
     const stuck = async (others: (actor: Actor, holder: Actor) => Partial<DistributionFacts>) => {
       const stage = await formed({ count: 3, cluster: K3S })
@@ -46,7 +46,7 @@ describe('k3s servers', () => {
         const { act } = planIn(stage.actor(0)).plan
         if (act?.kind === 'join') holder ??= stage.actors.find(({ id }) => id === act.node)
         if (holder === undefined || actor === holder)
-          return action(actor) === 'join' ? { healthy: false, problems: [FAULT] } : {}
+          return action(actor) === 'join' ? { healthy: false, problems: [ERROR] } : {}
         return others(actor, holder)
       }
       workUntil(stage, () => holder !== undefined && action(holder) === 'join', except)
@@ -68,7 +68,7 @@ describe('k3s servers', () => {
 
     test('get a full minute for each attempt', async () => {
       const { stage, except } = await stuck((actor) =>
-        action(actor) === 'join' ? { healthy: false, problems: [FAULT] } : {},
+        action(actor) === 'join' ? { healthy: false, problems: [ERROR] } : {},
       )
       const lasted: number[] = []
       let { attempt, since } = { attempt: 0, since: stage.now }
@@ -212,8 +212,8 @@ describe('k3s agents', () => {
 
   test('get their secret from another server if the first does not respond', async () => {
     const stage = await formed({ count: 4, off: (i) => i === 3, expect: 3, cluster: K3S })
-    const silent = serversOf(stage)[0]
-    stage.drop = (from, _to, message) => from === silent && message.kind === 'secret'
+    const unreachable = serversOf(stage)[0]
+    stage.drop = (from, _to, message) => from === unreachable && message.kind === 'secret'
     const newcomer = stage.actor(3)
     stage.switchOn(newcomer)
     stage.until(() => newcomer.state.durable.agentSecret !== null)

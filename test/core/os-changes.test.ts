@@ -13,7 +13,7 @@ import { type Actor, leaderOf, planIn } from './harness.ts'
 import { slotted, slottedK3s, steered, target } from './os-harness.ts'
 
 /** Returns a plan with an OS upgrade in progress. */
-async function scene(policy: Partial<RolloutPolicy> = {}) {
+async function setUp(policy: Partial<RolloutPolicy> = {}) {
   const stage = await slotted({ count: 5 })
   const { plan } = planIn(stage.actor(0))
   const { crypto } = stage.actor(0).keys
@@ -38,7 +38,7 @@ const must = (plan: Plan | null): Plan => {
 
 describe('in the plan of an OS rollout', () => {
   test('restarting a half-finished upgrade keeps the original previous Kubernetes version', async () => {
-    const { plan } = await scene()
+    const { plan } = await setUp()
     const begin = (on: Plan, digest: string, before: string): Plan => ({
       ...on,
       os: beginOs(on, { target: target(digest), policy: DEFAULT_POLICY }, before),
@@ -52,7 +52,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('a rollback succeeds with any image except the rejected one, including an unknown image', async () => {
-    const { begun, apply, first } = await scene()
+    const { begun, apply, first } = await setUp()
     const back = steered(begun, 'rollback', {})
     if (typeof back === 'string') throw new Error(back)
     expect(back).toMatchObject({ number: 2, isBack: true, target: target('good-1'), moved: [] })
@@ -68,7 +68,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('only one server at a time gets the disruption lock, and never the current leader', async () => {
-    const { begun, apply, first, second, leader } = await scene()
+    const { begun, apply, first, second, leader } = await setUp()
     const held = must(apply(begun, { kind: 'reboot', node: first.id }))
     expect(held.act).toMatchObject({ kind: 'reboot', node: first.id })
     expect(apply(held, { kind: 'reboot', node: second.id })).toBeNull()
@@ -77,7 +77,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('a successful reboot needs the target digest, the lock holder’s signature and the current lock number', async () => {
-    const { begun, apply, first, second, stage } = await scene()
+    const { begun, apply, first, second, stage } = await setUp()
     const held = must(apply(begun, { kind: 'reboot', node: first.id }))
     const said = { node: first.id, attempt: held.acts, number: 1, digest: 'good-1', fault: null }
     const land = (changes: Partial<typeof said>, by: Actor = first): Plan | null =>
@@ -95,7 +95,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('only the holder can release the disruption lock, with the matching number and kind', async () => {
-    const { begun, apply, first, second } = await scene()
+    const { begun, apply, first, second } = await setUp()
     const held = must(apply(begun, { kind: 'reboot', node: first.id }))
     const said = { act: 'reboot', node: first.id, attempt: held.acts } as const
     const giveBack = (changes: Partial<Omit<Decline, 'signature'>>, by: Actor = first): Plan | null =>
@@ -111,7 +111,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('a machine that joins after all others were upgraded as canaries is upgraded without a pause', async () => {
-    const { plan, begun, apply, agent, leader } = await scene({ canary: 4 })
+    const { plan, begun, apply, agent, leader } = await setUp({ canary: 4 })
     const others = plan.members.filter(({ id }) => id !== agent.id)
     let next: Plan = { ...begun, members: others }
     for (const { id } of others) next = must(apply(next, { kind: 'os-moved', node: id, number: 1 }))
@@ -122,14 +122,14 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('a server can be the canary unless an agent already is', async () => {
-    const { begun, apply, first, agent } = await scene({ canary: 1 })
+    const { begun, apply, first, agent } = await setUp({ canary: 1 })
     expect(apply(begun, { kind: 'reboot', node: first.id })).not.toBeNull()
     const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(turned, { kind: 'reboot', node: first.id })).toBeNull()
   })
 
   test('no machine starts its step while the rollout is halted, paused or aborted', async () => {
-    const { begun, apply, first, agent } = await scene()
+    const { begun, apply, first, agent } = await setUp()
     for (const state of ['halted', 'paused', 'aborted'] as const) {
       const stopped: Plan = { ...begun, os: begun.os === null ? null : { ...begun.os, state } }
       expect(apply(stopped, { kind: 'reboot', node: first.id })).toBeNull()
@@ -153,17 +153,17 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('concurrent steps are limited to maxUnavailable agents, and exclude servers', async () => {
-    const { begun, apply, first, agent, other } = await scene()
+    const { begun, apply, first, agent, other } = await setUp()
     const one = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()
     expect(apply(begun, { kind: 'os-turn', node: first.id })).toBeNull()
-    const two = await scene({ maxUnavailable: 2 })
+    const two = await setUp({ maxUnavailable: 2 })
     const both = must(two.apply(two.begun, { kind: 'os-turn', node: two.agent.id }))
     expect(two.apply(both, { kind: 'os-turn', node: two.other.id })).not.toBeNull()
   })
 
   test('resuming or aborting clears the reason for the halt', async () => {
-    const { begun, apply, agent } = await scene()
+    const { begun, apply, agent } = await setUp()
     const { os } = begun
     if (os === null) throw new Error('no rollout')
     const halted = must(
@@ -175,7 +175,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('changed limits apply immediately without restarting the rollout', async () => {
-    const { begun, apply, agent, other } = await scene()
+    const { begun, apply, agent, other } = await setUp()
     const one = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()
     const os = steered(one, 'limit', { maxUnavailable: 2, window: '02:00-05:00' })
@@ -191,7 +191,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('a removed node is dropped from the rollout’s lists', async () => {
-    const { begun, apply, agent, other } = await scene()
+    const { begun, apply, agent, other } = await setUp()
     const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     const failed = { kind: 'os-failed', node: agent.id, attempt: turned.acts, reason: 'died' } as const
     const after = must(apply(turned, failed))
@@ -202,7 +202,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('an agent that is about to reboot cannot be promoted', async () => {
-    const { begun, apply, agent } = await scene()
+    const { begun, apply, agent } = await setUp()
     const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     const sealed = { node: agent.id, sealed: new Uint8Array(8) }
     const any: Plan = { ...turned, settings: { ...turned.settings, promote: 'any' } }
@@ -211,7 +211,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('an agent’s failure halts the rollout only if it matches the current attempt', async () => {
-    const { begun, apply, agent } = await scene()
+    const { begun, apply, agent } = await setUp()
     const turned = must(apply(begun, { kind: 'os-turn', node: agent.id }))
     const failed = { kind: 'os-failed', node: agent.id, attempt: turned.acts, reason: 'died' } as const
     expect(apply(turned, failed)?.os).toMatchObject({ state: 'halted', under: [] })
@@ -219,7 +219,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('a new upgrade is refused while a machine is mid-step, or if two images have the same digest', async () => {
-    const { begun, apply, first, given, plan } = await scene()
+    const { begun, apply, first, given, plan } = await setUp()
     expect(upgradeError(plan, given)).toBeNull()
     expect(upgradeError(must(apply(begun, { kind: 'reboot', node: first.id })), given)).toMatch(
       /changing to another image/,

@@ -13,7 +13,7 @@ const steer = (stage: SlotStage, to: 'pause' | 'resume' | 'rollback'): string =>
 
 function actorOf(stage: SlotStage, id: string | undefined): Actor {
   const actor = stage.actors.find((one) => one.id === id)
-  if (actor === undefined) throw new Error('nobody has a turn')
+  if (actor === undefined) throw new Error('nobody is mid-step')
   return actor
 }
 
@@ -38,8 +38,8 @@ describe('an agent that stays down during its OS rollout step', () => {
     expect(problems.find(({ code }) => code === 'os.halted')?.hint).toContain(wayOut)
     expect(turns).toMatchObject([{ kind: 'reboot', node: agent.claim.name, attempt }])
     expect(steer(stage, 'rollback')).toContain(wayOut)
-    const errand = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
-    expect(answerTo(stage, server, errand).hint).toContain(wayOut)
+    const guarded = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
+    expect(answerTo(stage, server, guarded).hint).toContain(wayOut)
     expect(command(stage, server, { verb: 'act-break', attempt })).toBe('ok')
     expect(osIn(stage)).toMatchObject({ state: 'halted', under: [] })
     expect(command(stage, server, { verb: 'act-break', attempt })).toMatch(/not held/)
@@ -293,8 +293,8 @@ describe('agents that upgrade in parallel', () => {
     stage.workUntil(() => osIn(stage)?.under.length === 2)
     const [server] = followersOf(stage)
     if (server === undefined) throw new Error('too few servers')
-    const errand = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
-    stage.workUntil(() => command(stage, server, errand) === 'ok')
+    const guarded = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
+    stage.workUntil(() => command(stage, server, guarded) === 'ok')
     expect(osIn(stage)?.moved.length).toBeLessThan(9)
   })
 
@@ -306,10 +306,10 @@ describe('agents that upgrade in parallel', () => {
     const leader = leaderOf(stage)
     const agent = stage.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
     if (server === undefined || agent === undefined) throw new Error('too few machines')
-    const errand = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
+    const guarded = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
     const told = `has the image, and waits for ${server.claim.name} to run its command`
     stage.workUntil(() => {
-      command(stage, server, errand)
+      command(stage, server, guarded)
       return [leader, server, agent].every((actor) =>
         statusIn(stage, actor).rollout?.nodes.some(({ detail }) => detail === told),
       )

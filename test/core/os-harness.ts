@@ -103,18 +103,18 @@ export async function slotted(casting: Casting, first: string | null = OLD): Pro
     stage.pass(20_000)
     const { armed } = slot
     slot.armed = null
-    const fault = armed === null ? undefined : bad.get(armed.digest)
-    const tried = armed !== null && fault === undefined ? armed.digest : null
+    const error = armed === null ? undefined : bad.get(armed.digest)
+    const tried = armed !== null && error === undefined ? armed.digest : null
     slot.facts = {
       ...slot.facts,
       booted: tried === null ? slot.next : { slot: 'active', digest: tried, version: tried },
       isReversible: false,
       drained: null,
       armed: null,
-      trial: armed !== null && fault === undefined ? armed.attempt : null,
+      trial: armed !== null && error === undefined ? armed.attempt : null,
       fallback:
-        armed !== null && fault !== undefined
-          ? { attempt: armed.attempt, reason: fault }
+        armed !== null && error !== undefined
+          ? { attempt: armed.attempt, reason: error }
           : slot.facts.fallback,
     }
     actor.effects.length = 0
@@ -141,10 +141,10 @@ export async function slotted(casting: Casting, first: string | null = OLD): Pro
           tell(actor, { fallback: { attempt: step.attempt, reason: why } })
           return
         }
-        const fault = failing.get(actor)
-        if (fault !== undefined) {
+        const error = failing.get(actor)
+        if (error !== undefined) {
           slot.done = ''
-          tell(actor, { problem: fault })
+          tell(actor, { problem: error })
           return
         }
         if (wanted === null) slot.next = slot.former

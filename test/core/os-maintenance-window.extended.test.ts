@@ -20,7 +20,7 @@ function holderOf(stage: SlotStage, role: 'server' | 'agent'): Actor | undefined
   return stage.actors.find((actor) => actor.id === id)
 }
 
-async function inTurn(role: 'server' | 'agent', step: 'drain' | 'reboot', window: string | null = WINDOW) {
+async function inStep(role: 'server' | 'agent', step: 'drain' | 'reboot', window: string | null = WINDOW) {
   const stage = await slotted({ count: 5 })
   // The action has been requested, but not carried out.
   const isDue = (): boolean => {
@@ -34,7 +34,7 @@ async function inTurn(role: 'server' | 'agent', step: 'drain' | 'reboot', window
     for (let j = 0; j < 10 && !isDue(); j++) stage.pass(50)
   }
   const holder = holderOf(stage, role)
-  if (holder === undefined) throw new Error('nobody has a turn')
+  if (holder === undefined) throw new Error('nobody is mid-step')
   return { stage, holder, boots: stage.boots.length }
 }
 
@@ -42,7 +42,7 @@ describe.for(['server', 'agent'] as const)(
   'a maintenance window that closes during a rollout step (%s)',
   (role) => {
     test('keeps the machine in service, and the step is retried when the window opens', async () => {
-      const { stage, holder, boots } = await inTurn(role, 'drain')
+      const { stage, holder, boots } = await inStep(role, 'drain')
       become(stage, false)
       stage.pass(1_000)
       expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
@@ -63,11 +63,11 @@ describe.for(['server', 'agent'] as const)(
     })
 
     test('cancels the step even if the machine is already drained', async () => {
-      const { stage, holder, boots } = await inTurn(role, 'drain')
+      const { stage, holder, boots } = await inStep(role, 'drain')
       become(stage, false)
       const slot = stage.slots.get(holder)
       const { attempt } = planOf(stage).act ?? planOf(stage).os?.under[0] ?? {}
-      if (slot === undefined || attempt === undefined) throw new Error('nobody has a turn')
+      if (slot === undefined || attempt === undefined) throw new Error('nobody is mid-step')
       stage.tell(holder, { kind: 'os', facts: { ...slot.facts, isOpen: false, drained: attempt } })
       stage.pass(1_000)
       expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
@@ -75,7 +75,7 @@ describe.for(['server', 'agent'] as const)(
     })
 
     test('does not stop a reboot that was already requested, unless the machine fails to go down', async () => {
-      const { stage, holder } = await inTurn(role, 'reboot')
+      const { stage, holder } = await inStep(role, 'reboot')
       become(stage, false)
       stage.pass(5_000)
       expect(osOrderOf(holder)?.step.kind).toBe('reboot')
@@ -90,7 +90,7 @@ describe.for(['server', 'agent'] as const)(
     })
 
     test('has no effect if the rollout is not restricted to a window', async () => {
-      const { stage, holder } = await inTurn(role, 'reboot', null)
+      const { stage, holder } = await inStep(role, 'reboot', null)
       become(stage, false)
       stage.pass(1_000)
       expect(osOrderOf(holder)?.step.kind).toBe('reboot')

@@ -5,7 +5,7 @@ import { createTrace } from '../../sim/engine/trace.ts'
 import { runSchedule } from '../../sim/engine/world.ts'
 import { scenarios } from './scenarios.ts'
 
-describe('golden transcripts', () => {
+describe('the protocol’s messages match the golden transcript', () => {
   test.each(scenarios)('$name', async ({ name, about, scenario }) => {
     const lines: string[] = []
     const trace = createTrace((line) => lines.push(line), { everything: false, hears: false })

@@ -7,18 +7,18 @@ import type { ProblemRow } from '../../src/core/base/problem.ts'
 import { EDGEVPN, EDGEVPN_YAML, read, TOKEN } from '../config/config-files.ts'
 import type { HintMachine, Plays } from './scenarios.ts'
 
-type Cure = string | ((hint: string, machine: HintMachine) => unknown)
+type Fix = string | ((hint: string, machine: HintMachine) => unknown)
 
 /**
  * Builds a scenario that edits the configuration.
- * @param fix the file's new text, or a function that fixes the problem
+ * @param remedy the file's new text, or a function that fixes the problem
  * @param beside other files by name, with text and mode. `ROOT` in the configuration stands for their directory.
  * @param lasting a warning that remains because its cause remains.
  */
 const edited =
   (
     before: string,
-    cure: Cure,
+    remedy: Fix,
     beside: Readonly<Record<string, readonly [string, number]>> = {},
     lasting?: ProblemRow,
   ) =>
@@ -35,7 +35,7 @@ const edited =
     }
     return {
       look: async () => read([file], { root }).warnings.filter(({ code }) => code !== lasting),
-      follow: (hint: string) => (typeof cure === 'string' ? write(cure) : cure(hint, machine)),
+      follow: (hint: string) => (typeof remedy === 'string' ? write(remedy) : remedy(hint, machine)),
     }
   }
 
@@ -44,9 +44,9 @@ const kairos = (keys = '', token = TOKEN): string =>
   `#cloud-config\np2p: {network_token: ${token}, ${keys}}\n`
 const edgevpn = (token: string): string => `${kairos('', token)}muster: {expect: 3}\n`
 
-const runHint: Cure = (hint, { run }) => run(hint)
+const runHint: Fix = (hint, { run }) => run(hint)
 const rewrite =
-  (name: string, text: string): Cure =>
+  (name: string, text: string): Fix =>
   (_, { root }) =>
     writeFileSync(join(root, name), text)
 

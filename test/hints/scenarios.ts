@@ -37,13 +37,15 @@ export interface HintMachine {
   defer(undo: () => void): void
 }
 
-interface Play {
+interface HintScenario {
   /** Returns the current problems. */
   look(): Promise<readonly ReportedProblem[]>
   follow(hint: string): unknown
 }
 
-export type Plays = { readonly [Row in ProblemRow]?: (machine: HintMachine) => Play | Promise<Play> }
+export type Plays = {
+  readonly [Row in ProblemRow]?: (machine: HintMachine) => HintScenario | Promise<HintScenario>
+}
 
 const commandsIn = (hint: string): string[] =>
   [...hint.matchAll(/`([^`]+)`/g)].map(([, command = '']) => command)
@@ -107,7 +109,7 @@ const script = (version: string): string => `#!/bin/sh\necho 'k3s version ${vers
 /** Installs this text in place of the k3s binary that the cluster requires. */
 const wrongProgram =
   (text: string | null, checksum: string | null = null) =>
-  ({ root }: HintMachine): Play => {
+  ({ root }: HintMachine): HintScenario => {
     const path = join(root, 'usr/local/bin/k3s')
     if (text !== null) put(root, 'usr/local/bin/k3s', text)
     const options = { directory: join(root, 'state'), runDirectory: join(root, 'run'), binDirectory: null }
@@ -143,7 +145,7 @@ async function listeningOn(
 }
 
 /** Simulates a k3s from the official installer, with a cluster in SQLite. */
-function installedK3s({ root, run }: HintMachine): Play {
+function installedK3s({ root, run }: HintMachine): HintScenario {
   const unit = '[Service]\nExecStart=/usr/local/bin/k3s server\n[Install]\nWantedBy=multi-user.target\n'
   const path = put(root, 'etc/systemd/system/k3s.service', unit, 0o644)
   const wants = join(dirname(path), 'multi-user.target.wants')
@@ -171,7 +173,7 @@ const around =
 /** Creates a user's drop-in file for k3s. */
 const dropIn =
   (text: string) =>
-  ({ root }: HintMachine): Play => {
+  ({ root }: HintMachine): HintScenario => {
     const file = put(root, 'etc/rancher/k3s/config.yaml.d/own.yaml', text, 0o600)
     return {
       look: () => refusal(() => checkDropIns(join(root, 'etc/rancher/k3s/config.yaml'))),

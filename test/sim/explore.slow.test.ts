@@ -16,7 +16,7 @@ function explore(mutant: string | null, ...args: readonly string[]) {
   })
 }
 
-test('a voter goes, or another one comes: all is seen, and it is done on the way', async () => {
+test('model checking of a voter removal or addition is exhaustive, and reaches the completed change', async () => {
   const cast = await castOf(3)
   const bounds = { terms: 1, crashes: 1 }
   const cases = [
@@ -34,7 +34,7 @@ test('a voter goes, or another one comes: all is seen, and it is done on the way
   }
 })
 
-describe('a planted bug', () => {
+describe('the model checker', () => {
   test.each([
     ['founding: the quorum is one too small', 'founding', '1'],
     ['founding: a candidate ignores what was accepted', 'founding', '2'],
@@ -45,18 +45,18 @@ describe('a planted bug', () => {
     ['voters: a change counts by the old majority only', 'goes', '1'],
     ['voters: an index that was withdrawn is used again', 'one voter', '1'],
     ['voters: a new one signs in a term that it never entered', 'two voters', '2'],
-  ])('%s: is found', (mutant, only, terms) => {
+  ])('finds the planted bug "%s"', (mutant, only, terms) => {
     const { status, stdout } = explore(mutant, '--only', only, '--terms', terms, '--crashes', '0')
     expect(status).toBe(1)
     expect(stdout).toMatch(/rule \d+ broke: .*The shortest way there:\n {2}[abc] {2}stands/)
   })
 })
 
-describe('two leaders that each change the voters, and hear nothing of each other', () => {
+describe('two partitioned leaders that each change the voters', () => {
   const rivals = (mutant: string) => explore(mutant, '--only', 'two leaders')
 
   test.each(['voters: the new majority counts alone', 'voters: a leader begins with no entry of its own'])(
-    'do no harm, although %s',
+    'violate no rule with only one safeguard removed (%s)',
     (mutant) => {
       const { status, stdout } = rivals(mutant)
       expect(stdout).toContain('exhausted, no violation')
@@ -64,7 +64,7 @@ describe('two leaders that each change the voters, and hear nothing of each othe
     },
   )
 
-  test('certify two plans where both is so: the model comes to where one of them is needed', () => {
+  test('commit conflicting plans if both safeguards are removed', () => {
     const { status, stdout } = rivals(
       'voters: the new majority counts alone, and a leader begins with no entry of its own',
     )
@@ -73,7 +73,7 @@ describe('two leaders that each change the voters, and hear nothing of each othe
   })
 })
 
-test('wrong flags give the usage and exit code 2', () => {
+test('the model checker prints the usage and exits with 2 for invalid flags', () => {
   for (const args of [
     ['--only', 'no such model'],
     ['--terms', '0'],

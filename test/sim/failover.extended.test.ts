@@ -59,9 +59,9 @@ describe('simulated failover', () => {
   })
 
   test('ends when the machine returns', async () => {
-    const played = await play(scenario(4, [crash(AT, 3, 20_000)], 30_000))
-    expect(played.count('machines given up')).toBe(1)
-    expect(played.machines.flatMap(({ state }) => state?.failover.lost ?? [])).toEqual([])
+    const run = await play(scenario(4, [crash(AT, 3, 20_000)], 30_000))
+    expect(run.count('machines given up')).toBe(1)
+    expect(run.machines.flatMap(({ state }) => state?.failover.lost ?? [])).toEqual([])
   })
 })
 
@@ -71,9 +71,9 @@ describe('simulated failover does not start', () => {
   })
 
   test.each([0, 1, 2, 3])('if only the muster daemon of machine %i is down', async (machine) => {
-    const played = await play(scenario(4, [crash(AT, machine, 100_000, { power: false })], 90_000))
-    expect(played.count('machines given up')).toBe(0)
-    expect(played.count('kubelets that answered')).toBeGreaterThan(0)
+    const run = await play(scenario(4, [crash(AT, machine, 100_000, { power: false })], 90_000))
+    expect(run.count('machines given up')).toBe(0)
+    expect(run.count('kubelets that answered')).toBeGreaterThan(0)
   })
 
   test.each([0, 1, 2])('for an agent that only server %i cannot reach', async (server) => {

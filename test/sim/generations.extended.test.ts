@@ -30,9 +30,9 @@ describe('after the permanent loss of two of three servers', () => {
   const lost = [dies(60_000, 0), dies(60_000, 1)]
 
   test('`muster recover` on the third makes it ready again with its datastore', async () => {
-    const played = await play({ ...three, faults: [...lost, recover(70_000, 2)], calmAt: 71_000 })
-    ends(played)
-    const left = played.machine(2)
+    const run = await play({ ...three, faults: [...lost, recover(70_000, 2)], calmAt: 71_000 })
+    ends(run)
+    const left = run.machine(2)
     expect(generationsOf(left)).toBe(1)
     expect(planOf(left).voters).toEqual([left.keys.id])
     expect(planOf(left).departed.map(({ why }) => why)).toEqual(['dead', 'dead'])
@@ -42,16 +42,16 @@ describe('after the permanent loss of two of three servers', () => {
       made: 1,
       remains: null,
     })
-    expect(played.count('datastores reset')).toBe(1)
-    expect(played.count('datastores made')).toBe(2)
+    expect(run.count('datastores reset')).toBe(1)
+    expect(run.count('datastores made')).toBe(2)
     expect(stageOf(left)).toBe('ready')
   })
 
   test('the cluster does not recover without an operator', async () => {
-    const played = await play({ ...three, faults: lost, calmAt: 61_000, endAt: 200_000 })
-    expect(generationsOf(played.machine(2))).toBe(0)
-    expect(problemsOf(played.machine(2))).toContain('leader.none')
-    expect(problemsOf(played.machine(2))).toContain('datastore-lost')
+    const run = await play({ ...three, faults: lost, calmAt: 61_000, endAt: 200_000 })
+    expect(generationsOf(run.machine(2))).toBe(0)
+    expect(problemsOf(run.machine(2))).toContain('leader.none')
+    expect(problemsOf(run.machine(2))).toContain('datastore-lost')
   })
 
   test('an operator-signed recovery includes the agents, and new nodes can join', async () => {
@@ -68,26 +68,25 @@ describe('after the permanent loss of two of three servers', () => {
     const [one, two, third] = servers
     if (one === undefined || two === undefined || third === undefined) throw new Error('no three servers')
     const faults = [dies(60_000, one), dies(60_000, two), recover(70_000, third, true)]
-    const played = await play({ ...scenario, faults, calmAt: 91_000 })
-    ends(played)
-    const plan = planOf(played.machine(third))
+    const run = await play({ ...scenario, faults, calmAt: 91_000 })
+    ends(run)
+    const plan = planOf(run.machine(third))
     expect(plan.members).toHaveLength(3)
     expect(
-      new Set(
-        [0, 1, 2, 3, 4].filter((i) => i !== one && i !== two).map((i) => generationOf(played.machine(i))),
-      ).size,
+      new Set([0, 1, 2, 3, 4].filter((i) => i !== one && i !== two).map((i) => generationOf(run.machine(i))))
+        .size,
     ).toBe(1)
-    const newcomer = plan.members.find(({ id }) => id === played.machine(4).keys.id)
+    const newcomer = plan.members.find(({ id }) => id === run.machine(4).keys.id)
     expect(newcomer?.address).toBe('10.86.0.69')
   })
 
   test('lost servers that return after the recovery report node.removed', async () => {
     const off = [crash(60_000, 0, 60_000), crash(60_000, 1, 60_000)]
-    const played = await play({ ...signed, faults: [...off, recover(70_000, 2, true)], calmAt: 125_000 })
-    ends(played)
+    const run = await play({ ...signed, faults: [...off, recover(70_000, 2, true)], calmAt: 125_000 })
+    ends(run)
     for (const i of [0, 1]) {
-      expect(generationOf(played.machine(i))).toBe(generationOf(played.machine(2)))
-      expect(problemsOf(played.machine(i))).toContain('node.removed')
+      expect(generationOf(run.machine(i))).toBe(generationOf(run.machine(2)))
+      expect(problemsOf(run.machine(i))).toContain('node.removed')
     }
   })
 })
@@ -97,27 +96,27 @@ describe('a quorum loss with two surviving servers', () => {
   const lost = [dies(80_000, 0), dies(80_000, 1), dies(80_000, 2)]
 
   test('is recovered by confirming on each survivor', async () => {
-    const played = await play({ ...five, faults: [...lost, recover(90_000, 3)], calmAt: 110_000 })
-    ends(played)
-    const [a, b] = [played.machine(3), played.machine(4)]
+    const run = await play({ ...five, faults: [...lost, recover(90_000, 3)], calmAt: 110_000 })
+    ends(run)
+    const [a, b] = [run.machine(3), run.machine(4)]
     expect(generationOf(a)).toBe(generationOf(b))
     expect(planOf(a).voters).toHaveLength(2)
     expect(planOf(a).datastore.members).toHaveLength(2)
-    expect(played.count('datastore data moved aside')).toBe(1)
-    expect(played.count('recoveries: confirm')).toBe(1)
+    expect(run.count('datastore data moved aside')).toBe(1)
+    expect(run.count('recoveries: confirm')).toBe(1)
   })
 })
 
 describe('a simulated `muster recover`', () => {
   test('is refused while the cluster has a quorum', async () => {
-    const played = await play({
+    const run = await play({
       ...three,
       faults: [dies(60_000, 0), recover(70_000, 2)],
       calmAt: 71_000,
       endAt: 100_000,
     })
-    expect(played.count('recoveries refused')).toBe(1)
-    expect(generationsOf(played.machine(2))).toBe(0)
+    expect(run.count('recoveries refused')).toBe(1)
+    expect(generationsOf(run.machine(2))).toBe(0)
   })
 
   test('on both sides of a partition creates two generations, which report the conflict and keep their data', async () => {
@@ -129,28 +128,28 @@ describe('a simulated `muster recover`', () => {
       membership: { replaceAfterMs: 0 },
     }
     const faults = [dies(80_000, 0), cut(80_000, 1, [2], 120_000), recover(100_000, 1), recover(100_000, 3)]
-    const played = await play({ ...four, faults, calmAt: 205_000, endAt: 300_000 })
-    const eras = new Set([1, 2, 3, 4].map((i) => generationOf(played.machine(i))))
+    const run = await play({ ...four, faults, calmAt: 205_000, endAt: 300_000 })
+    const eras = new Set([1, 2, 3, 4].map((i) => generationOf(run.machine(i))))
     expect(eras.size).toBe(2)
-    expect(generationOf(played.machine(1))).toBe(generationOf(played.machine(2)))
-    expect(generationOf(played.machine(3))).toBe(generationOf(played.machine(4)))
+    expect(generationOf(run.machine(1))).toBe(generationOf(run.machine(2)))
+    expect(generationOf(run.machine(3))).toBe(generationOf(run.machine(4)))
     for (const i of [1, 2, 3, 4]) {
-      expect(problemsOf(played.machine(i))).toContain('era.conflict')
-      expect(planOf(played.machine(i)).datastore.clusterId).not.toBeNull()
-      expect(played.machine(i).datastore.serves(planOf(played.machine(i)).datastore.clusterId)).toBe(true)
+      expect(problemsOf(run.machine(i))).toContain('era.conflict')
+      expect(planOf(run.machine(i)).datastore.clusterId).not.toBeNull()
+      expect(run.machine(i).datastore.serves(planOf(run.machine(i)).datastore.clusterId)).toBe(true)
     }
-    expect(played.count('datastores reset')).toBe(2)
+    expect(run.count('datastores reset')).toBe(2)
   })
 
   test('on a minority creates a generation that the live majority does not follow', async () => {
     const faults = [cut(60_000, 0, [], 60_000), recover(90_000, 0, true)]
-    const played = await play({ ...signed, faults, calmAt: 125_000, endAt: 200_000 })
-    expect(generationsOf(played.machine(0))).toBe(1)
+    const run = await play({ ...signed, faults, calmAt: 125_000, endAt: 200_000 })
+    expect(generationsOf(run.machine(0))).toBe(1)
     for (const i of [1, 2]) {
-      expect(generationsOf(played.machine(i))).toBe(0)
-      expect(stageOf(played.machine(i))).toBe('ready')
-      expect(problemsOf(played.machine(i))).toContain('era.conflict')
+      expect(generationsOf(run.machine(i))).toBe(0)
+      expect(stageOf(run.machine(i))).toBe('ready')
+      expect(problemsOf(run.machine(i))).toContain('era.conflict')
     }
-    expect(problemsOf(played.machine(0))).toContain('era.conflict')
+    expect(problemsOf(run.machine(0))).toContain('era.conflict')
   })
 })

@@ -4,20 +4,20 @@ import { ends, planOf, play, problemsOf, stageOf } from './run-scenario.ts'
 
 describe('simulated disk faults:', () => {
   test('a cloned disk in another machine is blocked, and duplicate host names become unique', async () => {
-    const played = await play({
+    const run = await play({
       expect: 3,
       machines: [{ hostName: 'node' }, { hostName: 'node' }, { hostName: 'node' }, { startAt: 100 }],
       faults: [{ at: 40_000, machine: 3, kind: 'clone', of: 1, fingerprint: true, offMs: 1_000 }],
       calmAt: 42_000,
     })
-    expect(problemsOf(played.machine(3))).toContain('state.other-machine')
-    expect(stageOf(played.machine(3))).toBe('blocked')
-    const names = planOf(played.machine(0)).members.map(({ name }) => name)
+    expect(problemsOf(run.machine(3))).toContain('state.other-machine')
+    expect(stageOf(run.machine(3))).toBe('blocked')
+    const names = planOf(run.machine(0)).members.map(({ name }) => name)
     expect(new Set(names).size).toBe(names.length)
   })
 
   test('an indistinguishable clone is blocked with node.cloned, and the other machines stay ready', async () => {
-    const played = await play({
+    const run = await play({
       expect: 4,
       machines: machines(5),
       distribution: 'none',
@@ -25,16 +25,16 @@ describe('simulated disk faults:', () => {
       calmAt: 32_000,
       endAt: 120_000,
     })
-    expect(played.count('cloned disks found')).toBeGreaterThan(0)
-    const blocked = [played.machine(0), played.machine(4)].filter((machine) => stageOf(machine) === 'blocked')
+    expect(run.count('cloned disks found')).toBeGreaterThan(0)
+    const blocked = [run.machine(0), run.machine(4)].filter((machine) => stageOf(machine) === 'blocked')
     expect(blocked.length).toBeGreaterThan(0)
     for (const machine of blocked) expect(problemsOf(machine)).toContain('node.cloned')
-    for (const index of [1, 2, 3]) expect(stageOf(played.machine(index))).toBe('ready')
+    for (const index of [1, 2, 3]) expect(stageOf(run.machine(index))).toBe('ready')
   })
 
   test('two machines with the same key are detected within a minute, whenever the second starts', async () => {
     for (const at of [30_000, 30_700, 31_500, 33_000, 37_700]) {
-      const played = await play({
+      const run = await play({
         expect: 4,
         machines: machines(5),
         distribution: 'none',
@@ -42,48 +42,48 @@ describe('simulated disk faults:', () => {
         calmAt: at + 2_000,
         endAt: at + 61_000,
       })
-      expect(played.count('cloned disks found'), `at ${at}`).toBeGreaterThan(0)
+      expect(run.count('cloned disks found'), `at ${at}`).toBeGreaterThan(0)
     }
   })
 
   test('a server with a stale disk is detected and stopped before it signs anything', async () => {
     for (const copyAt of [2_000, 5_000, 9_000]) {
-      const played = await play({
+      const run = await play({
         expect: 3,
         machines: machines(3),
         faults: [{ at: 60_000, machine: 1, kind: 'old-copy', copyAt, offMs: 2_000 }],
         calmAt: 63_000,
       })
-      expect(played.count('copied disks that gave their word in ignorance')).toBe(0)
-      expect(problemsOf(played.machine(1))).toContain('state.restored')
-      expect(played.machine(1).datastore.serves(planOf(played.machine(0)).datastore.clusterId)).toBe(false)
-      for (const index of [0, 2]) expect(stageOf(played.machine(index))).toBe('ready')
+      expect(run.count('copied disks that gave their word in ignorance')).toBe(0)
+      expect(problemsOf(run.machine(1))).toContain('state.restored')
+      expect(run.machine(1).datastore.serves(planOf(run.machine(0)).datastore.clusterId)).toBe(false)
+      for (const index of [0, 2]) expect(stageOf(run.machine(index))).toBe('ready')
     }
   })
 
   test('a cluster forms despite a power cut before, during or after any state write', async () => {
     for (const point of ['before-write', 'in-write', 'after-write'] as const) {
       for (let skip = 0; skip < 12; skip++) {
-        const played = await play({
+        const run = await play({
           expect: 3,
           machines: machines(3),
           faults: [{ at: 0, machine: skip % 3, kind: 'crash', point, skip, power: true, offMs: 5_000 }],
           calmAt: 26_000,
         })
-        ends(played)
+        ends(run)
       }
     }
   })
 
   test('a full disk delays a server, which sends nothing that it has not persisted', async () => {
-    const played = await play({
+    const run = await play({
       expect: 3,
       machines: [...machines(3), { startAt: 30_000 }],
       faults: [0, 1, 2].map((machine) => ({ at: 25_000, machine, kind: 'disk-full', ms: 30_000 }) as const),
       calmAt: 56_000,
     })
-    ends(played)
-    expect(played.count('failed writes')).toBeGreaterThan(0)
+    ends(run)
+    expect(run.count('failed writes')).toBeGreaterThan(0)
   })
 
   test('the cluster returns from a site-wide power cut, even without one server', async () => {

@@ -20,22 +20,22 @@ import {
 describe('a simulated bootstrap', () => {
   test('creates one genesis and one datastore if all machines boot at once', async () => {
     for (const seed of [1, 2, 3]) {
-      const played = await play({
+      const run = await play({
         seed,
         expect: 5,
         machines: machines(5),
         network: { delaysMs: [1, 20, 200] },
       })
-      ends(played)
-      expect(new Set(played.machines.map(genesisOf)).size).toBe(1)
-      expect(played.count('datastores made')).toBe(1)
+      ends(run)
+      expect(new Set(run.machines.map(genesisOf)).size).toBe(1)
+      expect(run.count('datastores made')).toBe(1)
     }
   })
 
   test('never starts with too few machines, and the status shows how many are missing', async () => {
-    const played = await play({ expect: 5, machines: machines(3), endAt: 3_600_000 })
-    expect(played.machines.map(genesisOf)).toEqual([null, null, null])
-    for (const machine of played.machines) {
+    const run = await play({ expect: 5, machines: machines(3), endAt: 3_600_000 })
+    expect(run.machines.map(genesisOf)).toEqual([null, null, null])
+    for (const machine of run.machines) {
       expect(statusOf(machine.state ?? unreachable(), machine.clock()).waitingFor.join()).toContain('3 of 5')
     }
   })
@@ -45,7 +45,7 @@ describe('a simulated bootstrap', () => {
     async (point) => {
       for (let skip = 0; skip < 4; skip++) {
         for (let machine = 0; machine < 4; machine++) {
-          const played = await play({
+          const run = await play({
             seed: 77,
             expect: 4,
             machines: machines(4),
@@ -53,8 +53,8 @@ describe('a simulated bootstrap', () => {
             faults: [{ at: 50, machine, kind: 'crash', point, skip, power: false, offMs: 20_000 }],
             calmAt: 30_000,
           })
-          ends(played)
-          expect(new Set(played.machines.map(genesisOf)).size).toBe(1)
+          ends(run)
+          expect(new Set(run.machines.map(genesisOf)).size).toBe(1)
         }
       }
     },
@@ -94,16 +94,16 @@ describe('a simulated bootstrap', () => {
 
   test('is not blocked by a token holder that advertises a nonexistent cluster', async () => {
     const liar = { everyMs: 2_000, startAt: 0, founds: false, replays: false, floods: false, boasts: true }
-    const played = await play({
+    const run = await play({
       expect: 3,
       machines: [{ startAt: 5_000 }, { startAt: 5_000 }, { startAt: 5_000 }, { startAt: 90_000 }],
       liar,
       calmAt: 91_000,
     })
-    ends(played)
-    expect(played.count('clusters invented')).toBeGreaterThan(0)
-    expect(planOf(played.machine(3)).members.length).toBeGreaterThanOrEqual(4)
-    for (const machine of played.machines) expect(problemsOf(machine)).not.toContain('genesis.conflict')
+    ends(run)
+    expect(run.count('clusters invented')).toBeGreaterThan(0)
+    expect(planOf(run.machine(3)).members.length).toBeGreaterThanOrEqual(4)
+    for (const machine of run.machines) expect(problemsOf(machine)).not.toContain('genesis.conflict')
   })
 
   test('is not blocked by a token holder that keeps becoming a candidate and refuses all others', async () => {
@@ -111,23 +111,23 @@ describe('a simulated bootstrap', () => {
     for (const seed of [1, 2, 3]) {
       const network = { delaysMs: [100] }
       const scenario = { seed, expect: 3, machines: machines(3), liar, network, calmAt: 1_000 }
-      const played = await play(scenario)
-      ends(played)
-      expect(played.count('foundings stalled')).toBeGreaterThan(0)
-      expect(played.readyAt).toBeLessThan(60_000)
+      const run = await play(scenario)
+      ends(run)
+      expect(run.count('foundings stalled')).toBeGreaterThan(0)
+      expect(run.readyAt).toBeLessThan(60_000)
     }
   })
 
   test('is not repeated by two machines that start late, which join instead', async () => {
-    const played = await play({
+    const run = await play({
       expect: 4,
       machines: [{}, {}, {}, { startAt: 90_000 }, { startAt: 90_000 }],
       calmAt: 91_000,
     })
-    ends(played)
-    expect(new Set(played.machines.map(genesisOf)).size).toBe(1)
-    expect(played.count('foundings')).toBe(1)
-    expect(planOf(played.machine(3)).members).toHaveLength(5)
+    ends(run)
+    expect(new Set(run.machines.map(genesisOf)).size).toBe(1)
+    expect(run.count('foundings')).toBe(1)
+    expect(planOf(run.machine(3)).members).toHaveLength(5)
   })
 })
 
@@ -142,41 +142,41 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
     'ends up shared by all servers if its initialiser crashes %i ms after bootstrap',
     async (afterMs) => {
       const machine = await initialiserOf(three)
-      const played = await play({
+      const run = await play({
         ...three,
         faults: [crash(900 + afterMs, machine, 300_000)],
         calmAt: 400_000,
       })
-      ends(played)
-      const { clusterId } = planOf(played.machine(machine)).datastore
-      for (const each of played.machines) expect(each.datastore.serves(clusterId)).toBe(true)
+      ends(run)
+      const { clusterId } = planOf(run.machine(machine)).datastore
+      for (const each of run.machines) expect(each.datastore.serves(clusterId)).toBe(true)
     },
   )
 
   test('is not initialised again by a wiped initialiser, which returns as a new agent', async () => {
     const machine = await initialiserOf(three)
-    const played = await play({
+    const run = await play({
       ...three,
       faults: [{ at: 60_000, machine, kind: 'wipe', offMs: 5_000 }],
       calmAt: 66_000,
     })
-    expect(played.count('datastores made')).toBe(1)
-    const wiped = played.machine(machine)
+    expect(run.count('datastores made')).toBe(1)
+    const wiped = run.machine(machine)
     expect(planOf(wiped).members.find(({ id }) => id === wiped.keys.id)?.role).toBe('agent')
     expect(stageOf(wiped)).toBe('ready')
   })
 
   test('is kept and reported as orphaned if all machines lose muster’s state', async () => {
-    const played = await play({
+    const run = await play({
       ...three,
       faults: [0, 1, 2].map((machine) => ({ at: 60_000, machine, kind: 'forget', offMs: 5_000 }) as const),
       calmAt: 66_000,
       endAt: 600_000,
     })
-    expect(played.count('foundings')).toBe(1)
-    expect(played.count('datastores made')).toBe(1)
-    expect(played.machines.map(genesisOf)).toEqual([null, null, null])
-    for (const machine of played.machines) {
+    expect(run.count('foundings')).toBe(1)
+    expect(run.count('datastores made')).toBe(1)
+    expect(run.machines.map(genesisOf)).toEqual([null, null, null])
+    for (const machine of run.machines) {
       expect(problemsOf(machine)).toContain('datastore.orphan')
       expect(machine.datastore.data).not.toBeNull()
     }
@@ -188,7 +188,7 @@ describe('a simulated datastore', () => {
 
   test('is not initialised again by a former initialiser that restarts in isolation', async () => {
     const machine = await initialiserOf(three)
-    const played = await play({
+    const run = await play({
       ...three,
       faults: [
         crash(1_100, machine, 20_000),
@@ -196,21 +196,21 @@ describe('a simulated datastore', () => {
       ],
       calmAt: 301_300,
     })
-    ends(played)
-    const done = planOf(played.machine(machine)).datastore.clusterId
-    expect(played.machine(machine).datastore.serves(done)).toBe(true)
+    ends(run)
+    const done = planOf(run.machine(machine)).datastore.clusterId
+    expect(run.machine(machine).datastore.serves(done)).toBe(true)
   })
 
   test('keeps running on the other servers if one server loses its data', async () => {
-    const played = await play({
+    const run = await play({
       ...three,
       faults: [{ at: 60_000, machine: 1, kind: 'datastore-loss', offMs: 2_000 }],
       calmAt: 63_000,
     })
-    expect(played.count('datastores made')).toBe(1)
-    expect(problemsOf(played.machine(1))).toContain('datastore.no-data')
-    const { clusterId } = planOf(played.machine(0)).datastore
-    expect([0, 1, 2].map((index) => played.machine(index).datastore.serves(clusterId))).toEqual([
+    expect(run.count('datastores made')).toBe(1)
+    expect(problemsOf(run.machine(1))).toContain('datastore.no-data')
+    const { clusterId } = planOf(run.machine(0)).datastore
+    expect([0, 1, 2].map((index) => run.machine(index).datastore.serves(clusterId))).toEqual([
       true,
       false,
       true,
@@ -218,10 +218,10 @@ describe('a simulated datastore', () => {
   })
 
   test('with five servers has only one join at a time', async () => {
-    const played = await play({ expect: 6, machines: machines(6), servers: 5 })
-    ends(played)
-    expect(played.count('datastore joins')).toBe(4)
-    expect(played.count('too many learners')).toBe(0)
+    const run = await play({ expect: 6, machines: machines(6), servers: 5 })
+    ends(run)
+    expect(run.count('datastore joins')).toBe(4)
+    expect(run.count('too many learners')).toBe(0)
   })
 
   test.each([0, 300, 800, 1_500, 5_000, 6_500])(
@@ -229,30 +229,30 @@ describe('a simulated datastore', () => {
     async (afterMs) => {
       const [first] = [await initialiserOf(three)]
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(2_500 + afterMs, i, 3_000))
-      const played = await play({ ...three, faults, calmAt: 20_000 })
-      ends(played)
-      expect(played.count('datastores made')).toBe(1)
+      const run = await play({ ...three, faults, calmAt: 20_000 })
+      ends(run)
+      expect(run.count('datastores made')).toBe(1)
     },
   )
 
   test('completes a join through another member if the join target crashes', async () => {
     const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
     const machine = await initialiserOf(scenario)
-    const played = await play({ ...scenario, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
-    ends(played)
-    for (const each of played.machines) {
+    const run = await play({ ...scenario, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
+    ends(run)
+    for (const each of run.machines) {
       expect(each.datastore.serves(planOf(each).datastore.clusterId)).toBe(true)
     }
   })
 
   test('keeps its data on the last of three servers, which starts no operation and reports leader.none', async () => {
-    const played = await play({
+    const run = await play({
       ...three,
       faults: [crash(60_000, 1, 900_000), crash(60_000, 2, 900_000)],
       calmAt: 961_000,
       endAt: 400_000,
     })
-    const last = played.machine(0)
+    const last = run.machine(0)
     expect(planOf(last).act).toBeNull()
     expect(problemsOf(last)).toContain('leader.none')
     expect(last.datastore.data).not.toBeNull()
@@ -281,9 +281,9 @@ describe('a simulated machine', () => {
       expect(stageOf(late)).toBe('meshing')
       expect(late.datastore.data).toBeNull()
       expect(problemsOf(late).includes('mesh.failed')).toBe(kind === 'mesh-fails')
-      const played = await play({ ...scenario, calmAt: 90_000 })
-      ends(played)
-      expect(played.count('datastores made')).toBe(1)
+      const run = await play({ ...scenario, calmAt: 90_000 })
+      ends(run)
+      expect(run.count('datastores made')).toBe(1)
     },
   )
 
@@ -299,9 +299,9 @@ describe('a simulated machine', () => {
     const knows = (of: ScenarioResult, other: number): boolean => of.machine(1).mesh.knows(other) !== 0
     expect([knows(meanwhile, 0), knows(meanwhile, 3)]).toEqual([true, false])
     expect(stageOf(meanwhile.machine(1))).toBe('ready')
-    const played = await play(scenario)
-    ends(played)
-    expect(knows(played, 3)).toBe(true)
+    const run = await play(scenario)
+    ends(run)
+    expect(knows(run, 3)).toBe(true)
   })
 
   test.each(['etcd', 'k3s'] as const)(
@@ -315,10 +315,10 @@ describe('a simulated machine', () => {
       expect(
         meanwhile.machine(machine).datastore.serves(planOf(meanwhile.machine(machine)).datastore.clusterId),
       ).toBe(false)
-      const played = await play({ ...scenario, faults, calmAt: 300_000 })
-      ends(played)
-      expect(played.count('datastores made')).toBe(1)
-      expect(planOf(played.machine(0)).datastore.initialiser).not.toBe(played.machine(machine).keys.id)
+      const run = await play({ ...scenario, faults, calmAt: 300_000 })
+      ends(run)
+      expect(run.count('datastores made')).toBe(1)
+      expect(planOf(run.machine(0)).datastore.initialiser).not.toBe(run.machine(machine).keys.id)
     },
   )
 
@@ -328,9 +328,9 @@ describe('a simulated machine', () => {
     const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 1_500_000 }]
     const meanwhile = await play({ ...scenario, faults, calmAt: 1_500_000, endAt: 1_490_000 })
     expect(planOf(meanwhile.machine(machine)).datastore.members).toHaveLength(4)
-    const played = await play({ ...scenario, faults, calmAt: 1_500_000 })
-    ends(played)
-    expect(planOf(played.machine(machine)).datastore.members).toHaveLength(5)
+    const run = await play({ ...scenario, faults, calmAt: 1_500_000 })
+    ends(run)
+    expect(planOf(run.machine(machine)).datastore.members).toHaveLength(5)
   })
 })
 
@@ -345,47 +345,47 @@ describe('attackers that have the token', () => {
   }
 
   test('join a single-server cluster only as agents, up to the node limit, and get no vote', async () => {
-    const played = await play({ ...scenario, endAt: 400_000 })
-    const plan = planOf(played.machine(0))
-    expect(plan.voters).toEqual([played.machine(0).keys.id])
+    const run = await play({ ...scenario, endAt: 400_000 })
+    const plan = planOf(run.machine(0))
+    expect(plan.voters).toEqual([run.machine(0).keys.id])
     expect(plan.members).toHaveLength(6)
     expect(plan.members.filter(({ role }) => role === 'server')).toHaveLength(1)
     expect(plan.secrets.map(({ node }) => node)).toEqual(plan.voters)
-    expect(played.count('foundings')).toBe(1)
-    expect(stageOf(played.machine(0))).toBe('ready')
+    expect(run.count('foundings')).toBe(1)
+    expect(stageOf(run.machine(0))).toBe('ready')
   })
 
   test('cannot displace the only server by forging, replaying or flooding messages', async () => {
     const liar = { everyMs: 20, startAt: 0, founds: false, replays: true, floods: true }
-    const played = await play({ ...scenario, liar, endAt: 400_000 })
-    expect(planOf(played.machine(0)).voters).toEqual([played.machine(0).keys.id])
-    expect(played.count('lies')).toBeGreaterThan(1_000)
-    expect(stageOf(played.machine(0))).toBe('ready')
+    const run = await play({ ...scenario, liar, endAt: 400_000 })
+    expect(planOf(run.machine(0)).voters).toEqual([run.machine(0).keys.id])
+    expect(run.count('lies')).toBeGreaterThan(1_000)
+    expect(stageOf(run.machine(0))).toBe('ready')
   })
 })
 
 describe('a simulated cluster', () => {
   test('converges despite lost, duplicated and reordered messages', async () => {
-    const played = await play({
+    const run = await play({
       expect: 5,
       machines: machines(6),
       network: { ordered: false, lossPerMille: 200, duplicatePerMille: 200, delaysMs: [1, 50, 400] },
     })
-    ends(played)
-    for (const word of ['lost', 'duplicated', 'reordered']) expect(played.count(word)).toBeGreaterThan(0)
+    ends(run)
+    for (const word of ['lost', 'duplicated', 'reordered']) expect(run.count(word)).toBeGreaterThan(0)
   })
 
   test.each([false, true])('rejects forged and replayed messages (with flooding: %s)', async (floods) => {
-    const played = await play({
+    const run = await play({
       expect: 3,
       machines: machines(4),
       liar: { everyMs: 20, startAt: 0, founds: false, replays: true, floods },
       calmAt: 60_000,
     })
-    ends(played)
-    expect(played.count('lies')).toBeGreaterThan(1_000)
-    expect(played.count('replays')).toBeGreaterThan(500)
-    expect(played.count('refusals')).toBeGreaterThan(100)
+    ends(run)
+    expect(run.count('lies')).toBeGreaterThan(1_000)
+    expect(run.count('replays')).toBeGreaterThan(500)
+    expect(run.count('refusals')).toBeGreaterThan(100)
   })
 
   test('is unaffected by clocks that differ by an hour and jump by a day', async () => {
@@ -412,19 +412,19 @@ describe('a simulated cluster', () => {
 
   test('converges after a one-way partition of any server, including the leader', async () => {
     for (const machine of [0, 1, 2]) {
-      const played = await play({
+      const run = await play({
         expect: 3,
         machines: machines(3),
         faults: [{ at: 40_000, machine, kind: 'cut', with: [], oneWay: true, ms: 60_000 }],
         calmAt: 100_001,
       })
-      ends(played)
+      ends(run)
     }
   })
 
   test('loses no committed entry when successive leaders crash', async () => {
     for (const seed of [1, 2, 3, 4]) {
-      const played = await play({
+      const run = await play({
         seed,
         expect: 5,
         machines: [...machines(5), { startAt: 20_000 }, { startAt: 30_000 }],
@@ -443,8 +443,8 @@ describe('a simulated cluster', () => {
         ],
         calmAt: 66_000,
       })
-      ends(played)
-      expect(played.count('leaders')).toBeGreaterThan(1)
+      ends(run)
+      expect(run.count('leaders')).toBeGreaterThan(1)
     }
   })
 })

@@ -42,29 +42,29 @@ const rolloutIn = ({ machines: all }: ScenarioResult): StatusRollout => {
 }
 const versions = ({ machines: all }: ScenarioResult): string[] =>
   all.map(({ datastore }) => datastore.k3s.version)
-const serving = (played: ScenarioResult): boolean[] => {
-  const { clusterId, members } = planOf(played.machine(0)).datastore
-  return played.machines
+const serving = (run: ScenarioResult): boolean[] => {
+  const { clusterId, members } = planOf(run.machine(0)).datastore
+  return run.machines
     .filter(({ keys }) => members.includes(keys.id))
     .map(({ datastore }) => datastore.serves(clusterId))
 }
 
 describe('a simulated k3s cluster', () => {
   test('of five machines forms with three servers, two agents and one datastore', async () => {
-    const played = await play(five)
-    ends(played)
-    expect(played.count('datastores made')).toBe(1)
-    expect(serving(played)).toEqual([true, true, true])
-    expect(played.machines.map(stageOf)).toEqual(Array.from({ length: 5 }, () => 'ready'))
-    expect(played.count('k3s agents ready')).toBe(2)
+    const run = await play(five)
+    ends(run)
+    expect(run.count('datastores made')).toBe(1)
+    expect(serving(run)).toEqual([true, true, true])
+    expect(run.machines.map(stageOf)).toEqual(Array.from({ length: 5 }, () => 'ready'))
+    expect(run.count('k3s agents ready')).toBe(2)
   })
 
   test('joins five servers one at a time, and its agents become ready', async () => {
-    const played = await play({ ...three, expect: 7, machines: machines(7), servers: 5 })
-    ends(played)
-    expect(played.count('datastore joins')).toBe(4)
-    expect(played.count('too many learners')).toBe(0)
-    expect(played.count('k3s agents ready')).toBeGreaterThanOrEqual(2)
+    const run = await play({ ...three, expect: 7, machines: machines(7), servers: 5 })
+    ends(run)
+    expect(run.count('datastore joins')).toBe(4)
+    expect(run.count('too many learners')).toBe(0)
+    expect(run.count('k3s agents ready')).toBeGreaterThanOrEqual(2)
   })
 
   test.each([0, 1_000, 4_000, 9_000, 14_000])(
@@ -72,23 +72,23 @@ describe('a simulated k3s cluster', () => {
     async (afterMs) => {
       const first = await initialiserOf(three)
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(9_000 + afterMs, i, 3_000))
-      const played = await play({ ...three, faults, calmAt: 40_000 })
-      ends(played)
-      expect(played.count('datastores made')).toBe(1)
-      expect(serving(played)).toEqual([true, true, true])
+      const run = await play({ ...three, faults, calmAt: 40_000 })
+      ends(run)
+      expect(run.count('datastores made')).toBe(1)
+      expect(serving(run)).toEqual([true, true, true])
     },
   )
 
   test('stays ready through other servers if the first server crashes', async () => {
     const scenario: Scenario = { ...five, servers: 3 }
     const machine = await initialiserOf(scenario)
-    const played = await play({
+    const run = await play({
       ...scenario,
       faults: [crash(60_000, machine, 120_000)],
       calmAt: 62_000,
       endAt: 100_000,
     })
-    const alive = played.machines.filter(({ index }) => index !== machine)
+    const alive = run.machines.filter(({ index }) => index !== machine)
     expect(alive.map(({ datastore }) => datastore.isReady())).toEqual([true, true, true, true])
   })
 
@@ -98,13 +98,13 @@ describe('a simulated k3s cluster', () => {
     const gone = calm.machines
       .filter(({ keys }) => servers.slice(0, 2).includes(keys.id))
       .map(({ index }) => index)
-    const played = await play({
+    const run = await play({
       ...five,
       faults: gone.map((machine) => crash(90_000, machine, 900_000)),
       calmAt: 991_000,
       endAt: 300_000,
     })
-    const left = played.machines.filter(({ state }) => state !== null)
+    const left = run.machines.filter(({ state }) => state !== null)
     expect(left).toHaveLength(3)
     for (const machine of left) {
       expect(planOf(machine).act).toBeNull()
@@ -121,28 +121,28 @@ test('a revoked k3s server is removed from the plan and the datastore, and its N
   )
   if (taker === undefined || target === undefined) throw new Error('no servers')
   const about = { at: 90_000, machine: taker, other: target, as: 'agent', lawful: true } as const
-  const played = await play({
+  const run = await play({
     ...five,
     faults: [{ ...about, kind: 'command', verb: 'revoke' }],
     calmAt: 91_000,
   })
-  ends(played)
-  const revoked = played.machine(target)
+  ends(run)
+  const revoked = run.machine(target)
   expect(problemsOf(revoked)).toContain('node.revoked')
-  expect(planOf(played.machine(taker)).departed).toMatchObject([{ id: revoked.keys.id, why: 'revoked' }])
-  expect(played.count('datastore members removed')).toBe(1)
-  expect(played.count('k3s nodes deleted')).toBe(1)
+  expect(planOf(run.machine(taker)).departed).toMatchObject([{ id: revoked.keys.id, why: 'revoked' }])
+  expect(run.count('datastore members removed')).toBe(1)
+  expect(run.count('k3s nodes deleted')).toBe(1)
 })
 
 describe('a simulated k3s rollout', () => {
   test('takes a snapshot, upgrades the servers one at a time, and then the agents', async () => {
-    const played = await play({ ...five, faults: [upgrade], calmAt: 91_000 })
-    ends(played)
-    expect(rolloutIn(played)).toMatchObject({ number: 1, state: 'done', target: 'v1.31.2+k3s1' })
-    expect(new Set(versions(played))).toEqual(new Set(['v1.31.2+k3s1']))
-    expect(played.count('k3s snapshots')).toBe(1)
-    expect(played.count('k3s restarts')).toBe(5)
-    expect(planOf(played.machine(0)).history.map(({ cause }) => cause)).toEqual(
+    const run = await play({ ...five, faults: [upgrade], calmAt: 91_000 })
+    ends(run)
+    expect(rolloutIn(run)).toMatchObject({ number: 1, state: 'done', target: 'v1.31.2+k3s1' })
+    expect(new Set(versions(run))).toEqual(new Set(['v1.31.2+k3s1']))
+    expect(run.count('k3s snapshots')).toBe(1)
+    expect(run.count('k3s restarts')).toBe(5)
+    expect(planOf(run.machine(0)).history.map(({ cause }) => cause)).toEqual(
       expect.arrayContaining(['configured', 'upgrade', 'upgraded', 'turn', 'turned', 'rolled']),
     )
   })
@@ -160,51 +160,51 @@ describe('a simulated k3s rollout', () => {
         offMs: 6_000,
         perMille: 1_000,
       }
-      const played = await play({ ...five, faults: [upgrade, hunt], calmAt: 120_000 })
-      ends(played)
-      expect(played.count('leaders hunted')).toBeGreaterThan(0)
-      expect(rolloutIn(played).state).toBe('done')
-      expect(new Set(versions(played))).toEqual(new Set(['v1.31.2+k3s1']))
+      const run = await play({ ...five, faults: [upgrade, hunt], calmAt: 120_000 })
+      ends(run)
+      expect(run.count('leaders hunted')).toBeGreaterThan(0)
+      expect(rolloutIn(run).state).toBe('done')
+      expect(new Set(versions(run))).toEqual(new Set(['v1.31.2+k3s1']))
     },
   )
 
   test('halts at the first server that does not come up, names it, and leaves the others alone', async () => {
-    const played = await play({
+    const run = await play({
       ...five,
       faults: [configure(90_000, { server: CRASHES })],
       calmAt: 91_000,
       endAt: 600_000,
     })
-    const rollout = rolloutIn(played)
+    const rollout = rolloutIn(run)
     expect(rollout.state).toBe('halted')
     const failed = rollout.nodes.filter(({ state }) => state === 'changing').map(({ name }) => name)
     expect(failed).toHaveLength(1)
     expect(rollout.reason).toContain(failed[0])
-    expect(serving(played).filter((serves) => serves)).toHaveLength(2)
-    expect(played.count('k3s restarts')).toBe(1)
-    for (const machine of played.machines) expect(problemsOf(machine)).toContain('rollout.halted')
+    expect(serving(run).filter((serves) => serves)).toHaveLength(2)
+    expect(run.count('k3s restarts')).toBe(1)
+    for (const machine of run.machines) expect(problemsOf(machine)).toContain('rollout.halted')
   })
 
   test('that halted is fixed by working settings, which bring the failed server back', async () => {
-    const mended = configure(300_000, { server: { ...plainKubernetes().server, args: ['--fine'] } })
-    const played = await play({
+    const fixed = configure(300_000, { server: { ...plainKubernetes().server, args: ['--fine'] } })
+    const run = await play({
       ...five,
-      faults: [configure(90_000, { server: CRASHES }), mended],
+      faults: [configure(90_000, { server: CRASHES }), fixed],
       calmAt: 301_000,
     })
-    ends(played)
-    expect(rolloutIn(played)).toMatchObject({ number: 2, state: 'done' })
-    expect(serving(played)).toEqual([true, true, true])
+    ends(run)
+    expect(rolloutIn(run)).toMatchObject({ number: 2, state: 'done' })
+    expect(serving(run)).toEqual([true, true, true])
   })
 
   test('halts at a failing agent after all servers are done', async () => {
-    const played = await play({
+    const run = await play({
       ...five,
       faults: [configure(90_000, { agent: CRASHES })],
       calmAt: 91_000,
       endAt: 600_000,
     })
-    const { state, nodes } = rolloutIn(played)
+    const { state, nodes } = rolloutIn(run)
     expect(state).toBe('halted')
     expect(nodes.filter(({ role }) => role === 'server').map((node) => node.state)).toEqual([
       'done',
@@ -216,15 +216,15 @@ describe('a simulated k3s rollout', () => {
 
   test('restarts no machine if the binary has the wrong checksum', async () => {
     const artefacts = [{ arch: 'amd64' as const, url: null, sha256: '9'.repeat(64) }]
-    const played = await play({
+    const run = await play({
       ...five,
       faults: [configure(90_000, { version: 'v1.31.2+k3s1', artefacts })],
       calmAt: 91_000,
       endAt: 400_000,
     })
-    expect(rolloutIn(played)).toMatchObject({ state: 'halted', reason: expect.stringContaining('checksum') })
-    expect(played.count('k3s restarts')).toBe(0)
-    expect(planOf(played.machine(0)).act).toBeNull()
+    expect(rolloutIn(run)).toMatchObject({ state: 'halted', reason: expect.stringContaining('checksum') })
+    expect(run.count('k3s restarts')).toBe(0)
+    expect(planOf(run.machine(0)).act).toBeNull()
   })
 
   test('restarts no machine while a server is down', async () => {
@@ -232,24 +232,24 @@ describe('a simulated k3s rollout', () => {
     const away = calm.machines.findIndex(
       ({ keys }) => keys.id === planOf(calm.machine(0)).datastore.members[1],
     )
-    const played = await play({
+    const run = await play({
       ...five,
       faults: [crash(80_000, away, 300_000), upgrade],
       calmAt: 385_000,
       endAt: 300_000,
     })
-    expect(played.count('k3s restarts')).toBe(0)
-    expect(rolloutIn(played).state).toBe('running')
+    expect(run.count('k3s restarts')).toBe(0)
+    expect(rolloutIn(run).state).toBe('running')
   })
 
   test.each([
     ['a version that skips a minor release', 'v1.32.0+k3s2'],
     ['a downgrade to an older minor release', 'v1.29.9+k3s1'],
   ])('refuses %s', async (_what, version) => {
-    const played = await play({ ...five, faults: [configure(90_000, { version })], calmAt: 91_000 })
-    ends(played)
-    expect(planOf(played.machine(0)).rollout).toBeNull()
-    expect(played.count('commands refused')).toBe(1)
+    const run = await play({ ...five, faults: [configure(90_000, { version })], calmAt: 91_000 })
+    ends(run)
+    expect(planOf(run.machine(0)).rollout).toBeNull()
+    expect(run.count('commands refused')).toBe(1)
   })
 
   test('on a single server requires accepted downtime', async () => {
@@ -257,18 +257,18 @@ describe('a simulated k3s rollout', () => {
     const asked = await play({ ...scenario, faults: [configure(60_000, { registry: true })], calmAt: 61_000 })
     expect(planOf(asked.machine(0)).rollout).toBeNull()
     const accepted = configure(60_000, { registry: true }, { acceptDowntime: true })
-    const played = await play({ ...scenario, faults: [accepted], calmAt: 61_000 })
-    ends(played)
-    expect(rolloutIn(played).state).toBe('done')
-    expect(played.count('k3s restarts')).toBe(1)
+    const run = await play({ ...scenario, faults: [accepted], calmAt: 61_000 })
+    ends(run)
+    expect(rolloutIn(run).state).toBe('done')
+    expect(run.count('k3s restarts')).toBe(1)
   })
 
   test('also upgrades a node that joins mid-rollout', async () => {
     const late = [...machines(5), { startAt: 95_000 }]
-    const played = await play({ ...five, machines: late, faults: [upgrade], calmAt: 96_000 })
-    ends(played)
-    expect(rolloutIn(played).nodes).toHaveLength(6)
-    expect(new Set(versions(played))).toEqual(new Set(['v1.31.2+k3s1']))
+    const run = await play({ ...five, machines: late, faults: [upgrade], calmAt: 96_000 })
+    ends(run)
+    expect(rolloutIn(run).nodes).toHaveLength(6)
+    expect(new Set(versions(run))).toEqual(new Set(['v1.31.2+k3s1']))
   })
 
   test('can be paused and resumed', async () => {
@@ -277,8 +277,8 @@ describe('a simulated k3s rollout', () => {
     const held = await play({ ...five, faults, calmAt: 301_000, endAt: 290_000 })
     expect(rolloutIn(held).state).toBe('paused')
     expect(held.count('k3s restarts')).toBeLessThan(2)
-    const played = await play({ ...five, faults, calmAt: 301_000 })
-    ends(played)
-    expect(rolloutIn(played).state).toBe('done')
+    const run = await play({ ...five, faults, calmAt: 301_000 })
+    ends(run)
+    expect(rolloutIn(run).state).toBe('done')
   })
 })

@@ -42,12 +42,12 @@ describe('a cluster of 0.2.0 that is updated, loses two of three servers, and is
       FIRST_LEVEL,
     ],
   ])('%s', async (_, faults, level) => {
-    const played = await play({ ...founded, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
-    ends(played)
-    const left = played.machine(2)
+    const run = await play({ ...founded, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
+    ends(run)
+    const left = run.machine(2)
     expect(planOf(left).voters).toEqual([left.keys.id])
     expect(levelOf(planOf(left))).toBe(level)
-    expect(played.count('datastores reset')).toBe(1)
+    expect(run.count('datastores reset')).toBe(1)
   })
 })
 

@@ -20,10 +20,10 @@ const five: Scenario = {
 }
 
 async function roles(): Promise<{ readonly servers: number[]; readonly agents: number[] }> {
-  const played = await play({ ...five, calmAt: 60_000 })
-  const { voters } = planOf(played.machine(0))
+  const run = await play({ ...five, calmAt: 60_000 })
+  const { voters } = planOf(run.machine(0))
   const all = [0, 1, 2, 3, 4]
-  const isServer = (i: number): boolean => voters.includes(played.machine(i).keys.id)
+  const isServer = (i: number): boolean => voters.includes(run.machine(i).keys.id)
   return { servers: all.filter(isServer), agents: all.filter((i) => !isServer(i)) }
 }
 
@@ -33,22 +33,22 @@ describe('simulated server loss:', () => {
     const [one, two, three] = servers
     if (one === undefined || two === undefined || three === undefined) throw new Error('no servers')
     const faults = [dies(60_000, one), dies(60_000, two)]
-    const played = await play({ ...five, faults, calmAt: 61_000, endAt: 300_000 })
-    expect(planOf(played.machine(three)).departed).toEqual([])
-    expect(planOf(played.machine(three)).voters).toHaveLength(3)
-    expect(problemsOf(played.machine(three))).toContain('leader.none')
+    const run = await play({ ...five, faults, calmAt: 61_000, endAt: 300_000 })
+    expect(planOf(run.machine(three)).departed).toEqual([])
+    expect(planOf(run.machine(three)).voters).toHaveLength(3)
+    expect(problemsOf(run.machine(three))).toContain('leader.none')
   })
 
   test('a dead server is replaced only after it has left the datastore and the voters', async () => {
     const { servers } = await roles()
     const [gone] = servers
     if (gone === undefined) throw new Error('no server')
-    const played = await play({ ...five, faults: [dies(60_000, gone)], calmAt: 61_000 })
-    ends(played)
-    const plan = planOf(played.machine(servers[1] ?? 0))
-    expect(plan.departed).toMatchObject([{ id: played.machine(gone).keys.id, why: 'dead' }])
+    const run = await play({ ...five, faults: [dies(60_000, gone)], calmAt: 61_000 })
+    ends(run)
+    const plan = planOf(run.machine(servers[1] ?? 0))
+    expect(plan.departed).toMatchObject([{ id: run.machine(gone).keys.id, why: 'dead' }])
     expect(plan.datastore.members).toHaveLength(3)
-    expect(played.count('datastore members removed')).toBe(1)
+    expect(run.count('datastore members removed')).toBe(1)
     const causes = plan.history.map(({ cause }) => cause)
     const order = ['replace-dead', 'datastore-left', 'left', 'promote', 'join', 'joined']
     expect(causes.slice(-order.length)).toEqual(order)
@@ -64,8 +64,8 @@ describe('simulated server loss:', () => {
       const back = crash(60_000, away, 60_000)
       const first = await play({ ...five, distribution, faults: [back], calmAt: 121_000 })
       ends(first)
-      const isServer = (played: typeof first): boolean =>
-        planOf(played.machine(away)).voters.includes(played.machine(away).keys.id)
+      const isServer = (run: typeof first): boolean =>
+        planOf(run.machine(away)).voters.includes(run.machine(away).keys.id)
       expect(stageOf(first.machine(away))).toBe('ready')
       expect(isServer(first)).toBe(false)
       expect(planOf(first.machine(one)).departed).toEqual([])
@@ -82,10 +82,10 @@ describe('simulated server loss:', () => {
     const [flapping] = servers
     if (flapping === undefined) throw new Error('no server')
     const faults = [0, 1, 2, 3, 4].map((i) => crash(60_000 + i * 25_000, flapping, 14_000))
-    const played = await play({ ...five, faults, calmAt: 200_000 })
-    ends(played)
-    expect(planOf(played.machine(flapping)).departed).toEqual([])
-    expect(played.count('removals begun')).toBe(0)
+    const run = await play({ ...five, faults, calmAt: 200_000 })
+    ends(run)
+    expect(planOf(run.machine(flapping)).departed).toEqual([])
+    expect(run.count('removals begun')).toBe(0)
   })
 
   test('servers that are switched off every evening are replaced only on the first few days', async () => {
@@ -98,11 +98,11 @@ describe('simulated server loss:', () => {
       }),
     )
     const school: Scenario = { ...five, expect: 7, machines: machines(7) }
-    const played = await play({ ...school, faults, calmAt: 8 * dayMs })
-    ends(played)
-    expect(played.count('removals begun')).toBeGreaterThan(0)
-    expect(played.count('removals begun')).toBeLessThan(5)
-    const { voters } = planOf(played.machine(0))
+    const run = await play({ ...school, faults, calmAt: 8 * dayMs })
+    ends(run)
+    expect(run.count('removals begun')).toBeGreaterThan(0)
+    expect(run.count('removals begun')).toBeLessThan(5)
+    const { voters } = planOf(run.machine(0))
     expect(voters).toHaveLength(3)
   })
 
@@ -124,12 +124,12 @@ describe('simulated server loss:', () => {
         once: true,
       },
     ]
-    const played = await play({ ...five, faults, calmAt: 110_000 })
-    ends(played)
-    const plan = planOf(played.machine(leader))
+    const run = await play({ ...five, faults, calmAt: 110_000 })
+    ends(run)
+    const plan = planOf(run.machine(leader))
     expect(plan.act).toBeNull()
     expect(plan.voters).toHaveLength(3)
-    expect(plan.voters).not.toContain(played.machine(gone).keys.id)
+    expect(plan.voters).not.toContain(run.machine(gone).keys.id)
   })
 
   test('a server that missed a voter change verifies the chain and catches up', async () => {
@@ -138,11 +138,11 @@ describe('simulated server loss:', () => {
     if (sleeper === undefined || gone === undefined || giver === undefined) throw new Error('no servers')
     const scenario: Scenario = { ...five, membership: { promote: 'any', replaceAfterMs: 0 } }
     const faults = [command(60_000, giver, 'remove', gone), crash(75_000, sleeper, 30_000)]
-    const played = await play({ ...scenario, faults, calmAt: 106_000 })
-    ends(played)
-    const plan = planOf(played.machine(sleeper))
-    expect(plan.voters).not.toContain(played.machine(gone).keys.id)
-    expect(played.machine(sleeper).disk.durable?.certified?.chain.length).toBeGreaterThan(0)
+    const run = await play({ ...scenario, faults, calmAt: 106_000 })
+    ends(run)
+    const plan = planOf(run.machine(sleeper))
+    expect(plan.voters).not.toContain(run.machine(gone).keys.id)
+    expect(run.machine(sleeper).disk.durable?.certified?.chain.length).toBeGreaterThan(0)
   })
 })
 
@@ -156,13 +156,13 @@ describe('a revoked machine', () => {
       command(60_000, giver, 'revoke', out),
       { at: 80_000, machine: out, kind: 'wipe', offMs: 1_000 },
     ]
-    const played = await play({ ...five, faults, calmAt: 82_000 })
-    ends(played)
-    const plan = planOf(played.machine(giver))
-    const back = played.machine(out)
+    const run = await play({ ...five, faults, calmAt: 82_000 })
+    ends(run)
+    const plan = planOf(run.machine(giver))
+    const back = run.machine(out)
     expect(plan.departed.map(({ id }) => id)).toEqual(back.formerIds)
     expect(plan.members.map(({ id }) => id)).not.toContain(back.keys.id)
     expect(stageOf(back)).toBe('joining')
-    expect(problemsOf(played.machine(giver))).toContain('node.pending')
+    expect(problemsOf(run.machine(giver))).toContain('node.pending')
   })
 })

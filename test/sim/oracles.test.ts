@@ -358,7 +358,7 @@ describe('the oracle for rule 2 (binding signatures) on node records', () => {
 
 describe('the oracle for rule 6 (one server down at a time)', () => {
   /** Returns a machine whose own plan gives it the disruption lock. */
-  const inTurn = (actor: Actor, kind: 'reboot' | 'upgrade', attempt: number) => {
+  const inStep = (actor: Actor, kind: 'reboot' | 'upgrade', attempt: number) => {
     const certified = planIn(actor)
     const plan: Plan = { ...certified.plan, act: { kind, node: actor.id, attempt } }
     return machineOf(actor, { ...diskOf(actor), certified: { ...certified, plan } })
@@ -368,16 +368,16 @@ describe('the oracle for rule 6 (one server down at a time)', () => {
     const stage = await history()
     const [a, b] = [stage.actor(0), stage.actor(1)]
     const { era } = planIn(a).plan
-    oracles.rebooted(inTurn(a, 'upgrade', 1), 1)
+    oracles.rebooted(inStep(a, 'upgrade', 1), 1)
     broken(6, 'holds no act for it')
     forget()
-    oracles.rebooted(inTurn(a, 'reboot', 1), 1)
+    oracles.rebooted(inStep(a, 'reboot', 1), 1)
     expect(found.map(({ message }) => message).join()).not.toMatch(/holds no act|not back/)
-    oracles.rebooted(inTurn(b, 'reboot', 2), 2)
+    oracles.rebooted(inStep(b, 'reboot', 2), 2)
     broken(6, `goes down while ${a.name} is not back`)
     written(a, { declined: { era, attempt: 1 } })
     broken(6, 'gives act 1 back, and went down for it')
-    oracles.rebooted(inTurn(a, 'reboot', 1), 1)
+    oracles.rebooted(inStep(a, 'reboot', 1), 1)
     broken(6, 'goes down for act 1, and gave it back')
   })
 })

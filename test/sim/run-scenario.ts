@@ -55,9 +55,9 @@ export const stageOf = (machine: Machine): string =>
   machine.state === null ? 'off' : statusOf(machine.state, machine.clock()).self.stage
 export const crash = (at: number, machine: number, offMs: number, more: Partial<Fault> = {}): Fault =>
   ({ at, machine, kind: 'crash', point: null, skip: 0, power: true, offMs, ...more }) as Fault
-export const ends = (played: ScenarioResult): void => expect(played.readyAt).not.toBeNull()
+export const ends = (run: ScenarioResult): void => expect(run.readyAt).not.toBeNull()
 
-/** Without the scenario's faults. */
+/** Runs the scenario, and returns the index of the machine that initialises the datastore. */
 export async function initialiserOf(scenario: Scenario): Promise<number> {
   const { machines } = await play(scenario)
   const [first] = machines

@@ -14,7 +14,7 @@ describe('a multi-site bootstrap', () => {
     ['both sites have enough machines', [0, 1, 0, 1, 0, 1]],
   ] as const)('places all servers at one site if %s', async (_, of) => {
     for (const seed of [1, 2, 3, 4, 5]) {
-      const played = await play({
+      const run = await play({
         seed,
         expect: of.length,
         machines: machines(of.length),
@@ -22,9 +22,9 @@ describe('a multi-site bootstrap', () => {
         distribution: 'none',
         ...sites(of, 75),
       })
-      ends(played)
-      const { voters } = planOf(played.machine(0))
-      const at = played.machines.filter(({ keys }) => voters.includes(keys.id)).map(({ index }) => of[index])
+      ends(run)
+      const { voters } = planOf(run.machine(0))
+      const at = run.machines.filter(({ keys }) => voters.includes(keys.id)).map(({ index }) => of[index])
       expect(new Set(at).size, `seed ${seed}: servers at ${at.join()}`).toBe(1)
     }
   })
@@ -33,7 +33,7 @@ describe('a multi-site bootstrap', () => {
 describe('servers on three continents', () => {
   test('form a cluster, raise etcd’s heartbeat interval, and survive a server crash', async () => {
     for (const seed of [1, 2, 3]) {
-      const played = await play({
+      const run = await play({
         seed,
         expect: 3,
         machines: machines(3),
@@ -41,8 +41,8 @@ describe('servers on three continents', () => {
         faults: [crash(60_000, seed % 3, 20_000)],
         calmAt: 90_000,
       })
-      ends(played)
-      expect(heartbeatIn(planOf(played.machine(0)).settings)).toBe(500)
+      ends(run)
+      expect(heartbeatIn(planOf(run.machine(0)).settings)).toBe(500)
     }
   })
 })

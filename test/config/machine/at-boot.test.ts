@@ -328,19 +328,19 @@ describe('cloud-config keys shipped with an OS upgrade', () => {
   })
 
   it('fail the trial boot if they change the network and no other member is reachable', () => {
-    const fault = (...heard: boolean[]) =>
+    const error = (...heard: boolean[]) =>
       carriedError(
         files.directory,
         heard.map((alive) => ({ alive })),
       )
     bootSystem(1, CARL)
-    expect([fault(false), fault(false, true), fault()]).toEqual([
+    expect([error(false), error(false, true), error()]).toEqual([
       expect.stringContaining('no other machine'),
       null,
       null,
     ])
     bootSystem(2, { network: parse(THREE_MACHINES).network })
-    expect(fault(false)).toBeNull()
+    expect(error(false)).toBeNull()
   })
 })
 

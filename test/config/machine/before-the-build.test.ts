@@ -9,15 +9,15 @@ afterAll(() => files.remove())
 
 const read = (text: string | Uint8Array, isAlone = false) =>
   readDiskConfig(files.write('shop.yaml', text), isAlone, {})
-const faults = (text: string): string[] =>
+const errors = (text: string): string[] =>
   read(text).machineErrors.map(({ line, key, message, hint }) => `${line}: ${key}: ${message}; ${hint}`)
-const card = (more: string): string =>
+const nic = (more: string): string =>
   `network: {ethernets: {a: {match: {macaddress: 52:54:00:00:00:01}, ${more}}}}`
 
 describe('validation of a cloud-config’s machine settings', () => {
   it('accepts the manual’s examples, even in UTF-16 with CRLF', () => {
-    expect(faults(THREE_MACHINES)).toEqual([])
-    expect(faults(BOND_AND_WIFI)).toEqual([])
+    expect(errors(THREE_MACHINES)).toEqual([])
+    expect(errors(BOND_AND_WIFI)).toEqual([])
     const saved = Buffer.from(`\ufeff${THREE_MACHINES.replaceAll('\n', '\r\n')}`, 'utf16le')
     expect(read(saved)).toMatchObject({ machineErrors: [], hasLogin: true })
   })
@@ -29,8 +29,8 @@ describe('validation of a cloud-config’s machine settings', () => {
       'users:\n- name: anna\n  ssh_authorised_keys: []',
       '5: users.0.ssh_authorised_keys: nothing reads this key; did you mean ssh_authorized_keys?',
     ],
-  ])('reports the unknown key in %j with its line and a suggestion', (text, fault) => {
-    expect(faults(`${HEAD}${text}`)).toEqual([fault])
+  ])('reports the unknown key in %j with its line and a suggestion', (text, error) => {
+    expect(errors(`${HEAD}${text}`)).toEqual([error])
   })
 
   it.each([
@@ -59,16 +59,16 @@ describe('validation of a cloud-config’s machine settings', () => {
     ['users: [{name: a, ssh-import-id: [gh:a]}]', 'machines do not download SSH keys'],
     [`disable_root: true\nssh_authorized_keys: [${SSH_KEY}]`, 'give those keys to an account'],
     ['network: {version: 1}', 'network.version: is cloud-init’s older format'],
-    [card('addresses: [192.0.2.11]'), 'the value is not an IP address with a prefix length'],
-    [card('addresses: 192.0.2.11/24'), 'addresses: must be a list'],
-    [card('routes: [{to: default}]'), 'routes.0: has no gateway'],
-    [card('dhcp4: ja'), 'is neither true nor false'],
-    [card('addresses: [192.0.2.11/24], gateway4: 192.0.3.1'), 'gateway4: is outside the subnets'],
+    [nic('addresses: [192.0.2.11]'), 'the value is not an IP address with a prefix length'],
+    [nic('addresses: 192.0.2.11/24'), 'addresses: must be a list'],
+    [nic('routes: [{to: default}]'), 'routes.0: has no gateway'],
+    [nic('dhcp4: ja'), 'is neither true nor false'],
+    [nic('addresses: [192.0.2.11/24], gateway4: 192.0.3.1'), 'gateway4: is outside the subnets'],
     ['network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}', 'would be the address of every machine'],
     ['network: {ethernets: {a: {}}, vlans: {v: {id: 7, link: b}}}', 'link: is not the name of another entry'],
     ['network: {ethernets: {a: {}}, bonds: {bond-of-machine-1: {interfaces: [a]}}}', 'at most 15'],
-  ])('reports the error in %j', (text, fault) => {
-    expect(faults(`${HEAD}${text}`)).toEqual([expect.stringContaining(fault)])
+  ])('reports the error in %j', (text, error) => {
+    expect(errors(`${HEAD}${text}`)).toEqual([expect.stringContaining(error)])
   })
 
   it.each([
@@ -79,14 +79,14 @@ describe('validation of a cloud-config’s machine settings', () => {
       '{macaddress: "52:54:00:00:00:01"}',
       'is also the MAC address of one',
     ],
-  ])('reports a copy-and-paste error in a network entry when %s is replaced by %s', (right, wrong, fault) => {
-    expect(faults(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(fault)])
+  ])('reports a copy-and-paste error in a network entry when %s is replaced by %s', (right, wrong, error) => {
+    expect(errors(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(error)])
   })
 
   it.each([
     ['locale: de_DE.UTF-8\nusers: [default]', ['locale', 'users.0']],
     [
-      card(
+      nic(
         'addresses: [192.0.2.11/32], routes: [{to: 192.0.3.1, scope: link}, {to: default, via: 192.0.3.1}]',
       ),
       [],

@@ -87,8 +87,8 @@ describe('a network token', () => {
         const place = 7 + (at % (text.length - 7))
         const old = alphabet.indexOf(text[place] ?? '')
         const other = alphabet[(old + 1 + (by % 57)) % 58] ?? ''
-        const faults: TokenIssue[] = ['checksum']
-        expect(faults).toContain(
+        const errors: TokenIssue[] = ['checksum']
+        expect(errors).toContain(
           errorOf(() => parseToken(text.slice(0, place) + other + text.slice(place + 1))),
         )
       }),

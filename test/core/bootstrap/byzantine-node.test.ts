@@ -5,7 +5,7 @@ import { GENESIS_PROOF_MS, ORPHAN_DATA_MS } from '../../../src/core/base/timing.
 import type { Message } from '../../../src/core/protocol.ts'
 import { type Actor, type Cast, cast, statusIn } from '../harness.ts'
 
-interface Liar {
+interface Attacker {
   readonly id: NodeId
   readonly say: (to: Actor, message: Message) => void
   /** Publishes a fresh record of the malicious node. */
@@ -13,7 +13,9 @@ interface Liar {
 }
 
 /** Starts the honest nodes and one extra, malicious node that has the token. */
-async function beside(honest: number): Promise<{ stage: Cast; founders: readonly Actor[]; liar: Liar }> {
+async function withAttacker(
+  honest: number,
+): Promise<{ stage: Cast; founders: readonly Actor[]; attacker: Attacker }> {
   const stage = await cast({ count: honest + 1, expect: honest, off: () => true })
   const founders = stage.actors.slice(0, honest)
   const { id, keys, claim } = stage.actor(honest)
@@ -28,17 +30,17 @@ async function beside(honest: number): Promise<{ stage: Cast; founders: readonly
       say(founder, { kind: 'records', records: [signRecord(keys.crypto, record)] })
     }
   }
-  return { stage, founders, liar: { id, say, show } }
+  return { stage, founders, attacker: { id, say, show } }
 }
 
-const isFounded = (founders: readonly Actor[]): boolean =>
+const isFormed = (founders: readonly Actor[]): boolean =>
   founders.every(({ state }) => state.genesisId !== null)
 
 /** Runs the attack ten times a second until the cluster has formed, and returns the elapsed milliseconds. */
-function held(stage: Cast, founders: readonly Actor[], act: (round: number) => void): number {
+function delayMs(stage: Cast, founders: readonly Actor[], attack: (round: number) => void): number {
   const from = stage.now
-  for (let round = 0; !isFounded(founders) && stage.now - from < 900_000; round++) {
-    act(round)
+  for (let round = 0; !isFormed(founders) && stage.now - from < 900_000; round++) {
+    attack(round)
     stage.pass(100)
   }
   return stage.now - from
@@ -46,12 +48,12 @@ function held(stage: Cast, founders: readonly Actor[], act: (round: number) => v
 
 describe('a malicious node delays bootstrap', () => {
   test('only until a timeout by claiming to have data of an earlier cluster', async () => {
-    const { stage, founders, liar } = await beside(3)
+    const { stage, founders, attacker } = await withAttacker(3)
     for (const founder of founders) stage.switchOn(founder)
     const claim = { datastore: true, founding: false }
     // The honest nodes see the claim before they see each other.
-    const ms = held(stage, founders, (round) => {
-      if (round % 50 === 0) liar.show(claim)
+    const ms = delayMs(stage, founders, (round) => {
+      if (round % 50 === 0) attacker.show(claim)
       if (round === 1_000)
         expect(statusIn(stage, stage.actor(0)).problems.map(({ code }) => code)).toContain(
           'founding.datastore-found',
@@ -61,13 +63,14 @@ describe('a malicious node delays bootstrap', () => {
   })
 
   test('only until a timeout by advertising a series of unverifiable clusters', async () => {
-    const { stage, founders, liar } = await beside(3)
+    const { stage, founders, attacker } = await withAttacker(3)
     stage.drop = () => true
     for (const founder of founders) stage.switchOn(founder)
-    liar.show({ genesis: stage.actor(0).keys.crypto.hash(Uint8Array.of(255)) })
+    attacker.show({ genesis: stage.actor(0).keys.crypto.hash(Uint8Array.of(255)) })
     stage.drop = () => false
-    const ms = held(stage, founders, (round) => {
-      if (round % 50 === 0) liar.show({ genesis: stage.actor(0).keys.crypto.hash(Uint8Array.of(round / 50)) })
+    const ms = delayMs(stage, founders, (round) => {
+      if (round % 50 === 0)
+        attacker.show({ genesis: stage.actor(0).keys.crypto.hash(Uint8Array.of(round / 50)) })
     })
     expect(ms).toBeLessThan(3 * GENESIS_PROOF_MS + 10_000)
   })
@@ -77,15 +80,15 @@ describe('a malicious node delays bootstrap', () => {
     async (count) => {
       for (const leap of [1, 1_000]) {
         for (const reach of [1, 2, count]) {
-          const { stage, founders, liar } = await beside(count)
+          const { stage, founders, attacker } = await withAttacker(count)
           stage.drop = () => true
           for (const founder of founders) stage.switchOn(founder)
           stage.drop = () => false
-          const ms = held(stage, founders, (round) => {
-            if (round % 50 === 0) liar.show({ founding: true })
+          const ms = delayMs(stage, founders, (round) => {
+            if (round % 50 === 0) attacker.show({ founding: true })
             for (const founder of founders.slice(0, reach)) {
               const next = term(founder.state.durable.founding.term + leap)
-              liar.say(founder, { kind: 'prepare', term: next, expect: count })
+              attacker.say(founder, { kind: 'prepare', term: next, expect: count })
             }
           })
           expect(ms, `${reach} are asked, ${leap} terms ahead`).toBeLessThan(60_000)
@@ -96,17 +99,23 @@ describe('a malicious node delays bootstrap', () => {
 
   test('by less than a minute by refusing every candidate, even if it is a candidate itself', async () => {
     for (const stands of [false, true]) {
-      const { stage, founders, liar } = await beside(3)
+      const { stage, founders, attacker } = await withAttacker(3)
       stage.drop = (_from, _to, message) => message.kind === 'propose'
       for (const founder of founders) stage.switchOn(founder)
-      const ms = held(stage, founders, (round) => {
+      const ms = delayMs(stage, founders, (round) => {
         if (round === 1) stage.drop = () => false
-        if (round % 50 === 0) liar.show({ founding: true })
+        if (round % 50 === 0) attacker.show({ founding: true })
         for (const founder of founders) {
           const inTerm = founder.state.durable.founding.term
           const promised = term(inTerm + 1_000)
-          liar.say(founder, { kind: 'founding.refused', term: inTerm, reason: 'term', promised, expect: 3 })
-          if (stands) liar.say(founder, { kind: 'prepare', term: promised, expect: 3 })
+          attacker.say(founder, {
+            kind: 'founding.refused',
+            term: inTerm,
+            reason: 'term',
+            promised,
+            expect: 3,
+          })
+          if (stands) attacker.say(founder, { kind: 'prepare', term: promised, expect: 3 })
         }
       })
       expect(ms, stands ? 'it stands besides' : 'it refuses').toBeLessThan(60_000)
@@ -114,12 +123,12 @@ describe('a malicious node delays bootstrap', () => {
   })
 
   test('by less than a minute by repeating a prepare request for the same term', async () => {
-    const { stage, founders, liar } = await beside(3)
+    const { stage, founders, attacker } = await withAttacker(3)
     stage.drop = () => true
     for (const founder of founders) stage.switchOn(founder)
     stage.drop = () => false
-    const ms = held(stage, founders, () => {
-      for (const founder of founders) liar.say(founder, { kind: 'prepare', term: term(900), expect: 3 })
+    const ms = delayMs(stage, founders, () => {
+      for (const founder of founders) attacker.say(founder, { kind: 'prepare', term: term(900), expect: 3 })
     })
     expect(ms).toBeLessThan(60_000)
   })

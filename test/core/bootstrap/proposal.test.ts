@@ -68,7 +68,7 @@ function signedAnew({ stage, candidate }: { stage: Cast; candidate: Actor }) {
   return { promise, layer }
 }
 
-const turnOf = ({ now }: Cast, { keys: { crypto }, state }: Actor): Step => ({
+const stepOf = ({ now }: Cast, { keys: { crypto }, state }: Actor): Step => ({
   now,
   crypto,
   state,
@@ -178,20 +178,20 @@ describe('a genesis proposal', () => {
     const [first] = layers
     if (first === undefined) throw new Error('no layer')
     const { layer } = signedAnew({ stage, candidate })
-    const turn = turnOf(stage, acceptor)
-    const fault = (changes: Partial<BootstrapPromise>): string | null =>
-      proposalError(turn, { genesis, layers: [layer(genesis, first, first.term, changes)] })
-    expect(fault({})).toBeNull()
+    const step = stepOf(stage, acceptor)
+    const error = (changes: Partial<BootstrapPromise>): string | null =>
+      proposalError(step, { genesis, layers: [layer(genesis, first, first.term, changes)] })
+    expect(error({})).toBeNull()
     for (const changes of [
       { term: term(first.term + 1) },
       { candidate: acceptor.id },
       { expect: 4 },
-      { accepted: { term: first.term, genesis: genesisIdOf(turn.crypto, genesis) } },
+      { accepted: { term: first.term, genesis: genesisIdOf(step.crypto, genesis) } },
     ])
-      expect(fault(changes)).toBe('a promise in it is not valid')
+      expect(error(changes)).toBe('a promise in it is not valid')
     const { state } = acceptor
     const settings = { ...state.settings, founders: [acceptor.id] }
-    expect(proposalError({ ...turn, state: { ...state, settings } }, message.proposal)).toBe(
+    expect(proposalError({ ...step, state: { ...state, settings } }, message.proposal)).toBe(
       'a promise in it is not valid',
     )
   })
@@ -205,7 +205,7 @@ describe('a genesis proposal', () => {
     const id = genesisIdOf(candidate.keys.crypto, genesis)
     const again = (accepted: BootstrapPromise['accepted']): string | null => {
       const next = layer(genesis, first, 9, { accepted })
-      return proposalError(turnOf(stage, acceptor), { genesis, layers: [first, next] })
+      return proposalError(stepOf(stage, acceptor), { genesis, layers: [first, next] })
     }
     expect(again({ term: first.term, genesis: id })).toBeNull()
     for (const accepted of [
@@ -215,7 +215,7 @@ describe('a genesis proposal', () => {
     ])
       expect(again(accepted)).toMatch(/highest accepted/)
     const alone = layer(genesis, first, 9, { accepted: { term: first.term, genesis: ELSEWHERE } })
-    expect(proposalError(turnOf(stage, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
+    expect(proposalError(stepOf(stage, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
   })
 
   test('must follow from its promises, and have its secrets encrypted for exactly its servers', async () => {
@@ -223,18 +223,18 @@ describe('a genesis proposal', () => {
     const [first] = message.proposal.layers
     if (first === undefined) throw new Error('no layer')
     const { layer } = signedAnew({ stage, candidate })
-    const fault = (changes: Partial<Genesis>): string | null => {
+    const error = (changes: Partial<Genesis>): string | null => {
       const genesis = { ...message.proposal.genesis, ...changes }
-      return proposalError(turnOf(stage, acceptor), {
+      return proposalError(stepOf(stage, acceptor), {
         genesis,
         layers: [layer(genesis, first, first.term, {})],
       })
     }
     const { nextAddress, secrets } = message.proposal.genesis
-    expect(fault({})).toBeNull()
+    expect(error({})).toBeNull()
     for (const changes of [{ nextAddress: nextAddress + 1 }, { networkId: ELSEWHERE }, { expect: 4 }])
-      expect(fault(changes)).toBe('its genesis does not follow from its promises')
-    expect(fault({ secrets: secrets.slice(1) })).toBe('its secrets are not sealed to its servers')
+      expect(error(changes)).toBe('its genesis does not follow from its promises')
+    expect(error({ secrets: secrets.slice(1) })).toBe('its secrets are not sealed to its servers')
   })
 
   test('is rejected if the term or sender does not match, or if the node cannot take part in bootstrap', async () => {
@@ -286,9 +286,9 @@ describe('a Paxos promise during bootstrap', () => {
   test('that reports an accepted genesis must include a valid proposal for that genesis', async () => {
     const { stage, acceptor, message } = await caught()
     const { proposal } = message
-    const turn = turnOf(stage, acceptor)
-    const accepted = { term: message.term, genesis: genesisIdOf(turn.crypto, proposal.genesis) }
-    const isProven = (named = accepted, by: Proposal | null = proposal) => provesAccepted(turn, named, by)
+    const step = stepOf(stage, acceptor)
+    const accepted = { term: message.term, genesis: genesisIdOf(step.crypto, proposal.genesis) }
+    const isProven = (named = accepted, by: Proposal | null = proposal) => provesAccepted(step, named, by)
     expect(isProven()).toBe(true)
     expect(isProven(accepted, null)).toBe(false)
     expect(isProven({ ...accepted, term: term(message.term + 1) })).toBe(false)

@@ -3,7 +3,8 @@ import { type Actor, type Cast, cast, statusIn } from '../harness.ts'
 
 const find = (stage: Cast, actor: Actor, ...codes: string[]): void =>
   stage.tell(actor, { kind: 'preflight', codes })
-const foundedIn = ({ actors }: Cast): number => actors.filter(({ state }) => state.genesisId !== null).length
+const countFormed = ({ actors }: Cast): number =>
+  actors.filter(({ state }) => state.genesisId !== null).length
 
 async function three(count = 3): Promise<Cast> {
   const stage = await cast({ count, off: () => true })
@@ -20,7 +21,7 @@ describe('bootstrap with failed preflight checks', () => {
       find(stage, stage.actor(1), code, 'disk.small')
       stage.drop = () => false
       stage.pass(120_000)
-      expect(foundedIn(stage)).toBe(0)
+      expect(countFormed(stage)).toBe(0)
       for (const actor of stage.actors) {
         const { waitingFor, problems } = statusIn(stage, actor)
         const isHere = actor === stage.actor(1)
@@ -32,7 +33,7 @@ describe('bootstrap with failed preflight checks', () => {
       }
       find(stage, stage.actor(1), 'disk.small')
       stage.pass(15_000)
-      expect(foundedIn(stage)).toBe(3)
+      expect(countFormed(stage)).toBe(3)
     },
   )
 
@@ -41,7 +42,7 @@ describe('bootstrap with failed preflight checks', () => {
     for (const actor of stage.actors) find(stage, actor, 'disk.small', 'mesh.no-wg', 'mesh.port-taken')
     stage.drop = () => false
     stage.pass(15_000)
-    expect(foundedIn(stage)).toBe(3)
+    expect(countFormed(stage)).toBe(3)
   })
 
   test('proceeds without the one affected machine of five, which joins afterwards', async () => {
@@ -49,7 +50,7 @@ describe('bootstrap with failed preflight checks', () => {
     find(stage, stage.actor(1), 'k3s.range-overlap')
     stage.drop = () => false
     stage.pass(60_000)
-    expect(foundedIn(stage)).toBe(5)
+    expect(countFormed(stage)).toBe(5)
     expect(new Set(stage.actors.map(({ state }) => state.genesisId)).size).toBe(1)
   })
 })

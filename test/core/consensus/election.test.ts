@@ -215,15 +215,15 @@ describe('in leader elections, a node', () => {
 
   test('returns from a partition without raising its term or deposing the leader', async () => {
     const stage = await formed({ count: 3 })
-    const [lonely] = followersOf(stage)
+    const [isolated] = followersOf(stage)
     const leader = leaderOf(stage)
-    if (lonely === undefined) throw new Error('no follower')
+    if (isolated === undefined) throw new Error('no follower')
     const inTerm = leader.state.durable.voting.term
-    stage.isolate(lonely)
+    stage.isolate(isolated)
     stage.pass(120_000)
-    stage.rejoin(lonely)
+    stage.rejoin(isolated)
     stage.pass(10_000)
-    expect(lonely.state.durable.voting.term).toBe(inTerm)
+    expect(isolated.state.durable.voting.term).toBe(inTerm)
     expect(leaderOf(stage)).toBe(leader)
   })
 

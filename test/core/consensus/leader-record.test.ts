@@ -113,19 +113,19 @@ describe('a leader record in the DHT', () => {
   test('is stored only under its cluster’s key, and needs valid votes if the genesis is known', async () => {
     const { record, leader, genesis, id } = await published()
     const { crypto } = leader.keys
-    const fault = (known: boolean, key: string, value: Uint8Array) =>
+    const error = (known: boolean, key: string, value: Uint8Array) =>
       leaderRecordError(crypto, known ? genesisRoot(crypto, genesis, id) : null, key, value)
     const value = encodeLeaderRecord(record)
     const forged = encodeLeaderRecord({ ...record, term: term(99) })
-    expect(fault(true, leaderRecordKey(id), value)).toBeNull()
-    expect(fault(true, leaderRecordKey(id), forged)).toBe('votes do not prove the leader')
-    expect(fault(false, leaderRecordKey(id), forged)).toBeNull()
+    expect(error(true, leaderRecordKey(id), value)).toBeNull()
+    expect(error(true, leaderRecordKey(id), forged)).toBe('votes do not prove the leader')
+    expect(error(false, leaderRecordKey(id), forged)).toBeNull()
     // A node of another cluster generation cannot verify the record, but stores it for other nodes.
     const elsewhere = { ...genesisRoot(crypto, genesis, id), id: genesis.networkId }
     expect(leaderRecordError(crypto, elsewhere, leaderRecordKey(id), forged)).toBeNull()
-    expect(fault(true, leaderRecordKey(genesis.networkId), value)).toBe(
+    expect(error(true, leaderRecordKey(genesis.networkId), value)).toBe(
       'key and record name different clusters',
     )
-    expect(fault(true, leaderRecordKey(id), new Uint8Array([1]))).toBe('not a leader record')
+    expect(error(true, leaderRecordKey(id), new Uint8Array([1]))).toBe('not a leader record')
   })
 })

@@ -280,7 +280,7 @@ describe('a server that joins the datastore', () => {
   test('has its join aborted at the deadline if it reports an invalid result', async () => {
     const { stage, joiner } = await joining()
     const { act } = planIn(joiner).plan
-    if (act === null) throw new Error('no act')
+    if (act === null) throw new Error('no lock')
     const outcome = {
       act: 'join' as const,
       node: joiner.id,

@@ -84,7 +84,7 @@ describe('the proof of a new cluster generation', () => {
     const before = left.state.genesisId
     expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
     const [era] = left.state.durable.eras
-    if (era === undefined || before === null) throw new Error('no era began')
+    if (era === undefined || before === null) throw new Error('no generation began')
     const newcomer = nodeId('newcomer')
     const toldAfter = (known: Digest): number => {
       const told = sent(left, 'era.share').length

@@ -233,7 +233,7 @@ describe('a new cluster generation is valid', () => {
     const { left } = await ruined()
     const { crypto } = left.keys
     const { root } = left.state
-    if (root === null) throw new Error('no era')
+    if (root === null) throw new Error('no generation')
     const era = (start: GenerationStart): ClusterGeneration => ({ start, operator: null, confirmations: [] })
     expect(follows(crypto, root, era(startOf(left)))?.id).toBe(begun(left, startOf(left)).id)
     const base = planIn(left)

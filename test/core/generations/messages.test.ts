@@ -8,14 +8,14 @@ import { settled } from './lost-quorum.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
 
-interface Scene {
+interface Fixture {
   readonly stage: Cast
   readonly leader: Actor
   readonly voter: Actor
   readonly other: Actor
 }
 
-async function scene(): Promise<Scene> {
+async function fixture(): Promise<Fixture> {
   const stage = await settled({ count: 3 })
   const leader = leaderOf(stage)
   const [voter, other] = followersOf(stage)
@@ -27,7 +27,7 @@ async function scene(): Promise<Scene> {
 
 /** Messages that have an effect in the receiver's own cluster generation, and must have none from another. */
 const WORDS: Readonly<
-  Record<string, (scene: Scene, era: Digest) => readonly [from: Actor, to: Actor, message: Message]>
+  Record<string, (fixture: Fixture, era: Digest) => readonly [from: Actor, to: Actor, message: Message]>
 > = {
   lead: ({ leader, voter }, era) => {
     const planIndex = planIn(leader).index + 1
@@ -82,7 +82,7 @@ const WORDS: Readonly<
 test.each(Object.entries(WORDS))(
   'a `%s` message has an effect only within its own cluster generation',
   async (_kind, wordsOf) => {
-    const here = await scene()
+    const here = await fixture()
     const isMovedBy = (era: Digest): boolean => {
       const [from, to, message] = wordsOf(here, era)
       const seen = (): string =>

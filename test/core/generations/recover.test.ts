@@ -22,7 +22,7 @@ import {
 const ELSEWHERE = digest('e'.repeat(64))
 
 /** Returns an etcd cluster whose plan records a complete datastore. Only the first server survives. */
-async function ruinedEtcd() {
+async function etcdWithoutQuorum() {
   const ruin = await ruined({ cluster: { distribution: 'etcd' } })
   const { stage, left } = ruin
   const everyone = stage.actors.map(({ id }) => id)
@@ -77,7 +77,9 @@ describe('the survey of members before a quorum recovery', () => {
     expect(asked()).toBe(1)
     expect(answers()).toHaveLength(1)
     stage.pass(4_000)
-    expect(answers()[1]?.refused?.message).toMatch(new RegExp(`^host-1 has a newer .*revision ${index + 3}\\b.*revision ${index}\\b`))
+    expect(answers()[1]?.refused?.message).toMatch(
+      new RegExp(`^host-1 has a newer .*revision ${index + 3}\\b.*revision ${index}\\b`),
+    )
   })
 
   test('refuses recovery while a connected server does not reply, unless that server is being removed', async () => {
@@ -140,7 +142,7 @@ describe('the survey of members before a quorum recovery', () => {
   })
 
   test('explains why recovery is impossible on this node', async () => {
-    const { stage, left, datastore, settings } = await ruinedEtcd()
+    const { stage, left, datastore, settings } = await etcdWithoutQuorum()
     const why = (): string | undefined => survey(stage, left).refused?.message
     expect(why()).toMatch(/^no server .* datastore data/)
     find(stage, left)
@@ -162,7 +164,7 @@ describe('the survey of members before a quorum recovery', () => {
 
 describe('in a quorum recovery, the datastore', () => {
   test('is kept without a rebuild only if it is healthy and has only survivors as members', async () => {
-    const { stage, left, datastore } = await ruinedEtcd()
+    const { stage, left, datastore } = await etcdWithoutQuorum()
     const alone = { members: [left.id] }
     const source = (facts: Partial<DistributionFacts>, changes: Partial<Plan['datastore']>) => {
       datastore(changes)
@@ -178,7 +180,7 @@ describe('in a quorum recovery, the datastore', () => {
   })
 
   test('can be rebuilt even though muster has a leader, unless it is external', async () => {
-    const { stage, left, gone, settings } = await ruinedEtcd()
+    const { stage, left, gone, settings } = await etcdWithoutQuorum()
     const [other] = gone
     const found = () => survey(stage, left, null, [[other, { leader: other.id }]])
     find(stage, left, { healthy: false })
@@ -188,7 +190,7 @@ describe('in a quorum recovery, the datastore', () => {
   })
 
   test('is rebuilt from the newest data, or from the server given with --from', async () => {
-    const { stage, left, gone, datastore } = await ruinedEtcd()
+    const { stage, left, gone, datastore } = await etcdWithoutQuorum()
     const [other] = gone
     find(stage, left, { healthy: false })
     const data = { epoch: 1, healthy: false, voters: [], logIndex: 9 }
@@ -198,7 +200,9 @@ describe('in a quorum recovery, the datastore', () => {
     expect(best.source).toBe('host-1')
     expect(best.consequences.join()).toContain('data on host-0 is moved aside')
     expect(proposed(found('host-0')).source).toBe('host-0')
-    expect(found('host-2').refused).toMatchObject({ hint: expect.stringMatching(/--from .*: host-1, host-0$/) })
+    expect(found('host-2').refused).toMatchObject({
+      hint: expect.stringMatching(/--from .*: host-1, host-0$/),
+    })
     const alone = proposed(survey(stage, left))
     expect(alone.consequences.join()).not.toContain('moved aside')
     datastore({ members: [left.id] })
@@ -207,7 +211,7 @@ describe('in a quorum recovery, the datastore', () => {
   })
 
   test('has the other servers as fallback sources, ordered by newest data', async () => {
-    const { stage, left, gone } = await ruinedEtcd()
+    const { stage, left, gone } = await etcdWithoutQuorum()
     const [second, third] = gone
     find(stage, left, { healthy: false, logIndex: 9 })
     const word = (logIndex: number) => ({
@@ -225,7 +229,7 @@ describe('in a quorum recovery, the datastore', () => {
   })
 
   test('causes a warning if its initialisation was never recorded, unless it is external', async () => {
-    const { stage, left, datastore, settings } = await ruinedEtcd()
+    const { stage, left, datastore, settings } = await etcdWithoutQuorum()
     const unknown = 'no datastore is known'
     datastore({ clusterId: null, made: 0, members: [], initialiser: left.id })
     expect(proposed(survey(stage, left)).consequences.join()).toContain(unknown)

@@ -75,11 +75,11 @@ async function three(
 
 /** Returns a cluster in which `a` holds the disruption lock and runs a command. */
 async function running(reboots = false): Promise<{ stage: Cast; leader: Actor; a: Actor; b: Actor }> {
-  const scene = await three()
-  expect(askFor(scene.stage, scene.a).ok).toBe(true)
-  scene.stage.until(() => planIn(scene.a).plan.act !== null)
-  expect(begin(scene.stage, scene.a, { reboots }).ok).toBe(true)
-  return scene
+  const fixture = await three()
+  expect(askFor(fixture.stage, fixture.a).ok).toBe(true)
+  fixture.stage.until(() => planIn(fixture.a).plan.act !== null)
+  expect(begin(fixture.stage, fixture.a, { reboots }).ok).toBe(true)
+  return fixture
 }
 
 describe('a guarded command (`muster run`)', () => {
@@ -315,9 +315,9 @@ describe('a guarded command (`muster run`)', () => {
     const { stage, a, leader } = await running()
     stage.switchOff(a)
     stage.pass(3 * 3_600_000)
-    const act = lockIn(stage)
-    expect(act).not.toBeNull()
-    expect(give(stage, leader, { verb: 'act-break', attempt: act?.attempt ?? 0 }).ok).toBe(true)
+    const lock = lockIn(stage)
+    expect(lock).not.toBeNull()
+    expect(give(stage, leader, { verb: 'act-break', attempt: lock?.attempt ?? 0 }).ok).toBe(true)
     stage.until(() => lockIn(stage) === null)
   })
 

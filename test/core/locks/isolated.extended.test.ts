@@ -123,10 +123,10 @@ describe('a server that is isolated during a trial boot', () => {
   test('tolerates a brief datastore restart, but restarts the isolation timeout after a long one', async () => {
     const says = (datastore: Partial<DistributionFacts>): Seen => ({ path: 'direct', datastore })
     const leaderless = says({ healthy: false, leaderless: true })
-    const silent = says({ healthy: false })
+    const unreachable = says({ healthy: false })
     const { stage, server } = await cutOff(leaderless)
     stage.pass(ISOLATED_MS - 10_000)
-    sees(stage, server, silent)
+    sees(stage, server, unreachable)
     stage.pass(DATASTORE_GAP_MAX_MS - 5_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
     sees(stage, server, leaderless)
@@ -134,7 +134,7 @@ describe('a server that is isolated during a trial boot', () => {
 
     const late = await cutOff(leaderless)
     late.stage.pass(ISOLATED_MS - 10_000)
-    sees(late.stage, late.server, silent)
+    sees(late.stage, late.server, unreachable)
     late.stage.pass(DATASTORE_GAP_MAX_MS + 5_000)
     sees(late.stage, late.server, leaderless)
     late.stage.pass(ISOLATED_MS - 5_000)

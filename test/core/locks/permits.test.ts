@@ -20,7 +20,7 @@ async function asking(count = 3): Promise<{ stage: Cast; holder: Actor; voters: 
   const holder = stage.actors.find(({ id, state }) => state.durable.certified?.plan.act?.node === id)
   const [first, second] = stage.actors.filter((actor) => actor !== holder)
   if (holder === undefined || first === undefined || second === undefined)
-    throw new Error('nobody holds the act')
+    throw new Error('nobody holds the lock')
   stage.until(() => sent(holder, 'permit.ask').length > 0)
   return { stage, holder, voters: [first, second] }
 }
@@ -113,7 +113,7 @@ describe('the holder of the disruption lock', () => {
     const { stage, holder, voters } = await asking()
     const [voter] = voters
     const { act } = planIn(holder).plan
-    if (act?.kind !== 'initialise') throw new Error('another act')
+    if (act?.kind !== 'initialise') throw new Error('another lock')
     for (const actor of [holder, voter]) amend(actor, { act: { ...act, attempt: act.attempt + 1 } })
     stage.pass(PERMIT_RETRY_MS)
     const permit = permitBy(stage, voter, holder)

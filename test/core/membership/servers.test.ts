@@ -14,7 +14,7 @@ import type { DatastoreView } from '../../../src/core/protocol.ts'
 import { amend, followersOf, formed, leaderOf, logged, planIn, sent } from '../harness.ts'
 
 /** Returns three servers that their leader sees as healthy. */
-async function scene() {
+async function setUp() {
   const stage = await formed({ count: 3 })
   stage.pass(FACTS_REPEAT_MS)
   const leader = leaderOf(stage)
@@ -59,22 +59,22 @@ const gone = (changes: Partial<DepartedMember> = {}): DepartedMember => ({
 
 describe('a server', () => {
   test('can be removed only if the voters and the datastore keep a quorum without it', async () => {
-    const { stage, state, server, other, plan, members, nameOf, view } = await scene()
-    const fault = (seen: Partial<DatastoreView>, changes: Partial<Plan> = {}): string | null => {
+    const { stage, state, server, other, plan, members, nameOf, view } = await setUp()
+    const error = (seen: Partial<DatastoreView>, changes: Partial<Plan> = {}): string | null => {
       state.heartbeats.view.datastore = view(seen)
       return removalError(state, { ...plan, ...changes }, server.id, stage.now)
     }
     const learner = (id: NodeId) =>
       members.map((member) => (member.name === nameOf(id) ? { ...member, voter: false } : member))
-    expect(fault({})).toBeNull()
-    expect(fault({ healthy: false })).toBe('the datastore is not healthy')
-    expect(fault({ members: learner(other.id) })).toContain('still joining')
-    expect(fault({ members: learner(server.id) })).toBeNull()
-    expect(fault({}, { voters: [server.id] })).toBe('it is the only server')
+    expect(error({})).toBeNull()
+    expect(error({ healthy: false })).toBe('the datastore is not healthy')
+    expect(error({ members: learner(other.id) })).toContain('still joining')
+    expect(error({ members: learner(server.id) })).toBeNull()
+    expect(error({}, { voters: [server.id] })).toBe('it is the only server')
   })
 
   test('counts as dead after replace_after, unless etcd sees it as healthy or replacement is off', async () => {
-    const { stage, state, server, plan, view } = await scene()
+    const { stage, state, server, plan, view } = await setUp()
     const dead = (replaceAfterMs: number): readonly NodeId[] => {
       const settings = { ...plan.settings, replaceAfterMs }
       return deadServers(state, { ...plan, settings }, stage.now).map(({ id }) => id)
@@ -88,7 +88,7 @@ describe('a server', () => {
   })
 
   test('counts as dead after it has reported damaged data for replace_after', async () => {
-    const { stage, state, server, plan, look, view } = await scene()
+    const { stage, state, server, plan, look, view } = await setUp()
     const damaged = { version: null, healthy: false, members: [], damaged: true as const }
     look(damaged)
     expect([...state.membership.damagedSince.keys()]).toEqual([server.id])
@@ -103,19 +103,19 @@ describe('a server', () => {
   })
 
   test('is added only up to a total of seven, and only if the larger voter set would have a quorum', async () => {
-    const { stage, state, server, plan } = await scene()
-    const fault = (changes: Partial<Plan>): string | null =>
+    const { stage, state, server, plan } = await setUp()
+    const error = (changes: Partial<Plan>): string | null =>
       promotionError(state, { ...plan, ...changes }, stage.now)
-    expect(fault({})).toBeNull()
+    expect(error({})).toBeNull()
     const more = ['d', 'e', 'f', 'g'].map(nodeId)
-    expect(fault({ voters: [...plan.voters, ...more] })).toBe('there are 7 servers already')
-    expect(fault({ datastore: { ...plan.datastore, clusterId: null } })).toBe('there is no datastore yet')
+    expect(error({ voters: [...plan.voters, ...more] })).toBe('there are 7 servers already')
+    expect(error({ datastore: { ...plan.datastore, clusterId: null } })).toBe('there is no datastore yet')
     state.replication.acked.delete(server.id)
-    expect(fault({})).toBe('only 2 of 3 servers answer')
+    expect(error({})).toBe('only 2 of 3 servers answer')
   })
 
   test('is chosen for a leadership transfer only if it meets the transfer’s condition', async () => {
-    const { stage, state, server, plan } = await scene()
+    const { stage, state, server, plan } = await setUp()
     const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, stage.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
     expect(next(() => false)).toBeNull()
@@ -124,7 +124,7 @@ describe('a server', () => {
 
 describe('the next membership change', () => {
   test('re-adds a server that etcd dropped', async () => {
-    const { stage, leader, state, server, plan, nameOf } = await scene()
+    const { stage, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     state.membership.droppedSince.set(server.id, millis(stage.now - 2 * FACTS_REPEAT_MS))
     expect(serversChange(step, plan)).toBe(`${nameOf(server.id)} to join the datastore again`)
@@ -134,7 +134,7 @@ describe('the next membership change', () => {
   })
 
   test('restores the old name of an agent, but never of a server', async () => {
-    const { stage, leader, state, server, plan, nameOf } = await scene()
+    const { stage, leader, state, server, plan, nameOf } = await setUp()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, distribution: 'none' as const }
     const heir = { ...plan, settings, departed: [gone({ successor: server.id })] }
@@ -148,7 +148,7 @@ describe('the next membership change', () => {
 
 describe('when it reconciles the servers, the leader', () => {
   test('removes a revoked server first, provided that the quorum survives', async () => {
-    const { stage, leader, state, server, other, plan, nameOf } = await scene()
+    const { stage, leader, state, server, other, plan, nameOf } = await setUp()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const departed = [gone({ id: server.id, name: nameOf(server.id), why: 'revoked' })]
     const members = plan.members.filter(({ id }) => id !== server.id)
@@ -159,7 +159,7 @@ describe('when it reconciles the servers, the leader', () => {
   })
 
   test('delays replacing a dead server while another member is still joining the datastore', async () => {
-    const { stage, leader, state, server, other, plan, members, nameOf, view } = await scene()
+    const { stage, leader, state, server, other, plan, members, nameOf, view } = await setUp()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, replaceAfterMs: 1_000, servers: 1 as const }
     state.downtime.members.set(server.id, { since: millis(stage.now - 1_000), seq: 0 })
@@ -180,7 +180,7 @@ describe('when it reconciles the servers, the leader', () => {
   })
 
   test('does not reassign a name while its previous owner is still registered under it', async () => {
-    const { stage, leader, state, server, plan, members, view } = await scene()
+    const { stage, leader, state, server, plan, members, view } = await setUp()
     const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const agents = plan.members.map((member) =>
       member.id === server.id ? { ...member, role: 'agent' as const } : member,
@@ -214,7 +214,7 @@ describe('when it reconciles the servers, the leader', () => {
   })
 
   test('counts a server as dropped by etcd only if it is reachable and missing from a non-empty member list', async () => {
-    const { stage, leader, state, server, plan, members, nameOf, view } = await scene()
+    const { stage, leader, state, server, plan, members, nameOf, view } = await setUp()
     amend(leader, { datastore: plan.datastore, settings: plan.settings })
     const facts = state.heartbeats.facts.get(server.id)
     if (facts === undefined) throw new Error('the server has said nothing')
@@ -234,7 +234,7 @@ describe('when it reconciles the servers, the leader', () => {
 
 describe('a leader', () => {
   test('cancels the removal of a server that the quorum needs, if that server is fully healthy', async () => {
-    const { stage, leader, state, server, other, plan, members, nameOf, view, look } = await scene()
+    const { stage, leader, state, server, other, plan, members, nameOf, view, look } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })
     state.replication.acked.delete(other.id)
@@ -262,7 +262,7 @@ describe('a leader', () => {
       isListed = true,
       isNameTaken = false,
     } = {}): Promise<boolean> => {
-      const { leader, state, server, other, plan, members, view, look } = await scene()
+      const { leader, state, server, other, plan, members, view, look } = await setUp()
       const [first = { name: '', voter: true, healthy: true }] = members
       const datastore = { ...plan.datastore, members: [server.id, other.id] }
       const name = isNameTaken ? first.name : 'host-9'
@@ -279,7 +279,7 @@ describe('a leader', () => {
   })
 
   test('that is not a datastore member transfers leadership instead of removing a member', async () => {
-    const { leader, server, other, plan, view, look } = await scene()
+    const { leader, server, other, plan, view, look } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     const members = [server.id, other.id]
     amend(leader, { acts: 1, act, settings: plan.settings, datastore: { ...plan.datastore, members } })
@@ -288,7 +288,7 @@ describe('a leader', () => {
   })
 
   test('records that a server left the datastore only if etcd had listed it before', async () => {
-    const { stage, leader, state, server, plan, members, nameOf, view, look } = await scene()
+    const { stage, leader, state, server, plan, members, nameOf, view, look } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })
     const without = view({ members: members.filter(({ name }) => name !== nameOf(server.id)) })

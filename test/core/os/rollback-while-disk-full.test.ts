@@ -46,38 +46,38 @@ function orderedAfter(
 
 describe('a server whose disk rejects writes', () => {
   test('falls back from a trial boot after the health deadline and the isolation timeout', async () => {
-    const scene = await onTrial()
-    expect(orderedAfter(scene, ISOLATED_MS - 1_000)).toBeNull()
-    expect(orderedAfter(scene, ISOLATED_MS + DEADLINE_MS)).toMatchObject({
+    const fixture = await onTrial()
+    expect(orderedAfter(fixture, ISOLATED_MS - 1_000)).toBeNull()
+    expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)).toMatchObject({
       kind: 'rollback',
       reason: expect.stringMatching(/refuses writes/),
     })
-    expect(scene.server.state.os.selfRollbackAt).not.toBeNull()
+    expect(fixture.server.state.os.selfRollbackAt).not.toBeNull()
   })
 
   test('does not fall back before the deadline, or outside a trial boot', async () => {
-    const scene = await onTrial()
-    scene.server.state.os.trialSince = (scene.stage.now + ISOLATED_MS) as typeof scene.stage.now
-    expect(orderedAfter(scene, ISOLATED_MS + DEADLINE_MS - 1_000)).toBeNull()
-    const other = scene.stage.actors.find((actor) => actor !== scene.server)
+    const fixture = await onTrial()
+    fixture.server.state.os.trialSince = (fixture.stage.now + ISOLATED_MS) as typeof fixture.stage.now
+    expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS - 1_000)).toBeNull()
+    const other = fixture.stage.actors.find((actor) => actor !== fixture.server)
     if (other === undefined) throw new Error('nobody else')
-    expect(orderedAfter({ ...scene, server: other }, 10 * ISOLATED_MS)).toBeNull()
+    expect(orderedAfter({ ...fixture, server: other }, 10 * ISOLATED_MS)).toBeNull()
   })
 
   test('does not fall back while the datastore’s quorum needs it or the datastore does not respond', async () => {
-    const scene = await onTrial()
-    const { server } = scene
+    const fixture = await onTrial()
+    const { server } = fixture
     const [lost] = planIn(server).plan.members.filter(({ id }) => id !== server.id)
     const late = ISOLATED_MS + DEADLINE_MS
-    expect(orderedAfter(scene, late, seenBy(server, lost?.name ?? ''))).toBeNull()
-    expect(orderedAfter(scene, late, { healthy: false, leaderless: true })).toBeNull()
-    expect(orderedAfter(scene, late)?.kind).toBe('rollback')
+    expect(orderedAfter(fixture, late, seenBy(server, lost?.name ?? ''))).toBeNull()
+    expect(orderedAfter(fixture, late, { healthy: false, leaderless: true })).toBeNull()
+    expect(orderedAfter(fixture, late)?.kind).toBe('rollback')
   })
 
   test('falls back once its datastore has had no leader for the isolation timeout', async () => {
-    const scene = await onTrial()
+    const fixture = await onTrial()
     const orders = Array.from({ length: 20 }, (_, i) =>
-      orderedAfter(scene, DEADLINE_MS + i * 10_000, { healthy: false, leaderless: true }),
+      orderedAfter(fixture, DEADLINE_MS + i * 10_000, { healthy: false, leaderless: true }),
     )
     const first = orders.findIndex((step) => step !== null)
     expect(orders[first]?.kind).toBe('rollback')
@@ -85,17 +85,17 @@ describe('a server whose disk rejects writes', () => {
   })
 
   test('rolls back despite an unhealthy datastore if downtime was accepted', async () => {
-    const scene = await onTrial()
-    const { os } = planIn(scene.server).plan
+    const fixture = await onTrial()
+    const { os } = planIn(fixture.server).plan
     if (os === null) throw new Error('no rollout')
-    amend(scene.server, { os: { ...os, policy: { ...os.policy, acceptDowntime: true } } })
-    expect(orderedAfter(scene, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
+    amend(fixture.server, { os: { ...os, policy: { ...os.policy, acceptDowntime: true } } })
+    expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
   })
 
   test('clears its cached OS action on fallback, so that the next action is sent once writes succeed', async () => {
-    const scene = await onTrial()
-    scene.server.state.lastOrders.os = 'the order of before'
-    expect(orderedAfter(scene, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')
-    expect(scene.server.state.lastOrders.os).toBe('')
+    const fixture = await onTrial()
+    fixture.server.state.lastOrders.os = 'the order of before'
+    expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS)?.kind).toBe('rollback')
+    expect(fixture.server.state.lastOrders.os).toBe('')
   })
 })

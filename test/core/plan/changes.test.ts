@@ -11,7 +11,7 @@ const INDEX = 90
 let given = 0
 
 /** Returns three servers, an agent, and a machine that has not been admitted. */
-async function scene() {
+async function setUp() {
   const off = (index: number): boolean => index === 4
   const stage = await formed({ count: 5, expect: 4, cluster: { servers: 3, admission: 'approve' }, off })
   const waiting = stage.actor(4)
@@ -24,7 +24,7 @@ async function scene() {
   const server = plan.members.find(({ role, id }) => role === 'server' && id !== leaderOf(stage).id)
   if (agent === undefined || server === undefined) throw new Error('other roles than expected')
   const { crypto } = leaderOf(stage).keys
-  const meant = (
+  const causeOf = (
     command: Command,
     targets: readonly NodeId[],
     records: readonly SignedRecord[] = [],
@@ -51,45 +51,48 @@ async function scene() {
   }
   const result = (to: Plan, what: CommandCause, index = INDEX) =>
     change(crypto, to, { what, by: leaderOf(stage).id, term: 1, index, at: 3 })
-  const obeyed = (to: Plan, what: CommandCause, index = INDEX): Plan => {
+  const executed = (to: Plan, what: CommandCause, index = INDEX): Plan => {
     const next = result(to, what, index)
     if (next === null || 'refused' in next) throw new Error(next?.refused ?? 'it does not follow')
     return next
   }
-  return { plan, agent, server, record, meant, result, obeyed }
+  return { plan, agent, server, record, causeOf, result, executed }
 }
 
 describe('replacing', () => {
   test('a server with an agent makes the agent eligible as a server', async () => {
-    const { plan, agent, server, meant, obeyed } = await scene()
+    const { plan, agent, server, causeOf, executed } = await setUp()
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
     )
-    const next = obeyed(
+    const next = executed(
       { ...plan, members },
-      meant({ verb: 'replace', old: server.id, new: agent.id }, [server.id, agent.id]),
+      causeOf({ verb: 'replace', old: server.id, new: agent.id }, [server.id, agent.id]),
     )
     expect(memberOf(next, agent.id)).toMatchObject({ role: 'agent', mayServe: true })
     expect(next.act).toMatchObject({ kind: 'remove', node: server.id, why: 'replaced', successor: agent.id })
   })
 
   test('a server with a pending machine admits that machine with a new address', async () => {
-    const { plan, server, record, meant, obeyed } = await scene()
+    const { plan, server, record, causeOf, executed } = await setUp()
     const { id } = record.record
-    const next = obeyed(plan, meant({ verb: 'replace', old: server.id, new: id }, [server.id, id], [record]))
+    const next = executed(
+      plan,
+      causeOf({ verb: 'replace', old: server.id, new: id }, [server.id, id], [record]),
+    )
     expect(memberOf(next, id)).toMatchObject({ role: 'agent', mayServe: true })
     expect(next.nextAddress).toBe(plan.nextAddress + 1)
   })
 
   test('an agent with a pending machine does not make that machine eligible as a server', async () => {
-    const { plan, agent, record, meant, obeyed } = await scene()
+    const { plan, agent, record, causeOf, executed } = await setUp()
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
     )
     const { id } = record.record
-    const next = obeyed(
+    const next = executed(
       { ...plan, members },
-      meant({ verb: 'replace', old: agent.id, new: id }, [agent.id, id], [record]),
+      causeOf({ verb: 'replace', old: agent.id, new: id }, [agent.id, id], [record]),
     )
     expect(memberOf(next, id)).toMatchObject({ role: 'agent', mayServe: false })
     expect(next.departed).toMatchObject([{ id: agent.id, why: 'replaced', successor: id }])
@@ -98,9 +101,11 @@ describe('replacing', () => {
   test.each(['itself', 'by a server'] as const)(
     'an agent is refused unless the replacement is a different agent (%s)',
     async (how) => {
-      const { plan, agent, server, meant, result } = await scene()
+      const { plan, agent, server, causeOf, result } = await setUp()
       const by = how === 'itself' ? agent.id : server.id
-      expect(result(plan, meant({ verb: 'replace', old: agent.id, new: by }, [agent.id, by]))).toMatchObject({
+      expect(
+        result(plan, causeOf({ verb: 'replace', old: agent.id, new: by }, [agent.id, by])),
+      ).toMatchObject({
         refused: 'only an agent can replace another node',
       })
     },
@@ -109,16 +114,16 @@ describe('replacing', () => {
 
 describe('a cluster command', () => {
   test('is refused if the leader’s resolved target does not match the given name or ID', async () => {
-    const { plan, agent, server, meant, result } = await scene()
+    const { plan, agent, server, causeOf, result } = await setUp()
     for (const word of [agent.name, agent.id.slice(0, 6)]) {
-      expect(result(plan, meant({ verb: 'remove', node: word }, [agent.id]))).toHaveProperty('departed')
-      expect(result(plan, meant({ verb: 'remove', node: word }, [server.id]))).toHaveProperty('refused')
+      expect(result(plan, causeOf({ verb: 'remove', node: word }, [agent.id]))).toHaveProperty('departed')
+      expect(result(plan, causeOf({ verb: 'remove', node: word }, [server.id]))).toHaveProperty('refused')
     }
   })
 
   test('is accepted only within its window of log indexes', async () => {
-    const { plan, agent, meant, result } = await scene()
-    const remove = (index: number) => meant({ verb: 'remove', node: agent.id }, [agent.id], [], index)
+    const { plan, agent, causeOf, result } = await setUp()
+    const remove = (index: number) => causeOf({ verb: 'remove', node: agent.id }, [agent.id], [], index)
     expect(result(plan, remove(INDEX))).toHaveProperty('departed')
     expect(result(plan, remove(INDEX - COMMAND_WINDOW))).toHaveProperty('departed')
     expect(result(plan, remove(INDEX - COMMAND_WINDOW - 1))).toHaveProperty('refused')
@@ -126,40 +131,40 @@ describe('a cluster command', () => {
   })
 
   test('is deduplicated within its window of log indexes, and forgotten afterwards', async () => {
-    const { plan, agent, meant, obeyed, result } = await scene()
-    const approve = meant({ verb: 'approve', node: agent.id, as: 'server' }, [agent.id])
+    const { plan, agent, causeOf, executed, result } = await setUp()
+    const approve = causeOf({ verb: 'approve', node: agent.id, as: 'server' }, [agent.id])
     const members = plan.members.map((member) =>
       member.id === agent.id ? { ...member, mayServe: false } : member,
     )
-    const once = obeyed({ ...plan, members }, approve)
+    const once = executed({ ...plan, members }, approve)
     expect(memberOf(once, agent.id)?.mayServe).toBe(true)
     expect(once.commands).toEqual([...plan.commands, { id: approve.ordered.id, index: INDEX }])
     expect(result({ ...once, members }, approve)).toMatchObject({
       refused: 'this command was already carried out',
     })
     const late = INDEX + COMMAND_WINDOW
-    const another = meant({ verb: 'remove', node: agent.id }, [agent.id], [], late)
-    expect(obeyed(once, another, late).commands.map(({ index }) => index)).toEqual([INDEX, late])
+    const another = causeOf({ verb: 'remove', node: agent.id }, [agent.id], [], late)
+    expect(executed(once, another, late).commands.map(({ index }) => index)).toEqual([INDEX, late])
     const later = { ...another, ordered: { ...another.ordered, index: late + 1 } }
-    expect(obeyed(once, later, late + 1).commands.map(({ index }) => index)).toEqual([late + 1])
+    expect(executed(once, later, late + 1).commands.map(({ index }) => index)).toEqual([late + 1])
   })
 
   test('that approves a node for a role it already has is refused', async () => {
-    const { plan, agent, server, meant, result } = await scene()
+    const { plan, agent, server, causeOf, result } = await setUp()
     for (const [id, as] of [
       [server.id, 'server'],
       [agent.id, 'agent'],
     ] as const) {
-      expect(result(plan, meant({ verb: 'approve', node: id, as }, [id]))).toHaveProperty('refused')
+      expect(result(plan, causeOf({ verb: 'approve', node: id, as }, [id]))).toHaveProperty('refused')
     }
   })
 })
 
 describe('revoking', () => {
   test('a node makes new nodes require approval, and changes no other setting', async () => {
-    const { plan, agent, meant, obeyed } = await scene()
+    const { plan, agent, causeOf, executed } = await setUp()
     const open: Plan = { ...plan, settings: { ...plan.settings, admission: 'open', maxNodes: 7 } }
-    const next = obeyed(open, meant({ verb: 'revoke', node: agent.id }, [agent.id]))
+    const next = executed(open, causeOf({ verb: 'revoke', node: agent.id }, [agent.id]))
     expect(next.settings).toEqual({ ...open.settings, admission: 'approve' })
     const kept = { ...next, commands: plan.commands }
     expect(planSchema.parse(kept)).toEqual(kept)
@@ -170,9 +175,9 @@ describe('revoking', () => {
   })
 
   test('a server that is being removed continues the removal as a revocation', async () => {
-    const { plan, server, meant, obeyed } = await scene()
-    const leaving = obeyed(plan, meant({ verb: 'remove', node: server.id }, [server.id]))
-    const next = obeyed(leaving, meant({ verb: 'revoke', node: server.id }, [server.id]))
+    const { plan, server, causeOf, executed } = await setUp()
+    const leaving = executed(plan, causeOf({ verb: 'remove', node: server.id }, [server.id]))
+    const next = executed(leaving, causeOf({ verb: 'revoke', node: server.id }, [server.id]))
     expect(next.act).toEqual({ ...leaving.act, why: 'revoked' })
     expect(next.acts).toBe(leaving.acts)
     expect(next.voters).toContain(server.id)
@@ -180,7 +185,7 @@ describe('revoking', () => {
   })
 
   test('a departed node updates its existing entry, and keeps its name, address and successor', async () => {
-    const { plan, agent, server, meant, obeyed } = await scene()
+    const { plan, agent, server, causeOf, executed } = await setUp()
     const successor = nodeId('successor')
     const gone = {
       id: agent.id,
@@ -193,9 +198,9 @@ describe('revoking', () => {
       freed: null,
     }
     const members = plan.members.filter(({ id }) => id !== agent.id)
-    const next = obeyed(
+    const next = executed(
       { ...plan, members, departed: [gone] },
-      meant({ verb: 'revoke', node: agent.id }, [agent.id]),
+      causeOf({ verb: 'revoke', node: agent.id }, [agent.id]),
     )
     expect(next.departed).toEqual([{ ...gone, why: 'revoked' }])
     expect(next.act).toBeNull()

@@ -225,9 +225,9 @@ describe('revoking or removing a node', () => {
 
   test('is refused for a server as soon as another server is unreachable', async () => {
     const stage = await four()
-    const [silent, target] = followersOf(stage)
-    if (silent === undefined || target === undefined) throw new Error('no followers')
-    stage.switchOff(silent)
+    const [unreachable, target] = followersOf(stage)
+    if (unreachable === undefined || target === undefined) throw new Error('no followers')
+    stage.switchOff(unreachable)
     stage.pass(3_500)
     const answer = give(stage, leaderOf(stage), { verb: 'remove', node: target.id })
     expect(answer.message).toContain('cannot be taken out of service now')
@@ -235,9 +235,9 @@ describe('revoking or removing a node', () => {
 
   test('is refused if no quorum would remain', async () => {
     const stage = await four()
-    const [silent, target] = followersOf(stage)
-    if (silent === undefined || target === undefined) throw new Error('no followers')
-    stage.switchOff(silent)
+    const [unreachable, target] = followersOf(stage)
+    if (unreachable === undefined || target === undefined) throw new Error('no followers')
+    stage.switchOff(unreachable)
     stage.pass(6_000)
     const answer = give(stage, leaderOf(stage), { verb: 'revoke', node: target.id })
     expect(answer).toMatchObject({ ok: false })

@@ -241,7 +241,7 @@ describe('an OS upgrade of five machines', () => {
     upgrade(stage, leaderOf(stage), 'good-1')
     stage.workUntil(() => stage.actors.some(isTold))
     const holder = stage.actors.find(isTold)
-    if (holder === undefined) throw new Error('nobody has a turn')
+    if (holder === undefined) throw new Error('nobody is mid-step')
     const { attempt } = planIn(holder).plan.act ?? {}
     stage.until(() => holder.disk?.declined?.attempt === attempt)
     stage.switchOff(holder)
@@ -443,7 +443,7 @@ describe('the datastore snapshot before an OS upgrade', () => {
     const without = () => ({ snapshot: null })
     go(stage, () => planIn(leaderOf(stage)).plan.act?.kind === 'reboot', without)
     const holder = stage.actors.find(({ id }) => id === planIn(leaderOf(stage)).plan.act?.node)
-    if (holder === undefined) throw new Error('nobody holds the act')
+    if (holder === undefined) throw new Error('nobody holds the lock')
     let rounds = 0
     go(stage, () => ++rounds > 120, without)
     expect(stage.boots).toHaveLength(0)

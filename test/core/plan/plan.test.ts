@@ -9,7 +9,7 @@ import { type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
 import { type Actor, type Cast, formed, planIn } from '../harness.ts'
 
 /** Returns three servers, an agent, and a fifth machine that is not a member. */
-async function scene() {
+async function setUp() {
   const stage = await formed({
     count: 5,
     expect: 4,
@@ -83,7 +83,7 @@ function outcomeOf(actor: Actor, plan: Plan, changes: Partial<LockOutcome> = {})
 
 describe('a plan change', () => {
   test('is deterministic across nodes, and does not mutate its input', async () => {
-    const { plan, crypto, server, newcomer, stage, agent } = await scene()
+    const { plan, crypto, server, newcomer, stage, agent } = await setUp()
     const before = encode(plan)
     const causes: Cause[] = [
       { what: { kind: 'admit', record: recordOf(stage, newcomer) }, by: server.id, term: 1, index: 2, at: 3 },
@@ -98,7 +98,7 @@ describe('a plan change', () => {
   })
 
   test('is rejected entirely if one of its causes is invalid', async () => {
-    const { plan, crypto, server, agent } = await scene()
+    const { plan, crypto, server, agent } = await setUp()
     const cause = (what: Cause['what']): Cause => ({ what, by: server.id, term: 1, index: 2, at: 3 })
     const good = cause({ kind: 'initialise', node: server.id })
     expect(applyCauses(crypto, plan, [good])).not.toBeNull()
@@ -106,21 +106,21 @@ describe('a plan change', () => {
   })
 
   test('keeps only the last 64 history entries', async () => {
-    const { plan, must } = await scene()
+    const { plan, must } = await setUp()
     let next = plan
     for (let i = 0; i < 100; i++) next = must(next, { kind: 'lead' })
     expect(next.history).toHaveLength(64)
   })
 
   test('is rejected if its leader is not a voter', async () => {
-    const { plan, apply, agent } = await scene()
+    const { plan, apply, agent } = await setUp()
     expect(apply(plan, { kind: 'lead' }, agent)).toBeNull()
   })
 })
 
 describe('admitting a node to the plan', () => {
   test('makes it an agent with the next mesh address, whatever its preference', async () => {
-    const { plan, must, stage, newcomer } = await scene()
+    const { plan, must, stage, newcomer } = await setUp()
     const claim = { ...newcomer.claim, serverPreference: 'prefer' as const, cpus: 64, memoryMiB: 1_048_576 }
     const next = must(plan, { kind: 'admit', record: recordOf(stage, newcomer, { claim }) })
     const member = next.members.find(({ id }) => id === newcomer.id)
@@ -131,7 +131,7 @@ describe('admitting a node to the plan', () => {
   })
 
   test('is rejected for an existing member, a forged record, a full cluster, or if approval is required', async () => {
-    const { plan, apply, stage, newcomer, agent } = await scene()
+    const { plan, apply, stage, newcomer, agent } = await setUp()
     const record = recordOf(stage, newcomer)
     const admit = (to: Plan, signed = record) => apply(to, { kind: 'admit', record: signed })
     expect(admit(plan)).not.toBeNull()
@@ -142,7 +142,7 @@ describe('admitting a node to the plan', () => {
   })
 
   test('is rejected once the mesh addresses are exhausted', async () => {
-    const { plan, apply, stage, newcomer } = await scene()
+    const { plan, apply, stage, newcomer } = await setUp()
     const record = recordOf(stage, newcomer)
     const small = { ...plan, settings: { ...plan.settings, vpnCidr: '10.86.0.0/24' } }
     expect(apply({ ...small, nextAddress: 254 }, { kind: 'admit', record })).not.toBeNull()
@@ -150,7 +150,7 @@ describe('admitting a node to the plan', () => {
   })
 
   test('adds a suffix to a duplicate name', async () => {
-    const { plan, must, stage, newcomer } = await scene()
+    const { plan, must, stage, newcomer } = await setUp()
     const claim = { ...newcomer.claim, name: 'host-0' }
     const next = must(plan, { kind: 'admit', record: recordOf(stage, newcomer, { claim }) })
     expect(next.members.find(({ id }) => id === newcomer.id)?.name).toMatch(/^host-0-[a-z0-9]+$/)
@@ -159,7 +159,7 @@ describe('admitting a node to the plan', () => {
 
 describe('a disruption lock for the datastore', () => {
   test('lets only servers initialise, each time with a new epoch and lock number', async () => {
-    const { plan, apply, must, server, second, agent } = await scene()
+    const { plan, apply, must, server, second, agent } = await setUp()
     expect(apply(plan, { kind: 'initialise', node: agent.id })).toBeNull()
     const first = must(plan, { kind: 'initialise', node: server.id })
     expect(first.act).toMatchObject({ kind: 'initialise', node: server.id, attempt: plan.acts + 1 })
@@ -169,7 +169,7 @@ describe('a disruption lock for the datastore', () => {
   })
 
   test('has one holder at a time, and allows joins only after initialisation', async () => {
-    const { plan, apply, must, server, second } = await scene()
+    const { plan, apply, must, server, second } = await setUp()
     expect(apply(plan, { kind: 'join', node: second.id })).toBeNull()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const done = must(first, outcomeOf(server, first))
@@ -182,7 +182,7 @@ describe('a disruption lock for the datastore', () => {
   })
 
   test('is released only by its holder’s signed result for the current lock number and epoch', async () => {
-    const { plan, apply, must, server, second } = await scene()
+    const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     expect(apply(first, outcomeOf(server, first))).not.toBeNull()
     expect(apply(first, outcomeOf(second, first))).toBeNull()
@@ -196,7 +196,7 @@ describe('a disruption lock for the datastore', () => {
   })
 
   test('rejects a result from an earlier epoch, so that only one datastore is initialised', async () => {
-    const { plan, apply, must, server, second } = await scene()
+    const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const late = outcomeOf(server, first)
     const next = must(first, { kind: 'initialise', node: second.id })
@@ -207,7 +207,7 @@ describe('a disruption lock for the datastore', () => {
   })
 
   test('rejects a join result that names a different datastore', async () => {
-    const { plan, apply, must, server, second } = await scene()
+    const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const done = must(first, outcomeOf(server, first))
     const joining = must(done, { kind: 'join', node: second.id })
@@ -216,7 +216,7 @@ describe('a disruption lock for the datastore', () => {
   })
 
   test('puts its holder at the end of the join queue when it is aborted', async () => {
-    const { plan, apply, must, server, second } = await scene()
+    const { plan, apply, must, server, second } = await setUp()
     const first = must(plan, { kind: 'initialise', node: server.id })
     const abort = (node: NodeId, attempt: number): Cause['what'] => ({ kind: 'abort', node, attempt })
     expect(apply(first, abort(server.id, first.acts))).toBeNull()

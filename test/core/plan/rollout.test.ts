@@ -66,15 +66,15 @@ describe.for([...ROLLOUT_KINDS])('a rollout of kind %s', (kind) => {
   test('ends a machine’s step on success and on failure, and halts on failure', () => {
     const running = resumed(rolloutIn(kind)) ?? rolloutIn(kind)
     const { agent: node } = here
-    const hasTurn = ({ holder, under }: Rollout) =>
+    const hasStep = ({ holder, under }: Rollout) =>
       holder === node || under.some((turn) => turn.node === node)
-    expect(hasTurn(running)).toBe(true)
+    expect(hasStep(running)).toBe(true)
     const well = completed(plans[kind], running, node)
-    expect([well.state, hasTurn(well), well.moved.includes(node), well.left.includes(node)]).toEqual([
+    expect([well.state, hasStep(well), well.moved.includes(node), well.left.includes(node)]).toEqual([
       ...['running', false, true, false],
     ])
     const failed = failedAt(plans[kind], running, { node, attempt: 3 }, 'it died')
-    expect([failed.state, hasTurn(failed), failed.moved.includes(node), failed.left.includes(node)]).toEqual([
+    expect([failed.state, hasStep(failed), failed.moved.includes(node), failed.left.includes(node)]).toEqual([
       ...['halted', false, false, true],
     ])
     expect(failed.reason).toMatch(/^host-\d: it died$/)

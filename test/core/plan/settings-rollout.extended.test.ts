@@ -27,7 +27,7 @@ const rolloutIn = (stage: Cast) => planIn(stage.actor(0)).plan.rollout
 const changing = (stage: Cast): Actor | undefined =>
   stage.actors.find(({ id }) => planIn(stage.actor(0)).plan.act?.node === id)
 
-async function scene(count = 5) {
+async function setUp(count = 5) {
   const stage = await running({ count })
   const { plan } = planIn(stage.actor(0))
   const { crypto } = stage.actor(0).keys
@@ -40,8 +40,8 @@ async function scene(count = 5) {
   }
   const change = (to: Plan, k3s: Partial<KubernetesSettings>, acceptDowntime = false): Plan | string => {
     const settings = { ...(to.settings.k3s ?? plainKubernetes()), ...k3s }
-    const fault = kubernetesChangeError(to, { settings, acceptDowntime })
-    return fault ?? { ...to, ...changeKubernetes(to, { settings, acceptDowntime }) }
+    const error = kubernetesChangeError(to, { settings, acceptDowntime })
+    return error ?? { ...to, ...changeKubernetes(to, { settings, acceptDowntime }) }
   }
   const changed = (to: Plan, k3s: Partial<KubernetesSettings>): Plan => {
     const next = change(to, k3s)
@@ -85,7 +85,7 @@ async function scene(count = 5) {
 
 describe('new k3s settings', () => {
   test('start a rollout, and apply to a machine only in its rollout step', async () => {
-    const { plan, changed, first, agent } = await scene()
+    const { plan, changed, first, agent } = await setUp()
     const next = changed(plan, { version: NEW })
     expect(next.rollout).toMatchObject({ number: 1, state: 'running', moved: [], under: [] })
     expect(next.rollout?.snapshot).toMatchObject({ taken: false })
@@ -99,19 +99,19 @@ describe('new k3s settings', () => {
     ['with a different major version', { version: 'v2.0.0+k3s1' }, 'skips a minor'],
     ['that switch to an external datastore', { external: true }, 'cannot switch between'],
   ])('%s are refused', async (_what, k3s, why) => {
-    const { plan, change } = await scene()
+    const { plan, change } = await setUp()
     expect(change(plan, k3s)).toContain(why)
   })
 
   test('may change the patch version, or upgrade by one minor version', async () => {
-    const { plan, change } = await scene()
+    const { plan, change } = await setUp()
     for (const version of ['v1.30.9+k3s2', 'v1.31.0+k3s1', null]) {
       expect(typeof change(plan, { version })).toBe('object')
     }
   })
 
   test('cannot raise the minor version again while some machines may still run their preinstalled binary', async () => {
-    const { plan, change, changed, must, done, first } = await scene()
+    const { plan, change, changed, must, done, first } = await setUp()
     const unnamed = { ...plan, settings: { ...plan.settings, k3s: { ...plainKubernetes(), version: null } } }
     const one = must(changed(unnamed, { version: NEW }), { kind: 'upgrade', node: first.id })
     const moved = must(one, done(one, first))
@@ -138,7 +138,7 @@ describe('new k3s settings', () => {
   })
 
   test('require accepted downtime with fewer than three servers', async () => {
-    const { plan, change } = await scene()
+    const { plan, change } = await setUp()
     const two = { ...plan, datastore: { ...plan.datastore, members: plan.datastore.members.slice(0, 2) } }
     expect(change(two, { registry: true })).toMatch(/^with 2 servers the API is down .*--accept-downtime/)
     const k3s = { ...plainKubernetes(), external: true }
@@ -148,7 +148,7 @@ describe('new k3s settings', () => {
   })
 
   test('apply to all machines immediately if there is no datastore yet', async () => {
-    const { plan, changed, first } = await scene()
+    const { plan, changed, first } = await setUp()
     const unformed: Plan = { ...plan, datastore: { ...plan.datastore, clusterId: null, members: [] } }
     const next = changed(unformed, { version: 'v1.35.0+k3s1' })
     expect(next.rollout).toMatchObject({ number: 1, state: 'done' })
@@ -156,7 +156,7 @@ describe('new k3s settings', () => {
   })
 
   test('replace a rollout in progress, keep its lock holder, and revert no machine', async () => {
-    const { plan, changed, must, done, first, second, leader, agent } = await scene()
+    const { plan, changed, must, done, first, second, leader, agent } = await setUp()
     const one = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const two = must(must(one, done(one, first)), { kind: 'upgrade', node: second.id })
     const next = changed(two, { registry: true })
@@ -176,7 +176,7 @@ describe('new k3s settings', () => {
 
 describe('a server’s step in a settings rollout', () => {
   test('comes last for the leader', async () => {
-    const { plan, changed, apply, must, done, first, second, leader } = await scene()
+    const { plan, changed, apply, must, done, first, second, leader } = await setUp()
     let next = changed(plan, { version: NEW })
     expect(apply(next, { kind: 'upgrade', node: leader.id })).toBeNull()
     for (const server of [first, second]) {
@@ -188,7 +188,7 @@ describe('a server’s step in a settings rollout', () => {
   })
 
   test('ends only with the server’s signed result for these settings', async () => {
-    const { plan, changed, apply, must, done, first, second } = await scene()
+    const { plan, changed, apply, must, done, first, second } = await setUp()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     expect(apply(held, done(held, first, { revision: 0 }))).toBeNull()
     expect(apply(held, done(held, first, { clusterId: 'other' }))).toBeNull()
@@ -201,7 +201,7 @@ describe('a server’s step in a settings rollout', () => {
   })
 
   test('leaves the server on the new settings if an operator breaks the lock', async () => {
-    const { plan, changed, must, first, second } = await scene()
+    const { plan, changed, must, first, second } = await setUp()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const { rollout = null } = haltedWithoutLock(held, 'a person')
     expect(rollout?.state).toBe('halted')
@@ -214,7 +214,7 @@ describe('a server’s step in a settings rollout', () => {
   })
 
   test('comes before all agents’ steps, which are limited by maxUnavailable', async () => {
-    const { plan, changed, apply, must, done, first, second, leader, agent, other } = await scene()
+    const { plan, changed, apply, must, done, first, second, leader, agent, other } = await setUp()
     let next = changed(plan, { version: NEW })
     for (const server of [first, second, leader]) {
       expect(apply(next, { kind: 'turn', node: agent.id })).toBeNull()
@@ -232,7 +232,7 @@ describe('a server’s step in a settings rollout', () => {
   })
 
   test('cannot start after a halt, but can finish if it has already started', async () => {
-    const { plan, changed, apply, must, done, first, second } = await scene()
+    const { plan, changed, apply, must, done, first, second } = await setUp()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
     const halted = must(held, { kind: 'halt', node: first.id, number: 1, reason: 'it burns' })
     expect(halted.act).toEqual(held.act)
@@ -252,7 +252,7 @@ describe('during its step in a settings rollout, a server', () => {
       () => ({ snapshot: null }),
     )
     const holder = changing(stage)
-    if (holder === undefined) throw new Error('nobody has its turn')
+    if (holder === undefined) throw new Error('nobody is mid-step')
     const { name } = rolloutIn(stage)?.snapshot ?? { name: '' }
     expect(orderOf(holder)).toMatchObject({ revision: 0, version: OLD, snapshot: name })
     expect(orderOf(holder).prepare).toMatchObject({ revision: 1, settings: { version: NEW } })
@@ -272,7 +272,7 @@ describe('during its step in a settings rollout, a server', () => {
     workUntil(stage, isHeld, () => ({ snapshot: null }))
     const holder = changing(stage)
     const sick = serversOf(stage).find((server) => server !== holder)
-    if (holder === undefined || sick === undefined) throw new Error('nobody has its turn')
+    if (holder === undefined || sick === undefined) throw new Error('nobody is mid-step')
     const ill = (actor: Actor) => (actor === sick ? { healthy: false } : {})
     work(stage, (actor) => ({ ...ill(actor), snapshot: null }))
     for (let i = 0; i < 20; i++) {
@@ -292,7 +292,7 @@ describe('during its step in a settings rollout, a server', () => {
       (actor) => (changing(stage) === actor ? { ready: false } : {}),
     )
     const holder = changing(stage)
-    if (holder === undefined) throw new Error('nobody has its turn')
+    if (holder === undefined) throw new Error('nobody is mid-step')
     const facts = { ...holder.state.distribution, revision: 1, version: NEW }
     stage.switchOff(holder)
     holder.order = null
@@ -429,7 +429,7 @@ describe('a k3s settings rollout', () => {
       () => ({ snapshot: null }),
     )
     const holder = changing(stage)
-    if (holder === undefined) throw new Error('nobody has its turn')
+    if (holder === undefined) throw new Error('nobody is mid-step')
     const problem = {
       code: 'k3s.snapshot-failed',
       severity: 'error',

@@ -34,8 +34,8 @@ describe('removing a machine from the plan', () => {
     const { datastore, leader, server, other: node } = here
     const leftAfter = (whys: (i: number) => DepartedMember['why']): readonly NodeId[] | null => {
       const departed = Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, whys(i)))
-      const act = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
-      const out = holding({ ...datastore({ members: [leader, server] }), departed }, act)
+      const lock = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
+      const out = holding({ ...datastore({ members: [leader, server] }), departed }, lock)
       return here.apply([out, { kind: 'left', node, attempt: 5 }])?.departed.map(({ id }) => id) ?? null
     }
     const left = leftAfter((i) => (i === 1 ? 'dead' : 'revoked'))

@@ -35,7 +35,7 @@ const CASES: Readonly<
       {
         'an agent': [none, { kind: 'initialise', node: agent }],
         'there is a datastore': [datastore({}), { kind: 'initialise', node }],
-        'another act is held': [
+        'another lock is held': [
           holding(none, { kind: 'run', node: other, attempt: 1, acceptDowntime: false }),
           { kind: 'initialise', node },
         ],
@@ -64,7 +64,7 @@ const CASES: Readonly<
     return [
       [image(back), what],
       {
-        'a person paused it': [image({ ...back, state: 'paused' }), what],
+        'the rollout is paused': [image({ ...back, state: 'paused' }), what],
         'it went back already': [image({ ...back, restore: { ...restore, isBegun: true } }), what],
         'another has the snapshot': [image({ ...back, restore: { ...restore, node: other } }), what],
         'its machine did not go back yet': [image({ ...back, moved: [] }), what],
@@ -73,7 +73,7 @@ const CASES: Readonly<
           { ...image(back), datastore: datastore({ clusterId: null, members: [] }).datastore },
           what,
         ],
-        'it serves no more': [
+        'it is no longer a server': [
           image({ ...back, moved: [agent], restore: { ...restore, node: agent } }),
           { kind: 'restore', node: agent },
         ],
@@ -95,8 +95,8 @@ const CASES: Readonly<
     return [
       [held, { kind: 'abort', node, attempt: 5 }],
       {
-        'another’s act': [held, { kind: 'abort', node: other, attempt: 5 }],
-        'an earlier act': [held, { kind: 'abort', node, attempt: 4 }],
+        'another node’s lock': [held, { kind: 'abort', node: other, attempt: 5 }],
+        'an earlier lock': [held, { kind: 'abort', node, attempt: 4 }],
         'no join': [holding(plan, { kind: 'reboot', node, attempt: 5 }), { kind: 'abort', node, attempt: 5 }],
       },
     ]
@@ -106,8 +106,8 @@ const CASES: Readonly<
     {
       'an agent': [settings({}), { kind: 'upgrade', node: agent }],
       'the leader before the others': [settings({}), { kind: 'upgrade', node: leader }],
-      'it has them': [settings({ moved: [node] }), { kind: 'upgrade', node }],
-      'a person paused it': [settings({ state: 'paused' }), { kind: 'upgrade', node }],
+      'it has the settings': [settings({ moved: [node] }), { kind: 'upgrade', node }],
+      'the rollout is paused': [settings({ state: 'paused' }), { kind: 'upgrade', node }],
       'nobody accepted the downtime': [
         {
           ...settings({ acceptDowntime: false }),
@@ -122,11 +122,11 @@ const CASES: Readonly<
     return [
       [settings({ moved }), { kind: 'turn', node }],
       {
-        'a server lacks them': [settings({ moved: moved.slice(1) }), { kind: 'turn', node }],
-        'it has them': [settings({ moved: [...moved, node] }), { kind: 'turn', node }],
-        'it has its turn': [settings({ moved, under: [node], maxUnavailable: 2 }), { kind: 'turn', node }],
-        'too many have theirs': [settings({ moved, under: [spare] }), { kind: 'turn', node }],
-        'a person paused it': [settings({ moved, state: 'paused' }), { kind: 'turn', node }],
+        'a server is outdated': [settings({ moved: moved.slice(1) }), { kind: 'turn', node }],
+        'it has the settings': [settings({ moved: [...moved, node] }), { kind: 'turn', node }],
+        'it is mid-step': [settings({ moved, under: [node], maxUnavailable: 2 }), { kind: 'turn', node }],
+        'too many are mid-step': [settings({ moved, under: [spare] }), { kind: 'turn', node }],
+        'the rollout is paused': [settings({ moved, state: 'paused' }), { kind: 'turn', node }],
       },
     ]
   },
@@ -136,7 +136,7 @@ const CASES: Readonly<
       [plan, { kind: 'turned', node, number: 3 }],
       {
         'an earlier rollout': [plan, { kind: 'turned', node, number: 2 }],
-        'it had no turn': [plan, { kind: 'turned', node: spare, number: 3 }],
+        'it had no step': [plan, { kind: 'turned', node: spare, number: 3 }],
       },
     ]
   },
@@ -146,7 +146,7 @@ const CASES: Readonly<
       [settings({}), { kind: 'halt', node, number: 3, reason }],
       {
         'an earlier rollout': [settings({}), { kind: 'halt', node, number: 2, reason }],
-        'a person paused it': [settings({ state: 'paused' }), { kind: 'halt', node, number: 3, reason }],
+        'the rollout is paused': [settings({ state: 'paused' }), { kind: 'halt', node, number: 3, reason }],
       },
     ]
   },
@@ -157,11 +157,11 @@ const CASES: Readonly<
       [done, { kind: 'rolled', number: 3 }],
       {
         'an earlier rollout': [done, { kind: 'rolled', number: 2 }],
-        'a server lacks them': [
+        'a server is outdated': [
           settings({ moved: moved.filter((id) => id !== node) }),
           { kind: 'rolled', number: 3 },
         ],
-        'a server has its turn': [
+        'a server is mid-step': [
           holding(done, { kind: 'upgrade', node, attempt: 5 }),
           { kind: 'rolled', number: 3 },
         ],
@@ -174,12 +174,12 @@ const CASES: Readonly<
       'an agent': [image({}), { kind: 'reboot', node: agent }],
       'the leader': [image({}), { kind: 'reboot', node: leader }],
       'it boots the image': [image({ moved: [node] }), { kind: 'reboot', node }],
-      'a person paused it': [image({ state: 'paused' }), { kind: 'reboot', node }],
+      'the rollout is paused': [image({ state: 'paused' }), { kind: 'reboot', node }],
       'nobody accepted the downtime': [
         { ...image({}), voters: [leader, node] },
         { kind: 'reboot', node },
       ],
-      'new settings go round': [
+      'a settings rollout runs': [
         { ...image({}), rollout: settings({}).rollout },
         { kind: 'reboot', node },
       ],
@@ -192,16 +192,16 @@ const CASES: Readonly<
       {
         'a server': [image({}), { kind: 'os-turn', node: server }],
         'it boots the image': [image({ moved: [node] }), { kind: 'os-turn', node }],
-        'it has its turn': [
+        'it is mid-step': [
           image({ under: [{ node, attempt: 1 }], policy: { ...DEFAULT_POLICY, maxUnavailable: 2 } }),
           { kind: 'os-turn', node },
         ],
-        'too many have theirs': [image({ under: [other] }), { kind: 'os-turn', node }],
-        'new settings go round': [
+        'too many are mid-step': [image({ under: [other] }), { kind: 'os-turn', node }],
+        'a settings rollout runs': [
           { ...image({}), rollout: settings({}).rollout },
           { kind: 'os-turn', node },
         ],
-        'another canary has its turn': [
+        'another canary is mid-step': [
           image({
             under: [other],
             isCanaryPassed: false,
@@ -226,8 +226,8 @@ const CASES: Readonly<
     return [
       [plan, { kind: 'os-failed', node, attempt: 7, reason }],
       {
-        'an earlier turn': [plan, { kind: 'os-failed', node, attempt: 6, reason }],
-        'another’s turn': [plan, { kind: 'os-failed', node: spare, attempt: 7, reason }],
+        'an earlier step': [plan, { kind: 'os-failed', node, attempt: 6, reason }],
+        'another node’s step': [plan, { kind: 'os-failed', node: spare, attempt: 7, reason }],
       },
     ]
   },
@@ -237,7 +237,7 @@ const CASES: Readonly<
       [image({}), { kind: 'os-halt', node, number: 4, reason }],
       {
         'an earlier rollout': [image({}), { kind: 'os-halt', node, number: 3, reason }],
-        'a person paused it': [image({ state: 'paused' }), { kind: 'os-halt', node, number: 4, reason }],
+        'the rollout is paused': [image({ state: 'paused' }), { kind: 'os-halt', node, number: 4, reason }],
       },
     ]
   },
@@ -253,27 +253,27 @@ const CASES: Readonly<
     },
   ],
   'datastore-left': ({ plan, datastore, leader, server, other: node }) => {
-    const act = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
+    const lock = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
     return [
-      [holding(plan, act), { kind: 'datastore-left', node, attempt: 5 }],
+      [holding(plan, lock), { kind: 'datastore-left', node, attempt: 5 }],
       {
-        'an earlier removal': [holding(plan, act), { kind: 'datastore-left', node, attempt: 4 }],
+        'an earlier removal': [holding(plan, lock), { kind: 'datastore-left', node, attempt: 4 }],
         'no member': [
-          holding(datastore({ members: [leader, server] }), act),
+          holding(datastore({ members: [leader, server] }), lock),
           { kind: 'datastore-left', node, attempt: 5 },
         ],
       },
     ]
   },
   left: ({ plan, datastore, leader, server, other: node }) => {
-    const act = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
-    const out = holding(datastore({ members: [leader, server] }), act)
+    const lock = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
+    const out = holding(datastore({ members: [leader, server] }), lock)
     return [
       [out, { kind: 'left', node, attempt: 5 }],
       {
         'an earlier removal': [out, { kind: 'left', node, attempt: 4 }],
-        'the datastore has it': [holding(plan, act), { kind: 'left', node, attempt: 5 }],
-        'another’s removal': [out, { kind: 'left', node: server, attempt: 5 }],
+        'the datastore has it': [holding(plan, lock), { kind: 'left', node, attempt: 5 }],
+        'another node’s removal': [out, { kind: 'left', node: server, attempt: 5 }],
         'the last voter': [
           { ...out, voters: [node] },
           { kind: 'left', node, attempt: 5 },
@@ -292,9 +292,9 @@ const CASES: Readonly<
       [plan, what],
       {
         'a server': [plan, { kind: 'promote', sealed: { node: server, sealed: bytes } }],
-        'nobody lets it serve': [{ ...plan, members }, what],
+        'it is not eligible': [{ ...plan, members }, what],
         'there are enough': [{ ...plan, voters: many }, what],
-        'another act is held': [holding(plan, { kind: 'join', node: other, attempt: 5 }), what],
+        'another lock is held': [holding(plan, { kind: 'join', node: other, attempt: 5 }), what],
       },
     ]
   },
@@ -322,7 +322,7 @@ const CASES: Readonly<
     return [
       [told, { kind: 'unguarded', node: other, since: 70 }],
       {
-        'it is told': [told, { kind: 'unguarded', node, since: 70 }],
+        'it is already recorded': [told, { kind: 'unguarded', node, since: 70 }],
         'an agent': [told, { kind: 'unguarded', node: agent, since: 70 }],
       },
     ]
@@ -338,8 +338,8 @@ describe('every voter', () => {
   test.each(Object.entries(CASES))(
     'accepts a valid `%s` change to the plan, and rejects its invalid variants',
     (_kind, caseOf) => {
-      const [lawful, others] = caseOf(here)
-      expect(here.apply(lawful)).not.toBeNull()
+      const [valid, others] = caseOf(here)
+      expect(here.apply(valid)).not.toBeNull()
       for (const [why, given] of Object.entries(others)) expect(here.apply(given), why).toBeNull()
     },
   )

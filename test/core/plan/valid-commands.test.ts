@@ -49,13 +49,13 @@ function asked(
   } as CommandCause
 }
 
-function obey(plan: Plan, what: CommandCause): Plan | string {
+function execute(plan: Plan, what: CommandCause): Plan | string {
   const done = change(here.keys.crypto, plan, { what, by: here.leader, term: 1, index: AT, at: 3 })
   if (done === null) throw new Error('it was not even refused')
   return isRefusal(done) ? done.refused : done
 }
-const obeyed = (plan: Plan, what: CommandCause): Plan => {
-  const done = obey(plan, what)
+const executed = (plan: Plan, what: CommandCause): Plan => {
+  const done = execute(plan, what)
   if (typeof done === 'string') throw new Error(done)
   return done
 }
@@ -80,12 +80,12 @@ describe('voters accept a command', () => {
   test('only from a server, or with an operator’s signature over that exact command and log index', () => {
     const { plan: bare, agent: origin, keys, other } = here
     const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
-    expect(obey(plan, asked(CLOSE, [], { ordered: { origin } }))).toMatch('is unsigned')
+    expect(execute(plan, asked(CLOSE, [], { ordered: { origin } }))).toMatch('is unsigned')
     const said = commandStatement(plan.era, CLOSE, AT)
     const operator = { operator: keys.id, index: AT, signature: keys.crypto.sign(said) }
     const ordered = { id: keys.crypto.hash(said), origin, operator }
     const of = (changes: object, command = CLOSE) =>
-      obey(plan, asked(command, [], { ordered: { ...ordered, ...changes } }))
+      execute(plan, asked(command, [], { ordered: { ...ordered, ...changes } }))
     expect(typeof of({})).toBe('object')
     const open: Command = { ...CLOSE, settings: { admission: 'open' } }
     const wrong = [
@@ -93,17 +93,19 @@ describe('voters accept a command', () => {
       of({ index: AT - 1 }),
       of({ operator: { ...operator, operator: other } }),
       of({ id: keys.crypto.hash(commandStatement(plan.era, open, AT)) }, open),
-      obey(bare, asked(CLOSE, [], { ordered })),
+      execute(bare, asked(CLOSE, [], { ordered })),
     ]
     expect(new Set(wrong)).toEqual(new Set(['no operator of this cluster signed the command']))
   })
 
   test('only once, before it expires, and within the limit of recent commands', () => {
     const { plan } = here
-    const beside = (commands: Plan['commands']): Plan | string => obey({ ...plan, commands }, asked(CLOSE))
+    const beside = (commands: Plan['commands']): Plan | string => execute({ ...plan, commands }, asked(CLOSE))
     expect(beside([{ id: NUMBER, index: AT - 1 }])).toBe('this command was already carried out')
     for (const index of [AT + 1, AT - COMMAND_WINDOW - 1])
-      expect(obey(plan, asked(CLOSE, [], { ordered: { index } }))).toContain(`issued for revision ${index}`)
+      expect(execute(plan, asked(CLOSE, [], { ordered: { index } }))).toContain(
+        `issued for revision ${index}`,
+      )
     const others = (index: number) => Array.from({ length: COMMANDS_MAX }, () => ({ id: OTHER, index }))
     expect(beside(others(AT))).toMatch(/^too many commands: the cluster accepts at most \d+/)
     expect(beside(others(AT - COMMAND_WINDOW - 1))).toMatchObject({ commands: [{ id: NUMBER, index: AT }] })
@@ -114,10 +116,10 @@ describe('voters accept a command', () => {
     const records = [recordOf(spare), recordOf(agent)]
     const approve: Command = { verb: 'approve', node: agent, as: 'agent' }
     const without = outOf(outOf(plan, agent), spare)
-    const { members } = obeyed(without, asked(approve, [agent], { records }))
+    const { members } = executed(without, asked(approve, [agent], { records }))
     expect(members.map(({ id }) => id)).toEqual([...without.members.map(({ id }) => id), agent].sort())
-    expect(obey(without, asked(approve, [agent]))).toBe(`no node is called ${agent}`)
-    expect(obey(without, asked(approve, [spare], { records }))).toBe(`no node is called ${agent}`)
+    expect(execute(without, asked(approve, [agent]))).toBe(`no node is called ${agent}`)
+    expect(execute(without, asked(approve, [spare], { records }))).toBe(`no node is called ${agent}`)
   })
 })
 
@@ -126,36 +128,38 @@ describe('voters’ validation of membership commands', () => {
     const { plan, agent: node, server, other, recordOf } = here
     const revoke = asked({ verb: 'revoke', node }, [node])
     const stranger = outOf(plan, node)
-    expect(obey(stranger, revoke)).toBe(`no node is called ${node}`)
+    expect(execute(stranger, revoke)).toBe(`no node is called ${node}`)
     const own = recordOf(node)
     const known = { ...revoke, records: [own] }
-    expect(obeyed(stranger, known).departed.map(({ id }) => id)).toEqual([node])
+    expect(executed(stranger, known).departed.map(({ id }) => id)).toEqual([node])
     const forged = { ...own, record: { ...own.record, seq: own.record.seq + 1 } }
-    expect(obey(stranger, { ...revoke, records: [forged] })).toBe(`no node is called ${node}`)
-    expect(obey({ ...stranger, departed: [left(node, 'revoked')] }, revoke)).toContain('is already revoked')
-    expect(obeyed({ ...stranger, departed: [left(node, 'dead')] }, revoke).departed).toMatchObject([
+    expect(execute(stranger, { ...revoke, records: [forged] })).toBe(`no node is called ${node}`)
+    expect(execute({ ...stranger, departed: [left(node, 'revoked')] }, revoke)).toContain(
+      'is already revoked',
+    )
+    expect(executed({ ...stranger, departed: [left(node, 'dead')] }, revoke).departed).toMatchObject([
       { id: node, why: 'revoked' },
     ])
     // A removal that is already in progress continues.
-    const act = { kind: 'remove', node: server, attempt: 5, why: 'demoted', successor: null } as const
-    const leaving = holding(plan, act)
-    expect(obeyed(leaving, asked({ verb: 'revoke', node: server }, [server])).act).toEqual({
-      ...act,
+    const lock = { kind: 'remove', node: server, attempt: 5, why: 'demoted', successor: null } as const
+    const leaving = holding(plan, lock)
+    expect(executed(leaving, asked({ verb: 'revoke', node: server }, [server])).act).toEqual({
+      ...lock,
       why: 'revoked',
     })
-    expect(obey(leaving, asked({ verb: 'revoke', node: other }, [other]))).toContain('lock 5 is held')
+    expect(execute(leaving, asked({ verb: 'revoke', node: other }, [other]))).toContain('lock 5 is held')
   })
 
   test('allows demoting only servers, and lets an agent be removed while another node holds the disruption lock', () => {
     const { plan, agent, server } = here
     const busy = holding(plan, { kind: 'join', node: server, attempt: 5 })
-    const demote = (on: Plan, node: NodeId) => obey(on, asked({ verb: 'demote', node }, [node]))
+    const demote = (on: Plan, node: NodeId) => execute(on, asked({ verb: 'demote', node }, [node]))
     expect(demote(plan, agent)).toBe('the node is not a server')
     expect(demote(busy, server)).toContain('lock 5 is held')
     expect(demote(plan, server)).toMatchObject({ act: { kind: 'remove', node: server, why: 'demoted' } })
     // Removing an agent does not release another machine's disruption lock.
     expect(
-      obeyed(
+      executed(
         holding(plan, { kind: 'run', node: server, attempt: 5, acceptDowntime: false }),
         asked({ verb: 'remove', node: agent }, [agent]),
       ).act,
@@ -170,11 +174,11 @@ describe('voters’ validation of membership commands', () => {
     })
     const replace = asked({ verb: 'replace', old: spare, new: agent }, [spare, agent])
     for (const mayServe of [true, false])
-      expect(obeyed(serving(mayServe), replace).members.find(({ id }) => id === agent)).toMatchObject({
+      expect(executed(serving(mayServe), replace).members.find(({ id }) => id === agent)).toMatchObject({
         mayServe,
       })
     const busy = holding(plan, { kind: 'join', node: spare, attempt: 5 })
-    expect(obey(busy, asked({ verb: 'replace', old: server, new: agent }, [server, agent]))).toContain(
+    expect(execute(busy, asked({ verb: 'replace', old: server, new: agent }, [server, agent]))).toContain(
       'lock 5',
     )
   })
@@ -182,7 +186,7 @@ describe('voters’ validation of membership commands', () => {
   test('allows a promotion only with a secret encrypted for that node, and up to seven servers', () => {
     const { plan, agent: node, spare, server } = here
     const promote = (on: Plan, id = node, sealedTo = id): Plan | string =>
-      obey(
+      execute(
         on,
         asked({ verb: 'promote', node: id }, [id], { sealed: { node: sealedTo, sealed: new Uint8Array(4) } }),
       )
@@ -195,7 +199,7 @@ describe('voters’ validation of membership commands', () => {
 })
 
 describe('breaking the disruption lock', () => {
-  const ended = (plan: Plan, attempt = 5) => obey(plan, asked({ verb: 'act-break', attempt }))
+  const ended = (plan: Plan, attempt = 5) => execute(plan, asked({ verb: 'act-break', attempt }))
 
   test('requires the current lock number, and cleans up the interrupted operation', () => {
     const { plan, datastore, settings, server: node, other } = here
@@ -231,7 +235,7 @@ describe('breaking the disruption lock', () => {
       attempt: 5,
     })
     const backupOf = (on: Plan) => {
-      const { datastore: after } = obeyed(on, asked({ verb: 'act-break', attempt: 5 }))
+      const { datastore: after } = executed(on, asked({ verb: 'act-break', attempt: 5 }))
       return [after.backup, after.remains?.nodes]
     }
     expect(backupOf(plan)).toEqual([undefined, [other]])
@@ -244,7 +248,7 @@ describe('breaking the disruption lock', () => {
 
 describe('voters’ validation of settings and rollout commands', () => {
   const configured = (plan: Plan, settings: Partial<Plan['settings']>) =>
-    obey(plan, asked({ verb: 'config', settings, acceptDowntime: false }))
+    execute(plan, asked({ verb: 'config', settings, acceptDowntime: false }))
 
   test('rejects settings that are incompatible with the existing cluster', () => {
     const { plan } = here
@@ -260,7 +264,7 @@ describe('voters’ validation of settings and rollout commands', () => {
   test('accepts only rollout commands that the rollout in progress supports', () => {
     const { plan, settings } = here
     const steered = (on: Plan, to: 'pause' | 'resume' | 'rollback' | 'limit', limits = {}) =>
-      obey(on, asked({ verb: 'rollout', to, limits }))
+      execute(on, asked({ verb: 'rollout', to, limits }))
     expect(steered(settings({}), 'pause')).toMatchObject({ rollout: { state: 'paused' } })
     expect(steered(settings({}), 'resume')).toBe('the rollout is already running')
     expect(steered(settings({}), 'rollback')).toContain('does not support `rollback`')
@@ -274,17 +278,19 @@ describe('voters’ validation of settings and rollout commands', () => {
   test('refuses an upgrade or restore while a conflicting operation is in progress', () => {
     const { plan, settings, image, agent, server: node } = here
     const upgrade = asked({ verb: 'upgrade', target: target('good-2'), policy: DEFAULT_POLICY })
-    expect(obey(settings({}), upgrade)).toBe('a rollout of Kubernetes settings is under way')
+    expect(execute(settings({}), upgrade)).toBe('a rollout of Kubernetes settings is under way')
     const rotated = plan.members.flatMap(({ id, role }) =>
       role === 'server' ? [{ node: id, sealed: new Uint8Array(4) }] : [],
     )
     const rotate = asked({ verb: 'rotate', acceptDowntime: false }, [], { rotated })
-    expect(obey(plan, rotate)).toMatchObject({ agentGeneration: 1 })
-    expect(obey(plan, { ...rotate, rotated: rotated.slice(1) })).toMatch('servers were added or removed')
-    expect(obey(image({ under: [{ node: agent, attempt: 1 }] }), rotate)).toMatch(/cannot rotate .* rollout/)
+    expect(execute(plan, rotate)).toMatchObject({ agentGeneration: 1 })
+    expect(execute(plan, { ...rotate, rotated: rotated.slice(1) })).toMatch('servers were added or removed')
+    expect(execute(image({ under: [{ node: agent, attempt: 1 }] }), rotate)).toMatch(
+      /cannot rotate .* rollout/,
+    )
     const restore = asked({ verb: 'restore', node, backup: OTHER }, [node])
-    expect(obey(holding(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('lock 5 is held')
-    expect(obey(holding(plan, { kind: 'join', node, attempt: 5 }), restore)).toMatchObject({
+    expect(execute(holding(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('lock 5 is held')
+    expect(execute(holding(plan, { kind: 'join', node, attempt: 5 }), restore)).toMatchObject({
       act: { kind: 'reset' },
     })
   })

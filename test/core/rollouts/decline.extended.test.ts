@@ -19,7 +19,7 @@ test('an unhealthy server keeps the disruption lock without permits, because the
   const holderNow = () => stage.actors.find(({ id }) => planIn(leaderOf(stage)).plan.act?.node === id)
   stage.workUntil(() => holderNow() !== undefined)
   const holder = holderNow()
-  if (holder === undefined) throw new Error('nobody has a turn')
+  if (holder === undefined) throw new Error('nobody is mid-step')
   hostSays(stage, holder, { failedCheck: 'its own check fails' })
   stage.pass(3 * DECLINE_MS)
   expect(holder.disk?.declined).toBeNull()
@@ -39,7 +39,7 @@ test('an agent never reboots for a rollout step that it declined, unless the dec
     for (let j = 0; j < 10 && !stage.actors.some(isTold); j++) stage.pass(50)
   }
   const agent = stage.actors.find(isTold)
-  if (agent === undefined) throw new Error('no agent has a turn')
+  if (agent === undefined) throw new Error('no agent is mid-step')
   const { plan, base } = planIn(agent)
   const attempt = plan.os?.under.find(({ node }) => node === agent.id)?.attempt ?? 0
   const stepAfter = (era: typeof base) => {

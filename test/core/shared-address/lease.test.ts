@@ -184,8 +184,8 @@ describe('the shared address', () => {
     stage.pass(3_000)
     const hold = orderOf(holder)?.hold
     if (typeof hold !== 'object') throw new Error('the holder has no lease')
-    const silent = stage.actors.findLast((actor) => actor !== holder)
-    stage.drop = (from, to, { kind }) => from === silent && to === holder && kind === 'address.answer'
+    const unreachable = stage.actors.findLast((actor) => actor !== holder)
+    stage.drop = (from, to, { kind }) => from === unreachable && to === holder && kind === 'address.answer'
     stage.restart(holder)
     const isOnInterface = () => orderOf(holder)?.hold === 'as-is' && stage.now < hold.until
     const others = () => holders(stage).filter((actor) => actor !== holder)

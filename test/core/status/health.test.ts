@@ -9,7 +9,7 @@ const said = (status: StatusDocument, health: ClusterHealth | null = WELL): stri
   const { tone, text } = verdictOf(status, health, true)
   return `${tone}: ${text}`
 }
-const silentStatus = (): StatusDocument => ({
+const unreachableStatus = (): StatusDocument => ({
   ...readyStatus(),
   nodes: [node(0), node(1), node(2, { alive: false })],
 })
@@ -22,7 +22,7 @@ describe('the one-line health summary', () => {
   })
 
   it('lists unavailable apps first, and ignores apps scaled to zero', () => {
-    expect(said(silentStatus(), healthOf(TILL_DOWN, STOCK))).toBe(
+    expect(said(unreachableStatus(), healthOf(TILL_DOWN, STOCK))).toBe(
       'bad: 1 of 2 apps is not up: till. rack-3 does not answer.',
     )
     expect(said(readyStatus(), { ...WELL, apps: [app({ ready: 1, wanted: 2 })] })).toBe(
@@ -32,8 +32,8 @@ describe('the one-line health summary', () => {
   })
 
   it('says that apps are up even if a machine, the leader or a system component is down', () => {
-    expect(said(silentStatus())).toBe('bad: All apps are up, but rack-3 does not answer.')
-    expect(said(silentStatus(), null)).toBe('bad: rack-3 does not answer.')
+    expect(said(unreachableStatus())).toBe('bad: All apps are up, but rack-3 does not answer.')
+    expect(said(unreachableStatus(), null)).toBe('bad: rack-3 does not answer.')
     const leaderless = {
       ...readyStatus(),
       cluster: { ...readyStatus().cluster, leader: null, state: 'degraded' } as const,

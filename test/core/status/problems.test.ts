@@ -66,15 +66,15 @@ describe('the problem list in the status', () => {
   test('names an unreachable node until it returns', async () => {
     const stage = await formed({ count: 3 })
     stage.pass(5_000)
-    const [silent] = followersOf(stage)
+    const [unreachable] = followersOf(stage)
     const leader = leaderOf(stage)
-    if (silent === undefined) throw new Error()
-    stage.switchOff(silent)
+    if (unreachable === undefined) throw new Error()
+    stage.switchOff(unreachable)
     stage.pass(UNREACHABLE_AFTER_MS + 2_000)
-    const name = planIn(leader).plan.members.find(({ id }) => id === silent.id)?.name
+    const name = planIn(leader).plan.members.find(({ id }) => id === unreachable.id)?.name
     expect(problem(stage, leader, `node.silent.${name}`).message).toContain(`${name} (server, 10.86.0.`)
     expect(statusIn(stage, leader).cluster.state).toBe('degraded')
-    stage.switchOn(silent)
+    stage.switchOn(unreachable)
     stage.pass(5_000)
     expect(codes(stage, leader)).toEqual([])
     expect(statusIn(stage, leader).cluster.state).toBe('formed')
@@ -122,7 +122,9 @@ describe('the problem list in the status', () => {
   test('names machines that expect a different cluster size, with both sizes', async () => {
     const stage = await cast({ count: 3, expect: 3, settings: (i) => (i === 0 ? { expect: 5 } : {}) })
     stage.pass(2_000)
-    expect(problem(stage, stage.actor(0), 'founding.expect-differs').message).toMatch(/this node expects 5 machines, but host-1 expects 3, host-2 expects 3$/)
+    expect(problem(stage, stage.actor(0), 'founding.expect-differs').message).toMatch(
+      /this node expects 5 machines, but host-1 expects 3, host-2 expects 3$/,
+    )
   })
 
   test('reports missing machines with a hint after half a minute, until they appear', async () => {

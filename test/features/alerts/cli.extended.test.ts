@@ -10,7 +10,7 @@ import { node } from '../../host/api/fixtures.ts'
 const lab = useDaemon()
 const events = (...options: string[]): string[] => ['events', '--socket', lab().socket, ...options]
 
-const notice = (id: string, changes: Partial<ClusterEvent> = {}): ClusterEvent => ({
+const event = (id: string, changes: Partial<ClusterEvent> = {}): ClusterEvent => ({
   id,
   at: '2026-01-02T03:04:05.678Z',
   event: 'rollout.halted',
@@ -20,7 +20,7 @@ const notice = (id: string, changes: Partial<ClusterEvent> = {}): ClusterEvent =
   isShared: true,
   ...changes,
 })
-const later = notice('b', {
+const later = event('b', {
   at: '2026-01-02T04:00:00Z',
   severity: 'info',
   message: 'rack-2\u001b[2J is back',
@@ -33,7 +33,7 @@ const saying = (...all: ClusterEvent[]) =>
 
 it('`muster events` lists events with their hints', async () => {
   await lab().start()
-  lab().daemon.answers.set('rack-1', saying(notice('a'), later))
+  lab().daemon.answers.set('rack-1', saying(event('a'), later))
   const { code, stdout } = await run(events())
   expect(code).toBe(0)
   expect(stdout).toBe(`2026-01-02 03:04:05Z error: rack-2 failed in its turn: the rollout is halted
@@ -61,13 +61,13 @@ it('`muster events test` sends a test alert and prints the receiver’s response
 it('`muster events --all` deduplicates events across machines, and names unreachable machines', async () => {
   await lab().start()
   const [one, two] = lab().daemon.current.nodes
-  lab().daemon.answers.set(one?.id ?? '', saying(later, notice('a')))
-  lab().daemon.answers.set(two?.id ?? '', saying(notice('a')))
+  lab().daemon.answers.set(one?.id ?? '', saying(later, event('a')))
+  lab().daemon.answers.set(two?.id ?? '', saying(event('a')))
   const { code, stdout, stderr } = await run(events('--all', '--json'))
   expect(code).toBe(0)
   expect(documentOf({ code, stdout, stderr })).toEqual({
     apiVersion: 'muster/v1',
-    events: [notice('a'), later],
+    events: [event('a'), later],
   })
   expect(stderr.trimEnd().split('\n')).toHaveLength(2)
   expect(stderr).toContain('does not answer')
@@ -92,7 +92,7 @@ it.each([[[]], [['--follow']]])(
     expect((await type(add)).code).toBe(0)
     const others = Array.from({ length: 99 }, (_, index) => node(index + 1))
     daemon.current = { ...daemon.current, nodes: [...daemon.current.nodes.slice(0, 1), ...others] }
-    for (const { id } of daemon.current.nodes) daemon.answers.set(id, saying(notice(id)))
+    for (const { id } of daemon.current.nodes) daemon.answers.set(id, saying(event(id)))
     const ran = await type(['--cluster', 'shop', 'events', '--all', ...follow, '--json'])
     expect(ran.stderr).toBe('')
     for (const { id } of daemon.current.nodes) expect(ran.stdout).toContain(`"${id}"`)

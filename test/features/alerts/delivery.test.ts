@@ -15,7 +15,7 @@ import { historyOfThree, readyStatus } from '../../host/api/fixtures.ts'
 
 const KEY = 'a key of sixteen characters or more'
 
-interface Told {
+interface Received {
   readonly headers: IncomingHttpHeaders
   readonly body: string
 }
@@ -25,7 +25,7 @@ let receiver: Server
 /** The receiver's next HTTP status codes. After these, it returns 200. */
 const answers: number[] = []
 let isFull = false
-const told: Told[] = []
+const received: Received[] = []
 const running: EventDelivery[] = []
 
 beforeEach(async () => {
@@ -34,19 +34,19 @@ beforeEach(async () => {
     let body = ''
     for await (const piece of request) body += String(piece)
     const status = answers.shift() ?? (isFull ? 507 : 200)
-    if (status < 300) told.push({ headers: request.headers, body })
+    if (status < 300) received.push({ headers: request.headers, body })
     response.writeHead(status, { location: '/elsewhere' }).end('x'.repeat(100_000))
   }).listen(0, '127.0.0.1')
   await once(receiver, 'listening')
 })
 afterEach(async () => {
-  for (const notices of running.splice(0)) await notices.stop()
+  for (const delivery of running.splice(0)) await delivery.stop()
   receiver.closeAllConnections()
   receiver.close()
   rmSync(directory, { recursive: true })
   answers.length = 0
   isFull = false
-  told.length = 0
+  received.length = 0
 })
 
 const url = (): string => {
@@ -84,7 +84,7 @@ function start(
     format = 'json' as EventFormat,
   } = {},
 ): EventDelivery {
-  const notices = startEventDelivery({
+  const delivery = startEventDelivery({
     clock: SYSTEM_CLOCK,
     directory: at,
     status: () => cluster.status,
@@ -102,15 +102,15 @@ function start(
     onBug: (part) => cluster.bugs.push(part),
     timings: { beginMs: 0, pollMs: 5, leaderMs, othersMs, retryMinMs: 1, retryMaxMs: 5 },
   })
-  running.push(notices)
-  return notices
+  running.push(delivery)
+  return delivery
 }
-const messages = (): string[] => told.map(({ body }) => JSON.parse(body).message)
+const messages = (): string[] => received.map(({ body }) => JSON.parse(body).message)
 /** Waits for the first check, which sets the baseline and reports no past events. */
-const hasLooked = (notices: EventDelivery, cluster: Cluster, name: string): Promise<void> =>
+const hasLooked = (delivery: EventDelivery, cluster: Cluster, name: string): Promise<void> =>
   eventually(() => {
-    if (notices.recent().length === 0) cluster.halt(name)
-    expect(notices.recent().length).toBeGreaterThan(0)
+    if (delivery.recent().length === 0) cluster.halt(name)
+    expect(delivery.recent().length).toBeGreaterThan(0)
   })
 
 describe('the alert webhook', () => {
@@ -123,7 +123,7 @@ describe('the alert webhook', () => {
     await hasLooked(start(cluster), cluster, 'rack-1')
     const { status } = cluster
     const since = new Date(Date.now() - 3_600_000).toISOString()
-    const last = () => JSON.parse(told.at(-1)?.body ?? '{}')
+    const last = () => JSON.parse(received.at(-1)?.body ?? '{}')
     cluster.status = { ...status, problems: [{ code, severity: 'warning', since, message: code, hint: '' }] }
     await eventually(() =>
       expect(last()).toMatchObject({ event: 'problem.appeared', message: expect.stringContaining(code) }),
@@ -136,18 +136,18 @@ describe('the alert webhook', () => {
     const cluster = new Cluster()
     const { status } = cluster
     cluster.status = { ...status, nodes: null as never }
-    const notices = start(cluster)
+    const delivery = start(cluster)
     await eventually(() => expect(cluster.bugs).toContain('events.making'))
     cluster.status = status
-    await hasLooked(notices, cluster, 'rack-1')
+    await hasLooked(delivery, cluster, 'rack-1')
     await eventually(() => expect(messages()).toContain('rack-1 failed with the new settings'))
   })
 
   it('that keeps rejecting an event’s text gets the event without that text, and then the next event', async () => {
     const cluster = new Cluster()
-    const notices = start(cluster)
-    await hasLooked(notices, cluster, 'rack-1')
-    await eventually(() => expect(told).toHaveLength(notices.recent().length))
+    const delivery = start(cluster)
+    await hasLooked(delivery, cluster, 'rack-1')
+    await eventually(() => expect(received).toHaveLength(delivery.recent().length))
     answers.push(400, 400, 400)
     cluster.halt('rack-2')
     cluster.halt('rack-3')
@@ -160,13 +160,13 @@ describe('the alert webhook', () => {
   it('receives every event signed and in order, despite its own temporary failures', async () => {
     const cluster = new Cluster()
     answers.push(500, 503, 302)
-    const notices = start(cluster)
-    await hasLooked(notices, cluster, 'rack-1')
+    const delivery = start(cluster)
+    await hasLooked(delivery, cluster, 'rack-1')
     cluster.halt('rack-2')
     cluster.halt('rack-3')
     await eventually(() => expect(messages().at(-1)).toBe('rack-3 failed with the new settings'))
-    expect(messages()).toEqual(notices.recent().map(({ message }) => message))
-    const [{ headers, body } = { headers: {}, body: '' }] = told
+    expect(messages()).toEqual(delivery.recent().map(({ message }) => message))
+    const [{ headers, body } = { headers: {}, body: '' }] = received
     const [, seconds = '', digest] =
       /^t=(\d+),v1=([0-9a-f]{64})$/.exec(String(headers['muster-signature'])) ?? []
     expect(digest).toBe(createHmac('sha256', KEY).update(`${seconds}.${body}`).digest('hex'))
@@ -200,10 +200,10 @@ describe('the alert webhook', () => {
     await eventually(() => expect(second.delivered(ids)).toEqual(ids))
     await second.stop()
     running.pop()
-    const heard = told.length
+    const heard = received.length
     cluster.halt('rack-3')
     start(cluster)
-    await eventually(() => expect(told).toHaveLength(heard + 1))
+    await eventually(() => expect(received).toHaveLength(heard + 1))
     expect(new Set(messages()).size).toBe(new Set(first.recent().map(({ message }) => message)).size + 2)
   })
 
@@ -211,11 +211,11 @@ describe('the alert webhook', () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const others = new Set<string>()
-    const notices = start(cluster, { others, leaderMs: 60 * 60_000 })
-    await hasLooked(notices, cluster, 'rack-1')
-    for (const { id } of notices.recent()) others.add(id)
-    await eventually(() => expect(notices.delivered([...others])).toEqual([...others]))
-    expect(told).toEqual([])
+    const delivery = start(cluster, { others, leaderMs: 60 * 60_000 })
+    await hasLooked(delivery, cluster, 'rack-1')
+    for (const { id } of delivery.recent()) others.add(id)
+    await eventually(() => expect(delivery.delivered([...others])).toEqual([...others]))
+    expect(received).toEqual([])
     // The leader is gone: another member delivers.
     cluster.halt('rack-2')
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: null } }
@@ -230,10 +230,10 @@ describe('the alert webhook', () => {
     const problem = { code: 'leader.none', severity: 'error', since, message: 'no leader', hint: '' } as const
     cluster.status = { ...status, cluster: { ...led, leader: null }, problems: [problem] }
     isFull = true
-    const notices = start(cluster)
-    await eventually(() => expect(notices.recent()).toMatchObject([{ event: 'quorum.lost' }]))
+    const delivery = start(cluster)
+    await eventually(() => expect(delivery.recent()).toMatchObject([{ event: 'quorum.lost' }]))
     cluster.status = { ...status, cluster: led }
-    await eventually(() => expect(notices.recent()).toEqual([]))
+    await eventually(() => expect(delivery.recent()).toEqual([]))
     isFull = false
     cluster.halt('rack-2')
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
@@ -247,15 +247,15 @@ describe('the alert webhook', () => {
     const leaderless = { ...status, cluster: { ...status.cluster, leader: null }, problems: [problem] }
     cluster.status = leaderless
     isFull = true
-    const notices = start(cluster)
-    await eventually(() => expect(notices.recent()).toMatchObject([{ event: 'quorum.lost' }]))
+    const delivery = start(cluster)
+    await eventually(() => expect(delivery.recent()).toMatchObject([{ event: 'quorum.lost' }]))
     // The election took longer than the timeout: the quorum is back.
     const index = cluster.history.length
     const { term } = status.cluster
     const at = new Date().toISOString()
     cluster.history.push({ index, term, at, cause: 'lead', node: null, text: 'rack-1 leads', by: null })
     cluster.status = status
-    await eventually(() => expect(notices.recent()).toHaveLength(2))
+    await eventually(() => expect(delivery.recent()).toHaveLength(2))
     isFull = false
     cluster.halt('rack-2')
     await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
@@ -264,8 +264,8 @@ describe('the alert webhook', () => {
   it('is served by the leader, and followers do not poll the leader on every check', async () => {
     const cluster = new Cluster()
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
-    const notices = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })
-    await hasLooked(notices, cluster, 'rack-1')
+    const delivery = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })
+    await hasLooked(delivery, cluster, 'rack-1')
     const { looks } = cluster
     await eventually(() => expect(cluster.looks).toBeGreaterThan(looks + 10))
     expect(cluster.asked).toBeLessThan(2)
@@ -275,10 +275,10 @@ describe('the alert webhook', () => {
     const cluster = new Cluster()
     const to = url()
     receiver.close()
-    const notices = start(cluster, { to })
-    await hasLooked(notices, cluster, 'rack-1')
-    await eventually(() => expect(notices.problems()).toMatchObject([{ code: 'events.untold' }]))
-    const [problem] = notices.problems()
+    const delivery = start(cluster, { to })
+    await hasLooked(delivery, cluster, 'rack-1')
+    await eventually(() => expect(delivery.problems()).toMatchObject([{ code: 'events.untold' }]))
+    const [problem] = delivery.problems()
     expect(problem?.message).toMatch(/^cannot send events to 127\.0\.0\.1:\d+: connection refused$/)
     expect(problem?.hint).toContain('muster.events.webhook')
   })

@@ -109,9 +109,9 @@ describe('a backup file', () => {
     ['is truncated inside its header', (bytes: Buffer) => bytes.subarray(0, 40)],
     ['has unrelated content', () => Buffer.from('hello')],
     ['is empty', () => Buffer.alloc(0)],
-  ])('that %s is reported as damaged', async (_, spoil) => {
+  ])('that %s is reported as damaged', async (_, corrupt) => {
     const { path } = await backupIn(temporary())
-    writeFileSync(path, spoil(readFileSync(path)))
+    writeFileSync(path, corrupt(readFileSync(path)))
     await expect(checkBackup(path, 'first')).rejects.toThrow(BackupError)
     await expect(checkBackup(path, 'first')).rejects.toThrow(/first is damaged/)
   })

@@ -19,16 +19,16 @@ describe('daily backups by default', () => {
 
   it('are not enabled on a joining machine until another server reports them as enabled', async () => {
     const directory = join(temporary(), 'backups')
-    const habit = new DefaultSchedule(directory, true)
-    await habit.noteCluster(false)
-    expect(habit.isDaily).toBe(false)
-    await habit.becomeDaily()
+    const schedule = new DefaultSchedule(directory, true)
+    await schedule.noteCluster(false)
+    expect(schedule.isDaily).toBe(false)
+    await schedule.becomeDaily()
     expect(new DefaultSchedule(directory, false).isDaily).toBe(true)
   })
 
   it('are not enabled on a machine that was already a member before the update', async () => {
-    const habit = new DefaultSchedule(temporary(), false)
-    await habit.noteCluster(true)
-    expect(habit.isDaily).toBe(false)
+    const schedule = new DefaultSchedule(temporary(), false)
+    await schedule.noteCluster(true)
+    expect(schedule.isDaily).toBe(false)
   })
 })

@@ -11,7 +11,7 @@ import { backupIn, GENESIS, temporary } from './fixtures.ts'
 const CLUSTER = { id: GENESIS, self: { name: 'rack-1' }, servers: [{ name: 'rack-1', alive: true }] }
 
 /** The destination folder does not exist yet. */
-async function ground(names: readonly string[], keep = 8) {
+async function setUp(names: readonly string[], keep = 8) {
   const directory = join(temporary(), 'usb')
   const place = new BackupFolder('usb', directory, false)
   const local = new BackupFolder('here', join(temporary(), 'backups'), true)
@@ -38,7 +38,7 @@ async function ground(names: readonly string[], keep = 8) {
 }
 
 it('an off-site location receives all missed backups when it returns, with a warning until then', async () => {
-  const { directory, backups, outside, told, there } = await ground(['a', 'b', 'c'])
+  const { directory, backups, outside, told, there } = await setUp(['a', 'b', 'c'])
   for (const backup of backups) await outside.put(CLUSTER, backup)
   expect(told()).toMatchObject([
     {
@@ -54,7 +54,7 @@ it('an off-site location receives all missed backups when it returns, with a war
 })
 
 it('an off-site location receives no more backups than the retention count', async () => {
-  const { directory, backups, outside, told, there } = await ground(['a', 'b', 'c'], 2)
+  const { directory, backups, outside, told, there } = await setUp(['a', 'b', 'c'], 2)
   mkdirSync(directory)
   await outside.retryMissing(CLUSTER)
   await outside.put(CLUSTER, backups[0] ?? expect.fail())
@@ -62,7 +62,7 @@ it('an off-site location receives no more backups than the retention count', asy
 })
 
 it('a different off-site backup with the same name is kept, and does not block other copies', async () => {
-  const { directory, place, outside, told, there } = await ground(['a', 'b'])
+  const { directory, place, outside, told, there } = await setUp(['a', 'b'])
   mkdirSync(directory)
   const theirs = await backupIn(temporary(), 'b')
   await place.put(theirs, theirs.path)

@@ -29,7 +29,7 @@ function write(path: string, text: string): void {
 const markerText = (marker: Marker): string => JSON.stringify({ version: 1, ...marker })
 
 describe('a k3s server’s data', () => {
-  function ground(marker: Marker) {
+  function setUp(marker: Marker) {
     const server = join(temporary(), 'server')
     const path = join(server, 'muster.json')
     write(path, markerText(marker))
@@ -39,7 +39,7 @@ describe('a k3s server’s data', () => {
   }
 
   it('is put back after an interrupted restore, even by a later attempt', async () => {
-    const { server, undo, data } = ground({ genesis: OWN, epoch: 1 })
+    const { server, undo, data } = setUp({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     write(join(server, 'db/data'), 'half of a backup')
     await undo({ genesis: OWN, epoch: 3 })
@@ -47,7 +47,7 @@ describe('a k3s server’s data', () => {
   })
 
   it('is not reverted if the restore finished or the saved copy belongs to another cluster', async () => {
-    const { server, path, undo, data } = ground({ genesis: OWN, epoch: 1 })
+    const { server, path, undo, data } = setUp({ genesis: OWN, epoch: 1 })
     await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
     write(join(server, 'db/data'), 'of today')
     write(path, markerText({ genesis: OWN, epoch: 2 }))
@@ -83,7 +83,7 @@ describe('a k3s server’s data', () => {
 })
 
 describe('a k0s server’s data', () => {
-  function ground() {
+  function setUp() {
     const root = temporary()
     const paths: K0sPaths = k0sPaths({
       directory: join(root, 'state'),
@@ -131,7 +131,7 @@ describe('a k0s server’s data', () => {
   }
 
   it('is put back after an interrupted restore, so that another restore or a join can start', async () => {
-    const { paths, restore, data } = ground()
+    const { paths, restore, data } = setUp()
     await expect(restore(2, 1)).rejects.toThrow(/power/)
     expect(readMarker(paths.marker)?.genesis).toBe(OTHER)
     expect(await undoOfK0s(paths, { genesis: OWN })).toBe(true)

@@ -43,18 +43,18 @@ describe('the backup schedule', () => {
 
   it('gives each server its own time window, and rotates the first server daily', () => {
     const servers = ['c', 'a', 'b'].map(nodeId)
-    const turnsOn = (due: number, since: number, afterMs: number): string[] =>
+    const windowsOn = (due: number, since: number, afterMs: number): string[] =>
       servers.filter((self) =>
         isOwnWindow(NIGHTLY, due, since, self, servers, Math.max(due, since) + afterMs),
       )
     const days = ['18T03:00', '19T03:00', '20T03:00'].map(at)
-    const first = days.map((due) => turnsOn(due, 0, 0))
+    const first = days.map((due) => windowsOn(due, 0, 0))
     expect(first.map(({ length }) => length)).toEqual([1, 1, 1])
     expect(new Set(first.flat()).size).toBe(3)
-    expect(turnsOn(at('20T03:00'), 0, BACKUP_WINDOW_MS)).toHaveLength(2)
-    expect(turnsOn(at('20T03:00'), 0, 2 * BACKUP_WINDOW_MS)).toHaveLength(3)
+    expect(windowsOn(at('20T03:00'), 0, BACKUP_WINDOW_MS)).toHaveLength(2)
+    expect(windowsOn(at('20T03:00'), 0, 2 * BACKUP_WINDOW_MS)).toHaveLength(3)
     // All servers have just started, long after the backup was due.
-    expect(turnsOn(at('20T03:00'), at('20T12:00'), 0)).toEqual(first[2])
+    expect(windowsOn(at('20T03:00'), at('20T12:00'), 0)).toEqual(first[2])
     expect(isOwnWindow(NIGHTLY, 0, 0, nodeId('d'), servers, at('20T03:00'))).toBe(false)
   })
 

@@ -86,7 +86,7 @@ const make = (config: string, ...more: string[]): Promise<CommandResult> =>
 const load = (path = bundlePath()): Promise<CommandResult> =>
   run(['bundle', 'load', path, '--socket', lab().socket])
 
-async function startMachine(config: string, isFounded = false): Promise<Bundles> {
+async function startMachine(config: string, isFormed = false): Promise<Bundles> {
   const directory = join(lab().directory, 'content')
   content ??= await startContent({
     directory,
@@ -102,7 +102,7 @@ async function startMachine(config: string, isFounded = false): Promise<Bundles>
     content,
     configured,
     etcd,
-    planned: () => (isFounded ? configured : null),
+    planned: () => (isFormed ? configured : null),
     log: () => undefined,
   })
   lab().daemon.bundles = bundles
@@ -335,12 +335,12 @@ describe('muster bundle load', () => {
     ['that is not a bundle', 'is not a muster bundle', () => writeFileSync(bundlePath(), PROGRAM)],
     ['that is empty', 'is not a muster bundle', () => writeFileSync(bundlePath(), '')],
     ['that does not exist', 'cannot be read', () => execFileSync('rm', [bundlePath()])],
-  ])('and `bundle check` reject a file %s', async (_, why, spoil) => {
+  ])('and `bundle check` reject a file %s', async (_, why, corrupt) => {
     await lab().start()
     const config = configure()
     await make(config)
     await startMachine(config)
-    spoil()
+    corrupt()
     expect(await load()).toMatchObject({ code: 1, stderr: expect.stringContaining(why) })
     const checked = await run(['bundle', 'check', bundlePath(), '--json'])
     expect(checked.code).toBe(1)

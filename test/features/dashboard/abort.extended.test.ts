@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 const at = (path: string): string => JSON.stringify(join(import.meta.dirname, path))
 
 /** A command that waits for a child process, and cleans up when it is interrupted. */
-const verb = (cleaning: string): string => `
+const command = (cleaning: string): string => `
 import { execa } from 'execa'
 import { processIo } from ${at('../../../src/cli/terminal/io.ts')}
 const leaving = processIo().leaving()
@@ -21,7 +21,7 @@ console.log('clean')
 async function started(
   cleaning: string,
 ): Promise<{ child: ChildProcess; said: (word: string) => Promise<void> }> {
-  const child = spawn(process.execPath, ['--input-type=module-typescript', '-e', verb(cleaning)], {
+  const child = spawn(process.execPath, ['--input-type=module-typescript', '-e', command(cleaning)], {
     cwd: import.meta.dirname,
     stdio: ['pipe', 'pipe', 'inherit'],
   })

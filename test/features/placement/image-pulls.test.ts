@@ -69,11 +69,14 @@ it.each([
   ['ends if the registry is unreachable', waiting('ErrImagePull'), true, [], 'end'],
   ['ends if its machine is unreachable', waiting('ContainerCreating'), true, ['rack-3'], 'end'],
   ['is cancelled for a rollout', waiting('ContainerCreating'), false, [], 'end'],
-])('a running image pre-pull, even a previous leader’s, %s', async (_, status, mayPull, silent, kind) => {
-  const pulling = pod('pull', 'rack-3', { status, metadata: { name: PULL_POD, ownerReferences: [] } })
-  const index = await indexOf({ ...TILL, pods: [...TILL.pods, pulling] }, ...silent)
-  expect(nextPull(new Map(), index, mayPull, 0).action.kind).toBe(kind)
-})
+])(
+  'a running image pre-pull, even a previous leader’s, %s',
+  async (_, status, mayPull, unreachable, kind) => {
+    const pulling = pod('pull', 'rack-3', { status, metadata: { name: PULL_POD, ownerReferences: [] } })
+    const index = await indexOf({ ...TILL, pods: [...TILL.pods, pulling] }, ...unreachable)
+    expect(nextPull(new Map(), index, mayPull, 0).action.kind).toBe(kind)
+  },
+)
 
 it('a disk that is 70 % full gets no more images', () => {
   expect([0.69, 0.7].map((used) => hasRoomForImages({ disks: [{ path: '/', used }] }))).toEqual([true, false])

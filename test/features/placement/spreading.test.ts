@@ -35,8 +35,8 @@ class Leader {
   now = 0
 
   /** Checks the pods every ten seconds, and returns the actions taken. */
-  async sees(seconds: number, lists: Lists = {}, ...silent: string[]): Promise<string[]> {
-    const index = await indexOf({ ...CROWDED, ...lists }, ...silent)
+  async sees(seconds: number, lists: Lists = {}, ...unreachable: string[]): Promise<string[]> {
+    const index = await indexOf({ ...CROWDED, ...lists }, ...unreachable)
     const done: string[] = []
     for (const end = this.now + 1_000 * seconds; this.now < end; this.now += 10_000) {
       const { state, actions } = spreadApps(this.state, index, this.now)

@@ -28,7 +28,7 @@ const rolloutOf = (number: number, more: Partial<StatusRollout> = {}): StatusRol
 })
 
 /** A cluster with one Rollout resource, whose spec the test changes. */
-class Stage {
+class Fixture {
   resource: RolloutResource
   seen: RolloutClusterState = { index: 40, rollout: null, history: [], at: '2026-12-18T00:00:00Z' }
   known: StepOutcomes = NOTHING
@@ -70,7 +70,7 @@ class Stage {
   }
 
   /** Simulates that the current generation's command produced this rollout. */
-  obeyed(rollout: StatusRollout): void {
+  applied(rollout: StatusRollout): void {
     this.known = { ...this.known, answer: { ok: true, message: 'done', hint: null, later: false } }
     this.see(rollout)
   }
@@ -81,34 +81,34 @@ class Stage {
 }
 
 /** Returns a resource whose first rollout, number 4, is running. */
-function begun(spec: object = {}): Stage {
-  const stage = new Stage(spec)
-  stage.settle()
-  stage.obeyed(rolloutOf(4))
-  stage.settle()
-  return stage
+function begun(spec: object = {}): Fixture {
+  const world = new Fixture(spec)
+  world.settle()
+  world.applied(rolloutOf(4))
+  world.settle()
+  return world
 }
 
-const lineOf = (stage: Stage, index: number): HistoryEntry => ({
+const lineOf = (world: Fixture, index: number): HistoryEntry => ({
   index,
   term: 1,
   at: null,
   cause: 'upgrade-begun',
   node: null,
   text: '',
-  by: { who: orderedBy(stage.resource), where: 'rack-1', why: null },
+  by: { who: orderedBy(world.resource), where: 'rack-1', why: null },
 })
 
 describe('a new Rollout resource', () => {
   it('records the plan index first, and then requests the upgrade with its own idempotency key', () => {
-    const stage = new Stage({ version: 'v2', canary: 1, healthDeadline: '90s', why: 'a new kernel' })
-    expect(stage.step()).toMatchObject({
+    const world = new Fixture({ version: 'v2', canary: 1, healthDeadline: '90s', why: 'a new kernel' })
+    expect(world.step()).toMatchObject({
       status: { phase: 'Pending', order: { generation: 1, index: 40 } },
       next: null,
     })
-    stage.see(null)
+    world.see(null)
     const image = { digest: DIGEST, arch: null, size: null, source: 'https://files.example/os-v2.img' }
-    expect(stage.step().next).toMatchObject({
+    expect(world.step().next).toMatchObject({
       kind: 'order',
       once: { name: 'u-1 1', index: 40 },
       why: 'a new kernel',
@@ -121,70 +121,70 @@ describe('a new Rollout resource', () => {
   })
 
   it('does not repeat a command that a previous leader already ran', () => {
-    const stage = new Stage()
-    stage.step()
-    stage.see(rolloutOf(4), lineOf(stage, 41))
-    expect(stage.settle()).toMatchObject({
+    const world = new Fixture()
+    world.step()
+    world.see(rolloutOf(4), lineOf(world, 41))
+    expect(world.settle()).toMatchObject({
       status: { observedGeneration: 1, rollout: 4, phase: 'Running' },
       next: null,
     })
   })
 
   it('starts its upgrade even if an older resource of the same name is in the history', () => {
-    const stage = new Stage()
-    stage.see(null, lineOf(stage, 12))
-    expect(stage.settle().next?.kind).toBe('order')
+    const world = new Fixture()
+    world.see(null, lineOf(world, 12))
+    expect(world.settle().next?.kind).toBe('order')
   })
 
   it('with a container image first converts that image, once', () => {
-    const stage = new Stage({ images: ['docker://registry.example/os:v2'], architectures: ['arm64'] })
-    const { next, status } = stage.settle()
+    const world = new Fixture({ images: ['docker://registry.example/os:v2'], architectures: ['arm64'] })
+    const { next, status } = world.settle()
     expect(next).toEqual({
       kind: 'image',
       wanted: { source: 'docker://registry.example/os:v2', architectures: ['arm64'], signature: null },
     })
     expect(status.order).toBeUndefined()
     const images = [{ digest: DIGEST, arch: 'arm64', size: 7, source: null, signature: null }]
-    stage.known = { ...NOTHING, image: { ok: true, version: 'os:v2', images } }
-    expect(stage.settle().next).toMatchObject({ command: { target: { version: 'os:v2', images } } })
-    stage.known = { ...NOTHING, image: { ok: false, message: 'no such tag', hint: 'look' } }
-    expect(stage.settle().status).toMatchObject({
+    world.known = { ...NOTHING, image: { ok: true, version: 'os:v2', images } }
+    expect(world.settle().next).toMatchObject({ command: { target: { version: 'os:v2', images } } })
+    world.known = { ...NOTHING, image: { ok: false, message: 'no such tag', hint: 'look' } }
+    expect(world.settle().status).toMatchObject({
       phase: 'Refused',
       message: expect.stringContaining('no such tag'),
     })
   })
 
   it('with an OS-specific `ref:` image first resolves that reference', () => {
-    const stage = new Stage({ images: ['ref:dup'] })
+    const world = new Fixture({ images: ['ref:dup'] })
     const wanted = { source: 'ref:dup', architectures: [], signature: null }
-    expect(stage.settle().next).toEqual({ kind: 'image', wanted })
+    expect(world.settle().next).toEqual({ kind: 'image', wanted })
   })
 
   it('waits for a machine that is mid-step, and for a Kubernetes rollout', () => {
-    const stage = new Stage()
-    stage.see(rolloutOf(3, { nodes: [node('rack-1', 'changing')] }))
-    expect(stage.settle()).toMatchObject({
+    const world = new Fixture()
+    world.see(rolloutOf(3, { nodes: [node('rack-1', 'changing')] }))
+    expect(world.settle()).toMatchObject({
       status: { phase: 'Pending', message: expect.stringContaining('rack-1') },
       next: null,
     })
-    expect(stage.status.order).toBeUndefined()
-    stage.see(rolloutOf(3, { kind: 'distribution' }))
-    expect(stage.settle().status.message).toContain('Kubernetes rollout')
-    stage.see(rolloutOf(3, { kind: 'distribution', state: 'done' }))
-    expect(stage.settle().next?.kind).toBe('order')
+    expect(world.status.order).toBeUndefined()
+    world.see(rolloutOf(3, { kind: 'distribution' }))
+    expect(world.settle().status.message).toContain('Kubernetes rollout')
+    world.see(rolloutOf(3, { kind: 'distribution', state: 'done' }))
+    expect(world.settle().next?.kind).toBe('order')
   })
 
   it('shows the reason for a permanent refusal, and does not retry', () => {
-    const stage = new Stage()
-    stage.settle()
+    const world = new Fixture()
+    world.settle()
     const answer = {
       ok: false,
       message: 'with 1 server there is no quorum',
       hint: 'add servers',
       later: false,
     }
-    stage.known = { ...NOTHING, answer }
-    const { status, next } = stage.settle()
+    world.known = { ...NOTHING, answer }
+    const { status, next } = world.settle()
     expect(next).toBeNull()
     expect(status).toMatchObject({
       phase: 'Refused',
@@ -195,16 +195,16 @@ describe('a new Rollout resource', () => {
         { type: 'Stalled', status: 'True', reason: 'Refused' },
       ],
     })
-    stage.known = NOTHING
-    expect(stage.settle().next).toBeNull()
+    world.known = NOTHING
+    expect(world.settle().next).toBeNull()
   })
 
   it('retries the same command after a temporary refusal', () => {
-    const stage = new Stage()
-    const first = stage.settle().next
-    stage.known = { ...NOTHING, answer: { ok: false, message: 'no leader', hint: null, later: true } }
-    stage.see(null)
-    expect(stage.settle()).toMatchObject({ status: { phase: 'Pending', message: 'no leader' }, next: first })
+    const world = new Fixture()
+    const first = world.settle().next
+    world.known = { ...NOTHING, answer: { ok: false, message: 'no leader', hint: null, later: true } }
+    world.see(null)
+    expect(world.settle()).toMatchObject({ status: { phase: 'Pending', message: 'no leader' }, next: first })
   })
 
   it.each([
@@ -215,16 +215,16 @@ describe('a new Rollout resource', () => {
     ['two container images', { images: ['docker://a/b', 'docker://a/c'] }, /must be the only one/],
     ['more signatures than images', { signatures: ['a', 'b'] }, /one signature per image/],
   ])('with %s is refused with an explanation', (_, spec, words) => {
-    const { status, next } = new Stage(spec).settle()
+    const { status, next } = new Fixture(spec).settle()
     expect(next).toBeNull()
     expect(status).toMatchObject({ phase: 'Refused', message: expect.stringMatching(words) })
   })
 
   it('in state Paused starts nothing until it is set to Running', () => {
-    const stage = new Stage({ state: 'Paused' })
-    expect(stage.settle()).toMatchObject({ status: { phase: 'Paused', observedGeneration: 1 }, next: null })
-    stage.change({ state: 'Running' })
-    expect(stage.settle().next).toMatchObject({ command: { verb: 'upgrade' } })
+    const world = new Fixture({ state: 'Paused' })
+    expect(world.settle()).toMatchObject({ status: { phase: 'Paused', observedGeneration: 1 }, next: null })
+    world.change({ state: 'Running' })
+    expect(world.settle().next).toMatchObject({ command: { verb: 'upgrade' } })
   })
 })
 
@@ -239,27 +239,27 @@ describe('a running Rollout resource', () => {
   })
 
   it('is Ready when all eligible nodes are upgraded, and lists skipped nodes', () => {
-    const stage = begun()
+    const world = begun()
     const nodes = [node('rack-1', 'done'), node('rack-2', 'skipped', 'has no A/B slots')]
-    stage.see(rolloutOf(4, { state: 'done', nodes }))
-    const { status } = stage.settle()
+    world.see(rolloutOf(4, { state: 'done', nodes }))
+    const { status } = world.settle()
     expect(status).toMatchObject({ phase: 'Done', done: '1/1' })
     expect(status.nodes?.[0]).toMatchObject({ name: 'rack-2', state: 'skipped' })
     expect(status.conditions?.[0]).toMatchObject({ type: 'Ready', status: 'True' })
   })
 
   it('updates lastTransitionTime only when a condition changes', () => {
-    const stage = begun()
+    const world = begun()
     const since = (): (string | undefined)[] =>
-      stage.status.conditions?.map(({ lastTransitionTime }) => lastTransitionTime) ?? []
+      world.status.conditions?.map(({ lastTransitionTime }) => lastTransitionTime) ?? []
     const first = since()
-    stage.seen = { ...stage.seen, at: '2026-12-18T01:00:00Z' }
-    stage.settle()
+    world.seen = { ...world.seen, at: '2026-12-18T01:00:00Z' }
+    world.settle()
     expect(since()).toEqual(first)
-    stage.see(rolloutOf(4, { state: 'done' }))
-    stage.settle()
+    world.see(rolloutOf(4, { state: 'done' }))
+    world.settle()
     expect(since()).toEqual(['2026-12-18T01:00:00Z', first[1]])
-    expect(stage.status.conditions?.[0]).toMatchObject({ type: 'Ready', status: 'True', reason: 'Done' })
+    expect(world.status.conditions?.[0]).toMatchObject({ type: 'Ready', status: 'True', reason: 'Done' })
   })
 
   it.each([
@@ -267,11 +267,11 @@ describe('a running Rollout resource', () => {
     ['Aborted', 'abort'],
     ['RolledBack', 'rollback'],
   ])('that is set to %s sends the %s command once', (state, to) => {
-    const stage = begun()
-    stage.change({ state })
-    expect(stage.settle().next).toMatchObject({ command: { verb: 'rollout', to }, once: { name: 'u-1 2' } })
-    stage.obeyed(rolloutOf(to === 'rollback' ? 5 : 4, { state: to === 'pause' ? 'paused' : 'running' }))
-    expect(stage.settle()).toMatchObject({ status: { observedGeneration: 2 }, next: null })
+    const world = begun()
+    world.change({ state })
+    expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to }, once: { name: 'u-1 2' } })
+    world.applied(rolloutOf(to === 'rollback' ? 5 : 4, { state: to === 'pause' ? 'paused' : 'running' }))
+    expect(world.settle()).toMatchObject({ status: { observedGeneration: 2 }, next: null })
   })
 
   it.each([
@@ -279,68 +279,68 @@ describe('a running Rollout resource', () => {
     ['Aborted', 'abort'],
     ['RolledBack', 'rollback'],
   ])('that is set to %s during a Kubernetes rollout sends the %s command afterwards', (state, to) => {
-    const stage = begun()
-    stage.see(rolloutOf(3, { kind: 'distribution' }))
-    stage.change({ state })
-    expect(stage.settle()).toMatchObject({
+    const world = begun()
+    world.see(rolloutOf(3, { kind: 'distribution' }))
+    world.change({ state })
+    expect(world.settle()).toMatchObject({
       status: { phase: 'Pending', message: expect.stringMatching(/^waiting for/), observedGeneration: 1 },
       next: null,
     })
-    stage.see(rolloutOf(4))
-    expect(stage.settle().next).toMatchObject({ command: { verb: 'rollout', to } })
+    world.see(rolloutOf(4))
+    expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to } })
   })
 
   it('shows the reason for a halt, and resumes when `resume` is incremented', () => {
-    const stage = begun()
-    stage.see(rolloutOf(4, { state: 'halted', reason: 'rack-2: died' }))
-    expect(stage.settle().status).toMatchObject({
+    const world = begun()
+    world.see(rolloutOf(4, { state: 'halted', reason: 'rack-2: died' }))
+    expect(world.settle().status).toMatchObject({
       phase: 'Halted',
       message: expect.stringContaining('rack-2: died'),
       conditions: [{ status: 'False' }, { type: 'Stalled', status: 'True' }],
     })
-    stage.change({ resume: 1 })
-    expect(stage.settle().next).toMatchObject({ command: { verb: 'rollout', to: 'resume' } })
+    world.change({ resume: 1 })
+    expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to: 'resume' } })
   })
 
   it('updates the rollout when its limits change, and starts a new one when its images change', () => {
-    const stage = begun()
-    stage.change({ maxUnavailable: 3, window: '02:00-05:00' })
+    const world = begun()
+    world.change({ maxUnavailable: 3, window: '02:00-05:00' })
     const limits = {
       maxUnavailable: 3,
       window: '02:00-05:00',
       acceptDowntime: false,
       healthDeadlineMs: 600_000,
     }
-    expect(stage.settle().next).toMatchObject({ command: { verb: 'rollout', to: 'limit', limits } })
-    stage.obeyed(rolloutOf(4))
-    expect(stage.settle()).toMatchObject({ status: { observedGeneration: 2, phase: 'Running' }, next: null })
-    stage.change({ images: [`https://files.example/os-v3.img@sha256:${'b'.repeat(64)}`] })
-    expect(stage.settle().next).toMatchObject({ command: { verb: 'upgrade' }, once: { name: 'u-1 3' } })
+    expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to: 'limit', limits } })
+    world.applied(rolloutOf(4))
+    expect(world.settle()).toMatchObject({ status: { observedGeneration: 2, phase: 'Running' }, next: null })
+    world.change({ images: [`https://files.example/os-v3.img@sha256:${'b'.repeat(64)}`] })
+    expect(world.settle().next).toMatchObject({ command: { verb: 'upgrade' }, once: { name: 'u-1 3' } })
   })
 
   it('becomes Superseded by a later rollout, and does not affect that rollout', () => {
-    const stage = begun()
-    stage.see(rolloutOf(5))
-    expect(stage.settle().status).toMatchObject({ phase: 'Superseded', nodes: [] })
+    const world = begun()
+    world.see(rolloutOf(5))
+    expect(world.settle().status).toMatchObject({ phase: 'Superseded', nodes: [] })
     for (const spec of [
       { state: 'Aborted' },
       { state: 'Running' },
       { why: 'a better text' },
       { resume: 1 },
     ]) {
-      stage.change(spec)
-      expect(stage.settle()).toMatchObject({ status: { phase: 'Superseded' }, next: null })
+      world.change(spec)
+      expect(world.settle()).toMatchObject({ status: { phase: 'Superseded' }, next: null })
     }
-    stage.change({ images: [`https://files.example/os-v3.img@sha256:${'b'.repeat(64)}`] })
-    expect(stage.settle().next).toMatchObject({ command: { verb: 'upgrade' } })
+    world.change({ images: [`https://files.example/os-v3.img@sha256:${'b'.repeat(64)}`] })
+    expect(world.settle().next).toMatchObject({ command: { verb: 'upgrade' } })
   })
 
   it('reports an invalid spec change while its rollout continues', () => {
-    const stage = begun()
-    stage.change({ images: ['nonsense'] })
-    expect(stage.settle().status).toMatchObject({ phase: 'Refused', rollout: 4, done: '1/2' })
-    stage.change({ images: [IMAGE] })
-    expect(stage.settle()).toMatchObject({ status: { phase: 'Running' }, next: null })
+    const world = begun()
+    world.change({ images: ['nonsense'] })
+    expect(world.settle().status).toMatchObject({ phase: 'Refused', rollout: 4, done: '1/2' })
+    world.change({ images: [IMAGE] })
+    expect(world.settle()).toMatchObject({ status: { phase: 'Running' }, next: null })
   })
 })
 
@@ -349,79 +349,79 @@ describe('a halted or paused Rollout resource', () => {
   const CANARY = { state: 'paused', reason: 'rack-1 runs it: look at it' } as const
 
   /** Returns the command that this spec change produces. */
-  const orderedBy = (stage: Stage, spec: object): unknown => {
-    stage.settle()
-    stage.change(spec)
-    const { next } = stage.settle()
+  const orderedBy = (world: Fixture, spec: object): unknown => {
+    world.settle()
+    world.change(spec)
+    const { next } = world.settle()
     if (next?.kind !== 'order') return next
     return next.command.verb === 'rollout' ? next.command.to : next.command.verb
   }
 
   it.each([HALTED, CANARY])('resumes only when `resume` is incremented: $state', (held) => {
-    const stage = begun()
-    stage.see(rolloutOf(4, held))
-    expect(orderedBy(stage, { why: 'a better text' })).toBeNull()
-    expect(orderedBy(stage, { window: '02:00-05:00' })).toBe('limit')
-    stage.obeyed(rolloutOf(4, held))
-    expect(orderedBy(stage, { resume: 1 })).toBe('resume')
-    stage.obeyed(rolloutOf(4))
-    stage.settle()
-    stage.see(rolloutOf(4, held))
-    expect(orderedBy(stage, { why: 'the best text' })).toBeNull()
-    expect(orderedBy(stage, { resume: 0 })).toBeNull()
-    expect(orderedBy(stage, { resume: 1 })).toBe('resume')
+    const world = begun()
+    world.see(rolloutOf(4, held))
+    expect(orderedBy(world, { why: 'a better text' })).toBeNull()
+    expect(orderedBy(world, { window: '02:00-05:00' })).toBe('limit')
+    world.applied(rolloutOf(4, held))
+    expect(orderedBy(world, { resume: 1 })).toBe('resume')
+    world.applied(rolloutOf(4))
+    world.settle()
+    world.see(rolloutOf(4, held))
+    expect(orderedBy(world, { why: 'the best text' })).toBeNull()
+    expect(orderedBy(world, { resume: 0 })).toBeNull()
+    expect(orderedBy(world, { resume: 1 })).toBe('resume')
   })
 
   it('suggests `muster lock break` if a machine that is down blocks the rollback', () => {
-    const stage = begun()
+    const world = begun()
     const nodes = [node('rack-2', 'changing', 'is down: it is rebooting, or does not come up')]
-    stage.see(rolloutOf(4, { ...HALTED, nodes }))
-    expect(orderedBy(stage, { state: 'RolledBack' })).toBeNull()
-    expect(stage.settle().status.message).toMatch(/^waiting for rack-2 .*`muster lock break`$/)
+    world.see(rolloutOf(4, { ...HALTED, nodes }))
+    expect(orderedBy(world, { state: 'RolledBack' })).toBeNull()
+    expect(world.settle().status.message).toMatch(/^waiting for rack-2 .*`muster lock break`$/)
   })
 
   it('that was paused by `state` resumes when that is set to Running', () => {
-    const stage = begun()
-    expect(orderedBy(stage, { state: 'Paused' })).toBe('pause')
-    stage.obeyed(rolloutOf(4, { state: 'paused' }))
-    expect(stage.settle().status.message).toContain('set `state: Running`')
-    expect(orderedBy(stage, { state: 'Running' })).toBe('resume')
+    const world = begun()
+    expect(orderedBy(world, { state: 'Paused' })).toBe('pause')
+    world.applied(rolloutOf(4, { state: 'paused' }))
+    expect(world.settle().status.message).toContain('set `state: Running`')
+    expect(orderedBy(world, { state: 'Running' })).toBe('resume')
   })
 
   it('that failed is not resumed by toggling `state`, unless `resume` was incremented too', () => {
-    const stage = begun()
-    stage.see(rolloutOf(4, HALTED))
-    expect(orderedBy(stage, { state: 'Paused' })).toBeNull()
-    expect(orderedBy(stage, { state: 'Running' })).toBeNull()
-    expect(orderedBy(stage, { state: 'Paused', resume: 1 })).toBeNull()
-    expect(orderedBy(stage, { state: 'Running' })).toBe('resume')
+    const world = begun()
+    world.see(rolloutOf(4, HALTED))
+    expect(orderedBy(world, { state: 'Paused' })).toBeNull()
+    expect(orderedBy(world, { state: 'Running' })).toBeNull()
+    expect(orderedBy(world, { state: 'Paused', resume: 1 })).toBeNull()
+    expect(orderedBy(world, { state: 'Running' })).toBe('resume')
   })
 
   it('restarts after an abort through its own spec, but not after an external abort', () => {
-    const stage = begun()
-    stage.see(rolloutOf(4, { state: 'aborted' }))
-    expect(orderedBy(stage, { why: 'a better text' })).toBeNull()
-    expect(orderedBy(stage, { state: 'Aborted' })).toBeNull()
-    expect(orderedBy(stage, { state: 'Running' })).toBe('upgrade')
+    const world = begun()
+    world.see(rolloutOf(4, { state: 'aborted' }))
+    expect(orderedBy(world, { why: 'a better text' })).toBeNull()
+    expect(orderedBy(world, { state: 'Aborted' })).toBeNull()
+    expect(orderedBy(world, { state: 'Running' })).toBe('upgrade')
   })
 
   it('resumes a rollback when `resume` is incremented, and restarts it after an abort through its spec', () => {
-    const stage = begun()
-    expect(orderedBy(stage, { state: 'RolledBack' })).toBe('rollback')
-    stage.obeyed(rolloutOf(5, { ...HALTED, isBack: true }))
-    expect(orderedBy(stage, { why: 'a better text' })).toBeNull()
-    expect(orderedBy(stage, { resume: 1 })).toBe('resume')
-    stage.obeyed(rolloutOf(5, { isBack: true }))
-    expect(orderedBy(stage, { state: 'Aborted' })).toBe('abort')
-    stage.obeyed(rolloutOf(5, { state: 'aborted', isBack: true }))
-    expect(orderedBy(stage, { state: 'RolledBack' })).toBe('rollback')
-    stage.obeyed(rolloutOf(6, { isBack: true }))
-    expect(orderedBy(stage, { state: 'Running' })).toBe('upgrade')
+    const world = begun()
+    expect(orderedBy(world, { state: 'RolledBack' })).toBe('rollback')
+    world.applied(rolloutOf(5, { ...HALTED, isBack: true }))
+    expect(orderedBy(world, { why: 'a better text' })).toBeNull()
+    expect(orderedBy(world, { resume: 1 })).toBe('resume')
+    world.applied(rolloutOf(5, { isBack: true }))
+    expect(orderedBy(world, { state: 'Aborted' })).toBe('abort')
+    world.applied(rolloutOf(5, { state: 'aborted', isBack: true }))
+    expect(orderedBy(world, { state: 'RolledBack' })).toBe('rollback')
+    world.applied(rolloutOf(6, { isBack: true }))
+    expect(orderedBy(world, { state: 'Running' })).toBe('upgrade')
   })
 })
 
 it('the history names the Rollout resource and its generation, truncated to 64 characters', () => {
-  const { resource } = new Stage()
+  const { resource } = new Fixture()
   expect(orderedBy(resource)).toBe('Kubernetes, Rollout os (1)')
   const long = { ...resource, metadata: { ...resource.metadata, name: 'x'.repeat(253) } }
   expect(orderedBy(long)).toMatch(/^Kubernetes, Rollout x+ \(1\)$/)

@@ -16,10 +16,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 
-const CARD = '52:54:00:00:00:07'
+const MAC = '52:54:00:00:00:07'
 const SECTORS = 8_192
 const IMAGE_ID = 'ab'.repeat(16)
-const SETTINGS = `set -f; MIB=1048576 PATIENCE=300 STICK=muster-image image_mib=2 image_id=${IMAGE_ID} efi_at=1048576 mark=1a2b3c4d card=${CARD} named=''`
+const SETTINGS = `set -f; MIB=1048576 PATIENCE=300 STICK=muster-image image_mib=2 image_id=${IMAGE_ID} efi_at=1048576 mark=1a2b3c4d card=${MAC} named=''`
 const installer = readFileSync('config/installer/init.sh', 'utf8')
 const functions = installer
   .slice(installer.indexOf('find_stick() {'), installer.indexOf('# fetch WHERE'))
@@ -32,7 +32,7 @@ beforeEach(() => {
   root = mkdtempSync(join(tmpdir(), 'muster-disks-'))
   for (const at of ['bin', 'dev', 'sys/class/net/eth0', 'sys/block'])
     mkdirSync(join(root, at), { recursive: true })
-  writeFileSync(join(root, 'sys/class/net/eth0/address'), `${CARD}\n`)
+  writeFileSync(join(root, 'sys/class/net/eth0/address'), `${MAC}\n`)
   execFileSync('busybox', ['--install', '-s', join(root, 'bin')])
 })
 afterEach(() => rmSync(root, { recursive: true }))
@@ -117,9 +117,9 @@ it('the installer finds a USB stick that appears late, and does not treat it as 
 it('--wipe with a MAC address erases the disk that the installer reported, not one that appeared later', () => {
   addDisk('sda', 'photos')
   addDisk('nvme0n1', 'letters', { at: 'late' })
-  const named = `named=${CARD}; choose && echo "takes $disk"`
+  const named = `named=${MAC}; choose && echo "takes $disk"`
   expect(run(`choose || echo "$why"; mv late sys/block/nvme0n1; ${named}`)).toMatch(
-    new RegExp(`To delete what is on sda .*--wipe ${CARD}\ntakes sda\n$`),
+    new RegExp(`To delete what is on sda .*--wipe ${MAC}\ntakes sda\n$`),
   )
 })
 
@@ -184,7 +184,7 @@ it('--wipe reinstalls the same image once, on the disk that already has it', () 
   addDisk('nvme0n1', '')
   writeFileSync(join(root, 'sys/block/nvme0n1/serial'), 'FAST\n')
   const chosen = 'choose && echo "takes $disk" || echo "$state"'
-  expect(run(`${chosen}; named=fast; ${chosen}; named=${CARD}; ${chosen}; put_mark sda; ${chosen}`)).toBe(
+  expect(run(`${chosen}; named=fast; ${chosen}; named=${MAC}; ${chosen}; put_mark sda; ${chosen}`)).toBe(
     'installed\ninstalled\ntakes sda\ninstalled\n',
   )
 })

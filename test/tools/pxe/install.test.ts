@@ -12,7 +12,7 @@ import { sharedAddressWarning } from '../../../src/tools/pxe/network-interface.t
 import { piecesOf } from '../../../src/tools/pxe/pieces.ts'
 
 const MIB = 1024 * 1024
-const CARD = '52:54:00:00:00:07'
+const MAC = '52:54:00:00:00:07'
 
 let directory: string
 let path: string
@@ -97,9 +97,9 @@ it.each([
   ['192.0.2.130', expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)')],
 ])(
   'the install server warns in advance only if %s cannot be the shared address on its network',
-  (shared, remark) => {
+  (shared, warning) => {
     const nic = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
-    expect(sharedAddressWarning(shared, nic)).toEqual(remark)
+    expect(sharedAddressWarning(shared, nic)).toEqual(warning)
   },
 )
 
@@ -120,7 +120,7 @@ describe('network boot tracking', () => {
   }
   const asks = (kind: string): readonly string[] => [
     `dnsmasq-dhcp[7]: 1365568864 vendor class: PXEClient:Arch:${kind}:UNDI:002001`,
-    `dnsmasq-dhcp[7]: 1365568864 PXE(br0) ${CARD} proxy`,
+    `dnsmasq-dhcp[7]: 1365568864 PXE(br0) ${MAC} proxy`,
   ]
 
   it('follows a machine from its first DHCP request until it is installed', () => {
@@ -129,11 +129,11 @@ describe('network boot tracking', () => {
     hear(
       1,
       'dnsmasq-dhcp[7]: 0 vendor class: PXEClient',
-      `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} bios.0`,
+      `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${MAC} bios.0`,
       'dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/bios.0 to 192.0.2.87',
       'dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/vmlinuz to 192.0.2.87',
     )
-    const report = { card: CARD, address: '192.0.2.87' }
+    const report = { card: MAC, address: '192.0.2.87' }
     machines.reported({ ...report, state: 'writing', text: 'Installing on vda' }, 2)
     machines.reported({ ...report, state: 'writing', text: '42' }, 3)
     machines.reported({ ...report, state: 'installed', text: 'Installed.' }, 4)
@@ -162,7 +162,7 @@ describe('network boot tracking', () => {
 
   it('reports a machine whose CPU GRUB rejects, or whose installer never reports', () => {
     const { said, machines, hear } = follow()
-    hear(0, ...asks('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} bios.0`)
+    hear(0, ...asks('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${MAC} bios.0`)
     hear(1_000, loads('processor.cfg'))
     expect(said.at(-1)?.state).toBe('unfit')
     hear(2_000, loads('initrd'))
@@ -176,9 +176,9 @@ describe('network boot tracking', () => {
 
   it('suggests Secure Boot as the cause if a machine loads only the boot loader', () => {
     const { machines, hear } = follow()
-    hear(0, ...asks('00007'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} uefi.efi`, loads('uefi.efi'))
+    hear(0, ...asks('00007'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${MAC} uefi.efi`, loads('uefi.efi'))
     machines.expire(60_000)
-    expect(machines.all.get(CARD)).toMatchObject({
+    expect(machines.all.get(MAC)).toMatchObject({
       state: 'stuck',
       text: expect.stringContaining('Secure Boot'),
     })
@@ -187,10 +187,10 @@ describe('network boot tracking', () => {
   it('skips a declined machine permanently, but an unanswered machine only once', () => {
     const { machines, hear } = follow()
     const leavesAfter = (state: string) => {
-      machines.reported({ card: CARD, address: '192.0.2.87', state, text: state }, 0)
-      const first = machines.all.get(CARD)?.leaves
+      machines.reported({ card: MAC, address: '192.0.2.87', state, text: state }, 0)
+      const first = machines.all.get(MAC)?.leaves
       hear(1, loads('machines.cfg'))
-      return [first, machines.all.get(CARD)?.leaves]
+      return [first, machines.all.get(MAC)?.leaves]
     }
     expect(leavesAfter('unanswered')).toEqual(['once', 'no'])
     expect(leavesAfter('declined')).toEqual(['always', 'always'])
@@ -201,8 +201,8 @@ describe('network boot tracking', () => {
     const { said, hear } = follow()
     hear(
       0,
-      `dnsmasq-dhcp[7]: 99 DHCPDISCOVER(br0) ${CARD}`,
-      `dnsmasq-dhcp[7]: 99 DHCPACK(br0) 192.0.2.5 ${CARD}`,
+      `dnsmasq-dhcp[7]: 99 DHCPDISCOVER(br0) ${MAC}`,
+      `dnsmasq-dhcp[7]: 99 DHCPACK(br0) 192.0.2.5 ${MAC}`,
     )
     expect(said).toEqual([])
   })
@@ -220,13 +220,13 @@ it('the install server serves only chunks of its own disk image', async () => {
     efi: { number: 2, id: Buffer.alloc(16), start: 0, size: 0 },
   }
   const server = await startImageServer({
-    ...{ address: '127.0.0.1', image, wipe: [CARD] },
+    ...{ address: '127.0.0.1', image, wipe: [MAC] },
     onReport: (report) => void reports.push(report),
     answerTo: ({ text }) => (text === 'Delete it?' ? 'wait' : 'no'),
   })
   try {
     const get = (at: string): Promise<Response> => fetch(`${server.url}/${at}`)
-    expect(await (await get('wipe')).text()).toBe(CARD)
+    expect(await (await get('wipe')).text()).toBe(MAC)
     const piece = await get(`image/${image.id}/1/2`)
     expect(Buffer.from(await piece.arrayBuffer()).equals(bytes.subarray(MIB, 3 * MIB))).toBe(true)
     for (const wrong of [
@@ -238,14 +238,14 @@ it('the install server serves only chunks of its own disk image', async () => {
     ])
       expect((await get(wrong)).status, wrong).toBe(404)
     const report = (text: string) =>
-      fetch(`${server.url}/machines/${CARD}/writing`, { method: 'POST', body: text })
+      fetch(`${server.url}/machines/${MAC}/writing`, { method: 'POST', body: text })
     expect((await report('42')).ok).toBe(true)
     await expect(report('x'.repeat(100_000))).rejects.toThrow()
     const ask = (card: string) =>
       fetch(`${server.url}/questions/${card}/${randomUUID()}`, { method: 'POST', body: 'Delete it?' })
-    expect(await (await ask(CARD)).text()).toBe('wait')
+    expect(await (await ask(MAC)).text()).toBe('wait')
     expect((await ask(':'.repeat(17))).status).toBe(404)
-    expect(reports).toEqual([{ card: CARD, address: '127.0.0.1', state: 'writing', text: '42' }])
+    expect(reports).toEqual([{ card: MAC, address: '127.0.0.1', state: 'writing', text: '42' }])
   } finally {
     await server.stop()
   }
