@@ -1,4 +1,4 @@
-/** `npm run sim -- crowd`: what it costs when a thousand machines join, and the leader dies once. */
+/** Measures the traffic while a thousand machines join and the leader crashes once. */
 import { encode } from '@ipld/dag-cbor'
 import { encodeMessage, MESSAGE_BYTES_MAX, type Message } from '../src/core/protocol.ts'
 import { BYTES_BURST } from '../src/host/base/rate-limit.ts'

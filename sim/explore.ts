@@ -1,28 +1,22 @@
 /**
- * `npm run sim -- explore`: small models of founding, of the plan and of its voters, over the real core, to
- * exhaustion. Within the bounds that are printed, messages come in every order, machines crash at every
- * point, and each time comes at every moment.
+ * Exhaustively checks small models of bootstrap, replication and voter changes against the real core. Within the
+ * printed bounds, it tries every message order, every crash point and every timeout.
  *
- * A state is the whole state of each core, and all messages that may still matter. These are the reductions,
- * and why each loses nothing:
- * - Times are moves: where a deadline may come, a move lets it come. So any drift, pause or delay is there
- *   (explore/times.ts).
- * - What was sent may be delivered at any later moment, in any order, again and again, or never: loss,
- *   duplication and reordering need no moves. A crash is a start from the disk. Time off, and a crash between
- *   write and send, equal messages that are not delivered; a crash before the write equals one that did not
- *   arrive. That the write is the first effect of its step is checked.
- * - Crashes come in layers: first all states without a crash, then what one crash makes of each, and so on. A
- *   state that was reached with fewer crashes is not looked at again, because more may follow from it. Most
- *   crashes lead to a known state, because what tells one run from the next is taken out: name, random
- *   numbers, and the numbers and signatures of records (explore/cores.ts).
- * - Messages that can change nothing any more are taken out (`isOver` of each model). The core is asked about
- *   each: one that still changes something is an error.
- * - The core is asked once what one state does with one message. That a step leaves alone what it was not
- *   given is checked.
- * - Deliveries to different machines are not reordered away, and machines are not taken for each other,
- *   because their ranks and names differ.
+ * A state consists of each core's full state and all messages that may still have an effect. The search uses these
+ * reductions, none of which loses a behaviour:
+ * - Timeouts are transitions, which covers any clock drift, pause or delay (explore/times.ts).
+ * - A sent message may be delivered at any later time, repeatedly or never, so loss, duplication and reordering need
+ *   no transitions. A crash is a restart from disk. Downtime and crashes around a write are equivalent to undelivered
+ *   messages. The search checks that the write is the first effect of its step.
+ * - States are explored in order of their number of crashes, and a state that was reached with fewer crashes is not
+ *   revisited. Most crashes lead to a known state, because session IDs, random numbers, and the sequence numbers and
+ *   signatures of records are normalised (explore/cores.ts).
+ * - Messages that can have no further effect are dropped (`isOver` in each model). The search verifies this against
+ *   the core.
+ * - The result of each pair of state and message is cached. The search checks that a step does not modify shared state.
  *
- * Each model's head says what stands for gossip, heartbeats, mesh and datastore.
+ * There is no partial-order or symmetry reduction, because the machines' ranks and names differ. Each model's header
+ * explains how it represents gossip, heartbeats, the mesh and the datastore.
  */
 
 import { flagsOf, runCommand, UsageError, wholeNumber } from './campaign/flags.ts'

@@ -1,7 +1,6 @@
 /**
- * `npm run sim -- versions`: checks that seeds end alike on several versions of Node, or a failure could not be
- * repeated elsewhere. All run one bundle, because older versions cannot run TypeScript; the current one runs
- * the sources, too.
+ * Checks that seeds give the same results on several Node.js versions, so that failures are reproducible. All versions
+ * run one bundle, because older ones cannot run TypeScript. The current version also runs the sources.
  */
 import { spawn, spawnSync } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'

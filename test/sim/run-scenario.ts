@@ -1,7 +1,4 @@
-/**
- * Runs a scenario in the simulator, for a test to check the result. TEST_TRACE=1 also prints the play, like
- * `npm run sim -- --seed`.
- */
+/** Runs a scenario in the simulator and returns the result. TEST_TRACE=1 also prints the trace. */
 import { expect } from 'vitest'
 import { type Scenario, scheduleOf } from '../../sim/engine/scenario.ts'
 import { createTrace } from '../../sim/engine/trace.ts'

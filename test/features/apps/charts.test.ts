@@ -202,7 +202,7 @@ describe('muster app apply without Helm', () => {
   })
 })
 
-it('a reader cannot request a release', () => {
+it('a read-only key cannot read a Helm release', () => {
   expect(PERMISSIONS[CHART_ROUTES.release.may].reader).toBe('no')
 })
 

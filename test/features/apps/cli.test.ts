@@ -45,7 +45,7 @@ async function served(body: string | Buffer): Promise<string> {
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}/shop.yaml`
 }
 
-/** What the next text becomes once it is ordered. */
+/** Sets the state that the fake daemon reports for the next manifest. */
 function becomes(state: AppReport['state'], reason: string | null = null): void {
   const { daemon } = lab()
   daemon.onOrder = () => {
@@ -62,7 +62,7 @@ beforeEach(async () => {
 })
 
 describe('muster app apply', () => {
-  it('asks before it takes the name of a former app whose objects are still there, as after a restore', async () => {
+  it('prompts before it reuses the name of an earlier app whose objects still exist', async () => {
     lab().daemon.leftovers = ['shop']
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
     expect([code, stderr]).toEqual([2, expect.stringContaining('objects of an earlier app named shop')])
@@ -70,7 +70,7 @@ describe('muster app apply', () => {
     expect((await app(['apply', fileWith('till.yaml', HOURS)])).code).toBe(0)
   })
 
-  it('decodes what comes from an address as it does a file', async () => {
+  it('decodes a UTF-16 manifest from a URL in the same way as a file', async () => {
     const bytes = Buffer.from(`\uFEFF${HOURS.replaceAll('\n', '\r\n')}`, 'utf16le')
     const { stdout } = await app(['apply', await served(bytes), '--checksum', sumOf(bytes)])
     expect(stdout).toBe('shop is applied: 1 object\n')
@@ -88,7 +88,7 @@ describe('muster app apply', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
-  it('lists what it deletes, the data first, and changes nothing after a no', async () => {
+  it('lists the objects that it would delete, volumes first, and changes nothing if the user declines', async () => {
     lab().daemon.appsNow = [
       appWith('shop', [{ ...hours, name: 'old' }, hours, space, stock]),
       appWith('till', [{ ...hours, name: 'till' }]),
@@ -106,7 +106,7 @@ describe('muster app apply', () => {
     expect([code, lab().daemon.orders, lab().daemon.manifestsTaken]).toEqual([1, [], []])
   })
 
-  it('says that a claim stays which another app has taken over', async () => {
+  it('reports that it keeps a claim that another app has taken over', async () => {
     lab().daemon.appsNow = [
       { ...appWith('shop', [hours, stock]), strays: [{ object: stock, fate: 'taken' }] },
     ]
@@ -126,7 +126,7 @@ describe('muster app apply', () => {
   it.for([
     [false, 'this machine cannot reapply it'],
     [true, 'is still missing ConfigMap shop/hours'],
-  ] as const)('fails if a deleted object is not back (on a server: %s)', async ([isServer, words]) => {
+  ] as const)('fails if a deleted object is not re-created (on a server: %s)', async ([isServer, words]) => {
     const strays = [{ object: hours, fate: 'deleted' }] as const
     lab().daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS), strays }]
     lab().daemon.applyAgain = async () => isServer
@@ -159,7 +159,7 @@ describe('muster app apply', () => {
     expect((await app([...words, '-n', 'shop'])).code).toBe(0)
   })
 
-  it('asks if no server can tell what the app has', async () => {
+  it('prompts if no server can list the app’s current objects', async () => {
     lab().daemon.appsNow = [appWith('shop', null)]
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
     expect([code, stderr]).toEqual([2, expect.stringContaining('No server can tell')])
@@ -189,13 +189,13 @@ describe('muster app apply', () => {
     expect([code, stderr]).toEqual([2, expect.stringContaining('choose a different --name')])
   })
 
-  it('does not make a second app of a renamed file', async () => {
+  it('refuses to create a second app from a renamed file', async () => {
     lab().daemon.appsNow = [appWith('shop', [hours])]
     const { code, stderr } = await app(['apply', fileWith('shop-new.yaml', HOURS), '--yes'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('`--name shop` updates that app')])
   })
 
-  it('says what Kubernetes waits for when the time is up', async () => {
+  it('reports what Kubernetes is waiting for on timeout', async () => {
     becomes('pending', 'failed calling webhook')
     const over = new AbortController()
     const stderr = new Screen()
@@ -213,11 +213,11 @@ it.for([
   ['shop-1.5.yaml', ['shop-1-4'], 'shop-1-4'],
   ['shop-1.5.yaml', ['shop', 'shop-1-5'], 'shop-1-5'],
   ['till-2.yaml', ['till-1'], 'till-2'],
-] as const)('%s among %j is the app %s', ([file, present, name]) => {
+] as const)('the file %s, with the existing apps %j, gets the app name %s', ([file, present, name]) => {
   expect(appNameOf(file, undefined, present)).toBe(name)
 })
 
-describe('a change of the settings', () => {
+describe('a settings change that affects manifests', () => {
   const withManifest = (name: string, sha256: string, distribution: 'k3s' | 'k0s'): ClusterSettings => ({
     ...{ ...settings, distribution },
     k3s: { ...plainKubernetes(), manifests: [{ name, url: null, sha256 }] },
@@ -237,14 +237,14 @@ describe('a change of the settings', () => {
       } as never,
     ).then((effects) => effects.warnings)
 
-  it('warns of objects that a new text lacks', async () => {
+  it('warns about objects that the new manifest no longer contains', async () => {
     expect(await warnings('shop-1-4', 'k3s')).toEqual([
       'The new manifest of shop-1-4 lacks these objects. Kubernetes deletes them:',
       '  PersistentVolumeClaim shop/stock, with the data on its volume',
     ])
   })
 
-  it('warns that k0s deletes an app whose name follows its version', async () => {
+  it('warns that k0s deletes an app’s objects if its manifest name changes with the version', async () => {
     expect(await warnings('shop-1-5', 'k0s')).toEqual([
       'The manifest shop-1-4 is removed, and k0s deletes its objects:',
       '  PersistentVolumeClaim shop/stock, with the data on its volume',
