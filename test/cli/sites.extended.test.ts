@@ -124,3 +124,18 @@ describe('muster sites', () => {
     expect([ran.code, ran.stdout]).toEqual([0, expect.stringMatching(/muster context add/)])
   })
 })
+
+it('`muster sites` lists a site first if its app is down, or another server reports an overdue backup', async () => {
+  const { type, members } = await knowing(3)
+  const apps = [
+    { kind: 'Deployment', namespace: 'shop', name: 'till', ready: 0, wanted: 1, why: null },
+  ] as const
+  const backupProblems = [
+    { code: 'volume.not-off-site.shop/till', severity: 'warning', message: 'overdue', hint: '' },
+  ] as const
+  for (const [at, { daemon }] of members.entries())
+    daemon.healthNow = { ...daemon.healthNow, ...[{}, { apps }, { backupProblems }][at] }
+  expect((await type(['sites'])).stdout).toMatch(
+    /site-1 .* the app shop\/till is down\nsite-2 .* overdue\nsite-0 /,
+  )
+})

@@ -210,3 +210,41 @@ nothing stands in the way of the upgrade
     )
   })
 })
+
+describe('a repeated upgrade', () => {
+  it('changes nothing while it is under way, and does not ignore other options', async () => {
+    await lab().start()
+    const target = { version: 'v2', images: [parseImage(IMAGE, null)] }
+    lab().daemon.pastUpgrades = () => ({
+      underWay: { target, policy: DEFAULT_POLICY, isPaused: false, isChanging: true },
+      failed: [],
+    })
+    for (const flag of ['--yes', '--dry-run'])
+      expect(await upgrade(IMAGE, flag)).toMatchObject({
+        code: 0,
+        stdout: expect.stringContaining('already under way'),
+      })
+    expect(await upgrade(IMAGE, '--yes', '--window=02:00-05:00')).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('rollout limit'),
+    })
+    expect(lab().daemon.orders).toEqual([])
+  })
+
+  it('needs --retry if the image has failed', async () => {
+    await lab().start()
+    lab().daemon.pastUpgrades = () => ({
+      underWay: null,
+      failed: [{ digest: SUM, reason: 'rack-2: no boot' }],
+    })
+    for (const flag of ['--yes', '--dry-run'])
+      expect(await upgrade(IMAGE, flag)).toMatchObject({
+        code: 1,
+        stderr: expect.stringMatching(/no boot.*--retry/s),
+      })
+    await upgrade(IMAGE, '--yes', '--retry')
+    expect(lab().daemon.orders).toMatchObject([
+      { command: { verb: 'upgrade' }, by: { basis: { osRollout: 0 } } },
+    ])
+  })
+})

@@ -38,7 +38,7 @@ it.each([
   const question = await asked(...words)
   expect(question).toContain(fate)
   expect(question).toMatch(
-    /Only rack-1 has these volumes.*:\n {2}shop\/till: \/storage\/till \(backup 12 min old\)\nContinue\?/,
+    /Only rack-1 has these volumes.*:\n {2}shop\/till: \/storage\/till \(backup 12 min old\)\nCluster shop-12: Continue\?/,
   )
   expect(lab().daemon.orders).toEqual([])
 })

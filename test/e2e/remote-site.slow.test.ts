@@ -101,8 +101,12 @@ it('a site behind NAT stays reachable, and errors name the failed part', {
 
   await lab.cut([other], [site.rendezvous])
   expect((await shop('status')).stderr).toContain('shop has stopped answering the rendezvous')
-  await untilStatus('the uplink is down', /lab is offline: last seen .* ago/, () => statusAs(built))
-  expect(await outputOf(site.muster(['sites']))).toContain('shop is offline: last seen')
+  await untilStatus('the uplink is down', /lab is offline or was reinstalled: .* last seen .* ago/, () =>
+    statusAs(built),
+  )
+  expect(await outputOf(site.muster(['sites']))).toContain(
+    'shop is offline or was reinstalled: its known servers were last seen',
+  )
   await lab.heal()
   await untilStatus('the uplink is back', /2 of 3 machines/)
 

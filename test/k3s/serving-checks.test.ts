@@ -28,10 +28,11 @@ describeNeeds(['node'], 'an agent with an image that cannot start containers', (
   afterAll(() => site?.stop())
 
   it('falls back, and the status names the failed check', async () => {
-    await site.upgrade('no-containers', '--accept-downtime', '--canary', '1')
+    const image = await site.upgrade('no-containers', '--accept-downtime', '--canary', '1')
     await site.expectFallback('no-containers', /the pod check fails: .*\/bin\/false/, 0)
     expect([...site.rebooted]).toEqual([agent.name])
     expect(await site.muster('rollout', 'status')).toContain('muster.dev/skip-checks=pod')
+    await expect(site.muster('upgrade', image, '--yes')).rejects.toThrow('has already failed')
   })
 
   itNeeds(['night'], 'keeps the image once the owner accepts it', async () => {

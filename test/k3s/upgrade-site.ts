@@ -89,12 +89,15 @@ export class UpgradeSite {
     })
   }
 
-  async upgrade(version: string, ...flags: string[]): Promise<void> {
+  /** @returns the image argument of the command */
+  async upgrade(version: string, ...flags: string[]): Promise<string> {
     this.#origin ??= await OriginServer.start(this.cluster.lab)
     const image = this.#makeImage(version)
     const { url } = await this.#origin.publish(image.path, `${version}.img`)
     this.rebooted.clear()
-    await this.muster('upgrade', `${url}@sha256:${image.digest}`, '--named', version, '--yes', ...flags)
+    const argument = `${url}@sha256:${image.digest}`
+    await this.muster('upgrade', argument, '--named', version, '--yes', ...flags)
+    return argument
   }
 
   /** @param target a part of the rollout's target */

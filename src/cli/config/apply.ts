@@ -163,7 +163,14 @@ function keepingCurrent(
     wanted,
   )
   const kept = all as ClusterSettings
-  return { ...kept, maxNodes: Math.min(kept.maxNodes, addressCapacity(kept.vpnCidr)) }
+  // A file that does not mention the distribution has the defaults of k3s, which another distribution cannot use.
+  const distribution = settingsWhere(({ keys }) => keys.some((key) => key.startsWith('distribution.')))
+  const hasNoKubernetes = current.k3s === null && distribution.every((name) => settings.includes(name))
+  return {
+    ...kept,
+    ...(hasNoKubernetes && { k3s: null }),
+    maxNodes: Math.min(kept.maxNodes, addressCapacity(kept.vpnCidr)),
+  }
 }
 
 /** Copies the value at a path from `from` into a copy of `into`. Does nothing if the path does not exist. */

@@ -11,7 +11,7 @@ import { CLOUD_CONFIG } from '../../config/machine/carried.ts'
 import { judge } from '../../config/machine/judges.ts'
 import { readMachineFile, reviewMachineConfig } from '../../config/machine/machine-config.ts'
 import { ConfigDocument } from '../../config/reading/document.ts'
-import { ConfigError, readConfig } from '../../config.ts'
+import { ConfigError, readClusterFiles, readConfig } from '../../config.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 
@@ -52,9 +52,12 @@ async function checkOwnFile(): Promise<string[]> {
   return judged?.warnings.map(errorLine) ?? []
 }
 
+/** Skips pipes and other special files, which can be read only once. */
+const documentIn = (file: string): ConfigDocument | null =>
+  statSync(file, { throwIfNoEntry: false })?.isFile() ? ConfigDocument.read(file, []) : null
+
 function isAboutMachines(file: string): boolean {
-  // Skip pipes and other special files. Reading a pipe here would leave it empty when the configuration is validated.
-  const document = statSync(file, { throwIfNoEntry: false })?.isFile() ? ConfigDocument.read(file, []) : null
+  const document = documentIn(file)
   return document?.isCloudConfig === true && document.topKeys().some((key) => !KNOWN_BLOCKS.includes(key))
 }
 
@@ -71,14 +74,33 @@ function buildErrors(file: string, isAlone: boolean): readonly ConfigIssue[] {
 const ONLY_THE_BUILD =
   'its packages, and validation by netplan and cloud-init; only `muster image build` checks these'
 
+const NO_TOKEN = {
+  code: 'config.ignored',
+  severity: 'warning',
+  message: 'there is no token, so these settings are valid only for `muster config apply`',
+  hint: 'to start a machine with them, add a token from `muster token new`',
+} as const
+
+/** Reads a machine's configuration, or cluster settings without a token. A cloud-config always needs a token. */
+function readAnyConfig(files: readonly string[], env: Context['io']['env']) {
+  try {
+    return readConfig({ files, env, flags: {} })
+  } catch (error) {
+    if (files.length === 0 || files.some((file) => documentIn(file)?.isCloudConfig !== false)) throw error
+    const { token, advice } = readClusterFiles(files, env)
+    if (token !== null) throw error
+    return { sources: files, warnings: [NO_TOKEN, ...advice], settings: null }
+  }
+}
+
 async function check(
   files: readonly string[],
   { json }: JsonOption,
   { io, terminal, print, printJson }: Context,
 ): Promise<void> {
-  const { sources, warnings, settings } = readConfig({ files, env: io.env, flags: {} })
+  const { sources, warnings, settings } = readAnyConfig(files, io.env)
   const forImages = files.filter(isAboutMachines)
-  const imageFaults = forImages.flatMap((file) => buildErrors(file, settings.expect === 1))
+  const imageFaults = forImages.flatMap((file) => buildErrors(file, settings?.expect === 1))
   const notChecked =
     files.length === 0 && appliesCloudConfig('/')
       ? await checkOwnFile()

@@ -3,8 +3,8 @@ import { ConfigError, locationText } from '../../config/config-error.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import type { Explanation } from '../../core/base/problem.ts'
 import { TokenError } from '../../core/base/token.ts'
-import { NoDaemonError } from '../../host/api/errors.ts'
 import { OnTrialError } from '../../host/os/rollout-step/trial-errors.ts'
+import { isDaemonAway } from '../status/daemon-away.ts'
 import { CliError, EXIT, UsageError } from './errors.ts'
 
 export interface Failure {
@@ -34,8 +34,8 @@ export function failureOf(error: unknown): Failure | null {
     const last = failure(EXIT.failed, error)
     return { ...last, explanations: [...explanations, ...last.explanations] }
   }
-  if (error instanceof NoDaemonError) return failure(EXIT.noDaemon, error)
-  return error instanceof HintedError ? failure(EXIT.failed, error) : null
+  if (!(error instanceof HintedError)) return null
+  return failure([error, error.cause].some(isDaemonAway) ? EXIT.noDaemon : EXIT.failed, error)
 }
 
 const failure = (

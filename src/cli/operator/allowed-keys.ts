@@ -23,6 +23,7 @@ import {
 } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { retryIfOutdated } from '../framework/outdated.ts'
+import { plain } from '../terminal/plain.ts'
 import { tableText } from '../terminal/table.ts'
 
 export interface OwnKeyOptions extends CommandOptions {
@@ -52,7 +53,8 @@ Examples:
   muster operator remove 12D3KooW… --why "it was stolen"`
 
 const LIST_HELP = `
-\`muster history\` shows when each key was added, and why. JSON output: {"apiVersion", "operators": […], "readers": […]}.
+Each key is shown with the --why of \`muster operator add\`, as long as \`muster history\` still has that entry.
+JSON output: {"apiVersion", "operators": […], "readers": […]}.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
@@ -223,7 +225,11 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   if (operators.length + readers.length === 0)
     return context.print('no keys are authorized, so only root on the servers can manage the cluster')
   const own = context.keyFor({})?.operator
-  const mark = (key: NodeId): string => (key === own ? 'this is yours' : '')
+  const reasons = (await context.connect(options).history()).flatMap(({ by }) => by?.why ?? [])
+  const mark = (key: NodeId): string => {
+    const reason = reasons.flatMap((why) => why.split(`…${key.slice(-8)} added: `)[1] ?? []).slice(-1)
+    return [...reason.map(plain), ...(key === own ? ['this is yours'] : [])].join('; ')
+  }
   const rows = [
     ...operators.map((key) => [key, 'read-write', mark(key)]),
     ...readers.map((key) => [key, 'read-only', mark(key)]),

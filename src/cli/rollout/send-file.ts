@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
+import { DaemonApiError } from '../../host/api/errors.ts'
 import { inMebibytes } from '../../host/base/files/free-space.ts'
 import { UPLOAD_PIECE_BYTES } from '../../host/os/sources/upload-requests.ts'
 import { type ImageFile, measure, piecesOf } from '../../tools/disk-images/image-file.ts'
@@ -82,10 +83,11 @@ async function withRetries<T>(
       if (over === null) printNote(`${errorText(error)}; trying again`)
       over ??= io.timeout(RETRY_FOR_MS)
       if (over.aborted)
-        throw new CliError(
+        throw new DaemonApiError(
           'MUSTER_E_NOT_REACHED',
           `the upload was interrupted: ${errorText(error)}`,
           'run the command again within a day to resume the upload',
+          { cause: error },
         )
     }
   }

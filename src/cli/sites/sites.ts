@@ -2,9 +2,11 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
-import { countDone, type StatusDocument, type StatusProblem } from '../../core/status/status.ts'
-import { ageText, bySeverity } from '../../host/api/status-text.ts'
-import { type Variables } from '../../host/base/outbound/settings.ts'
+import type { ClusterHealth } from '../../core/status/health.ts'
+import { countDone, type StatusDocument } from '../../core/status/status.ts'
+import { ageText } from '../../host/api/status-text.ts'
+import type { Variables } from '../../host/base/outbound/settings.ts'
+
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { failureOf } from '../framework/failure.ts'
@@ -17,6 +19,7 @@ import type { Terminal } from '../terminal/terminal.ts'
 import { type ClusterContext, readContexts } from './contexts-file.ts'
 import { contextsPath } from './contexts-path.ts'
 import { type LearntContext, readKeyOf, remoteClusterOf, saveLearnt } from './remote-cluster.ts'
+import { type SiteProblem, siteProblems } from './site-problems.ts'
 
 interface Options extends JsonOption {
   readonly watch?: true
@@ -24,7 +27,8 @@ interface Options extends JsonOption {
 
 const HELP = `
 All clusters are queried in parallel, and those in the worst state are listed first. An unreachable cluster is shown
-with the time when it last responded. For details, run \`muster --cluster NAME status\`.
+with the time when it last responded. Apps that are down and overdue backups count as errors. For details, run
+\`muster --cluster NAME status\`.
 
 JSON output: {"apiVersion", "sites": [{"name", "answers", "network", "state", "alive", "machines", "rollout", "problem",
 "problems", "seenAt", "fault"}]}.
@@ -34,7 +38,7 @@ Exit codes: 0 success, even if some clusters are unreachable, 2 usage error or i
 Examples:
   muster sites
   muster sites --watch
-  muster sites --json | jq -r '.sites[] | select(.state != "formed").name'`
+  muster sites --json | jq -r '.sites[] | select(.state != "formed" or .problem).name'`
 
 const CONCURRENCY = 128
 const ANSWER_MS = 6_000
@@ -58,7 +62,7 @@ export interface SiteSummary {
   readonly alive: number | null
   readonly machines: number | null
   readonly rollout: string | null
-  readonly problem: Pick<StatusProblem, 'severity' | 'message' | 'hint'> | null
+  readonly problem: SiteProblem | null
   readonly problems: number
   readonly seenAt: string | null
   readonly fault: string | null
@@ -95,16 +99,19 @@ export async function summarizeSites(
   const keys = new Map<string, OperatorKey>()
   const unknown = { network: null, members: {}, seen: null }
   const seen = [...faulty].map(([name, { message }]) => unreachable(name, unknown, message))
+  const deadline = (): AbortSignal => AbortSignal.any([leaving, AbortSignal.timeout(ANSWER_MS)])
   const work = async (): Promise<void> => {
     for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
       const [name, site] = next
-      const signal = AbortSignal.any([leaving, AbortSignal.timeout(ANSWER_MS)])
+      const signal = deadline()
       try {
         const key = keys.get(site.key) ?? readKeyOf(site)
         keys.set(site.key, key)
         // Pass null as the path of contexts.yaml, so that the file is not rewritten for each queried cluster.
         const remote = remoteClusterOf(name, site, null, warn, outbound, key)
-        seen.push(ofStatus(name, await remote.client.status(signal), remote.learnt()))
+        const status = await remote.client.status(signal)
+        const health = await remote.client.health(deadline()).catch(() => null)
+        seen.push(ofStatus(name, status, health, remote.learnt()))
         learnt.push({ name, before: site, after: remote.learnt })
       } catch (error) {
         const fault = signal.aborted
@@ -125,12 +132,15 @@ function severityRank({ answers, state, problem }: SiteSummary): number {
   return problem?.severity === 'warning' ? 2 : 3
 }
 
-function ofStatus(name: string, status: StatusDocument, { seen: seenAt }: ClusterContext): SiteSummary {
-  const { cluster, nodes, rollout, beside, problems } = status
+function ofStatus(
+  name: string,
+  status: StatusDocument,
+  health: ClusterHealth | null,
+  { seen: seenAt }: ClusterContext,
+): SiteSummary {
+  const { cluster, nodes, rollout, beside } = status
   const members = nodes.filter(({ role }) => role !== 'pending')
-  // Ignore problems of severity info, because they need no action.
-  const real = problems.filter(({ severity }) => severity !== 'info').toSorted(bySeverity)
-  const [worst] = real
+  const problems = siteProblems(name, status, health)
   const underWay = [rollout, beside].find((one) => one !== null && !['done', 'aborted'].includes(one.state))
   const { done, all } = underWay ? countDone(underWay) : { done: 0, all: 0 }
   return {
@@ -141,8 +151,8 @@ function ofStatus(name: string, status: StatusDocument, { seen: seenAt }: Cluste
     alive: members.filter(({ alive }) => alive).length,
     machines: members.length,
     rollout: underWay ? `${underWay.state}, ${done} of ${all}` : null,
-    problem: worst ? { severity: worst.severity, message: worst.message, hint: worst.hint } : null,
-    problems: real.length,
+    problem: problems[0] ?? null,
+    problems: problems.length,
     seenAt,
     fault: null,
   }

@@ -32,6 +32,6 @@ export async function ask(question: string, { stdin, stderr, labelPrompt }: Io):
   const lines = text.split('\n').map((line) => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`)
   stderr.write(`${lines.join('\n')} `)
   // Keep a terminal open for a further prompt.
-  const isKept = stdin instanceof Readable && stdin.isTTY === true
+  const isKept = stdin.isTTY === true && stdin instanceof Readable
   return (await readLine(isKept ? stdin.iterator({ destroyOnReturn: false }) : stdin)).trim()
 }

@@ -96,7 +96,7 @@ const CLUSTER_WIDE =
   /^(?:datastore-lost|backup\.too-old|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
 
 /** Matches backup problems. They raise events even at warning severity, because they put data at risk. */
-const DATA_AT_RISK =
+export const DATA_AT_RISK =
   /^(?:volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\.|backup\.(?:too-old|not-copied))/
 
 export interface ClusterEventUpdate {

@@ -89,6 +89,14 @@ export const appWarningsSchema = z.object({
 })
 export type AppWarnings = Inferred<typeof appWarningsSchema>
 
+export const BACKUP_PROBLEMS_MAX = 8
+export const backupProblemSchema = z.object({
+  code: z.string(),
+  severity: z.enum(['info', 'warning', 'error']),
+  message: z.string(),
+  hint: z.string(),
+})
+
 /** The response of `GET /v1/health`. */
 export const healthSchema = z.object({
   apiVersion: z.literal('muster/v1'),
@@ -100,6 +108,8 @@ export const healthSchema = z.object({
   remarks: appWarningsSchema.optional(),
   /** The cluster's latest datastore backup. Its time (`at`) is null if no backup has been saved yet. */
   backup: z.object({ at: z.string().nullable() }).nullable(),
+  /** Overdue or failed backups, which the status shows only on the server that makes them. Absent if there are none. */
+  backupProblems: z.array(backupProblemSchema).optional(),
 })
 export type ClusterHealth = Inferred<typeof healthSchema>
 

@@ -43,7 +43,8 @@ small, time, .mark { color: var(--faint); font-weight: normal; }
 table { border-collapse: collapse; width: 100%; font-variant-numeric: tabular-nums; }
 th, td { text-align: left; padding: .35rem .75rem .35rem 0; border-top: 1px solid var(--line); vertical-align: top; }
 td { overflow-wrap: normal; } th[scope=row] { min-width: 9rem; }
-thead th { border: 0; color: var(--faint); font-weight: normal; }
+#clusters td:not(:last-child) { white-space: nowrap; } #clusters td:last-child { overflow-wrap: anywhere; }
+thead th { overflow-wrap: normal; border: 0; color: var(--faint); font-weight: normal; }
 svg { display: block; width: 100%; max-width: 45rem; margin: 1.5rem auto 0; }
 svg line { stroke: var(--good); stroke-width: 2; } svg line.relayed { stroke: var(--warn); stroke-dasharray: 6 4; }
 svg .alive { fill: var(--good); } svg .unreachable { fill: var(--card); stroke: var(--bad); stroke-width: 3; }
@@ -78,6 +79,7 @@ summary { cursor: pointer; } th summary { color: var(--faint); font-weight: norm
 const JAVASCRIPT = `
 const PAUSE_MS = 2000
 const offline = document.getElementById('offline')
+const UNREACHABLE = offline.textContent
 function replaceSection(fresh) {
   const old = document.getElementById(fresh.id)
   if (old === null) return
@@ -93,14 +95,17 @@ function replaceSection(fresh) {
 }
 async function refresh() {
   if (!document.hidden) {
+    let cause
     try {
       const answer = await fetch(location.pathname, { cache: 'no-store', signal: AbortSignal.timeout(5000) })
-      if (!answer.ok) throw new Error(answer.statusText)
       const next = new DOMParser().parseFromString(await answer.text(), 'text/html')
+      cause = next.querySelector('[role=alert] strong')?.textContent
+      if (!answer.ok) throw new Error(answer.statusText)
       for (const part of [...next.querySelector('main').children]) replaceSection(part)
       document.title = next.title
       offline.hidden = true
     } catch {
+      offline.textContent = cause ? 'The information below may be out of date: ' + cause : UNREACHABLE
       offline.hidden = false
     }
   }

@@ -99,7 +99,7 @@ export function renderDashboard(
 <script src="page.js" defer></script>
 </head>
 <body>
-<p id="offline" role="status" hidden>${self.name} is unreachable. The information below may be out of date.</p>
+<p id="offline" role="status" hidden>${self.name} is unreachable${showsNames ? ', or muster dashboard has stopped' : ''}. The information below may be out of date.</p>
 <main>
 ${section('head', () => headOf(status, health, now, actions, showsNames))}
 ${section('apps', () => appsOf(status, health, showsNames))}
@@ -341,7 +341,7 @@ function historyOf(history: readonly HistoryEntry[]): Html {
   const latest = history.slice(-HISTORY_MAX).toReversed()
   const line = ({ at, text, by }: HistoryEntry): Html =>
     html`<li>${at === null ? '' : html`<time datetime="${at}">${at.slice(0, 16).replace('T', ' ')}</time> `}${text}${
-      by === null ? '' : html` <small>${by.who} on ${by.where}${by.why === null ? '' : `: ${by.why}`}</small>`
+      by === null ? '' : html` <small>on ${by.where}</small>`
     }</li>`
   const older = latest.slice(HISTORY_SHOWN)
   return html`<section id="history" aria-labelledby="history-title">

@@ -1,6 +1,6 @@
 /** Renders each volume's latest backup and latest off-site copy. */
 import { html } from 'hono/html'
-import { durationText } from '../../host/api/status-text.ts'
+import { agoText } from '../../host/api/status-text.ts'
 import type { ListedVolume, Listing } from '../volumes/core/listing.ts'
 import { type Html, withCode } from './markup.ts'
 
@@ -11,7 +11,7 @@ const UNKNOWN = html`<span class="warn">unknown</span>`
 export function volumeTable(listing: Listing | null, now: Date): Html {
   if (listing === null)
     return html`<p>The state of the volume backups is ${UNKNOWN}. Run <code>muster volume list</code> on a server.</p>`
-  const ago = (at: number): Html => html`${durationText(now.getTime() - at)} ago`
+  const ago = (at: number): Html => html`${agoText(now.getTime() - at)}`
   const offSiteCopy = ({ offSite, places }: ListedVolume): Html => {
     // Daemons up to 0.3.0 do not report off-site copies.
     if (offSite === undefined) return UNKNOWN

@@ -17,6 +17,10 @@ export function durationText(ms: number): string {
   return `${Math.floor(hours / 24)} days`
 }
 
+/** Formats the age of a time from another machine's clock. A time in the future shows that the clocks differ. */
+export const agoText = (ms: number): string =>
+  ms < -60_000 ? `${durationText(-ms)} in the future (check the clocks)` : `${durationText(ms)} ago`
+
 export function factsOf(
   { nodes, distribution }: StatusDocument,
   health: ClusterHealth | null,
@@ -56,7 +60,7 @@ function savedFact(
   now: Date,
   mayName: boolean,
 ): readonly [string, string] {
-  const ago = (at: number): string => `${durationText(roughly(now.getTime() - at))} ago`
+  const ago = (at: number): string => agoText(roughly(now.getTime() - at))
   if (!mayName) return ['oldest backup of a volume', ago(oldest[0]?.at ?? 0)]
   const rest = count > oldest.length ? [`${count - oldest.length} more with newer backups`] : []
   return ['volumes saved', [...oldest.map(({ claim, at }) => `${claim} ${ago(at)}`), ...rest].join(', ')]
@@ -75,7 +79,7 @@ function protectionFacts(
     otherServer === null ? `not ${claim}` : `${claim} on ${otherServer}`,
   )
   const ages = weakest.map(({ claim, offSiteAt: at }) =>
-    at === null ? `not ${claim}` : `${claim} ${durationText(roughly(now.getTime() - at))} ago`,
+    at === null ? `not ${claim}` : `${claim} ${agoText(roughly(now.getTime() - at))}`,
   )
   return [
     ['on another server', fact(onOtherServer, servers)],
@@ -86,7 +90,7 @@ function protectionFacts(
 const outOf = (some: readonly unknown[], all: readonly unknown[]): string => `${some.length} of ${all.length}`
 
 export const backupText = ({ at }: NonNullable<ClusterHealth['backup']>, now: Date): string =>
-  at === null ? 'none yet' : `${durationText(roughly(now.getTime() - Date.parse(at)))} ago`
+  at === null ? 'none yet' : agoText(roughly(now.getTime() - Date.parse(at)))
 
 /** Summarizes the datastore's health. A datastore that has quorum but an unhealthy member gets a warning. */
 export function datastoreHealth({

@@ -3,6 +3,8 @@
 import { machineOutline, settingsAsFiles } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import { isServer } from '../../core/plan/plan.ts'
+import { DATA_AT_RISK } from '../../core/status/cluster-events.ts'
+import { BACKUP_PROBLEMS_MAX } from '../../core/status/health.ts'
 import { FILE_CALL } from '../api/daemon-requests.ts'
 import { STORE_CALL } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
@@ -107,7 +109,10 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
   }
   return [
     handleCall(LOGS_CALL, (query, signal) => journal.read(query, signal)),
-    handleCall(HEALTH_CALL, async () => [await health.machine()]),
+    handleCall(HEALTH_CALL, async () => {
+      const atRisk = driver.status().problems.filter(({ code }) => DATA_AT_RISK.test(code))
+      return [{ ...(await health.machine()), backupProblems: atRisk.slice(0, BACKUP_PROBLEMS_MAX) }]
+    }),
     handleCall(APPS_CALL, async ({ brief }) =>
       new Redactor(await secrets()).redactAll(await health.apps(brief)),
     ),

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import type { Basis } from '../../../src/core/plan/basis.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import { type Cast, followersOf, leaderOf, planIn } from '../cast.ts'
-import { running } from '../k3s-stage.ts'
+import { type Cast, followersOf, leaderOf, planIn } from '../harness.ts'
+import { running } from '../k3s-harness.ts'
 
 const SHOP = { name: 'shop', sha256: '1'.repeat(64) }
 const cluster = () => running({ count: 3 }, { version: 'v1.30.0+k3s1', manifests: [{ ...SHOP, url: null }] })

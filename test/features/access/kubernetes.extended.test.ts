@@ -206,3 +206,15 @@ it('remote Kubernetes commands explain that the cluster has no Kubernetes, or th
   await site.serve([])
   await expectErrors('update muster on all servers')
 })
+
+it('muster kubectl refuses a change to its temporary kubeconfig', async () => {
+  const site = await startSite()
+  writeFileSync(join(site.directory, 'kubectl'), '#!/bin/sh\n[ $1 = ns ] && echo >>"$KUBECONFIG"', {
+    mode: 0o755,
+  })
+  for (const args of ['config set-context --current --namespace=trial', 'ns trial'])
+    expect(await site.muster(`operator kubectl ${args}`, { env: { PATH: site.directory } })).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('kubeconfig --exec'),
+    })
+})

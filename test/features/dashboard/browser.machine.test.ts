@@ -6,7 +6,10 @@ import { afterEach, describe, expect, it } from 'vitest'
 import { CHROMIUM_FLAGS } from '../../../lab/machines/chromium.ts'
 import { freePort } from '../../../lab/machines/free-port.ts'
 import { startDashboardServer } from '../../../src/features/dashboard/server.ts'
+import { serveDashboard } from '../../cli/dashboard-client.ts'
+import { laptop, startMember } from '../../cli/remote-member.ts'
 import { FakeDaemon, readyStatus } from '../../host/api/fixtures.ts'
+import { startBrowser } from './browser.ts'
 import { busyStatus } from './busy.ts'
 
 const closing: (() => unknown)[] = []
@@ -57,4 +60,34 @@ describe('in a real browser, the dashboard', () => {
     expect(shown).toMatch(/id="problems".*?<p>None\.<\/p>/s)
     expect(shown).toMatch(/id="offline"[^>]*hidden/)
   })
+})
+
+it('the list of clusters keeps its headings whole, and an open dashboard names a removed key as the cause', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
+  const { type, newKey } = laptop(directory)
+  const key = await newKey('me.pem')
+  const members = { depot: await startMember(), kiosk: await startMember(), shop: await startMember() }
+  for (const [name, { address, lets }] of Object.entries(members)) {
+    lets({ operators: [key.id] })
+    await type(['context', 'add', name, address, '--key', key.file, '--yes'])
+  }
+  await type(['context', 'use', 'shop'])
+  await members.kiosk.stop()
+  const { daemon, lets } = members.shop
+  const why = 'its image cannot be pulled from the registry; '.repeat(6)
+  daemon.healthNow = {
+    ...daemon.healthNow,
+    apps: [{ kind: 'Deployment', namespace: 'shop', name: 'till', ready: 0, wanted: 1, why }],
+  }
+  const dashboard = await serveDashboard([], type)
+  const browser = await startBrowser()
+  closing.push(browser.close, dashboard.stop, () => rmSync(directory, { recursive: true }))
+  await browser.resize(1_100, 'light')
+  await browser.open(dashboard.address())
+  await browser.see(/kiosk.*till is down.*depot/s)
+  expect(await browser.ask("document.querySelector('thead').offsetHeight")).toBeLessThan(48)
+  await browser.click('shop')
+  await browser.see('History')
+  lets({})
+  await browser.see('out of date: this key is not authorized')
 })

@@ -58,7 +58,7 @@ export const longHistory = (): HistoryEntry[] => [
     at: '2026-01-02T03:05:00.000Z',
     cause: 'approved',
     node: null,
-    text: `number ${at} was approved`,
+    text: `number ${at} was approved, by anna@desk: ${MARKUP}`,
     by: { who: 'anna@desk', where: 'rack-1', why: MARKUP },
   })),
 ]

@@ -296,3 +296,11 @@ describe('muster dashboard rejects', () => {
 it('muster dashboard exits with 3 and prints no URL if no daemon responds', async () => {
   expect(await run(['page', '--socket', lab().socket])).toMatchObject({ code: 3, stdout: '' })
 })
+
+it('the dashboard asks again if another machine has taken the name since the form was opened', async () => {
+  const { home, fill } = await open()
+  const submit = await fill(`${home}do/node-remove?node=rack-4`)
+  lab().daemon.current = { ...readyStatus(), nodes: [node(0), node(3, { id: 'successor', role: 'agent' })] }
+  expect(wordsOf(await (await submit()).text())).toMatch(/Nothing was done.* cluster shop-12 .*Continue/)
+  expect(lab().daemon.orders).toEqual([])
+})

@@ -32,7 +32,7 @@ describe('muster node reset', () => {
   it('lists the volumes to be erased, and prepares nothing if the user declines', async () => {
     const { code, stderr } = await reset(['rack-2'], 'n\n')
     expect(stderr).toMatch(
-      /ALL ITS DATA IS ERASED.*they are erased with it:\n {2}shop\/till: \/data\/till \(no backup\)\nContinue/s,
+      /ALL ITS DATA IS ERASED.*they are erased with it:\n {2}shop\/till: \/data\/till \(no backup\)\nCluster shop-12: Continue/s,
     )
     expect([code, marks, lab().daemon.orders]).toEqual([1, [], []])
   })

@@ -127,7 +127,9 @@ const SUCCESS = { code: 0, stderr: '' }
 
 it('a context from `image build` reaches its site after a token rotation, and then trusts only members', async () => {
   const { startServer, status, context, token } = await setUp()
-  expect(await status()).toMatchObject(failure(3, /shop is offline: it is not connected/))
+  expect(await status()).toMatchObject(
+    failure(3, /shop is offline or was reinstalled: its known servers are not connected/),
+  )
   token.rotate({ generation: 1, genesis: digest('0'.repeat(64)), secret: new Secret(randomBytes(32)) })
   const server = await startServer()
   expect(await status()).toMatchObject(SUCCESS)
@@ -135,7 +137,9 @@ it('a context from `image build` reaches its site after a token rotation, and th
   await server.registration.stop()
   // This machine has the token, but the cluster has not admitted it.
   await startServer()
-  expect(await status()).toMatchObject(failure(3, /shop is offline: last seen .+ ago by the rendezvous/))
+  expect(await status()).toMatchObject(
+    failure(3, /shop is offline or was reinstalled: .* last seen .+ ago by the rendezvous/),
+  )
 })
 
 it('a context survives the loss of a server and a restart of the rendezvous', async () => {

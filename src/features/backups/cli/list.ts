@@ -11,7 +11,7 @@ import {
 import { plain, plainly } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
-import { ageText } from '../../../host/api/status-text.ts'
+import { agoText } from '../../../host/api/status-text.ts'
 import type { BackupDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'
 import { ONLY_SERVERS } from '../core/schedule.ts'
@@ -65,10 +65,10 @@ function row(
   const newest = verified.at(-1)
   return [
     name,
-    `${ageText(at, now)} ago`,
+    agoText(now.getTime() - Date.parse(at)),
     sizeText(bytes),
     [kind, ...(version === null ? [] : [version])].join(' '),
-    newest === undefined ? 'never' : `${ageText(newest, now)} ago`,
+    newest === undefined ? 'never' : agoText(now.getTime() - Date.parse(newest)),
     places.map((place) => place.name).join(', '),
     cluster === own ? 'this cluster' : `other: ${network} ${cluster.slice(0, 8)}`,
   ]

@@ -11,7 +11,7 @@ export const clustersPage = (seen: readonly SiteSummary[], base: string, now: Da
   htmlDocument(
     'Clusters',
     base,
-    html`<section><table><thead><tr><th>cluster</th><th>state</th><th>alive</th><th>rollout</th><th>worst problem</th></tr></thead>
+    html`<section><table id="clusters"><thead><tr><th>cluster</th><th>state</th><th>alive</th><th>rollout</th><th>worst problem</th></tr></thead>
 <tbody>${seen.map((site) => row(site, base, now))}</tbody></table></section>`,
     15,
   )
@@ -20,9 +20,14 @@ function row(site: SiteSummary, base: string, now: Date): Html {
   const { name, answers, state, alive, machines, rollout, problem, problems, seenAt, fault } = site
   const tone =
     !answers || state === 'degraded' || state === 'conflict' ? 'bad' : state === 'formed' ? 'good' : 'warn'
-  const unreachableText = `${fault ?? ''}; last seen ${seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`}`
+  // An error from the rendezvous has a more recent time than this computer's last contact.
+  const unreachableText = fault?.includes('last seen')
+    ? fault
+    : `${fault ?? ''}; last seen ${seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`}`
   const worst =
-    problem === null ? '' : `${problem.message}${problems > 1 ? ` (and ${problems - 1} more)` : ''}`
+    problem === null
+      ? ''
+      : html`<span class="${problem.severity === 'error' ? 'bad' : 'warn'}">${problem.message}</span>${problems > 1 ? ` (and ${problems - 1} more)` : ''}`
   return html`<tr><th scope="row"><a href="${base}/${CLUSTER_PATH}/${name}/">${name}</a></th>
 <td data-name="state"><span class="${tone}">${answers ? state : 'unreachable'}</span></td>
 <td data-name="alive">${answers ? `${alive} of ${machines}` : ''}</td>

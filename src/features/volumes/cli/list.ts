@@ -11,7 +11,7 @@ import { UsageError } from '../../../cli/framework/errors.ts'
 import { plainly } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
-import { durationText } from '../../../host/api/status-text.ts'
+import { agoText, durationText } from '../../../host/api/status-text.ts'
 import { VOLUME_ROUTES } from '../api.ts'
 import type { FoundBackups, ListedVolume, Listing, NamedWhy } from '../core/listing.ts'
 import { hasShrunk, newestFirst } from '../core/snapshots.ts'
@@ -92,10 +92,10 @@ function volumeLines({ volumes, unsaved }: Listing, now: number): string[] {
     claim,
     isAlive ? machine : `${machine} (unreachable)`,
     backup === null ? '' : sizeText(backup.bytes),
-    `${backup === null ? 'none' : `${durationText(now - backup.at)} ago`}${isScheduled ? '' : ', switched off'}`,
+    `${backup === null ? 'none' : agoText(now - backup.at)}${isScheduled ? '' : ', switched off'}`,
     backup === null ? '' : KIND_TEXT[backup.kind],
     places.join(', '),
-    offSite ? `${durationText(now - offSite.at)} ago` : offSite === null ? 'no' : '',
+    offSite ? agoText(now - offSite.at) : offSite === null ? 'no' : '',
     order?.progress ?? '',
   ]
   return [

@@ -315,7 +315,7 @@ function unreachableError(
     return new DaemonApiError(
       'MUSTER_E_STRANGER',
       `the request was not sent to ${name}: ${texts.join('; ')}`,
-      'somebody may be intercepting the connection. Compare the ID with the output of `muster node list --json` on a server; if the ID is correct, run `muster context add` again',
+      'the site was reinstalled, or somebody may be intercepting the connection. Compare the ID with the output of `muster node list --json` on a server; if the ID is correct, run `muster context add` again, with --replace after a reinstallation',
     )
   }
   const shared = errors.find(

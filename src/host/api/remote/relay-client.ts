@@ -35,19 +35,25 @@ export class RelayError extends Error {
   }
 }
 
+/** The rendezvous accepted the connection, but gave no answer. It does that when it loses the site at that moment. */
+class UnansweredError extends RelayError {}
+
 async function ask(
   at: RendezvousAddress,
   credentials: KeyCredentials,
   request: RelayRequest,
   signal: AbortSignal,
 ) {
+  let isConnected = false
   try {
     const socket = await dialRendezvous(at, credentials, request, signal)
+    isConnected = true
     using _cancel = addAbortListener(signal, () => socket.destroy())
     return { socket, answer: await readMessage(socket, answerSchema, ANSWER_MS) }
   } catch (error) {
     const answer = error instanceof LimitError ? ({ kind: 'limit', limit: error.limit } as const) : null
-    throw new RelayError(at, answer, errorText(error), error)
+    const Failure = isConnected && request.kind === 'connect' ? UnansweredError : RelayError
+    throw new Failure(at, answer, errorText(error), error)
   }
 }
 
@@ -128,14 +134,19 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
         each.answer?.kind === 'offline' ? (each.answer.forMs ?? []) : [],
       )
       const age = ages.length === 0 ? null : durationText(Math.min(...ages))
-      return age === null
-        ? failure(
-            `${name} is offline: it is not connected to ${rendezvous}`,
-            `${SITE_HINT}, and \`remote.rendezvous\` in the servers’ configuration. If all servers were replaced, run \`muster context add\` again`,
-          )
-        : failure(`${name} is offline: last seen ${age} ago by ${rendezvous}`, SITE_HINT)
+      const seen =
+        age === null ? `are not connected to ${rendezvous}` : `were last seen ${age} ago by ${rendezvous}`
+      return failure(
+        `${name} is offline or was reinstalled: its known servers ${seen}`,
+        `${SITE_HINT}${age === null ? ', and `remote.rendezvous` in the servers’ configuration' : ''}. If all servers were reinstalled or replaced, run \`muster context add --replace\` with a new server’s ID`,
+      )
     }
     default:
+      if (relayed.some((error) => error instanceof UnansweredError))
+        return failure(
+          `${name} has just lost its connection, or the rendezvous is overloaded or restarting`,
+          `try again in half a minute; if only this site is affected, ${SITE_HINT}`,
+        )
       return failure(
         `the rendezvous is unavailable, so the state of ${name} is unknown`,
         `check this computer’s ${errors.some(isCausedByProxy) ? 'proxy, which must allow CONNECT to the port' : 'network'}, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open`,

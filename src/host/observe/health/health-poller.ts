@@ -7,6 +7,8 @@ import {
   type AppWarnings,
   appSchema,
   appWarningsSchema,
+  BACKUP_PROBLEMS_MAX,
+  backupProblemSchema,
   type ClusterHealth,
 } from '../../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
@@ -46,6 +48,7 @@ export const machineHealthSchema = z.object({
     .readonly(),
   /** The time of the latest datastore backup in Unix milliseconds. Null on agents; `at` is null if none exists. */
   backup: z.object({ at: z.number().nullable() }).nullable(),
+  backupProblems: z.array(backupProblemSchema).max(BACKUP_PROBLEMS_MAX).optional(),
 })
 export type MachineHealthReport = z.infer<typeof machineHealthSchema>
 
@@ -131,10 +134,12 @@ export function startHealthPoller(members: ClusterCaller): HealthPoller {
       return value === null ? [] : [{ id, ...value }]
     })
     const backups = heard.flatMap(({ backup }) => backup ?? [])
+    const backupProblems = heard.flatMap((machine) => machine.backupProblems ?? [])
     const newest = Math.max(...backups.map(({ at }) => at ?? 0))
     return {
       apiVersion: 'muster/v1',
-      machines: heard.map(({ backup, ...machine }) => machine),
+      machines: heard.map(({ backup, backupProblems: _, ...machine }) => machine),
+      ...(backupProblems.length > 0 && { backupProblems }),
       apps: null,
       ...fresh(apps),
       backup: backups.length === 0 ? null : { at: newest === 0 ? null : new Date(newest).toISOString() },

@@ -1,0 +1,36 @@
+/** Combines a cluster's status and health into the problems that `muster sites` shows. */
+import { DATA_AT_RISK } from '../../core/status/cluster-events.ts'
+import { type ClusterHealth, isDown } from '../../core/status/health.ts'
+import { hasKubernetes, type StatusDocument, type StatusProblem } from '../../core/status/status.ts'
+
+export type SiteProblem = Pick<StatusProblem, 'severity' | 'message' | 'hint'>
+
+/** Returns the problems that need action, worst first. Data at risk counts as an error. */
+export function siteProblems(
+  name: string,
+  status: StatusDocument,
+  health: ClusterHealth | null,
+): SiteProblem[] {
+  const elsewhere = (health?.backupProblems ?? []).filter(({ code }) =>
+    status.problems.every((own) => own.code !== code),
+  )
+  const reported = [...status.problems, ...elsewhere].flatMap(
+    ({ code, severity, message, hint }): SiteProblem | [] =>
+      severity === 'info' ? [] : { severity: DATA_AT_RISK.test(code) ? 'error' : severity, message, hint },
+  )
+  const hint = `see \`muster --cluster ${name} status\``
+  const down = (health?.apps ?? []).filter(isDown).map(
+    ({ namespace, name: app, why, isStarting }): SiteProblem => ({
+      severity: isStarting ? 'warning' : 'error',
+      message: `the app ${namespace}/${app} is down${why === null ? '' : `: ${why}`}`,
+      hint,
+    }),
+  )
+  const unknown: SiteProblem[] =
+    hasKubernetes(status) && health?.apps == null
+      ? [{ severity: 'warning', message: 'the state of the apps is unknown', hint }]
+      : []
+  return [...down, ...reported, ...unknown].toSorted(
+    (a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'),
+  )
+}

@@ -1,0 +1,34 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { trackFailedImages } from '../../../src/host/os/failed-images.ts'
+import { leaderOf, planIn, statusIn } from '../../core/harness.ts'
+import { OLD, slotted, upgrade } from '../../core/os-harness.ts'
+
+test('after a return to the good image, the warning ends, and a restarted daemon remembers the failed image', async ({
+  onTestFinished,
+}) => {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-failed-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const stage = await slotted({ count: 3 })
+  const cluster = { plan: () => planIn(leaderOf(stage)).plan, status: () => statusIn(stage, leaderOf(stage)) }
+  const failedAfterStart = (): string[] => {
+    const tracker = trackFailedImages(directory, cluster, () => expect.unreachable())
+    tracker.stop()
+    return tracker.known().map(({ digest }) => digest)
+  }
+  const problems = (): string[] =>
+    stage.actors.flatMap((actor) => statusIn(stage, actor).problems.map(({ code }) => code))
+
+  stage.bad.set('panic-1', 'the kernel panics')
+  upgrade(stage, leaderOf(stage), 'panic-1')
+  stage.workUntil(() => cluster.plan().os?.state === 'halted')
+  expect(failedAfterStart()).toEqual(['panic-1'])
+  expect(problems()).toContain('os.fell-back')
+
+  upgrade(stage, leaderOf(stage), OLD)
+  stage.workUntil(() => cluster.plan().os?.moved.length === 3)
+  expect(failedAfterStart()).toEqual(['panic-1'])
+  expect(problems()).not.toContain('os.fell-back')
+})
