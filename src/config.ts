@@ -79,6 +79,8 @@ export interface NodeConfig extends HostSettings {
 export interface ConfigInputs {
   /** The files from --config. If the list is empty, MUSTER_CONFIG or the default locations are used. */
   readonly files: readonly string[]
+  /** Texts to read instead of the contents of these files. */
+  readonly texts?: ReadonlyMap<string, string>
   /** Environment variables, such as MUSTER_CONFIG, MUSTER_TOKEN_FILE, MUSTER_STATE and MUSTER_SOCKET. */
   readonly env: Readonly<Record<string, string | undefined>>
   /** Command-line flags, which override the environment and the files. */
@@ -126,7 +128,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   const advice: HostProblem[] = []
   const localManifests: LocalManifest[] = []
 
-  const texts = new Map<string, string>()
+  const texts = new Map(inputs.texts)
   const tokenFile = nonEmpty(env.MUSTER_TOKEN_FILE)
   const documents = readDocuments(files, env.MUSTER_CONFIG, root, tokenFile !== undefined, errors, texts)
   const isPartial = errors.length > 0

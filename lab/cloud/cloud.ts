@@ -6,7 +6,9 @@ import { cpSync, globSync, mkdirSync, readdirSync, readFileSync, writeFileSync }
 import { basename, dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { createLab, type Lab } from '../machines/lab.ts'
+import { SHARED_PATH } from '../machines/lab-machine.ts'
 import { OriginServer, type Published } from '../machines/origin.ts'
+import { until } from '../machines/until.ts'
 import { DebianMachine } from '../manual/debian-machine.ts'
 import { type CloudImage, cloudImage } from './image.ts'
 
@@ -79,6 +81,19 @@ export class Cloud {
     const { url, checksum } = this.debianPackage
     const argv = ['user-data', file, '--url', url, '--checksum', checksum, ...options]
     return `${(await execa(process.execPath, [join(ROOT, 'dist/muster.mjs'), ...argv])).stdout}\n`
+  }
+
+  /** Starts tinyproxy on the web server's host. Returns its URL, which includes a password. */
+  async startProxy(): Promise<string> {
+    const { host } = this.origin
+    const settings = `Port 3128\nListen ${host.address}\nBasicAuth shop secret\nLogFile "${SHARED_PATH}/proxy.log"\n`
+    writeFileSync(join(this.lab.directory, 'shared/proxy.conf'), settings)
+    host.spawn(['tinyproxy', '-d', '-c', `${SHARED_PATH}/proxy.conf`])
+    await until(
+      'the proxy listens',
+      async () => (await host.exec(['ss', '-Hltn', 'sport = :3128'])).stdout !== '',
+    )
+    return `http://shop:secret@${host.address}:3128`
   }
 
   /** Returns a machine that is still switched off. */

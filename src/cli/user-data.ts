@@ -12,12 +12,13 @@ import { parseDuration } from './terminal/duration.ts'
 interface Options extends JsonOption {
   readonly url: string
   readonly checksum: string
-  readonly retryFor: string
+  readonly retryFor?: string
 }
 
 const HELP = `
 The output is the same for every machine, and contains the network token. If the file is a cloud-config, its other keys
-are kept, and muster's entries are appended to its \`write_files\` and \`runcmd\`. The command itself downloads nothing.
+and its placeholders stay as they are, and muster's entries go first in \`write_files\`. A machine retries the
+installation in the background until it succeeds, also after a reboot. The command itself downloads nothing.
 
 Exit codes: 0 the user data was printed, 2 usage or configuration error. JSON output: {"userData"}.
 
@@ -34,7 +35,10 @@ export function addUserData(program: Command, context: Context): void {
     .argument('<file>', 'a configuration file or cloud-config with a `muster:` block')
     .requiredOption('--url <url>', 'where the machines download the Debian package of muster')
     .requiredOption('--checksum <sha256>', 'SHA-256 of the package, or a file with the output of sha256sum')
-    .option('--retry-for <duration>', 'how long a machine waits for the network and for apt', '15m')
+    .option(
+      '--retry-for <duration>',
+      'how long cloud-init waits for the installation before it reports an error and runs your commands (default: one attempt)',
+    )
     .addHelpText('after', HELP)
     .action((file: string, options: Options) => printUserData(file, options, context))
 }
@@ -50,15 +54,12 @@ function packageUrl(text: string): string {
 
 function printUserData(file: string, options: Options, context: Context): void {
   const url = packageUrl(options.url)
-  const retrySeconds = Math.ceil(parseDuration(options.retryFor) / 1_000)
+  const retrySeconds = options.retryFor === undefined ? 0 : Math.ceil(parseDuration(options.retryFor) / 1_000)
   const errors: ConfigIssue[] = []
   const sha256 = readChecksum(options.checksum, fileNameOf(url), { ...NOWHERE, key: '--checksum' }, errors)
   if (sha256 === null) throw new ConfigError(errors)
-  const { text, config } = makeUserData(file, { url, sha256, retrySeconds })
+  const { text, notes } = makeUserData(file, { url, sha256, retrySeconds })
   if (options.json) context.printJson({ userData: text })
   else context.io.stdout.write(text)
-  for (const { severity, message, hint } of config.warnings)
-    context.printNote(`${severity}: ${message}; ${hint}`)
-  if (config.settings.expect === 1 && config.token.pin === null)
-    context.printNote('warning: the token expects one machine, so give this user data to only one machine.')
+  for (const note of notes) context.printNote(note)
 }

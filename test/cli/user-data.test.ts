@@ -9,11 +9,9 @@ afterAll(() => files.remove())
 
 const SHA256 = 'ab'.repeat(32)
 const BLOCK = `muster:\n  token: ${TOKEN}\n`
-const START = 'systemctl enable --now muster'
 
 interface UserData {
   readonly write_files: readonly { readonly path: string; readonly content: string }[]
-  readonly runcmd: readonly unknown[]
 }
 
 const userData = (text: string, ...options: string[]): ReturnType<typeof run> =>
@@ -34,9 +32,10 @@ describe('muster user-data', () => {
   it.each([
     ['a plain block', BLOCK],
     ['a BOM and CRLF', `\uFEFF#cloud-config\n${BLOCK}`.replaceAll('\n', '\r\n')],
+    ['JSON with tabs', JSON.stringify({ muster: { token: TOKEN } }, null, '\t')],
     ['JSON', JSON.stringify({ muster: { token: TOKEN } })],
-    ['document markers and empty lists', `#cloud-config\n---\nruncmd:\nwrite_files: []\n${BLOCK}---\n`],
-  ])('turns %s into a private configuration file, a script and a start command', async (_, text) => {
+    ['document markers and an empty list', `#cloud-config\n---\nwrite_files: []\n${BLOCK}---\n`],
+  ])('turns %s into a private configuration file and the install scripts', async (_, text) => {
     const { code, stdout, stderr } = await userData(text)
     expect({ code, stderr }).toEqual({ code: 0, stderr: '' })
     expect(stdout).toMatch(/^#cloud-config\n/)
@@ -44,8 +43,8 @@ describe('muster user-data', () => {
       write_files: [
         { path: '/etc/muster/muster.yaml', permissions: '0600', content: expect.stringContaining(TOKEN) },
         expect.objectContaining({ permissions: '0700', content: expect.stringContaining(SHA256) }),
+        expect.objectContaining({ permissions: '0700', content: expect.stringContaining('install-muster') }),
       ],
-      runcmd: [START],
     })
     expect(
       read([files.write('out.yaml', parsed(stdout).write_files[0]?.content ?? '')]).settings.expect,
@@ -69,9 +68,31 @@ write_files:
     const before = parsed(own)
     expect(parsed((await userData(own + BLOCK)).stdout)).toEqual({
       ...before,
-      write_files: [...before.write_files, expect.anything(), expect.anything()],
-      runcmd: [...before.runcmd, START],
+      write_files: [expect.anything(), expect.anything(), expect.anything(), ...before.write_files],
     })
+  })
+
+  it.each([
+    ['an Ansible template', '#cloud-config\nhostname: {{ name }}\nusers:\n  - {{ user }}\n'],
+    ['a cloud-init template', '## template: jinja\n#cloud-config\n{% if a %}\nfqdn: a\n{% endif %}\n'],
+    [
+      'a Terraform template',
+      `#cloud-config\npackages: [\${a}]\n%{ if b ~}\n\${yamlencode({c = "d"})}\n%{ endif ~}\n`,
+    ],
+    ['an envsubst template', '#cloud-config\nhostname: $NAME\n'],
+  ])('keeps %s, and adds nothing that looks like a placeholder', async (_, own) => {
+    const { stdout } = await userData(own + BLOCK)
+    expect(stdout.slice(0, own.length)).toBe(own)
+    expect(stdout.slice(own.length)).not.toMatch(/[${]/)
+  })
+
+  it.each([
+    ['too large for Amazon EC2 (16384);', `#cloud-config\nfinal_message: ${'é'.repeat(8_000)}\n${BLOCK}`],
+    ['only partly checked', 'muster:\n  token: {{ token }}\n'],
+    ['covers only the installation', `#cloud-config\napt: {proxy: "http://proxy.example"}\n${BLOCK}`],
+    ['no-break spaces', BLOCK.replaceAll(' ', '\u00a0')],
+  ])('warns with "%s"', async (warning, text) => {
+    expect(await userData(text)).toMatchObject({ code: 0, stderr: expect.stringContaining(warning) })
   })
 
   it('passes the URL to the shell as text, and finds the checksum in a list', async () => {
@@ -108,7 +129,18 @@ write_files:
     ['runcmd: must be a list', `#cloud-config\nruncmd: reboot\n${BLOCK}`, []],
     ['appears twice', `#cloud-config\nruncmd: [a]\nruncmd: [b]\n${BLOCK}`, []],
     ['already writes', `#cloud-config\nwrite_files: [{path: /etc/muster/muster.yaml}]\n${BLOCK}`, []],
-    ['Jinja template', `## template: jinja\n#cloud-config\n${BLOCK}`, []],
+    [
+      'write_files: is inside a condition',
+      `#cloud-config\n{% if a %}\nwrite_files: []\n{% endif %}\n${BLOCK}`,
+      [],
+    ],
+    ['write_files: must be a list', `#cloud-config\nwrite_files:\n{{ files }}\n${BLOCK}`, []],
+    ['in.yaml:5: muster.tokn', '#cloud-config\na: {{ a }}\nmuster:\n  token: {{ token }}\n  tokn: 1\n', []],
+    ['under `autoinstall.user-data`', `#cloud-config\nautoinstall: {version: 1}\n${BLOCK}`, []],
+    ['add `- write_files` to this list', `#cloud-config\ncloud_init_modules: [ssh]\n${BLOCK}`, []],
+    ['would write no files', `#cloud-config\nwrite_files:\n-\n${BLOCK}`, []],
+    ['would ignore the whole file', `#cloud-config\nruncmd: [[curl, http://a.example/?b]]\n${BLOCK}`, []],
+    ['more than one YAML document', `#cloud-config\n${BLOCK}---\nhostname: a\n`, []],
     ['Kairos block', `#cloud-config\nk3s: {enabled: true}\n${BLOCK}`, []],
     ['cannot share YAML anchors', `#cloud-config\nx: &t ${TOKEN}\nmuster: {token: *t}\n`, []],
   ])('refuses with "%s"', async (message, text, options) => {

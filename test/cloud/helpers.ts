@@ -1,5 +1,6 @@
 /** Shared set-up and checks for the tests that boot cloud images. */
 import { afterAll, afterEach, beforeAll, expect } from 'vitest'
+import { stringify } from 'yaml'
 import { Cloud } from '../../lab/cloud/cloud.ts'
 import { installMissing } from '../../lab/machines/packages.ts'
 import { until } from '../../lab/machines/until.ts'
@@ -73,4 +74,18 @@ export async function reboot(machine: DebianMachine): Promise<void> {
   const next = machine.boots + 1
   await machine.run(['systemctl', 'reboot'])
   await machine.untilBooted(next, WAIT.timeoutMs)
+}
+
+/** Boots one machine from a cloud-config with these keys. `options` go to `muster user-data`. */
+export async function bootWith(cloud: Cloud, keys: object, ...options: string[]): Promise<DebianMachine> {
+  const userData = await cloud.userData(`#cloud-config\n${stringify(keys)}${MESH_ONLY}`, ...options)
+  return await cloud.boot({ userData, machineId: '' })
+}
+
+export async function untilLogged(machine: DebianMachine, pattern: RegExp): Promise<void> {
+  const describe = (): Promise<string> => machine.journal('--identifier=install-muster')
+  await until(`the installer logs ${pattern}`, async () => pattern.test(await describe()), {
+    ...WAIT,
+    describe,
+  })
 }

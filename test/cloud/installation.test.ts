@@ -1,16 +1,15 @@
 /** How the output of `muster user-data` handles failures and repeated runs. */
-import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
-import { until } from '../../lab/machines/until.ts'
 import {
+  bootWith,
   cloudInitStatus,
   expectCloudInitDone,
   MESH_ONLY,
   readyStatus,
   reboot,
   shell,
+  untilLogged,
   useCloud,
-  WAIT,
 } from './helpers.ts'
 
 const cloud = useCloud()
@@ -40,7 +39,7 @@ it.each<[string, () => string[], RegExp]>([
   ['a missing dependency', () => ['--retry-for', '1s'], /muster: installation failed: E: .*iputils-arping/],
 ])('%s fails `cloud-init status` with the cause, and installs nothing', async (_, options, cause) => {
   // A later command that succeeds must not hide the failure.
-  const userData = `${await cloud().userData(MESH_ONLY, ...options())}  - echo done\n`
+  const userData = `${await cloud().userData(MESH_ONLY, ...options())}runcmd: [echo done]\n`
   const machine = await cloud().boot({ userData, machineId: '', customize: ': >/etc/apt/sources.list' })
   const { exitCode, stdout } = await cloudInitStatus(machine)
   expect(stdout).toMatch(cause)
@@ -53,17 +52,10 @@ it('the installation waits for the network and for the lock of apt', async () =>
   const lock =
     'import fcntl, signal; f = open("/var/lib/dpkg/lock-frontend", "w"); fcntl.lockf(f, fcntl.LOCK_EX); signal.pause()'
   const bootcmd = [`ip route add ${route}`, `systemd-run --no-block --unit=lock python3 -c '${lock}'`]
-  const userData = await cloud().userData(`#cloud-config\nbootcmd: ${JSON.stringify(bootcmd)}\n${MESH_ONLY}`)
-  const machine = await cloud().boot({ userData, machineId: '' })
-  const logged = (text: string): Promise<true> =>
-    until(
-      text,
-      () => readFileSync(machine.outside('/var/log/cloud-init-output.log'), 'utf8').includes(text),
-      WAIT,
-    )
-  await logged('retrying the download')
+  const machine = await bootWith(cloud(), { bootcmd })
+  await untilLogged(machine, /download failed.*retrying/)
   await shell(machine, `ip route del ${route}`)
-  await logged('Could not get lock')
+  await untilLogged(machine, /Could not get lock/)
   await shell(machine, 'systemctl stop lock')
   await expectCloudInitDone(machine)
   await readyStatus(machine)

@@ -36,11 +36,18 @@ export function readDocuments(
   const before = errors.length
   const places = explicit.length > 0 ? explicitSources(explicit) : defaultSources(root)
   // Read the configuration files. Users may keep Kubernetes manifests among them, so allow those a larger size.
-  const sources = places.flatMap(
-    ({ file, isFound }) =>
-      readConfigFile(file, isFound, errors, NOWHERE, holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined) ??
-      [],
-  )
+  const sources = places
+    .flatMap(
+      ({ file, isFound }) =>
+        readConfigFile(
+          file,
+          isFound,
+          errors,
+          NOWHERE,
+          holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined,
+        ) ?? [],
+    )
+    .map((source) => ({ ...source, text: texts.get(source.file) ?? source.text }))
   for (const { file, text } of sources) texts.set(file, text)
   const documents = sources
     .filter((source) => !isManifest(source, sources) && (explicit.length > 0 || !hasOnlyObjects(source)))

@@ -1,117 +1,216 @@
 /** Turns a configuration file into cloud-init user data that installs, configures and starts muster. */
-import { isAbsolute } from 'node:path'
-import { Document, isAlias, isMap, isSeq, parseDocument, Scalar, YAMLSeq } from 'yaml'
-import { type NodeConfig, readConfig } from '../../config.ts'
+import { isUtf8 } from 'node:buffer'
+import { readFileSync } from 'node:fs'
+import { posix } from 'node:path'
+import { gzipSync } from 'node:zlib'
+import { isAlias, isMap, isScalar, isSeq } from 'yaml'
 import { ConfigError, type ConfigIssue } from '../config-error.ts'
-import { filesIn } from '../image/disk-config.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
-import { readConfigFile } from '../reading/config-files.ts'
-import { ConfigDocument, plainYaml } from '../reading/document.ts'
+import { type ConfigFile, readConfigFile } from '../reading/config-files.ts'
+import { hasHeader } from '../reading/document.ts'
+import { type CloudConfig, checkReadable, lineOf, nodesIn, parseCloudConfig, refuse } from './cloud-config.ts'
+import { type Entry, entryOf, extract, isEmpty, type ListItem, replaceWithItems, resolved } from './edits.ts'
 import { INSTALL_SCRIPT_PATH, installScript, type PackageSource } from './install-script.ts'
+import { checkMusterBlock } from './muster-block.ts'
+import { hasPlaceholder, PLACEHOLDER } from './placeholders.ts'
 
 export interface UserData {
   readonly text: string
-  readonly config: NodeConfig
+  /** Warnings for the user, one per line. */
+  readonly notes: readonly string[]
 }
 
 const CONFIG_PATH = '/etc/muster/muster.yaml'
-const START = 'systemctl enable --now muster'
-const FORMAT = { lineWidth: 0, flowCollectionPadding: false, directives: false } as const
+/** Covers a list of modules that has only `scripts-user`, also if the image or another part of the user data sets it. */
+const USER_SCRIPT: ListItem = {
+  path: '/var/lib/cloud/instance/scripts/00-install-muster',
+  content: `#!/bin/sh\nexec ${INSTALL_SCRIPT_PATH} once\n`,
+  permissions: '0700',
+}
+/** Added only if cloud-init runs no scripts, because a `bootcmd` key overrides the provider's and the image's. */
+const BOOT_COMMAND = `systemd-run --quiet --no-block --property=After=cloud-final.service bash ${INSTALL_SCRIPT_PATH} once`
 
-/** Generates cloud-init user data from a file with a `muster:` block. Other cloud-config keys in the file are kept. */
+/** In bytes. OpenStack's limit of 65,535 applies to the Base64 form. */
+const SIZE_LIMITS = { 'Amazon EC2': 16_384, Hetzner: 32_768, OpenStack: 49_149, Azure: 65_535 }
+
+/** Generates cloud-init user data from a file with a `muster:` block. The rest of the file stays as it is. */
 export function makeUserData(path: string, packageSource: PackageSource): UserData {
   const errors: ConfigIssue[] = []
   const source = readConfigFile(path, false, errors)
-  const input = source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
-  if (input !== null) errors.push(...mergeErrors(input), ...localFileErrors(input))
-  if (source === null || input === null || errors.length > 0) throw new ConfigError(errors)
-  const config = readConfig({ files: [path], env: {}, flags: {}, isForOthers: true, inImage: new Map() })
-
-  // Keep values such as `0644` and `off` as written (failsafe schema), because cloud-init's YAML 1.1 and muster's YAML
-  // 1.2 interpret them differently.
-  const options = { schema: 'failsafe', uniqueKeys: false, logLevel: 'silent' } as const
-  const body = source.text.replace(/^#cloud-config.*\n/m, '')
-  // Replace non-breaking spaces only if the text looks pasted from a web page, because embedded files may contain them
-  // on purpose. The signs are a Markdown code fence, or a non-breaking space in the indentation or after a colon.
-  const isPasted = /^ *[^\S \t\r\n]|:[^\S \t\r\n]|^```/m.test(body)
-  const output = parseDocument(isPasted ? plainYaml(body) : body, options)
-  if (isMap(output.contents)) output.contents.flow = false
-  const musterFile = new Document({ muster: output.get('muster', true) }, options)
-  output.delete('muster')
-  append(output, 'write_files', fileEntry(CONFIG_PATH, '0600', render(musterFile, input)))
-  append(output, 'write_files', fileEntry(INSTALL_SCRIPT_PATH, '0700', installScript(packageSource)))
-  append(output, 'runcmd', START)
-  return { text: `#cloud-config\n${render(output, input)}`, config }
-}
-
-const styled = (text: string, type: Scalar.Type): Scalar => Object.assign(new Scalar(text), { type })
-
-const fileEntry = (path: string, permissions: string, content: string): object => ({
-  path,
-  permissions: styled(permissions, Scalar.QUOTE_DOUBLE),
-  content: styled(content, Scalar.BLOCK_LITERAL),
-})
-
-function append(document: Document, key: string, item: unknown): void {
-  const existing = document.get(key, true)
-  const list = isSeq(existing) ? existing : new YAMLSeq()
-  const aliased = isAlias(existing) ? existing.resolve(document) : null
-  if (isSeq(aliased)) list.items.push(...aliased.items)
-  list.flow = false
-  list.add(document.createNode(item))
-  document.set(key, list)
-}
-
-function render(document: Document, input: ConfigDocument): string {
-  try {
-    return document.toString(FORMAT)
-  } catch {
-    const message = 'becomes a separate file, so it cannot share YAML anchors with other keys'
-    throw new ConfigError([
-      { ...input.place(['muster']), message, hint: 'replace the YAML aliases with their values' },
-    ])
-  }
-}
-
-function mergeErrors(input: ConfigDocument): ConfigIssue[] {
-  const errors: ConfigIssue[] = []
-  const refuse = (key: string, message: string, hint: string): void =>
-    void errors.push({ ...input.place([key]), message, hint })
-  if (input.isTemplate)
-    refuse(
-      'muster',
-      'is in a Jinja template, which this command cannot merge',
-      'save the `muster:` block as a separate file, run the command on that file, and copy the output into the template',
-    )
-  for (const key of input.topKeys().filter((each) => KAIROS_BLOCKS.includes(each)))
-    refuse(key, 'is a Kairos block, which cloud-init does not accept', 'move its settings into `muster:`')
-  for (const key of ['write_files', 'runcmd']) {
-    const list = input.block(key, errors) ?? []
-    if (!Array.isArray(list)) refuse(key, 'must be a list', 'begin each entry with "- "')
-    else if (list.some((entry: { readonly path?: unknown } | null) => entry?.path === CONFIG_PATH))
-      refuse(key, `already writes ${CONFIG_PATH}`, 'move those settings into a top-level `muster:` block')
-  }
-  return errors
-}
-
-/** Rejects references to local files, because the machines receive only the user data. */
-function localFileErrors(input: ConfigDocument): ConfigIssue[] {
-  return filesIn(input.block('muster', []), ['muster'], /(^|_)file$|^checksum$/).flatMap(({ at, file }) => {
-    const hint = localFileHint(at.at(-1), file)
-    return hint === null
-      ? []
-      : {
-          ...input.place(at),
-          message:
-            'this key refers to a local file that is not included in the user data, so the machines cannot read it',
-          hint,
-        }
+  if (source === null) throw new ConfigError(errors)
+  const input = parseCloudConfig(path, exactText(source))
+  const muster = musterEntry(input)
+  // The configuration reader explains a misspelled block or header.
+  if (muster === null || (!hasHeader(input.text) && muster.map === input.document.contents))
+    checkMusterBlock(source)
+  if (muster === null) refuse(input, 0, null, 'there is no `muster:` block in this file', 'add that block')
+  checkOtherKeys(input, muster)
+  const block = extract(input, muster).text
+  const notes = checkMusterBlock({
+    ...source,
+    text: '\n'.repeat(lineOf(input.text, muster.start) - 1) + block,
   })
+
+  // A template engine would take the script's variables for placeholders.
+  const script = installScript(packageSource)
+  const content: ListItem = hasPlaceholder(input.text)
+    ? { encoding: 'gz+b64', content: gzipSync(script).toString('base64') }
+    : { content: script }
+  // muster's files go first, because cloud-init stops at the first file that it cannot write.
+  const text = withHeader(
+    replaceWithItems(input, muster, {
+      write_files: [
+        { path: CONFIG_PATH, content: block, permissions: '0600' },
+        { path: INSTALL_SCRIPT_PATH, ...content, permissions: '0700' },
+        USER_SCRIPT,
+      ],
+      ...(needsBootCommand(input, muster) ? { bootcmd: [BOOT_COMMAND] } : {}),
+    }),
+  )
+  return { text, notes: [...notes, ...warnings(input, muster, Buffer.byteLength(text))] }
 }
 
-function localFileHint(key: PropertyKey | undefined, value: string): string | null {
-  if (key === 'token_file') return 'replace token_file with the token itself: `token: muster1…`'
-  if (key === 'checksum')
-    return /[0-9a-f]{40}/i.test(value) ? null : 'replace the path with the checksum’s 64 hexadecimal digits'
-  return isAbsolute(value) ? null : 'add the file to `write_files`, and write its absolute path here'
+/** Unlike `source.text`, keeps the byte-order marks and Unicode line separators inside values. */
+function exactText({ file, text }: ConfigFile): string {
+  const bytes = readFileSync(file)
+  if (!isUtf8(bytes) || bytes.includes(0) || bytes.includes(0x1a)) return text
+  return bytes
+    .toString()
+    .replace(/\r\n?|\u0085/g, '\n')
+    .replace(/^\uFEFF+/gm, '')
+}
+
+/** Only the first line of a cloud-init or Ansible template may precede the header. */
+const withHeader = (text: string): string =>
+  text.replace(/^(## *template:.*\n|#jinja2:.*\n)?(#cloud-config\n)?/i, '$1#cloud-config\n')
+
+/** Finds the block among the keys for the installed system, which Ubuntu's installer takes from `user-data`. */
+function musterEntry(input: CloudConfig): Entry | null {
+  const root = input.document.contents
+  const hasKey = (key: string): boolean => isMap(root) && root.has(key)
+  const autoinstall = entryOf(input, root, 'autoinstall')
+  const isBareAutoinstall = hasKey('version') && ['identity', 'storage', 'user-data'].some(hasKey)
+  if (autoinstall === null && !isBareAutoinstall) return entryOf(input, root, 'muster')
+  const installer = autoinstall?.value ?? root
+  const misplaced = entryOf(input, root, 'muster') ?? entryOf(input, installer, 'muster')
+  if (misplaced !== null)
+    refuse(
+      input,
+      misplaced.start,
+      'muster',
+      'would configure Ubuntu’s temporary installer (`autoinstall:`), and not the installed system',
+      `move the \`muster:\` block under \`${autoinstall === null ? '' : 'autoinstall.'}user-data\``,
+    )
+  return entryOf(input, entryOf(input, installer, 'user-data')?.value, 'muster')
+}
+
+const itemsOf = (input: CloudConfig, entry: Entry | null): unknown[] =>
+  isSeq(entry?.value) ? entry.value.items.map((item) => resolved(input, item)) : []
+
+function checkOtherKeys(input: CloudConfig, { map, start, written }: Entry): void {
+  const nodes = nodesIn(input.document)
+  const own = new Set<unknown>(nodesIn(written))
+  const anchors = new Set(nodesIn(written).map(({ anchor }) => anchor))
+  if (nodes.some((node) => isAlias(node) && own.has(node) !== anchors.has(node.source)))
+    refuse(
+      input,
+      start,
+      'muster',
+      'becomes a separate file, so it cannot share YAML anchors with other keys',
+      'replace the YAML aliases with their values',
+    )
+  checkReadable(
+    input,
+    nodes.filter((node) => !own.has(node)),
+  )
+  for (const block of KAIROS_BLOCKS.flatMap((key) => entryOf(input, map, key) ?? []))
+    refuse(
+      input,
+      block.start,
+      block.key,
+      'is a Kairos block, which cloud-init does not accept',
+      'move its settings into `muster:`',
+    )
+  // With a template's conditions, the key may appear more than once.
+  const commands = input.text.search(PLACEHOLDER) < 0 ? entryOf(input, map, 'runcmd') : null
+  if (isScalar(commands?.value) && !isEmpty(commands.value) && !hasPlaceholder(input.text))
+    refuse(input, commands.start, 'runcmd', 'must be a list', 'begin each entry with "- "')
+  const files = entryOf(input, map, 'write_files')
+  if (files === null) return
+  for (const file of itemsOf(input, files)) {
+    if (isEmpty(file))
+      refuse(
+        input,
+        files.start,
+        files.key,
+        'has an empty entry, so cloud-init would write no files',
+        'remove the empty entry',
+      )
+    const path = isMap(file) ? posix.resolve('/', String(file.get('path'))) : ''
+    if (path === CONFIG_PATH || path === INSTALL_SCRIPT_PATH)
+      refuse(
+        input,
+        files.start,
+        files.key,
+        `already writes ${path}`,
+        'remove that entry, and keep muster’s settings in the `muster:` block',
+      )
+  }
+}
+
+/** The modules that muster can use, in cloud-init's default lists. A list in the user data replaces the default. */
+const DEFAULT_MODULES = {
+  cloud_init_modules: ['bootcmd', 'write_files'],
+  cloud_config_modules: [],
+  cloud_final_modules: ['scripts_per_instance'],
+}
+
+function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
+  const nameOf = (item: unknown): string =>
+    String(isSeq(item) ? item.get(0) : isMap(item) ? item.get('name') : item)
+      .replaceAll('-', '_')
+      .replace(/^cc_|\.py$/g, '')
+  const modules = Object.entries(DEFAULT_MODULES).flatMap(([key, defaults]) => {
+    const entry = entryOf(input, map, key)
+    return entry === null ? defaults : itemsOf(input, entry).map(nameOf)
+  })
+  const positionOf = (module: string): number => {
+    if (modules.includes(module)) return modules.indexOf(module)
+    const key = 'cloud_init_modules'
+    return refuse(
+      input,
+      entryOf(input, map, key)?.start ?? start,
+      key,
+      `omits the module ${module}, which muster’s installation needs`,
+      `add \`- ${module}\` to this list`,
+    )
+  }
+  if (modules.slice(positionOf('write_files')).some((name) => /^scripts_(per_instance|user)$/.test(name)))
+    return false
+  positionOf('bootcmd')
+  const commands = entryOf(input, map, 'bootcmd')
+  const isCommand = (item: unknown): boolean =>
+    isSeq(item) || (isScalar(item) && typeof (item.value ?? '') === 'string')
+  if (commands !== null && !itemsOf(input, commands).every(isCommand))
+    refuse(
+      input,
+      commands.start,
+      commands.key,
+      'has an entry that is not text, so cloud-init would run none',
+      'put each command in quotes',
+    )
+  return true
+}
+
+function* warnings(input: CloudConfig, { map }: Entry, bytes: number): Generator<string> {
+  if (input.isPasted)
+    yield `warning: ${input.file} has no-break spaces or code fences from a web page, which the output replaces; check the embedded files`
+  const hasAptProxy = ['proxy', 'http_proxy', 'https_proxy'].some((key) => map.hasIn(['apt', key]))
+  if (hasAptProxy && !/https_proxy=/i.test(input.text))
+    yield 'warning: the proxy in `apt:` covers only the installation; if k3s and its images need it too, write HTTPS_PROXY into /etc/default/muster with `write_files`'
+  const exceeded = Object.entries(SIZE_LIMITS).flatMap(([cloud, limit]) =>
+    bytes > limit ? `${cloud} (${limit})` : [],
+  )
+  if (exceeded.length > 0)
+    yield `warning: the user data has ${bytes} bytes, which is too large for ${exceeded.join(', ')}; compress it with gzip, or apply large manifests later with \`muster app apply\``
 }

@@ -1,0 +1,243 @@
+/** Edits a cloud-config as text, so that everything else stays as the user wrote it. */
+import {
+  isAlias,
+  isCollection,
+  isMap,
+  isNode,
+  isScalar,
+  isSeq,
+  type Node,
+  type YAMLMap,
+  type YAMLSeq,
+} from 'yaml'
+import { type CloudConfig, nodesIn, refuse, startOf } from './cloud-config.ts'
+import { openStatements, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
+
+/** A command or a file. A file's last field must be a single line, or the user's next lines could become part of it. */
+export type ListItem = string | Readonly<Record<string, string>>
+
+/** A key and its value. */
+export interface Entry {
+  readonly key: string
+  readonly start: number
+  /** The value, with an alias resolved. */
+  readonly value: Node
+  readonly written: Node
+  readonly map: YAMLMap
+}
+
+interface Span {
+  readonly start: number
+  readonly end: number
+  readonly text: string
+}
+
+export const resolved = ({ document }: CloudConfig, node: unknown): unknown =>
+  isAlias(node) ? node.resolve(document) : node
+
+export const isEmpty = (node: unknown): boolean => isScalar(node) && node.value === null
+
+/** Finds a key in a map, or in the maps that it merges with `<<`. */
+export function entryOf(
+  input: CloudConfig,
+  node: unknown,
+  key: string,
+  seen = new Set<unknown>(),
+): Entry | null {
+  const map = resolved(input, node)
+  if (!isMap(map) || seen.has(map)) return null
+  seen.add(map)
+  const named = (name: string): Entry[] =>
+    map.items.flatMap(({ key: keyNode, value: written }) => {
+      const value = resolved(input, written) ?? written
+      const isFound = isScalar(keyNode) && keyNode.value === name && isNode(written) && isNode(value)
+      return isFound ? { key, start: startOf(keyNode), value, written, map } : []
+    })
+  const [first, second] = named(key)
+  if (second) refuse(input, second.start, key, 'appears twice in the same map', 'combine both into one key')
+  const merged = named('<<').flatMap(({ value }) => (isSeq(value) ? value.items : [value]))
+  return first ?? merged.flatMap((each) => entryOf(input, each, key, seen) ?? [])[0] ?? null
+}
+
+const lineStart = (text: string, offset: number): number => text.slice(0, offset).lastIndexOf('\n') + 1
+const nextLine = (text: string, offset: number): number => text.indexOf('\n', offset) + 1 || text.length
+const indentAt = (text: string, offset: number): string => ' '.repeat(offset - lineStart(text, offset))
+
+/** The end of a value, without the comments that follow it. */
+const endOf = (value: Node): number =>
+  nodesIn(value).reduce(
+    (end, node) => (isCollection(node) && !node.flow ? end : Math.max(end, node.range?.[1] ?? 0)),
+    0,
+  )
+
+/** Statements of a template stay in their column, because an engine may join their indentation to the next line. */
+const indented = (text: string, indent: string): string =>
+  text.replace(/^.+/gm, (line) => (line.search(STATEMENT_LINE) === 0 ? line : indent + line))
+
+/** The end of a value's last line. Indented placeholders below it, and the ends of its loops, belong to the value. */
+function blockEnd(input: CloudConfig, start: number, value: Node): number {
+  const { text, document } = input
+  let end = nextLine(text, endOf(value) - 1)
+  const following =
+    nodesIn(document)
+      .map(startOf)
+      .find((offset) => offset >= end) ?? text.length
+  const deeper = `${indentAt(text, start)}${isSeq(value) ? '' : ' '}`
+  const last = [...text.slice(end, following).matchAll(VALUE_LINE)].findLast(([line]) =>
+    line.startsWith(deeper || ' '),
+  )
+  if (last !== undefined) end = nextLine(text, end + last.index)
+  while (openStatements(text.slice(start, end)) > 0 && end < following) end = nextLine(text, end)
+  if (end > following || openStatements(text.slice(start, end)) !== 0)
+    refuse(
+      input,
+      start,
+      null,
+      'has a value here that is partly inside a condition or loop',
+      'fill in the template first',
+    )
+  return end
+}
+
+/** Returns where an entry is, and its text as a file of its own. */
+export function extract(input: CloudConfig, { start, written, map }: Entry): Span {
+  const { text } = input
+  let end = endOf(written)
+  if (map.flow) {
+    const comma = /^(\s|#.*\n)*,/.exec(text.slice(end))?.[0] ?? ''
+    return { start, end: end + comma.length, text: `{${text.slice(start, end)}}\n` }
+  }
+  end = blockEnd(input, start, written)
+  const indent = new RegExp(`^${indentAt(text, start)}`, 'gm')
+  return {
+    start: lineStart(text, start),
+    end,
+    text: text.slice(start, end).replace(indent, '').replace(/\n*$/, '\n'),
+  }
+}
+
+const quoted = (text: string): string =>
+  `"${text
+    .split(PLACEHOLDER)
+    .map((part, index) =>
+      index % 2 === 1 && !text.startsWith('#!') ? part : JSON.stringify(part).slice(1, -1),
+    )
+    .join('')}"`
+
+function flowItems(items: readonly ListItem[]): string {
+  const field = ([key, value]: [string, string]): string => `"${key}": ${quoted(value)}`
+  return items
+    .map((item) =>
+      typeof item === 'string' ? quoted(item) : `{${Object.entries(item).map(field).join(', ')}}`,
+    )
+    .join(', ')
+}
+
+function blockItems(items: readonly ListItem[], indent: string): string {
+  const field = ([key, value]: [string, string]): string =>
+    value.includes('\n')
+      ? `${key}: |\n${indented(value, '    ')}`
+      : `${key}: ${/^\d/.test(value) ? quoted(value) : value}\n`
+  const texts = items.map((item) =>
+    typeof item === 'string' ? `- ${item}\n` : `- ${Object.entries(item).map(field).join('  ')}`,
+  )
+  return indented(texts.join(''), indent)
+}
+
+const insertion = (start: number, text: string): Span => ({ start, end: start, text })
+const beforeFlowItems = (list: YAMLSeq, items: readonly ListItem[]): string =>
+  flowItems(items) + (items.length > 0 && list.items.length > 0 ? ', ' : '')
+
+/** Replaces an alias of a list with `items` and a copy of the list. */
+function expandAlias(input: CloudConfig, alias: Node, list: YAMLSeq, items: readonly ListItem[]): Span {
+  const { text } = input
+  const start = startOf(list)
+  // The comment ends a multi-line string in the last item.
+  const copy = list.flow
+    ? `[${beforeFlowItems(list, items)}${text.slice(start + 1, endOf(list))}`
+    : `\n${blockItems(items, indentAt(text, start))}${text.slice(lineStart(text, start), blockEnd(input, start, list))}# End of the copied list.`
+  return { start: startOf(alias), end: endOf(alias), text: copy }
+}
+
+function prepend(input: CloudConfig, entry: Entry, items: readonly ListItem[]): Span[] {
+  const { text, document } = input
+  const { key, start, value, written, map } = entry
+  const aliases = isAlias(written)
+    ? [written]
+    : nodesIn(document).filter((node) => isAlias(node) && node.source === value.anchor)
+  const copies = aliases.map((alias) => {
+    const canCopy =
+      isSeq(value) &&
+      map.items.some((pair) => pair.value === alias) &&
+      (value.flow ||
+        (map === document.contents &&
+          text.slice(lineStart(text, startOf(value)), startOf(value)).trim() === '')) &&
+      nodesIn(value).every((node) => node === value || node.anchor === undefined)
+    if (!canCopy)
+      refuse(
+        input,
+        start,
+        key,
+        'shares its list with another key',
+        'replace the YAML aliases with their values',
+      )
+    return expandAlias(input, alias, value, alias === written ? items : [])
+  })
+  if (isAlias(written)) return copies
+  if (isSeq(value) && value.flow)
+    return [...copies, insertion(startOf(value) + 1, beforeFlowItems(value, items))]
+  if (isSeq(value)) {
+    // The items go directly below the key and its anchor or tag, which is outside of any loop of a template.
+    const head = /^.*\n((\s|#.*\n)*[&!].*\n)*/.exec(text.slice(start))?.[0] ?? ''
+    return [...copies, insertion(start + head.length, blockItems(items, indentAt(text, startOf(value))))]
+  }
+  const isGenerated = text.slice(endOf(value)).trimStart().search(PLACEHOLDER) === 0
+  if (!isEmpty(value) || isGenerated)
+    refuse(
+      input,
+      start,
+      key,
+      'must be a list',
+      'begin each entry with "- ". If a placeholder stands for the list, fill it in first',
+    )
+  const list = map.flow ? ` [${flowItems(items)}]` : `\n${blockItems(items, `${indentAt(text, start)}  `)}`
+  return [{ start, end: endOf(value), text: `${key}:${list}` }]
+}
+
+/** Removes an entry, and puts items at the start of lists in the same map. A missing list takes the entry's place. */
+export function replaceWithItems(
+  input: CloudConfig,
+  removed: Entry,
+  lists: Readonly<Record<string, readonly ListItem[]>>,
+): string {
+  const { text } = input
+  const { map } = removed
+  const indent = indentAt(text, removed.start)
+  const edits: Span[] = []
+  // The comment also ends a multi-line string before it, as the removed key did.
+  let replacement = map.flow ? '' : `${indent}# The ${removed.key} block has moved into write_files.\n`
+  for (const [key, items] of Object.entries(lists)) {
+    const entry = entryOf(input, map, key)
+    if (entry === null) {
+      replacement += map.flow
+        ? `"${key}": [${flowItems(items)}],`
+        : `${indent}${key}:\n${blockItems(items, `${indent}  `)}`
+      continue
+    }
+    if (entry.map !== map)
+      refuse(input, entry.start, key, 'is merged in with `<<`', `move it next to \`${removed.key}:\``)
+    for (const { start, key: name } of [entry, removed])
+      if (openStatements(text.slice(0, start)) > 0 && openStatements(text.slice(start)) < 0)
+        refuse(
+          input,
+          start,
+          name,
+          'is inside a condition or loop of the template',
+          'move the key out of it, and keep only its entries inside',
+        )
+    edits.push(...prepend(input, entry, items))
+  }
+  return [...edits, { ...extract(input, removed), text: replacement }]
+    .sort((a, b) => b.start - a.start)
+    .reduce((result, edit) => result.slice(0, edit.start) + edit.text + result.slice(edit.end), text)
+}

@@ -1,0 +1,24 @@
+/** Recognises the placeholders of Jinja (Ansible, cloud-init), Terraform, ERB and envsubst. */
+
+/** Quotes and braces must be paired, so that a match in ordinary YAML hides no part of its structure. */
+const INSIDE = String.raw`(?:[^"'{}\n]|"[^"\n]*"|'[^'\n]*'|\{[^{}\n]*\}){0,500}?`
+const VALUE = String.raw`\{\{${INSIDE}\}\}|\$\{${INSIDE}\}|<%=${INSIDE}%>`
+const STATEMENT = String.raw`\{%(?:${INSIDE}\n){0,20}?${INSIDE}%\}|%\{${INSIDE}\}|<%(?!=)${INSIDE}%>|(?<!\$)\{#[^#]*#\}`
+
+export const PLACEHOLDER = new RegExp(`(${VALUE}|${STATEMENT})`, 'g')
+export const STATEMENT_LINE = new RegExp(`^ *(?:(?:${STATEMENT}) *){1,4}$`, 'gm')
+export const VALUE_LINE = new RegExp(`^ *(?:${VALUE}) *$`, 'gm')
+
+export const hasPlaceholder = (text: string): boolean =>
+  text.search(PLACEHOLDER) >= 0 || /\$[A-Z_]/.test(text)
+
+/** How many more conditions and loops the text opens than it closes. */
+export const openStatements = (text: string): number =>
+  [...text.matchAll(/(?:\{%|%\{)[-+~]?\s*(end)?(?:if|for)\b/g)].reduce(
+    (sum, [, end]) => sum + (end ? -1 : 1),
+    0,
+  )
+
+/** Replaces each character of every match, so that all offsets stay the same. */
+export const masked = (text: string, pattern: RegExp, filler: string): string =>
+  text.replace(pattern, (match) => filler.repeat(match.length))

@@ -1,0 +1,88 @@
+/** muster starts, whatever the user's own keys do. */
+import { expect, it } from 'vitest'
+import { until } from '../../lab/machines/until.ts'
+import type { DebianMachine } from '../../lab/manual/debian-machine.ts'
+import {
+  bootWith,
+  cloudInitStatus,
+  expectCloudInitDone,
+  readyStatus,
+  reboot,
+  shell,
+  unitState,
+  untilLogged,
+  useCloud,
+  WAIT,
+} from './helpers.ts'
+
+const cloud = useCloud()
+const route = (action: 'add' | 'del'): string =>
+  `ip route ${action} unreachable ${cloud().origin.host.address}`
+
+async function expectInstalled(machine: DebianMachine): Promise<void> {
+  await readyStatus(machine)
+  await expect
+    .poll(() => unitState(machine, 'muster-install'), { timeout: WAIT.timeoutMs })
+    .toBe('disabled inactive')
+  expect(await unitState(machine, 'muster')).toBe('enabled active')
+  expect(await shell(machine, 'cd /usr/bin; ls arping restic rsync')).toBe('arping\nrestic\nrsync')
+}
+
+it.each<[string, 'done' | 'error', () => object]>([
+  ['a last command that fails', 'error', () => ({ runcmd: ['test -e /missing'] })],
+  [
+    'commands that use muster and exit early',
+    'done',
+    () => ({ runcmd: ['set -e', 'muster version', 'test ! -e /var/lib/muster/identity', 'exit 0'] }),
+  ],
+  ['a file that cannot be written', 'error', () => ({ write_files: [{ path: '/a', owner: 'missing' }] })],
+  [
+    'no final modules and a failing bootcmd',
+    'error',
+    () => ({ cloud_final_modules: ['final-message'], bootcmd: ['exit 1'] }),
+  ],
+  ['a route that runcmd sets up', 'done', () => ({ bootcmd: [route('add')], runcmd: [route('del')] })],
+  [
+    'a command that waits for muster',
+    'done',
+    () => ({ runcmd: ['until systemctl is-active --quiet muster; do sleep 5; done'] }),
+  ],
+])('muster starts with %s, and cloud-init reports "%s"', async (_, status, keys) => {
+  const machine = await bootWith(cloud(), keys())
+  await expectInstalled(machine)
+  expect((await cloudInitStatus(machine)).stdout).toContain(`status: ${status}`)
+})
+
+it('muster starts if scripts-user is the only final module, and stays disabled once the owner disables it', async () => {
+  const machine = await bootWith(cloud(), {
+    cloud_final_modules: [['scripts-user', 'always']],
+    runcmd: ['echo boot >>/var/log/boots'],
+  })
+  await expectInstalled(machine)
+  await shell(machine, 'systemctl disable muster')
+  await reboot(machine)
+  await expectCloudInitDone(machine)
+  expect(await shell(machine, 'cat /var/log/boots')).toBe('boot\nboot')
+  expect(await unitState(machine, 'muster')).toBe('disabled inactive')
+})
+
+it('the installation continues after commands that disable cloud-init and reboot', async () => {
+  const machine = await bootWith(cloud(), {
+    bootcmd: [route('add')],
+    runcmd: ['touch /etc/cloud/cloud-init.disabled', 'rm -r /var/lib/cloud/scripts', 'reboot'],
+  })
+  await machine.untilBooted(2, WAIT.timeoutMs)
+  // The lab keeps a machine's routes across a reboot.
+  await shell(machine, `${route('del')} || true`)
+  await expectInstalled(machine)
+})
+
+it('the installation recovers if dpkg is killed while it unpacks muster', async () => {
+  const machine = await bootWith(cloud(), { bootcmd: [route('add')] })
+  await untilLogged(machine, /download failed/)
+  await shell(machine, route('del'))
+  const interrupt = 'test -e /usr/lib/muster/node.dpkg-new; systemctl kill --signal KILL muster-install'
+  await until('dpkg unpacks muster', () => shell(machine, interrupt), { ...WAIT, everyMs: 50 })
+  await reboot(machine)
+  await expectInstalled(machine)
+})
