@@ -1,8 +1,9 @@
 /** A seeded property test: after random changes, the mirror and each restored backup equal the volume. */
 import { randomUUID } from 'node:crypto'
+import { mkdirSync, realpathSync, symlinkSync } from 'node:fs'
 import { execa } from 'execa'
 import fc from 'fast-check'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { createRig, PACE } from '../../lab/volumes/rig.ts'
 import { copyConsistently } from '../../src/features/volumes/machine/consistent-copy.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
@@ -67,12 +68,18 @@ const changes = fc.array(fc.tuple(operation, fc.nat(0o7777), fc.nat(0o7777)), {
 const describeAfter = async (round: unknown[], cwd: string) =>
   (await execa('python3', ['-Sc', SCRIPT, JSON.stringify(round)], { cwd })).stdout
 
-it.each(SEEDS)(
-  'preserves contents, links, holes, owners, modes, times and xattrs with seed %i',
-  async (seed) => {
+const CP = { GNU: '/bin/cp', Rust: process.env.RUST_CP ?? '/usr/lib/cargo/bin/coreutils/cp' }
+
+it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, name, cp] as const)))(
+  'preserves contents, links, holes, owners, modes, times and xattrs with seed %i and the %s cp',
+  async (seed, _, cp) => {
     // This clock is ahead, so the mirror trusts recent timestamps and copies only the changes.
     const clock = { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 }
     await using rig = await createRig({ clock, type: seed % 2 === 1 ? 'ext4' : 'btrfs' })
+    mkdirSync(`${rig.scratch}/bin`)
+    symlinkSync(realpathSync(cp), `${rig.scratch}/bin/cp`)
+    vi.stubEnv('PATH', `${rig.scratch}/bin:${process.env.PATH}`)
+    onTestFinished(() => void vi.unstubAllEnvs())
     const copy = {
       ...PACE,
       clock,
@@ -88,6 +95,10 @@ it.each(SEEDS)(
       expect(await describeAfter([], (await copyConsistently(copy)).path), `mirror ${index}`).toBe(original)
       if (index % 3 === 2) backups.set((await rig.save()).snapshot, original)
     }
+    const filesAfterUpdate = async (): Promise<string> =>
+      (await execa`find ${(await copyConsistently(copy)).path} -type f -links 1 -printf ${'%p %i %C@\n'}`)
+        .stdout
+    expect(await filesAfterUpdate(), 'unchanged files are not copied again').toBe(await filesAfterUpdate())
     for (const [snapshot, original] of backups)
       expect(await describeAfter([], await rig.restore(snapshot))).toBe(original)
   },

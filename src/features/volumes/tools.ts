@@ -29,9 +29,16 @@ export class ToolError extends Error {
 
 const LOW_PRIORITY = ['nice', '-n', '10', 'ionice', '-t', '-c', '2', '-n', '7']
 const VANISHED =
-  /no such file or directory|replaced while being copied|at least one source file could not be read/i
+  /no such file or directory|replaced while being copied|at least one source file could not be read|vanished/i
 /** The exit code with which each tool reports that it skipped some files. */
-const PARTIAL_EXIT_CODES: Readonly<Record<string, number>> = { restic: 3, cp: 1, find: 1, du: 1, xargs: 123 }
+const PARTIAL_EXIT_CODES: Readonly<Record<string, number>> = {
+  restic: 3,
+  cp: 1,
+  rsync: 24,
+  find: 1,
+  du: 1,
+  xargs: 123,
+}
 
 /** Returns the tool's standard output. Throws the signal's reason, or an error with the tool's standard error. */
 export async function runTool(tool: string, args: readonly string[], options: ToolOptions): Promise<string> {

@@ -1,6 +1,6 @@
 /**
  * Maintains a mirror: a local copy of a volume that is kept between backups. An update deletes or patches the mirror's
- * outdated files, and then runs cp to add the missing files.
+ * outdated files, and then runs cp or rsync to add the missing files.
  *
  * A file counts as unchanged if its stamp (inode, size and ctime) is the same as when it was copied. Files that had
  * just been modified or were memory-mapped for writing at that time are always copied again, because they can change
@@ -12,6 +12,7 @@ import { basename, join } from 'node:path'
 import * as z from 'zod'
 import type { Clock } from '../../../host/base/clock.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
+import { runProgram } from '../../../host/base/run-program.ts'
 import { bootId } from '../../../host/state/identity/fingerprint.ts'
 import { VolumeError } from '../errors.ts'
 import { NoRoom, requireRoom } from '../room.ts'
@@ -41,6 +42,17 @@ const stampsSchema = z.object({
   stamps: z.array(z.tuple([z.string(), z.string()])),
 })
 
+type Copier = 'gnu-cp' | 'rsync' | 'other-cp'
+
+/**
+ * Prefers GNU's cp, which can use reflinks. The cp of the Rust coreutils copies every file again if it is given
+ * `--remove-destination`. Without that flag it still changes every ctime, so that restic reads all files again.
+ */
+async function chooseCopier(): Promise<Copier> {
+  if ((await runProgram('cp', ['--version'])).stdout.includes('GNU coreutils')) return 'gnu-cp'
+  return (await runProgram('rsync', ['--version'])).ok ? 'rsync' : 'other-cp'
+}
+
 export class Mirror {
   readonly path: string
   readonly #volume: string
@@ -50,6 +62,7 @@ export class Mirror {
   #trusted = new Map<string, string>()
   /** Whether the file system supports reflinks, as XFS and btrfs do. */
   #clones = false
+  #copier: Copier = 'gnu-cp'
   #bytesMax: number | null = null
 
   constructor(volume: string, directory: string, clock: Clock) {
@@ -68,8 +81,9 @@ export class Mirror {
     await writeFile(this.#stampsFile, 'null')
     const clone = `${this.#stampsFile}.clone`
     this.#bytesMax = await foreignMirrorLimit(this.#volume)
+    this.#copier = await chooseCopier()
     this.#clones = await copyFile(this.#stampsFile, clone, constants.COPYFILE_FICLONE_FORCE).then(
-      () => this.#bytesMax === null,
+      () => this.#bytesMax === null && this.#copier !== 'rsync',
       () => false,
     )
     await rm(clone, { force: true })
@@ -110,22 +124,7 @@ export class Mirror {
       ;(isPatched ? patched : deleted).push(path)
     }
     await forEach(deleted, this.path, ['rm', '-rf'], pace)
-    const filling = [
-      '-a',
-      '--update',
-      '--remove-destination',
-      '--reflink=auto',
-      '-T',
-      this.#volume,
-      this.path,
-    ]
-    await runTool('cp', filling, { ...pace, isLive: true })
-    await forEach(
-      patched,
-      this.#volume,
-      ['cp', '-P', '--preserve=all', '--attributes-only', '--parents', '-t', this.path],
-      pace,
-    )
+    await this.#fill(patched, pace)
     for (const [path, { stamp, inode, changedAt }] of wanted)
       if (changedAt < settledAt && !mapped.has(inode)) this.#trusted.set(path, stamp)
     return wanted
@@ -154,6 +153,24 @@ export class Mirror {
       // copy here, and the backup is usable without that step.
       if (pace.signal.aborted || !(error instanceof VolumeError)) throw error
     })
+  }
+
+  /** Adds the missing files, and sets the attributes of directories and of the `patched` files. */
+  async #fill(patched: readonly string[], pace: Pace): Promise<void> {
+    const live = { ...pace, isLive: true }
+    if (this.#copier === 'rsync') {
+      const flags = ['-aHAXS', '--numeric-ids', '--modify-window=-1', '--size-only', '--force']
+      await runTool('rsync', [...flags, `${this.#volume}/`, this.path], live)
+      return
+    }
+    const replace = this.#copier === 'gnu-cp' ? ['--remove-destination'] : []
+    await runTool('cp', ['-a', '--update', ...replace, '--reflink=auto', '-T', this.#volume, this.path], live)
+    await forEach(
+      patched,
+      this.#volume,
+      ['cp', '-P', '--preserve=all', '--attributes-only', '--parents', '-t', this.path],
+      pace,
+    )
   }
 
   async #patch(
