@@ -1,5 +1,5 @@
 /**
- * Gives pods the LAN's DNS servers if the machine learns them after k3s has started, as when the router boots last.
+ * Makes pods follow the machine's DNS servers, as when the router boots last or is replaced.
  *
  * k3s chooses the kubelet's resolv.conf once at startup. If none is usable, it generates a file with Google's servers.
  * The kubelet rereads that file for each new pod, so muster corrects the file and restarts only CoreDNS.
@@ -14,10 +14,13 @@ import { HEADER } from './arguments.ts'
 const HOST_RESOLVER_FILES = ['etc/resolv.conf', 'run/systemd/resolve/resolv.conf']
 const UNUSABLE_IN_PODS = ['loopback', 'linkLocal', 'multicast', 'broadcast', 'unspecified']
 
+/** Limits the restarts of CoreDNS if two programs keep overwriting the machine's resolv.conf. */
+const RESTART_PAUSE_MS = 60_000
+
 export class PodNameServers {
   readonly #root: string
   readonly #etc: string
-  #isDnsStale = false
+  #restartedAt = Number.NEGATIVE_INFINITY
 
   constructor(root: string, agentDirectory: string) {
     this.#root = root
@@ -29,32 +32,47 @@ export class PodNameServers {
    * ready. After a KubernetesApiError, the next call retries.
    */
   async follow(node: string, api: Pick<KubernetesApi, 'pods' | 'evict'> | null): Promise<void> {
-    await this.#correctFile()
-    if (!this.#isDnsStale || api === null) return
+    const generated = join(this.#etc, 'resolv.conf')
+    // If this k3s release has no kubelet configuration file, assume that the kubelet uses the generated file.
+    const kubelet = await readIfExists(join(this.#etc, 'kubelet.conf.d/00-k3s-defaults.conf'))
+    const configured = kubelet === null ? generated : /^resolvConf: (\/.*)/m.exec(kubelet)?.[1]
+    if (configured === undefined) return
+    const path = configured === generated ? generated : join(this.#root, configured)
+    const text = await readIfExists(path)
+    if (text === null) return
+    // The servers that CoreDNS started with are kept on disk, so that a restart of muster misses no change. k3s writes
+    // its file anew at each start, and CoreDNS may have started with that.
+    const record = join(this.#etc, 'muster-name-servers')
+    const isFromK3s = path === generated && !text.startsWith(HEADER)
+    const before = (isFromK3s ? null : await readIfExists(record)) ?? serversIn(text)
+    await writeIfChanged(record, before, 0o644)
+    const servers = serversIn((path === generated ? await this.#correctFile(path) : null) ?? text)
+    // A new CoreDNS would exit if it had no server, or forwarded to its own loopback.
+    if (servers === before || servers === '' || /^(127\.|::1$)/m.test(servers)) return
+    if (api === null || performance.now() - this.#restartedAt < RESTART_PAUSE_MS) return
     for (const { metadata: pod, controller } of await api.pods(node)) {
       const isDns = pod.namespace === 'kube-system' && pod.name.startsWith('coredns-') && controller !== null
       if (isDns && (await api.evict(pod)) !== null) return
     }
-    this.#isDnsStale = false
+    this.#restartedAt = performance.now()
+    await writeIfChanged(record, servers, 0o644)
   }
 
-  async #correctFile(): Promise<void> {
-    const path = join(this.#etc, 'resolv.conf')
-    const before = await readIfExists(path)
-    if (before === null) return
-    // Do nothing if the kubelet is configured with a different resolv.conf. If this k3s release has no kubelet
-    // configuration file, assume that the kubelet uses the resolv.conf that k3s generated.
-    const kubelet = await readIfExists(join(this.#etc, 'kubelet.conf.d/00-k3s-defaults.conf'))
-    if (kubelet?.includes(path) === false) return
+  /** Returns the file's new text, or null if the machine has no usable server. */
+  async #correctFile(path: string): Promise<string | null> {
     for (const file of HOST_RESOLVER_FILES) {
       const lines = usableLines((await readIfExists(join(this.#root, file))) ?? '')
       if (!lines.some((line) => line.startsWith('nameserver'))) continue
-      await writeIfChanged(path, [HEADER, ...lines, ''].join('\n'), 0o644)
-      this.#isDnsStale ||= !before.startsWith(HEADER)
-      return
+      const text = [HEADER, ...lines, ''].join('\n')
+      await writeIfChanged(path, text, 0o644)
+      return text
     }
+    return null
   }
 }
+
+const serversIn = (text: string): string =>
+  (text.match(/(?<=^nameserver\s+)\S+/gm) ?? []).toSorted().join('\n')
 
 const usableLines = (text: string): string[] =>
   text.split('\n').filter((line) => {

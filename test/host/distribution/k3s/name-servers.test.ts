@@ -61,3 +61,22 @@ it('new name servers do not restart CoreDNS if the kubelet uses a custom resolv.
   await servers.follow('ada', api)
   expect([ofPods(), evicted]).toEqual([GOOGLE, []])
 })
+
+it.each(['the host’s', 'the generated'])(
+  'CoreDNS restarts when the name servers in %s resolv.conf change, even across a daemon restart',
+  async (file) => {
+    if (file === 'the host’s') put(KUBELET, 'resolvConf: /etc/resolv.conf\n')
+    const evictionsWith = async (...addresses: string[]): Promise<number> => {
+      evicted = []
+      put('etc/resolv.conf', addresses.map((address) => `nameserver ${address}\n`).join(''))
+      await new PodNameServers(root, join(root, 'agent')).follow('ada', api)
+      return evicted.length
+    }
+    await evictionsWith('192.168.7.1', '192.168.7.2')
+    expect(await evictionsWith()).toBe(0)
+    expect(await evictionsWith('127.0.0.53')).toBe(0)
+    expect(await evictionsWith('192.168.7.2', '192.168.7.1')).toBe(0)
+    expect(await evictionsWith('192.168.8.1')).toBe(1)
+    expect(await evictionsWith('192.168.8.1')).toBe(0)
+  },
+)
