@@ -156,6 +156,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
         }),
         bundled: () => base.features.flatMap((each) => each.bundledK3s?.() ?? []),
       },
+      memberAddresses: () => core.driver.advertisedAddresses(base.identity.id),
       isAway: () => network.now !== null && elsewhere.allServersRemote(network.now, core.driver.status()),
       backUp: async (rollout) => {
         for (const feature of base.features) await feature.beforeRollout?.(rollout)

@@ -124,6 +124,8 @@ export interface CoreDriver {
   clusterMembers(): readonly ClusterMember[]
   /** Whether the node is a cluster member. This must be cheap, because it runs for every chunk of a download. */
   isMember(id: NodeId): boolean
+  /** The IPv4 addresses that all known machines advertise, except the machine `self`. */
+  advertisedAddresses(self: NodeId): string[]
   /**
    * Whether a node may download manifests. Only servers may, because manifests can contain Secrets and anyone with the
    * network token can become an agent.
@@ -475,6 +477,10 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const plan = planOf(state)
       return plan !== null && memberOf(plan, id) !== undefined
     },
+    advertisedAddresses: (self) =>
+      [...state.gossip.records.values()]
+        .flatMap(({ signed: { record } }) => (record.id === self ? [] : record.addresses))
+        .flatMap((address) => /^\/ip4\/([\d.]+)/.exec(address)?.[1] ?? []),
     targetsOf: (command) => targetsOf(state, command),
     mayHaveManifests: (id) => {
       const plan = planOf(state)
@@ -535,6 +541,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     members: () => [],
     clusterMembers: () => [],
     isMember: () => false,
+    advertisedAddresses: () => [],
     targetsOf: () => [],
     mayHaveManifests: () => false,
     beginGuardedCommand: async () => STOPPED,

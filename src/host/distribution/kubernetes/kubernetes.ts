@@ -79,6 +79,8 @@ export interface KubernetesOptions {
   readonly outbound?: Variables
   /** Whether all other servers are at a different site than this machine. */
   isAway?(): boolean
+  /** The IP addresses that the other members advertise. */
+  memberAddresses?(): readonly string[]
   /** Makes a full cluster backup before a rollout. `snapshot` names the rollout's etcd snapshot. Never throws. */
   backUp?(snapshot: string): Promise<void>
   readonly log: WriteLog
@@ -243,7 +245,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await this.#reconciler.end('the datastore is reset to this one member')
     await this.#clearManifests()
     const by = { ...this.#reconciler, install: () => this.#repairAndInstall(order, program) }
-    const machine = readMachineNetwork(order.self.address)
+    const machine = readMachineNetwork(order.self.address, this.#options.memberAddresses?.())
     await this.#distro.reset(order, { machine, target: null, version: program.version }, by)
   }
 
@@ -261,7 +263,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const { role, revision, self } = order
     await this.#stalePods.adopt(order)
     const program = this.#programFor(order)
-    const machine = readMachineNetwork(self.address, this.#options.isAway?.() === true)
+    const machine = readMachineNetwork(
+      self.address,
+      this.#options.memberAddresses?.(),
+      this.#options.isAway?.() === true,
+    )
     const last = readStarted(this.#paths.state)
     const { ready } = this.#reconciler.facts()
     const target = await this.#target.choose(order, last?.target ?? null, ready, performance.now())
@@ -492,7 +498,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   async kubeconfig(order: KubernetesOrder | null, address: string): Promise<string> {
     if (order === null) throw notServingYet(this.kind)
-    const machine = readMachineNetwork(order.self.address)
+    const machine = readMachineNetwork(order.self.address, this.#options.memberAddresses?.())
     return kubeconfig(
       address,
       order,

@@ -7,6 +7,7 @@ import { nodeName } from '../../state/identity/claim.ts'
 import { ipOf } from '../p2p/addresses/addresses.ts'
 import {
   addressesOn,
+  GUEST_NAT_ADDRESS,
   type Interfaces,
   isVirtualInterface,
   isVirtualOrTunnel,
@@ -43,7 +44,11 @@ export function addressesEvent(
     kind: 'addresses',
     addresses: ordered.slice(0, ADDRESSES_MAX).map(String),
     endpoints: [...new Set([...near, ...outside, ...all])].slice(0, ENDPOINTS_MAX),
-    lanAddress: ips.find((ip) => isIPv4(ip)) ?? ips[0] ?? null,
+    lanAddress:
+      ipsOf(ofLan).find((ip) => isIPv4(ip) && ip !== GUEST_NAT_ADDRESS) ??
+      ips.find((ip) => isIPv4(ip)) ??
+      ips[0] ??
+      null,
     name: nodeName(hostname()),
   }
 }

@@ -239,6 +239,23 @@ describe('network detection for k3s', () => {
     netmask: '',
   })
 
+  it.each([
+    ['10.0.2.15', [], '192.168.56.11'],
+    ['10.9.0.15', ['10.9.0.15', '192.168.56.12'], '192.168.56.11'],
+    ['10.9.0.15', ['192.168.56.12'], '192.168.56.11'],
+    ['10.9.0.15', ['10.9.0.16', '192.168.56.12'], '10.9.0.15'],
+    ['203.0.113.5', ['192.168.56.12'], '203.0.113.5'],
+  ])(
+    'with the default route at %s and members at %j, the LAN address is %s',
+    (address, members, expected) => {
+      const all = {
+        eth0: [info(address, `${address}/24`)],
+        eth1: [info('192.168.56.11', '192.168.56.11/24')],
+      }
+      expect(machineNetworkOf('10.86.0.1', all, 'eth0', () => false, members).lanAddress).toBe(expected)
+    },
+  )
+
   it('takes the LAN address from the default route, never from a CNI or mesh interface', () => {
     const all = {
       cni0: [info('10.42.0.1', '10.42.0.1/24')],

@@ -54,6 +54,11 @@ describe('the announced addresses of a machine', () => {
     expect(new Set(endpoints).size).toBe(16)
   })
 
+  it('do not name VirtualBox’s NAT adapter as the LAN address if there is another', () => {
+    expect(event('/ip4/10.0.2.15/tcp/7946', '/ip4/192.168.56.11/tcp/7946').lanAddress).toBe('192.168.56.11')
+    expect(event('/ip4/10.0.2.15/tcp/7946').lanAddress).toBe('10.0.2.15')
+  })
+
   it('are limited to 32 addresses and 16 endpoints', () => {
     const { addresses, endpoints } = event(
       ...Array.from({ length: 100 }, (_, i) => `/ip4/192.0.2.${i}/tcp/7946`),

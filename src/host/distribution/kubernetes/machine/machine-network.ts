@@ -2,9 +2,12 @@
 import { isIPv4 } from 'node:net'
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
 import { parseKernelRoutes, readKernelRoutes } from '../../../net/mesh/pod-routes.ts'
+import { isInCidr } from '../../../net/p2p/addresses/addresses.ts'
 import {
+  GUEST_NAT_ADDRESS,
   type Interfaces,
   interfaceAttribute,
+  isTunnelDevice,
   isVirtualOrTunnel,
 } from '../../../net/p2p/addresses/interfaces.ts'
 import { isPrivateIp } from '../../../net/p2p/addresses/other-sites.ts'
@@ -32,8 +35,18 @@ export interface MachineNetwork {
  * address is then not used as the Node's external IP: an unrelated host on those LANs may have the same address, and
  * Kubernetes would redirect traffic that is meant for that host.
  */
-export function readMachineNetwork(address: string, isAway = false): MachineNetwork {
-  const machine = machineNetworkOf(address, networkInterfaces(), defaultRouteInterface(), isTunnelDevice)
+export function readMachineNetwork(
+  address: string,
+  memberAddresses: readonly string[] = [],
+  isAway = false,
+): MachineNetwork {
+  const machine = machineNetworkOf(
+    address,
+    networkInterfaces(),
+    defaultRouteInterface(),
+    isTunnelDevice,
+    memberAddresses,
+  )
   const outsideAddress = isAway && isPrivateIp(machine.lanAddress ?? '') ? null : machine.lanAddress
   return { ...machine, outsideAddress, mtu: machine.interface === null ? null : mtuOf(machine.interface) }
 }
@@ -43,11 +56,12 @@ export function machineNetworkOf(
   all: Interfaces,
   defaultRoute: string | null,
   isTunnel: (name: string) => boolean = () => false,
+  memberAddresses: readonly string[] = [],
 ): MachineNetwork {
   const held = Object.entries(all).map(([name, infos]) => ({ name, infos: infos ?? [] }))
   const own = held.find(({ infos }) => infos.some((info) => info.address === address))?.name ?? null
   const outer = held.filter(({ name }) => name !== own && name !== 'lo' && !isVirtualOrTunnel(name))
-  const lan = [...outer]
+  const candidates = [...outer]
     .sort((a, b) => Number(b.name === defaultRoute) - Number(a.name === defaultRoute))
     .flatMap(({ name, infos }) =>
       infos
@@ -55,8 +69,12 @@ export function machineNetworkOf(
         // Avoid choosing a /32 as this machine's LAN address, because it may be a virtual IP that kube-vip moves
         // around.
         .sort((a, b) => Number(hasHostPrefix(a)) - Number(hasHostPrefix(b)))
-        .map((info) => ({ name, address: info.address })),
-    )[0]
+        .map((info) => ({ name, address: info.address, cidr: info.cidr })),
+    )
+  const lan = chooseLan(
+    candidates.filter(({ name }, index) => index === 0 || !isTunnel(name)),
+    memberAddresses,
+  )
   return {
     interface: own,
     isTunnel: own !== null && isTunnel(own),
@@ -74,10 +92,27 @@ export function machineNetworkOf(
   }
 }
 
-const hasHostPrefix = ({ cidr }: NetworkInterfaceInfo): boolean => cidr?.endsWith('/32') ?? false
+interface Candidate {
+  readonly name: string
+  readonly address: string
+  readonly cidr: string | null
+}
 
-/** Whether the interface has the type ARPHRD_NONE (linux/if_arp.h), as WireGuard and tun devices do. */
-const isTunnelDevice = (name: string): boolean => interfaceAttribute(name, 'type') === '65534'
+/** Chooses the first candidate, unless its address is private and only another candidate leads to other members. */
+function chooseLan(
+  candidates: readonly Candidate[],
+  memberAddresses: readonly string[],
+): Candidate | undefined {
+  const [first] = candidates
+  if (first === undefined || !isPrivateIp(first.address)) return first
+  const hasMembers = ({ address, cidr }: Candidate): boolean =>
+    cidr !== null && !memberAddresses.includes(address) && memberAddresses.some((ip) => isInCidr(ip, cidr))
+  return (
+    candidates.find(hasMembers) ?? candidates.find(({ address }) => address !== GUEST_NAT_ADDRESS) ?? first
+  )
+}
+
+const hasHostPrefix = ({ cidr }: NetworkInterfaceInfo): boolean => cidr?.endsWith('/32') ?? false
 
 function mtuOf(name: string): number | null {
   const text = interfaceAttribute(name, 'mtu')

@@ -33,3 +33,9 @@ export function addressesOn(
 export function interfaceAttribute(name: string, file: 'type' | 'mtu' | 'ifindex'): string | null {
   return readTextOrNull(`/sys/class/net/${name}/${file}`)?.trim() ?? null
 }
+
+/** Whether the interface has the type ARPHRD_NONE (linux/if_arp.h), as WireGuard and tun devices do. */
+export const isTunnelDevice = (name: string): boolean => interfaceAttribute(name, 'type') === '65534'
+
+/** The NAT adapters of VirtualBox and QEMU give every guest this address, at which no other machine can reach it. */
+export const GUEST_NAT_ADDRESS = '10.0.2.15'
