@@ -16,8 +16,10 @@ import {
   runCheck,
 } from '../host/observe/preflight/checks.ts'
 import { type CheckResult, checkEnvironment, checkRendezvous } from '../host/observe/preflight/environment.ts'
+import { checkFirewalls } from '../host/observe/preflight/firewall/firewall.ts'
 import { checkKubernetesProgram } from '../host/observe/preflight/kubernetes-program.ts'
 import { checkListenAddresses } from '../host/observe/preflight/listen-addresses.ts'
+import { meshTrafficProblems } from '../host/observe/preflight/mesh-traffic.ts'
 import {
   type ConfigOption,
   type Context,
@@ -33,9 +35,9 @@ import { plainly } from './terminal/plain.ts'
 import { type Terminal, wrapped } from './terminal/terminal.ts'
 
 const HELP = `
-The checks cover the configuration, token, required programs, kernel, clock, watchdog, address ranges, ports and disk,
-and whether the hosts in \`discovery.peers\` and \`discovery.rendezvous\` are reachable. If the daemon is running, they
-also cover the cluster, the other machines' clocks, and the network path to and from each machine.
+The checks cover the configuration, token, required programs, kernel, clock, watchdog, address ranges, ports, disk,
+ufw and firewalld, and whether the hosts in \`discovery.peers\` and \`discovery.rendezvous\` are reachable. If the
+daemon is running, they also cover the cluster, the other machines' clocks, and the network path to and from each machine.
 
 Exit codes: 0 no errors, 1 there are errors, 2 usage error. JSON output: {"ok", "checks": [{"name", "about",
 "problems": [{"code", "severity", "message", "hint"}]}]}.
@@ -79,6 +81,7 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
           ...(status === null
             ? [...(await checkKubernetesProgram(config)), await checkListenAddresses(config.listen)]
             : []),
+          ...(await checkFirewalls({ ...config, cluster: config.settings.cluster })),
           ...(await checkEnvironment({
             cluster: config.settings.cluster,
             // Probe the configured peers only if no daemon runs, because a daemon already reports whether
@@ -89,7 +92,7 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
         ]
   const isItsFile = status !== null && options.socket === undefined
   const unread = isItsFile && config !== null ? changedFilesCheck(config) : []
-  const checks = [...checked, ...unread, ...machine, ...(status === null ? [] : clusterChecks(status))]
+  const checks = [...checked, ...unread, ...machine, ...(status === null ? [] : await clusterChecks(status))]
   const isOk = !checks.some(({ problems }) => problems.some(({ severity }) => severity === 'error'))
   if (options.json) printJson({ ok: isOk, checks })
   else
@@ -159,7 +162,9 @@ const machineChecks = (config: NodeConfig, names: readonly CheckName[]): Promise
   )
 
 /** Converts the cluster's problems to check results: one for the connection to each machine, and one for the rest. */
-function clusterChecks({ nodes, cluster, problems }: StatusDocument): CheckResult[] {
+async function clusterChecks(status: StatusDocument): Promise<CheckResult[]> {
+  const { nodes, cluster } = status
+  const problems: ReportedProblem[] = [...(await meshTrafficProblems(status)), ...status.problems]
   const others = nodes.filter(({ path, role }) => path !== 'self' && role !== 'pending')
   const paths = others.map((node): CheckResult => {
     const { name, path, alive } = node
@@ -170,7 +175,12 @@ function clusterChecks({ nodes, cluster, problems }: StatusDocument): CheckResul
       : node.relay === undefined
         ? PATH_DESCRIPTIONS[path]
         : pathText(node)
-    return { name: `way to ${name}`, about, problems: problems.filter(concernsNode) }
+    return {
+      name: `way to ${name}`,
+      about,
+      problems: problems.filter(concernsNode),
+      ...(alive ? {} : { untested: true }),
+    }
   })
   const rest = problems.filter((problem) => !paths.some((check) => check.problems.includes(problem)))
   return [...paths, { name: 'cluster', about: cluster.state, problems: rest }]
@@ -185,16 +195,24 @@ const PATH_DESCRIPTIONS: Readonly<Record<StatusDocument['nodes'][number]['path']
   none: 'only TCP, no path in the mesh',
 }
 
-function linesOf({ name, about, problems }: CheckResult, terminal: Terminal): string[] {
+/** Prints a chain of commands one per line, because wrapped commands cannot be pasted. */
+function hintLines(hint: string, { width }: Terminal): string[] {
+  const commands = /^run `([^`]+ && [^`]+)`$/.exec(hint)?.[1]?.split(' && ')
+  if (commands === undefined) return wrapped('      hint: ', hint, width)
+  return ['      hint: run these commands as root:', ...commands.map((command) => `        ${command}`)]
+}
+
+function linesOf({ name, about, problems, untested }: CheckResult, terminal: Terminal): string[] {
   const isOk = !problems.some(({ severity }) => severity === 'error')
-  const head = `${isOk ? terminal.good('ok') : terminal.bad('no')}  ${name}`
+  const withoutErrors = untested ? terminal.warn('??') : terminal.good('ok')
+  const head = `${isOk ? withoutErrors : terminal.bad('no')}  ${name}`
   return [
     about === '' ? head : `${head}: ${about}`,
     ...problems.flatMap(({ severity, message, hint }) => {
       const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.strong }[severity]
       return [
         ...wrapped(`    ${paint(`${severity}:`)} `, message, terminal.width),
-        ...(hint === '' ? [] : wrapped('      hint: ', hint, terminal.width)),
+        ...(hint === '' ? [] : hintLines(hint, terminal)),
       ]
     }),
   ]

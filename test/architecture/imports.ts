@@ -71,6 +71,8 @@ export const COMPONENTS: Readonly<Record<string, Component>> = {
       'observe/left-running',
       'observe/preflight/checks',
       'observe/preflight/environment',
+      'observe/preflight/firewall/firewall',
+      'observe/preflight/mesh-traffic',
       'observe/preflight/kubernetes-program',
       'observe/preflight/listen-addresses',
       'os/boots/stand-in',

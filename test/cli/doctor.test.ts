@@ -145,6 +145,13 @@ describe('muster doctor', () => {
     expect(stdout).not.toContain('ports')
   })
 
+  it('does not call the path to an unreachable machine ok', async () => {
+    await lab().start()
+    const status = readyStatus()
+    lab().daemon.current = { ...status, nodes: status.nodes.map((node) => ({ ...node, alive: false })) }
+    expect((await doctor([])).stdout).toContain('??  way to rack-2: unreachable')
+  })
+
   it('suggests a restart if the configuration changed after the daemon started', async () => {
     await lab().start()
     utimesSync(lab().socket, new Date(), new Date(Date.now() - 60_000))

@@ -175,10 +175,12 @@ export const PROBLEMS = {
   'events.untold': 'Events cannot be sent to the webhook.',
 
   'failover.not-told': 'A machine is down, but muster cannot mark it as failed in Kubernetes.',
+  'firewall.blocks': 'This machine’s ufw or firewalld blocks muster, the mesh or the pods.',
   'firewall.mesh': 'Packets from this machine through the mesh do not reach another machine.',
   'firewall.mesh-here': 'Packets from another machine through the mesh do not arrive here.',
   'firewall.udp': 'Packets from this machine do not reach another machine’s WireGuard port.',
   'firewall.udp-here': 'Packets from another machine do not reach this machine’s WireGuard port.',
+  'firewall.unknown': 'A firewall is active, but `muster doctor` cannot read its rules.',
 
   'founding.datastore-found': 'A machine has data of an unknown cluster, which blocks forming a new one.',
   'founding.expect-differs': 'The machines disagree on how many of them to expect.',
@@ -202,6 +204,7 @@ export const PROBLEMS = {
   'k3s.on-its-way': 'This machine is still downloading k3s, from its peers or from a URL.',
   'k3s.pods-cut-off': 'Pods on this machine lost their network when the mesh interface was recreated.',
 
+  'kernel.modules-missing': 'The kernel lacks modules that Kubernetes needs.',
   'leader.none': 'The servers have no leader, so nothing in the cluster’s plan can change.',
 
   'listen.failed': 'muster cannot listen on one of its addresses.',

@@ -252,7 +252,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         code: 'founding.machines-missing',
         severity: 'warning',
         message: `to form the cluster, this machine is still waiting for ${text}`,
-        hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls. If the network blocks multicast, list one machine under `muster.discovery.peers`. If all machines are behind routers that block incoming connections, list a `muster rendezvous` under `muster.discovery.rendezvous`',
+        hint: 'power on the missing machines, with the same token. Open 7946/tcp, 51871/udp and 5353/udp in all firewalls, and allow the mesh interface and the pod range (see `muster doctor`). If the network blocks multicast, list one machine under `muster.discovery.peers`. If all machines are behind routers that block incoming connections, list a `muster rendezvous` under `muster.discovery.rendezvous`',
       }
     case 'genesis':
       return {

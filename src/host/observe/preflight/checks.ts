@@ -37,7 +37,7 @@ import {
   surveyNetwork,
 } from '../../net/mesh/network-survey.ts'
 import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
-import { lacksKernelModule, lacksKernelWireguard } from './kernel-module.ts'
+import { lacksKernelModule, lacksKernelWireguard, modulesHint } from './kernel-module.ts'
 import { existingKubernetes } from './kubernetes-program.ts'
 
 export interface PreflightConfig {
@@ -105,7 +105,7 @@ async function meshPrograms({ cluster }: PreflightConfig): Promise<HostProblem[]
 
 async function podNetwork({ cluster: { distribution, k3s } }: PreflightConfig): Promise<HostProblem[]> {
   const needsVxlan = distribution === 'k3s' && k3s?.flannel === 'vxlan'
-  return needsVxlan && (await lacksKernelModule('vxlan')) ? [noVxlan()] : []
+  return needsVxlan && (await lacksKernelModule('vxlan')) ? [noVxlan(modulesHint())] : []
 }
 
 async function isInPath(program: string): Promise<boolean> {

@@ -11,10 +11,13 @@ import { noCgroups } from '../../distribution/kubernetes/problems/kubernetes-pro
 import { parseAddress } from '../../net/p2p/addresses/addresses.ts'
 import { probeTcp } from '../../net/reachability.ts'
 import type { PreflightConfig } from './checks.ts'
+import { kubernetesModuleProblems } from './kernel-module.ts'
 
 export interface CheckResult {
   readonly name: string
   readonly about: string
+  /** Set if the check could not run, so that having no problems proves nothing. */
+  readonly untested?: true
   readonly problems: readonly ReportedProblem[]
 }
 
@@ -33,8 +36,9 @@ export async function checkEnvironment(
   { cluster, peers }: EnvironmentOptions,
   { root, now }: KernelFiles = REAL,
 ): Promise<CheckResult[]> {
+  const modules = isKubernetes(cluster.distribution) ? await kubernetesModuleProblems(root) : []
   return [
-    { name: 'kernel', about: release(), problems: kernelProblems(cluster, root) },
+    { name: 'kernel', about: release(), problems: [...kernelProblems(cluster, root), ...modules] },
     { name: 'clock', about: new Date(now()).toISOString(), problems: clockProblems(root, now()) },
     ...checkWatchdog(root),
     ...(await Promise.all(peers.map(checkPeer))),

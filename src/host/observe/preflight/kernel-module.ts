@@ -3,6 +3,8 @@ import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { release } from 'node:os'
 import { join } from 'node:path'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { readTextOrNull } from '../../base/files/read.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { TOOL_TIMEOUT_MS } from '../../net/mesh/mesh-timing.ts'
 import { toolEnvironment } from '../../net/mesh/network-tools.ts'
@@ -33,4 +35,36 @@ export async function lacksKernelWireguard(): Promise<boolean> {
   if (ok) return false
   const isUnknown = /Unknown device type|RTNETLINK answers: (?:Operation n|N)ot supported/.test(stderr)
   return isUnknown || (await lacksKernelModule('wireguard'))
+}
+
+/** The modules for containers, the pod network, and the iptables rules of Services and network policies. */
+const KUBERNETES_MODULES =
+  'overlay veth bridge br_netfilter nf_conntrack nf_nat xt_addrtype xt_comment xt_conntrack xt_mark xt_multiport xt_nat xt_statistic ip_set'.split(
+    ' ',
+  )
+
+export async function kubernetesModuleProblems(root: string): Promise<HostProblem[]> {
+  const missing: string[] = []
+  for (const name of KUBERNETES_MODULES) if (await lacksKernelModule(name, root)) missing.push(name)
+  // iptables needs one of its two back ends.
+  if ((await lacksKernelModule('nft_compat', root)) && (await lacksKernelModule('ip_tables', root)))
+    missing.push('nft_compat')
+  if (missing.length === 0) return []
+  const message = `this kernel lacks modules that Kubernetes needs: ${missing.join(', ')}`
+  // Without ip_set, k3s runs but enforces no network policies.
+  const severity = missing.join() === 'ip_set' ? 'warning' : 'error'
+  return [{ code: 'kernel.modules-missing', severity, message, hint: modulesHint(root) }]
+}
+
+/** Names the package that has the running kernel's optional modules. */
+export function modulesHint(root = '/'): string {
+  const ids =
+    readTextOrNull(join(root, 'etc/os-release'))
+      ?.match(/^ID(_LIKE)?=.*/gm)
+      ?.join() ?? ''
+  if (/rhel|fedora|centos/.test(ids)) return `run \`dnf install kernel-modules-extra-${release()}\``
+  if (ids.includes('ubuntu')) return `run \`apt-get install linux-modules-extra-${release()}\``
+  if (ids.includes('debian')) return `run \`apt-get install --reinstall linux-image-${release()}\``
+  if (ids.includes('suse')) return 'replace the package kernel-default-base with kernel-default, and reboot'
+  return `install the package with all modules of kernel ${release()}`
 }

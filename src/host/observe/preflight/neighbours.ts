@@ -81,7 +81,7 @@ export class Neighbours {
     const problems: HostProblem[] = []
     for (const path of NEIGHBOUR_PATHS) {
       const hint = (where: string): string =>
-        `allow this traffic ${where}: with ufw \`ufw ${rules[path]}\`; \`muster --help\` lists everything that must be open`
+        `allow this traffic ${where}: with ufw \`ufw ${rules[path]}\`; \`muster doctor\` there prints all commands for ufw or firewalld, including those for the pod range`
       const there = names((peer) => this.lostTo(peer, now).includes(path))
       if (there !== '')
         problems.push({

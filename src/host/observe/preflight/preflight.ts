@@ -85,6 +85,8 @@ export function startPreflight(options: PreflightOptions): Preflight {
   const neighbours = new Neighbours()
   const addresses = new Map<NodeId, string>()
   const received = new Map<NodeId, { readonly bytes: number; readonly grewAt: number }>()
+  /** The peers that have answered a TCP connection through the mesh since they connected. */
+  const verified = new Set<NodeId>()
   const ending = new AbortController()
   let own: readonly HostProblem[] = []
   let later: readonly HostProblem[] = []
@@ -154,6 +156,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
     const node = nodes.find(({ id }) => id === peer)
     const isMeshed = hasMesh && self.address !== null && node?.path === 'direct' && node.address !== null
     const arrives = !isMeshed || (await answersTcp(node.address, ETCD_PEER_PORT))
+    if (isMeshed && arrives) verified.add(peer)
     tried('mesh', arrives || !(await isTunnelUp(peer)))
   }
 
@@ -197,9 +200,14 @@ export function startPreflight(options: PreflightOptions): Preflight {
       ownAddresses = addressesNow
       for (const peer of addresses.keys()) if (!here.has(peer)) addresses.delete(peer)
       for (const peer of received.keys()) if (!here.has(peer)) received.delete(peer)
+      for (const peer of verified) if (!here.has(peer)) verified.delete(peer)
       // Keep probing peers with known problems, to notice when an operator has fixed them.
       const suspects = peers.filter((peer) => neighbours.isDoubted(peer)).slice(0, PEERS_MAX)
-      const asked = new Set([...suspects, ...(status().self.stage === 'ready' ? [] : nextPeers(peers))])
+      // A machine without a datastore is ready before any traffic has crossed the mesh.
+      const { self, nodes } = status()
+      const direct = new Set(nodes.flatMap(({ id, path }) => (hasMesh && path === 'direct' ? id : [])))
+      const due = peers.filter((peer) => self.stage !== 'ready' || (direct.has(peer) && !verified.has(peer)))
+      const asked = new Set([...suspects, ...nextPeers(due)])
       await Promise.all([...asked].map((peer) => exchange(peer, network).catch(() => undefined)))
       await coalescedSleep(ROUND_MS, ending.signal)
     }

@@ -2,7 +2,10 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { release, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { lacksKernelModule } from '../../../../src/host/observe/preflight/kernel-module.ts'
+import {
+  kubernetesModuleProblems,
+  lacksKernelModule,
+} from '../../../../src/host/observe/preflight/kernel-module.ts'
 
 let root: string
 beforeEach(() => {
@@ -31,4 +34,16 @@ it.each([
 ])('a kernel module counts as available if it is %s', async (_how, builtIn, loadable) => {
   kernelWith(builtIn, loadable)
   expect(await lacksKernelModule('vxlan', root)).toBe(false)
+})
+
+it.each([
+  ['ID="rocky"\nID_LIKE="rhel centos fedora"', 'kernel-modules-extra'],
+  ['ID=ubuntu\nID_LIKE=debian', 'linux-modules-extra'],
+])('names the missing modules of Kubernetes and their package for %j', async (system, name) => {
+  kernelWith('kernel/fs/overlay.ko\nkernel/net/bridge.ko\n', 'kernel/drivers/net/veth.ko.xz:\n')
+  mkdirSync(join(root, 'etc'))
+  writeFileSync(join(root, 'etc/os-release'), system)
+  const [problem] = await kubernetesModuleProblems(root)
+  expect(problem?.message).toMatch(/needs: br_netfilter, .*xt_comment, .*nft_compat$/)
+  expect(problem?.hint).toContain(`install ${name}-${release()}`)
 })

@@ -330,11 +330,11 @@ export const noCgroups = (kind: KubernetesKind, output: string): HostProblem =>
       : 'enable the cgroup controllers cpuset and memory (on a Raspberry Pi: cgroup_memory=1 cgroup_enable=memory)',
   ).problem
 
-export const noVxlan = (): HostProblem => ({
+export const noVxlan = (howToInstall: string): HostProblem => ({
   code: 'k3s.no-vxlan',
   severity: 'warning',
   message: 'this kernel has no vxlan module, which pods need to reach pods on other machines',
-  hint: 'use a kernel that has the module, or set `flannel: host-gw` under muster.distribution on every machine',
+  hint: `${howToInstall}, or set \`flannel: host-gw\` under muster.distribution on every machine`,
 })
 
 export const interfaceMissing = (kind: KubernetesKind, output: string): HostProblem =>

@@ -1,0 +1,64 @@
+/** A model of IPv4 firewall rules that fits both ufw and firewalld. */
+import ipaddr from 'ipaddr.js'
+
+type Direction = 'in' | 'out' | 'routed'
+
+/** Traffic that the cluster needs. It has a port on the LAN, or else covers all ports of an interface or a range. */
+export interface Traffic {
+  readonly purpose: string
+  /** Whether the cluster certainly fails without it. */
+  readonly isEssential: boolean
+  readonly direction: Direction
+  /** For example `7946/tcp`. */
+  readonly port?: string
+  readonly device?: string
+  readonly from?: string
+  readonly to?: string
+}
+
+/** A missing field matches all traffic. */
+export interface Rule {
+  readonly allows: boolean
+  readonly direction?: Direction
+  /** For example `7946/tcp`, `7000-8000/udp` or `7946/any`. */
+  readonly ports?: readonly string[] | undefined
+  readonly device?: string | undefined
+  readonly from?: string | undefined
+  readonly to?: string | undefined
+  /** Returns the commands that let the traffic pass in spite of this rule. */
+  fix(traffic: Traffic): string[]
+}
+
+export interface Firewall {
+  readonly name: 'ufw' | 'firewalld'
+  /** The first matching rule decides. Null if the rules cannot be read. */
+  readonly rules: readonly Rule[] | null
+  /** The commands that put fixes into effect. */
+  readonly reload: readonly string[]
+}
+
+/** Whether the first address or range includes the second. */
+export function covers(outer: string | undefined, inner: string | undefined): boolean {
+  if (outer === undefined) return true
+  const [wide, narrow] = [outer, inner ?? '']
+    .map((text) => (text.includes('/') ? text : `${text}/32`))
+    .map((text) => (ipaddr.IPv4.isValidCIDR(text) ? ipaddr.IPv4.parseCIDR(text) : undefined))
+  return wide !== undefined && narrow !== undefined && wide[1] <= narrow[1] && narrow[0].match(wide)
+}
+
+function coversPort(range: string, port = ''): boolean {
+  const [, first, last = first, protocol] = /^(\d+)(?:[-:](\d+))?\/(\w+)$/.exec(range) ?? []
+  const number = Number.parseInt(port, 10)
+  return (
+    Number(first) <= number && number <= Number(last) && (protocol === 'any' || port.endsWith(`/${protocol}`))
+  )
+}
+
+export const matches = ({ direction, device, ports, from, to }: Rule, traffic: Traffic): boolean =>
+  (direction === undefined || direction === traffic.direction) &&
+  (device === undefined ||
+    device === traffic.device ||
+    (device.endsWith('+') && traffic.device?.startsWith(device.slice(0, -1)) === true)) &&
+  (ports?.some((range) => coversPort(range, traffic.port)) ?? true) &&
+  covers(from, traffic.from) &&
+  covers(to, traffic.to)
