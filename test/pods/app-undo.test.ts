@@ -145,6 +145,26 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     await expect.poll(() => muster('history'), SOON).toMatch(/no\s+kept\s+version\s+of\s+ledger/)
   })
 
+  it('a rollback replaces the stuck pod of a StatefulSet', async () => {
+    const notes = (image: string): string =>
+      cluster.lab.share(
+        'notes.yaml',
+        `apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: notes}
+spec:
+  selector: {matchLabels: {app: notes}}
+  template:
+    metadata: {labels: {app: notes}}
+    spec: {terminationGracePeriodSeconds: 1, containers: [{name: web, command: [busybox, sleep, 1d], image: "${image}", imagePullPolicy: Never}]}
+`,
+      )
+    await muster(`app apply ${notes('busybox:1.37.0')} --wait`)
+    await muster(`app apply ${notes('busybox:typo')}`)
+    await expect.poll(() => muster('app list'), SOON).toContain('cannot pull the image')
+    expect(await muster('app rollback notes --wait')).toContain('notes is ready')
+  })
+
   it('comes back with every confirmed row and its history after the loss of all machines', async () => {
     await muster('volume save shop/books')
     await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +1 of 1 volumes/)

@@ -102,6 +102,12 @@ export const WORKLOAD_ROUTES = {
     needsServer: true,
     isSecret: true,
   }),
+  /** Deletes a StatefulSet's outdated pods that are not ready, because they would block its rollback. */
+  replaceStuckPods: post('/v1/apps/stuck-pods', 'datastore', {
+    request: z.strictObject({ namespace: objectName, name: objectName }),
+    answer: z.object({ pods: z.array(z.string()) }),
+    needsServer: true,
+  }),
   /** Creates a namespace unless it exists. The namespace belongs to no app, so removing an app never deletes it. */
   createNamespace: post('/v1/apps/namespace', 'datastore', {
     request: z.strictObject({ name: objectName }),

@@ -1,4 +1,4 @@
-/** Implements the API routes for app readiness (any machine), container logs and namespace creation (servers only). */
+/** Implements the API routes that read or change an app's workloads and namespace in Kubernetes. */
 
 import * as z from 'zod'
 import { bindRoutes } from '../../host/api/routing.ts'
@@ -14,6 +14,7 @@ import { ALL_APPS, REASON_MAX, servedKindSchema } from './app-report.ts'
 import { type Apps, noApiHere, rethrowForClient } from './apps.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { readCluster, readinessOf } from './readiness.ts'
+import { replaceStuckPods } from './stuck-pods.ts'
 
 const READINESS_CALL = peerCall({
   about: 'app-readiness',
@@ -88,6 +89,9 @@ export function workloadRoutes(
         )
         return { lines: context.withoutSecrets(log).match(/.+/g) ?? [] }
       },
+      replaceStuckPods: async (owner) => ({
+        pods: await withApi((api) => replaceStuckPods(api, context.clock, owner)),
+      }),
       async createNamespace(metadata) {
         const body = { apiVersion: 'v1', kind: 'Namespace', metadata }
         const created = await withApi((api) =>

@@ -61,9 +61,31 @@ export async function carryOut(
   const objects = chart ? await deployedObjects(app, chart, options, context) : target.objects
   const hasNewClaim = (added ?? []).some(({ kind }) => kind === 'PersistentVolumeClaim')
   await requireWhole(app, hasNewClaim || (!chart && missing.length > 0), options, context)
+  if (options.isRollback) await replaceStuckPods(objects, options, context)
   await requireImagesKept(change, options, context)
   await untilClaimsDeleted(claims, timeoutMs, options, context)
   return objects
+}
+
+async function replaceStuckPods(
+  objects: readonly AppObject[],
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  const routes = context.connect(options).routes(WORKLOAD_ROUTES)
+  for (const { group, kind, namespace, name } of objects) {
+    if (group !== 'apps' || kind !== 'StatefulSet') continue
+    try {
+      for (const pod of (await routes.replaceStuckPods({ namespace: namespace ?? 'default', name })).pods)
+        context.printNote(`Replacing the pod ${pod}, which is not ready and would block the rollback.`)
+    } catch (error) {
+      throw new CliError(
+        'MUSTER_E_NOT_REACHED',
+        `the manifest is applied, but the StatefulSet ${name} may keep a broken pod: ${errorText(error)}`,
+        'delete its pods that are not ready',
+      )
+    }
+  }
 }
 
 async function deployedObjects(

@@ -20,6 +20,7 @@ import { readyLines, untilReady } from './wait.ts'
 
 export interface DeployOptions extends AppOptions {
   readonly namespace?: string | undefined
+  readonly isRollback?: true
   readonly wait?: true
   readonly image?: readonly string[]
 }

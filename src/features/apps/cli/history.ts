@@ -185,7 +185,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
   context.printNote(`${name} ${options.dryRun ? 'would return' : 'returns'} to version ${number}.`)
   await deploy(
     { name, source, apps, stored: archives },
-    { ...options, why, namespace: chart?.namespace },
+    { ...options, why, isRollback: true, namespace: chart?.namespace },
     context,
   ).catch((error: unknown) => {
     if (!(error instanceof CliError) || error.code !== 'MUSTER_E_NOT_REACHED') throw error

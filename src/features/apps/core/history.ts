@@ -176,16 +176,23 @@ export function trimOldest(
   podImages: readonly string[],
   ready: readonly string[],
 ): History {
-  const unused = (of: History): number => unusedArchives(of, seen, podImages).length
-  const candidates = history.apps.flatMap((app) =>
-    app.versions
-      .slice(0, app.isRemoved ? undefined : ready.includes(app.name) ? -1 : -2)
-      .map(({ sequence }) => ({ app, sequence })),
-  )
-  for (const { app, sequence } of candidates.sort((a, b) => a.sequence - b.sequence)) {
-    const versions = app.versions.filter((each) => each.sequence > sequence)
-    const apps = history.apps.map((each) => (each === app ? { ...app, versions, isTrimmed: true } : each))
-    if (unused({ ...history, apps }) > unused(history)) return { ...history, apps }
-  }
-  return history
+  const candidates = history.apps
+    .flatMap(({ name, versions, isRemoved }) =>
+      versions.slice(0, isRemoved ? undefined : ready.includes(name) ? -1 : -2),
+    )
+    .sort((a, b) => a.sequence - b.sequence)
+  const without = (dropped: readonly Version[]): History => ({
+    ...history,
+    apps: history.apps.map((app) => {
+      const last = app.versions.findLastIndex((version) => dropped.includes(version))
+      return last < 0 ? app : { ...app, versions: app.versions.slice(last + 1), isTrimmed: true }
+    }),
+  })
+  const freeable = sumsOf(unusedArchives(without(candidates), seen, podImages))
+  // Free the archive whose last user is the oldest. Versions of several apps may share it.
+  const sums = candidates.flatMap(({ archives }) => sumsOf(archives))
+  const oldest = sums.find((sum, index) => freeable.includes(sum) && sums.lastIndexOf(sum) === index)
+  return oldest === undefined
+    ? history
+    : without(candidates.filter(({ archives }) => sumsOf(archives).includes(oldest)))
 }

@@ -69,7 +69,7 @@ export async function changeHistory(
 
 /** Compresses each part separately, so that parts from servers with different zlib versions fit together. */
 async function writeParts(api: Requests, prefix: string, app: string, manifest: Buffer): Promise<void> {
-  for (let part = 0; part * PART_BYTES < manifest.length; part++) {
+  for (let part = 0; part * PART_BYTES < Math.min(manifest.length, MANIFEST_BYTES_MAX); part++) {
     const packed = await promisify(gzip)(manifest.subarray(part * PART_BYTES, (part + 1) * PART_BYTES))
     const metadata = { name: `${prefix}.${part}`, labels: { 'muster.dev/history': `${app}.app` } }
     await nullOnStatus(

@@ -17,6 +17,10 @@ const POLL_MS = 1_500
 /** The number of polls that Kubernetes gets to pass a deletion on to claims and pods. */
 const CASCADE_POLLS = 10
 
+/** These kinds can be deleted even if no server can list the claims. */
+const OWNS_NO_CLAIM =
+  /^(ConfigMap|Secret|Service|ServiceAccount|Ingress|Deployment|DaemonSet|(Cron)?Job|(Cluster)?Role(Binding)?|NetworkPolicy|PodDisruptionBudget)$/
+
 const noBackup = (what: string, error: unknown): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
@@ -47,7 +51,11 @@ export async function claimsToBackUp(
   context: Context,
 ): Promise<string[]> {
   const client = context.connect(options)
-  if (deleted.length === 0 || !(await client.settings()).settings.volumeBackupsMs) return []
+  if (
+    deleted.every(({ kind }) => OWNS_NO_CLAIM.test(kind)) ||
+    !(await client.settings()).settings.volumeBackupsMs
+  )
+    return []
   const all = await listClaims(client).catch((error: unknown) => {
     if (options.skipVolumeBackup) return []
     throw noBackup('the volumes that this change may delete', error)

@@ -1,0 +1,49 @@
+/**
+ * Finishes the rollback of a StatefulSet. Kubernetes waits for a pod to become ready before it replaces that pod, so a
+ * pod of the broken version stays until someone deletes it.
+ */
+import * as z from 'zod'
+import type { Clock } from '../../host/base/clock.ts'
+import {
+  type ObjectName,
+  pathOf,
+  type Requests,
+  readObject,
+} from '../../host/distribution/kubernetes/objects.ts'
+import { deletePod, listPods } from '../../host/distribution/kubernetes/pods.ts'
+import { section, text } from '../../host/distribution/kubernetes/schemas.ts'
+
+const POLL_MS = 500
+const POLLS_MAX = 60
+
+const count = z.number().default(0)
+const statefulSetSchema = z.object({
+  metadata: section({ generation: count }),
+  spec: section({ updateStrategy: section({ type: text, rollingUpdate: section({ partition: count }) }) }),
+  status: section({ observedGeneration: count, updateRevision: text }),
+})
+
+/** Deletes the outdated pods that are not ready, and returns their names. */
+export async function replaceStuckPods(api: Requests, clock: Clock, owner: ObjectName): Promise<string[]> {
+  const read = () => readObject(api, pathOf('/apis/apps/v1', 'statefulsets', owner), statefulSetSchema)
+  let set = await read()
+  for (let polls = 0; set !== null && set.status.observedGeneration < set.metadata.generation; polls++) {
+    if (polls === POLLS_MAX) throw new Error('Kubernetes has not processed the StatefulSet')
+    await clock.sleep(POLL_MS)
+    set = await read()
+  }
+  // With these strategies, the user decides which pods are replaced.
+  if (
+    set === null ||
+    set.spec.updateStrategy.type === 'OnDelete' ||
+    set.spec.updateStrategy.rollingUpdate.partition > 0
+  )
+    return []
+  const labelSelector = `controller-revision-hash!=${set.status.updateRevision}`
+  const stuck = (await listPods(api, { namespace: owner.namespace, labelSelector })).filter(
+    ({ controller, isReady, isTerminating }) =>
+      controller?.kind === 'StatefulSet' && controller.name === owner.name && !isReady && !isTerminating,
+  )
+  for (const { metadata } of stuck) await deletePod(api, metadata)
+  return stuck.map(({ metadata }) => metadata.name)
+}

@@ -1,0 +1,91 @@
+import { expect, it } from 'vitest'
+import {
+  awaitsFinalBackup,
+  backupsOfFreshVolume,
+  claimsDeletedWith,
+} from '../../../src/features/volumes/core/claims.ts'
+import { policyOf } from '../../../src/features/volumes/core/policy.ts'
+import {
+  type ClusterView,
+  type LocalVolume,
+  recordSchema,
+} from '../../../src/features/volumes/core/record.ts'
+import type { Snapshot } from '../../../src/features/volumes/core/snapshots.ts'
+import { parentsOf, readClaims } from '../../../src/features/volumes/kubernetes/claims.ts'
+
+const volumeWith = (outcome: { id: string; ok: boolean } | null): LocalVolume => ({
+  name: 'new',
+  claim: 'shop/books',
+  machine: 'rack-1',
+  path: '/books',
+  policy: policyOf({}),
+  object: {},
+  record: recordSchema.parse({
+    volume: 'new',
+    claim: 'shop/books',
+    cluster: 'c',
+    since: 0,
+    outcome: outcome && { ...outcome, message: '', hint: '' },
+  }),
+})
+
+it.for([
+  ['PersistentVolumeClaim', 'shop', 'books', true],
+  ['PersistentVolumeClaim', null, 'books', false],
+  ['Namespace', null, 'shop', true],
+  ['HelmChart', 'kube-system', 'till', true],
+  ['Cluster', 'shop', 'db', true],
+  ['CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
+  ['Deployment', 'shop', 'db', false],
+] as const)(
+  'deleting the %s %s/%s deletes a claim that an operator owns: %s',
+  async ([kind, namespace, name, isDeleted]) => {
+    const ownerReferences = [{ apiVersion: 'postgresql.cnpg.io/v1', kind: 'Cluster', name: 'db' }]
+    const metadata = {
+      namespace: 'shop',
+      name: 'books',
+      annotations: { 'meta.helm.sh/release-name': 'till' },
+      ownerReferences,
+    }
+    const stored = await readClaims({ request: async () => JSON.stringify({ items: [{ metadata }] }) })
+    const claims = stored.map((each) => ({ ...each, parents: parentsOf(each, []) }))
+    expect(claimsDeletedWith([{ kind, namespace, name }], claims)).toEqual(isDeleted ? ['shop/books'] : [])
+  },
+)
+
+it('a deleted claim stays until its own final backup has succeeded, even while its machine is unreachable', () => {
+  const view: ClusterView = {
+    cluster: 'c',
+    self: '',
+    isLeader: true,
+    everyMs: 1,
+    now: 0,
+    external: [],
+    placesWithApp: () => null,
+    machines: [{ id: '', name: 'rack-1', address: '', isServer: false, alive: false, isReady: false }],
+  }
+  const outcomes = [null, { id: 'earlier', ok: true }, { id: 'uid', ok: false }, { id: 'uid', ok: true }]
+  expect(outcomes.map((outcome) => awaitsFinalBackup(volumeWith(outcome), 'uid', view))).toEqual([
+    true,
+    true,
+    true,
+    false,
+  ])
+})
+
+it('a restore passes over the backups of a recreated claim only in its first hour, and until a manual backup', () => {
+  const backup = (volume: string, minute: number): Snapshot => ({
+    id: '',
+    at: minute * 60_000,
+    kind: 'consistent',
+    bytes: 1,
+    machine: '',
+    volume,
+    cluster: 'c',
+  })
+  const all = [backup('deleted', 0), backup('new', 5)]
+  expect(backupsOfFreshVolume(all, volumeWith(null))).toEqual([backup('new', 5)])
+  expect(backupsOfFreshVolume(all.slice(1), volumeWith(null))).toEqual([])
+  expect(backupsOfFreshVolume([...all, backup('new', 66)], volumeWith(null))).toEqual([])
+  expect(backupsOfFreshVolume(all, volumeWith({ id: 'save', ok: true }))).toEqual([])
+})
