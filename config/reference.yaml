@@ -237,7 +237,7 @@ muster:
     # connection, so dynamic DNS works.
     peers: []
     # Rendezvous servers, through which machines on different networks find each other. Use multiaddrs with peer IDs,
-    # from `muster rendezvous` or the public DHT (docs/network.md). If empty, discovery contacts no external host.
+    # from `muster rendezvous` or the public DHT (docs/rendezvous.md). If empty, discovery contacts no external host.
     rendezvous: []
     # The DHT protocol ID of the rendezvous servers. Change it only if you run your own DHT with other software.
     rendezvous_protocol: /ipfs/kad/1.0.0

@@ -1,6 +1,6 @@
 # Connects machines on different networks that do not know each other's addresses. They find each other through a host
 # that runs `muster rendezvous`, which prints the address below. Use the same list on all machines. All machines may be
-# behind NAT (see docs/network.md).
+# behind NAT (see docs/rendezvous.md).
 #
 # This token is a public example, and muster warns about it. Create your own token, and use it on all machines:
 #     muster token new --expect 3 --network shop-12

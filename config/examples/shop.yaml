@@ -1,5 +1,5 @@
 # An example app that survives a machine failure. Run `muster app apply shop.yaml`, and then open the cluster's shared
-# address. docs/apps.md explains each part. Replace busybox with your own image.
+# address. docs/high-availability.md explains each part. Replace busybox with your own image.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: shop, namespace: default}

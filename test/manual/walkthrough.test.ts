@@ -249,6 +249,15 @@ it('lists the deleted objects when an app is updated, and does not restart k3s',
   expect(await k3sStarts()).toEqual(starts)
 })
 
+it('shows an app’s history and manifest, and rolls back its last update', async () => {
+  await updateApp(rack2, 'typo')
+  await soonShown(rack2, COMMANDS.appHistory, (output) => expect(output).toMatch(/^3 /m))
+  expect(await shop.typeAsRoot(rack2, COMMANDS.showApp)).toContain('greeting: typo')
+  await shop.typeAsRoot(rack2, COMMANDS.rollBackApp)
+  now.greeting = 'new-prices'
+  await expectHealthy()
+})
+
 it('adds a machine with the pinned token, and makes it a spare', async () => {
   const pinned = tokenIn(await shop.typeAsRoot(rack2, COMMANDS.pin))
   expect(pinned).not.toBe(token)

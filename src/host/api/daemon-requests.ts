@@ -113,6 +113,6 @@ export async function resetMachine(
   await leave()
   const { aside } = await resetDirectory(stateDirectory)
   return yes(
-    `this machine’s state was moved to ${aside}, and nothing was deleted; \`systemctl start muster\` or \`muster up\` starts the machine as a new node`,
+    `this machine’s state was moved to ${aside}, and nothing was deleted; \`systemctl restart muster\` or \`muster up\` starts the machine as a new node`,
   )
 }
