@@ -16,6 +16,7 @@ import {
   conditionOf,
   conditions,
   metadataSchema,
+  type Pod,
   podSchema,
   section,
   stringMap,
@@ -42,6 +43,8 @@ const REPEAT_MS = 60_000
 const PAUSE_MS = 10 * 60_000
 const NO_ARCHIVE = new RegExp(`${STATIC_CHARTS}/\\S+ : 404`)
 
+const NOT_STARTED: ChartProgress = { kind: 'pending', reason: 'k3s has not started the Helm job' }
+
 const jobSchema = z.object({
   metadata: metadataSchema,
   status: section({ conditions }),
@@ -60,10 +63,15 @@ const jobPath = (name: string): string => pathOf('/apis/batch/v1', 'jobs', { nam
 export async function chartProgress(chart: HelmChart, check: Check): Promise<ChartProgress> {
   if (chart.isDeleted) return { kind: 'pending', reason: 'Helm is uninstalling the release' }
   const job = await readObject(check.api, jobPath(`helm-install-${chart.name}`), jobSchema)
+  if (job === null) return NOT_STARTED
   // Ignore a Job from an earlier version of the app. The current Job mounts values files that are named after the
   // current chart digest.
-  if (job === null || !JSON.stringify(job.spec.template).includes(`"${chart.digest}-`))
-    return { kind: 'pending', reason: 'k3s has not started the Helm job' }
+  if (!JSON.stringify(job.spec.template).includes(`"${chart.digest}-`)) {
+    const place = placeOf(await podsOf(check.api, job))
+    return place === ''
+      ? NOT_STARTED
+      : { kind: 'pending', reason: `the previous Helm job has not finished${place}` }
+  }
   const hash = job.spec.template.metadata.annotations[CONFIG_HASH]?.replace('SHA256=', '').slice(0, 63) ?? ''
   const revisions = await revisionsOf(check.api, chart)
   const older = revisions.findIndex((revision) => revision.hash !== hash)
@@ -107,10 +115,20 @@ async function paceRetries(job: Job, isFailing: boolean, { api, stalledMs }: Che
   if (isDue) await nullOnStatus(409, patchObject(api, jobPath(metadata.name), job, patch))
 }
 
+const podsOf = (api: Requests, { metadata }: Job): Promise<Pod[]> =>
+  listObjects(api, '/api/v1/namespaces/kube-system/pods', podSchema, {
+    labelSelector: `batch.kubernetes.io/controller-uid=${metadata.uid}`,
+  })
+
+/** Names a Job's unfinished pod and its machine as a suffix for a message. It is empty if there is no such pod. */
+function placeOf(pods: readonly Pod[]): string {
+  const pod = pods.find(({ isFinished, spec }) => !isFinished && spec.nodeName !== '')
+  return pod === undefined ? '' : ` (pod ${pod.metadata.name} on ${pod.spec.nodeName})`
+}
+
 /** Finds what keeps the Job's pod from starting, or an error that creates no revision, such as a template error. */
 async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promise<ChartProgress> {
-  const labelSelector = `batch.kubernetes.io/controller-uid=${job.metadata.uid}`
-  const pods = await listObjects(api, '/api/v1/namespaces/kube-system/pods', podSchema, { labelSelector })
+  const pods = await podsOf(api, job)
   for (const { metadata, status } of pods) {
     if (status.phase === 'Pending') {
       const why =
@@ -134,5 +152,5 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
   }
   const isRunning =
     isDeploying && pods.some(({ status }) => status.containerStatuses[0]?.state.running != null)
-  return { kind: 'pending', reason: 'the Helm job has not finished', isRunning }
+  return { kind: 'pending', reason: `the Helm job has not finished${placeOf(pods)}`, isRunning }
 }
