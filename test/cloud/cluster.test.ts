@@ -22,6 +22,7 @@ import { FIRST_VERSION } from '../k3s/machines.ts'
 import { testedK3s } from '../k3s/tested-program.ts'
 import {
   expectCloudInitDone,
+  kubectl,
   listeningPorts,
   PAGE,
   readyStatus,
@@ -69,9 +70,6 @@ async function cloudConfig(): Promise<string> {
     muster: { token: TOKEN, distribution: { args: [WITHOUT_METRICS, '--kubelet-arg=fail-cgroupv1=false'] } },
   })}`
 }
-
-const kubectl = (machine: DebianMachine, words: string, input?: string): Promise<string> =>
-  shell(machine, `PATH=/var/lib/muster/k3s/bin:$PATH; k3s kubectl ${words}`, input)
 
 interface NodeList {
   readonly items: readonly {

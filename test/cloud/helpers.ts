@@ -89,3 +89,6 @@ export async function untilLogged(machine: DebianMachine, pattern: RegExp): Prom
     describe,
   })
 }
+
+export const kubectl = (machine: DebianMachine, words: string, input?: string): Promise<string> =>
+  shell(machine, `PATH=/var/lib/muster/k3s/bin:$PATH; k3s kubectl ${words}`, input)
