@@ -186,7 +186,7 @@ export function healthLines(
   const isUnknown = hasKubernetes(status) && status.distribution.members.length > 0 && health.apps === null
   const unknown = isUnknown ? [['apps up', warn('unknown: Kubernetes has not responded yet')] as const] : []
   const down = (health.apps ?? []).filter((app) => !isUp(app))
-  const { unanswered = [], risks = [] } = health.remarks ?? {}
+  const { unanswered = [], risks = [], pressures = [] } = health.remarks ?? {}
   const known = factsOf(status, health, now, true).filter(([label]) => label !== 'machines alive')
   return [
     ...unknown,
@@ -200,6 +200,7 @@ export function healthLines(
     }),
     ...(down.length > DOWN_MAX ? [['not up', `and ${down.length - DOWN_MAX} more`] as const] : []),
     ...unanswered.map((text) => ['no answer', warn(text)] as const),
+    ...pressures.map((text) => ['pressure', warn(text)] as const),
     ...risks.map((text) => ['at risk', text] as const),
     ...health.machines.flatMap((machine) => {
       const name = status.nodes.find(({ id }) => id === machine.id)?.name ?? machine.id

@@ -143,7 +143,8 @@ export function clusterEventsOf(
     ({ key, isDoubtful }) =>
       !lasting.some((now) => now.key === key) &&
       (!isDoubtful || hasSettledLeader(status, history)) &&
-      !mayBeHidden(key, status),
+      !mayBeHidden(key, status) &&
+      !isStillStarting(key, status),
   )
   return {
     told: {
@@ -188,6 +189,12 @@ export function clusterEventsOf(
 const mayBeHidden = (key: string, { problems, cluster }: StatusDocument): boolean =>
   (key === 'quorum' ? cluster.leader === null : /^(?:problem|cluster) /.test(key)) &&
   problems.some(({ code }) => code.startsWith('bug.status.problems.'))
+
+/** Whether the machine of an "unreachable" alert answers again, but cannot run pods yet. */
+const isStillStarting = (key: string, { nodes }: StatusDocument): boolean =>
+  nodes.some(
+    ({ id, alive, stage }) => alive && stage !== 'ready' && [`server ${id}`, `agent ${id}`].includes(key),
+  )
 
 const isAgent = ({ key }: { readonly key: string }): boolean => key.startsWith('agent ')
 

@@ -44,6 +44,10 @@ export const appSchema = z.object({
   isUnreachable: z.boolean().optional(),
   /** The app is not up yet, which is normal during a first start or an update. */
   isStarting: z.boolean().optional(),
+  /** A pod is ready right now, but keeps restarting. */
+  isCrashing: z.boolean().optional(),
+  /** The container restarts of the app's current pods. Absent if there are none. */
+  restarts: z.number().optional(),
   /** How long the app has had no ready pod, estimated from its pods' timestamps. */
   downMs: z.number().optional(),
   /** The app's single point of failure. Null if the app runs on several machines, and absent if not evaluated. */
@@ -60,6 +64,8 @@ export const appWarningsSchema = z.object({
   unanswered: linesSchema,
   /** Warnings about apps that would go down if one machine failed. */
   risks: linesSchema,
+  /** The machines under disk, memory or PID pressure. Absent if there are none. */
+  pressures: linesSchema.optional(),
   /** How many volumes there are. */
   volumes: z.number(),
   /** The number of volumes with a backup, and the volumes with the oldest backups. Absent if there are none. */
@@ -132,7 +138,7 @@ export const overloads = (machine: MachineHealth): string[] => [
   ...(isBusy(machine) ? ['CPU is overloaded'] : []),
 ]
 
-export const isUp = (app: AppHealth): boolean => app.ready >= app.wanted && !isDown(app)
+export const isUp = (app: AppHealth): boolean => app.ready >= app.wanted && !isDown(app) && !app.isCrashing
 
 /** Whether the app should be running, but cannot serve any client. */
 export const isDown = ({ ready, wanted, isUnreachable }: AppHealth): boolean =>
@@ -218,7 +224,7 @@ function pressureOf({ nodes }: StatusDocument, health: ClusterHealth | null): st
     const [pressure] = overloads(machine)
     if (name !== undefined && pressure !== undefined) return `on ${name} the ${pressure}`
   }
-  return null
+  return health?.remarks?.pressures ? 'Kubernetes keeps new pods off a machine that is under pressure' : null
 }
 
 const warningText = ({ problems }: StatusDocument): string | null =>

@@ -8,6 +8,7 @@ import { CHART_DIGEST } from '../../config/manifest/chart-manifest.ts'
 import { endpointsOf } from '../../core/status/apps/endpoints.ts'
 import { ingressGroupsOf } from '../../core/status/apps/ingress.ts'
 import { judgeApps } from '../../core/status/apps/judge.ts'
+import { traefikInstallation } from '../../core/status/apps/unanswered.ts'
 import { fullName, WorkloadIndex } from '../../core/status/apps/workloads.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
@@ -222,7 +223,10 @@ function whyNotReady(object: LiveObject, { index, health, events, undeployed }: 
       const group = ingressGroupsOf(index).find(({ ingresses }) => ingresses.some(isThis))
       if (!group?.isKnown) return null
       if (group.controllers.length === 0)
-        return `the cluster has no Ingress controller for the class ${group.className ?? '(default)'}`
+        return (
+          traefikInstallation(index, group.className) ??
+          `the cluster has no Ingress controller for the class ${group.className ?? '(default)'}`
+        )
       // Find the Ingress controller's LoadBalancer Services. The Ingress is unreachable until one of them has an
       // address.
       const balancers = index.read.services.filter(

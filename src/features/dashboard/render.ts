@@ -223,12 +223,16 @@ ${health?.remarks === undefined ? '' : warningsOf(health.remarks, showsNames)}
 ${shared === undefined ? '' : html`<p><small>The cluster’s shared address is <code>${shared}</code>.</small></p>`}</section>`
 }
 
-function warningsOf({ unanswered, risks }: AppWarnings, showsNames: boolean): Html {
+function warningsOf({ unanswered, risks, pressures = [] }: AppWarnings, showsNames: boolean): Html {
   if (!showsNames)
     return risks.length === 0 ? html`` : html`<p><small>Some apps depend on a single machine.</small></p>`
   const card = (tone: string, label: string) => (text: string) =>
     html`<li class="${tone}"><p><strong>${label}</strong> ${withCode(text)}</p></li>`
-  const cards = [...unanswered.map(card('warn', 'no answer')), ...risks.map(card('plain', 'at risk'))]
+  const cards = [
+    ...unanswered.map(card('warn', 'no answer')),
+    ...pressures.map(card('warn', 'pressure')),
+    ...risks.map(card('plain', 'at risk')),
+  ]
   return cards.length === 0 ? html`` : html`<ul class="cards">${cards}</ul>`
 }
 

@@ -187,6 +187,9 @@ describe('cluster events', () => {
     // The problem disappears when the quorum returns, but the server is still lost.
     watcher.change({ problems: [] })
     expect(watcher.events(1_000)).toEqual([])
+    // The server is not back while its k3s cannot start.
+    watcher.change({ nodes: [node(0), node(1, { stage: 'distributing' }), node(2)] })
+    expect(watcher.events(1_000)).toEqual([])
     watcher.change({ nodes: [node(0), node(1), node(2)] })
     expect(watcher.look(1_000)).toMatchObject([{ event: 'server.back', message: 'rack-2 is back' }])
   })

@@ -117,3 +117,11 @@ it('an app that stays at risk is reported once with a hint, even across an outag
   expect(leader.sees(3_600, alone)).toEqual(['app.up: shop/till is up again'])
   expect(leader.sees(10, { ...TILL, risk: null })).toEqual(['problem.gone: shop/till is no longer at risk'])
 })
+
+it('a StatefulSet is reported as up again only when all of its replicas are ready', () => {
+  const leader = new Leader()
+  const notes: AppHealth = { ...TILL, kind: 'StatefulSet', wanted: 2 }
+  expect(leader.sees(70, { ...notes, ready: 0 })).toHaveLength(1)
+  expect(leader.sees(300, { ...notes, ready: 1 })).toEqual([])
+  expect(leader.sees(70, { ...notes, ready: 2 })).toEqual(['app.up: shop/till is up again'])
+})

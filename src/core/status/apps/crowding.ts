@@ -42,7 +42,8 @@ export const CROWDING_HINTS: Readonly<Record<Crowding['cause'], string>> = {
   single: 'it has one replica: scale the app up to add a second one',
   short: 'its other pods are not ready: `muster status` says why',
   kept: 'muster does not move StatefulSet pods, or pods with a volume or a custom toleration: delete a pod with kubectl to reschedule it',
-  'no-place': 'no other machine can run its pods: check node taints, cordons and the app’s nodeSelector',
+  'no-place':
+    'no other machine can run its pods: check disk or memory pressure, node taints, cordons and the app’s nodeSelector',
   'came-back':
     'muster evicted a pod, and the new one came to the same machine: see its affinity and requests, or add topologySpreadConstraints',
   refused: 'Kubernetes refuses to evict a pod: change the app’s PodDisruptionBudget to allow an eviction',

@@ -2,6 +2,7 @@
 import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isDown, isUp } from '../health.ts'
 import { type Entrance, ingressGroupsOf } from './ingress.ts'
+import { pressureText } from './pressure.ts'
 import { riskOf } from './risks.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
@@ -46,9 +47,19 @@ export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
 
 function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number): AppHealth {
   const { kind, namespace, name, wanted, failure } = workload
-  const app = { kind, namespace, name, ready: index.readyOf(workload), wanted, why: null }
-  if (isUp(app) || index.read.placement === null) return app
   const pods = index.podsOf(workload)
+  const restarts = pods.reduce((sum, pod) => sum + pod.restarts, 0)
+  const app = {
+    kind,
+    namespace,
+    name,
+    ready: index.readyOf(workload),
+    wanted,
+    why: null,
+    ...(restarts > 0 && { restarts }),
+    ...(pods.some((pod) => crashLoopOf(pod, index) !== null) && { isCrashing: true }),
+  }
+  if (isUp(app) || index.read.placement === null) return app
   const reasons = pods.flatMap((pod) => reasonOf(pod, workload, index, wallMs) ?? [])
   if (failure !== null) reasons.push({ cause: 'stuck', text: failure })
   const [first] = reasons.sort((a, b) => CAUSES.indexOf(a.cause) - CAUSES.indexOf(b.cause))
@@ -69,10 +80,31 @@ const lastServedAt = (pods: readonly AppPod[], { unreachable }: WorkloadIndex): 
     0,
   )
 
+/** The kubelet resets a container's restart back-off after a run of this length. */
+const STABLE_MS = 10 * 60_000
+
+/**
+ * Returns why a pod counts as crashing although it is ready right now, or null. That lasts until the container has run
+ * twice as long as before. The kubelet's lease supplies the current time by the machine's own clock.
+ */
+function crashLoopOf(pod: AppPod, index: WorkloadIndex): string | null {
+  const now = index.nodes.get(pod.machine ?? '')?.renewedAt ?? null
+  if (now === null || !index.isServing(pod)) return null
+  const crash = pod.crashes.find(
+    ({ count, ranMs, restartedAt }) => count >= 2 && 2 * ranMs < STABLE_MS && now - restartedAt <= 2 * ranMs,
+  )
+  return crash?.text ?? null
+}
+
+const withRestarts = (text: string, { name, restarts }: AppPod): string =>
+  restarts < 2 ? text : `${text} (the pod ${name} has restarted ${restarts} times)`
+
 /** Matches the kubelet's errors for a missing directory of a `local` or `hostPath` volume. */
 const NO_DIRECTORY = /path "([^"]+)" does not exist|hostPath type check failed: (\S+) is not a directory/
 
 function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs: number): Reason | null {
+  const crash = crashLoopOf(pod, index)
+  if (crash !== null) return { cause: 'stuck', text: withRestarts(crash, pod) }
   if (index.isServing(pod)) return null
   if (pod.isOver) return pod.failure === null ? null : { cause: 'over', text: pod.failure }
   const volumeMachine = index.localVolumeOf(pod)?.machine ?? null
@@ -90,12 +122,15 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
   if (pod.isLeaving) return null
-  if (pod.failure !== null) return { cause: 'stuck', text: pod.failure }
+  const pressure = pod.machine === null ? pressureText(index.nodes.get(volumeMachine ?? '')) : null
+  if (pressure !== null)
+    return { cause: 'stuck', text: `its volume is on ${volumeMachine}, which ${pressure}` }
+  if (pod.failure !== null) return { cause: 'stuck', text: withRestarts(pod.failure, pod) }
   const isYoung = wallMs - pod.createdAt < START_MS
   if (pod.isRunning)
     return {
-      cause: isYoung && !pod.hasRestarted ? 'starting' : 'stuck',
-      text: 'it is running, but not ready',
+      cause: isYoung && pod.restarts === 0 ? 'starting' : 'stuck',
+      text: withRestarts('it is running, but not ready', pod),
     }
   const mount = index.read.placement?.failedMounts.get(pod.uid)
   const [, local, hostPath] = NO_DIRECTORY.exec(mount ?? '') ?? []

@@ -72,11 +72,20 @@ export function watchApps(
   const at = new Date(wallMs).toISOString()
   const down = new Map(apps.filter(isDown).map((app) => [keyOf(app), app]))
   const wanted = new Set(apps.filter((app) => app.wanted > 0).map(keyOf))
+  // Each replica of a StatefulSet has its own data, so its outage lasts until all replicas are ready.
+  const incomplete = new Set(
+    apps.filter((app) => app.kind === 'StatefulSet' && app.ready < app.wanted).map(keyOf),
+  )
   const recovering = new Map<string, number>()
   const outages = before.outages
     .filter(({ up }) => up === null || wallMs - new Date(up.at).getTime() < ENDED_KEPT_MS)
     .map((outage) => {
-      if (outage.up !== null || outage.isRisk || outage.apps.some((key) => down.has(key))) return outage
+      if (
+        outage.up !== null ||
+        outage.isRisk ||
+        outage.apps.some((key) => down.has(key) || incomplete.has(key))
+      )
+        return outage
       const since = before.recovering.get(outage.down.id) ?? wallMs
       recovering.set(outage.down.id, since)
       const back = outage.apps.filter((key) => !isWhole || wanted.has(key))

@@ -33,6 +33,8 @@ export function unansweredOf(
   return [
     ...unserved.slice(0, CLASSES_NAMED).map(({ className, ingresses }) => {
       const names = joinNames(ingresses.map(fullName))
+      const installation = traefikInstallation(index, className)
+      if (installation !== null) return `the Ingress ${names}: ${installation}`
       return className === null
         ? `the Ingress ${names}: the cluster has no Ingress controller; install one`
         : `the Ingress ${names}: the cluster has no controller for the class ${className}; install one, or name another class`
@@ -44,6 +46,17 @@ export function unansweredOf(
         ]),
     ...atSharedAddress(index, status, settings?.server.args ?? []),
   ]
+}
+
+/** Describes k3s' unfinished Helm job for Traefik. Null if there is none, or if the class is another controller's. */
+export function traefikInstallation({ read }: WorkloadIndex, className: string | null): string | null {
+  const pod = read.placement?.pods.find(
+    (each) => fullName(each).startsWith('kube-system/helm-install-traefik-') && !each.isOver,
+  )
+  if (pod === undefined || (className ?? 'traefik') !== 'traefik') return null
+  const place = pod.machine === null ? '' : ` on ${pod.machine}`
+  const state = pod.failure?.slice(0, 500) ?? (pod.isRunning ? 'it is running' : 'it is starting')
+  return `k3s is still installing Traefik with the pod ${fullName(pod)}${place}: ${state}`
 }
 
 export function balancedByK3s({ read }: WorkloadIndex): (service: AppService) => boolean {

@@ -31,6 +31,16 @@ export interface PodImage {
   readonly policy: string
 }
 
+/** The last exit of a container that runs again. The times come from its machine's clock. */
+export interface Crash {
+  /** The container's restart count. */
+  readonly count: number
+  /** How long the container ran before it exited. */
+  readonly ranMs: number
+  readonly restartedAt: number
+  readonly text: string
+}
+
 export interface AppPod {
   readonly uid: string
   readonly name: string
@@ -50,7 +60,8 @@ export interface AppPod {
   /** The pod has terminated, and only its API object remains. */
   readonly isOver: boolean
   readonly isRunning: boolean
-  readonly hasRestarted: boolean
+  readonly restarts: number
+  readonly crashes: readonly Crash[]
   /** A human-readable reason why the pod cannot run. */
   readonly failure: string | null
   readonly images: readonly PodImage[]
@@ -59,6 +70,9 @@ export interface AppPod {
   /** The tolerations that affect eviction. An empty key matches every taint; null `seconds` means no time limit. */
   readonly tolerations: readonly { readonly key: string; readonly seconds: number | null }[]
 }
+
+export const PRESSURES = ['DiskPressure', 'MemoryPressure', 'PIDPressure'] as const
+export type Pressure = (typeof PRESSURES)[number]
 
 export interface AppNode {
   readonly name: string
@@ -69,6 +83,7 @@ export interface AppNode {
   /** The container images on the node, each as a list of its names. */
   readonly images: readonly (readonly string[])[]
   readonly taints: readonly Taint[]
+  readonly pressures: readonly Pressure[]
   /** When the Node's kubelet last renewed its lease, by that machine's clock. */
   readonly renewedAt: number | null
   /** The taint by which Kubernetes evicts the pods of a node that is not ready. */

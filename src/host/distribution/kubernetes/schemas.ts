@@ -52,7 +52,15 @@ const containers = listOf(
 const containerState = section({
   running: z.object({ startedAt: text }).nullish(),
   waiting: z.object({ reason: text, message: text }).nullish(),
-  terminated: z.object({ reason: text, message: text, exitCode: z.number().nullish() }).nullish(),
+  terminated: z
+    .object({
+      reason: text,
+      message: text,
+      exitCode: z.number().nullish(),
+      startedAt: text,
+      finishedAt: text,
+    })
+    .nullish(),
 })
 const containerStatuses = listOf(
   z.object({

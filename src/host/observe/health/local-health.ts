@@ -4,6 +4,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { endpointsOf } from '../../../core/status/apps/endpoints.ts'
 import { judgeApps } from '../../../core/status/apps/judge.ts'
+import { pressuresOf } from '../../../core/status/apps/pressure.ts'
 import { risksOf } from '../../../core/status/apps/risks.ts'
 import { unansweredOf } from '../../../core/status/apps/unanswered.ts'
 import { savedVolumesOf, type Volume, type VolumeAge } from '../../../core/status/apps/volumes.ts'
@@ -88,7 +89,9 @@ export function localHealth({
     },
     async appWarnings() {
       const index = indexOf(await readAll())
+      const pressures = pressuresOf(index)
       return {
+        ...(pressures.length > 0 && { pressures }),
         unanswered: unansweredOf(index, own.status(), settings(), Date.now()),
         risks: risksOf(index),
         volumes: index.read.placement?.volumes.length ?? 0,

@@ -6,10 +6,12 @@ import {
   type AppIngress,
   type AppPod,
   type AppService,
+  type Crash,
   fullName,
   type IngressClass,
   keyOf,
   NOT_SPREAD,
+  PRESSURES,
   type Workload,
 } from '../../../core/status/apps/workloads.ts'
 import { mayRunElsewhere } from '../../distribution/failover/movable-pods.ts'
@@ -86,7 +88,8 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   isLeaving: pod.isTerminating,
   isOver: pod.isFinished,
   isRunning: status.containerStatuses.some(({ state }) => state.waiting == null),
-  hasRestarted: status.containerStatuses.some(({ restartCount }) => (restartCount ?? 0) > 0),
+  restarts: status.containerStatuses.reduce((sum, { restartCount }) => sum + (restartCount ?? 0), 0),
+  crashes: status.containerStatuses.flatMap((container) => lastCrashOf(container) ?? []),
   failure: podError(status),
   images: [...spec.initContainers, ...spec.containers].map(({ image, imagePullPolicy }) => ({
     name: image,
@@ -114,9 +117,11 @@ function podError(status: Pod['status']): string | null {
   return stuck ?? (status.reason === '' ? null : [status.reason, status.message || []].flat().join(': '))
 }
 
+type ContainerStatus = Pod['status']['containerStatuses'][0]
+
 const STARTING = ['ContainerCreating', 'PodInitializing']
 
-function containerError({ image, state, lastState }: Pod['status']['containerStatuses'][0]): string | null {
+function containerError({ image, state, lastState }: ContainerStatus): string | null {
   // The kubelet reports the reason `Unknown` after a reboot, until it has recreated the pod's sandbox.
   if (state.terminated?.reason === 'Unknown') return 'it has not started since its machine booted'
   const { reason, message } = state.waiting ?? {}
@@ -124,6 +129,24 @@ function containerError({ image, state, lastState }: Pod['status']['containerSta
   if (/Image/.test(reason)) return `cannot get its image ${image} (${reason})`
   const last = lastState.terminated
   if (reason !== 'CrashLoopBackOff' || last == null) return [reason, message || []].flat().join(': ')
+  return crashText(last)
+}
+
+function lastCrashOf({
+  state,
+  lastState: { terminated: last },
+  restartCount,
+}: ContainerStatus): Crash | null {
+  if (last == null || last.reason === 'Unknown' || state.running == null) return null
+  return {
+    count: restartCount ?? 0,
+    ranMs: Date.parse(last.finishedAt) - Date.parse(last.startedAt),
+    restartedAt: Date.parse(state.running.startedAt),
+    text: crashText(last),
+  }
+}
+
+function crashText(last: NonNullable<ContainerStatus['state']['terminated']>): string {
   return last.reason === 'OOMKilled'
     ? 'it keeps getting killed: it needs more memory than it may use'
     : `it keeps exiting with code ${last.exitCode}: see \`kubectl logs --previous\``
@@ -141,6 +164,7 @@ export const appNodeSchema = nodeSchema.transform(({ metadata, spec, status }) =
     labels: metadata.labels,
     images: status.images.map(({ names }) => names),
     taints: spec.taints,
+    pressures: PRESSURES.filter((type) => conditionOf(status.conditions, type, 'True')),
     taint: taint === undefined || addedAt === null ? null : { key: taint.key, addedAt },
   }
 })

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { judgeApps } from '../../../../src/core/status/apps/judge.ts'
+import { pressuresOf } from '../../../../src/core/status/apps/pressure.ts'
 import { risksOf } from '../../../../src/core/status/apps/risks.ts'
 import { unansweredOf } from '../../../../src/core/status/apps/unanswered.ts'
 import { WorkloadIndex } from '../../../../src/core/status/apps/workloads.ts'
@@ -336,4 +337,59 @@ describe('the app health check', () => {
     await readWorkloads(unwell, true)
     expect(unwell.asked).toContain('pods')
   })
+})
+
+it.each([
+  ['is crashing 10 s after its restart', 10, 'Error', false],
+  ['is up once it has run for twice as long', 60, 'Error', true],
+  ['is up if a reboot ended that run', 10, 'Unknown', true],
+])(
+  'a ready app whose previous run lasted 25 s %s, even on a machine with a slow clock',
+  async (_, age, reason, expected) => {
+    const at = (seconds: number) => ago(7_200 + seconds)
+    const terminated = { reason, exitCode: 3, startedAt: at(age + 35), finishedAt: at(age + 10) }
+    const container = {
+      restartCount: 4,
+      state: { running: { startedAt: at(age) } },
+      lastState: { terminated },
+    }
+    const app = await till({
+      pods: [on1({ ...pod('till', null).status, containerStatuses: [container] })],
+      leases: [{ metadata: { name: 'rack-1' }, spec: { renewTime: at(0) } }],
+    })
+    expect(app && isUp(app)).toBe(expected)
+    expect(app).toMatchObject({
+      restarts: 4,
+      why: expected ? null : expect.stringMatching(/code 3.*restarted 4 times/),
+    })
+  },
+)
+
+it('status names disk pressure, when it ends, the evicted pod and the app that waits for the machine', async () => {
+  const full = kubernetesNode('rack-1')
+  full.status.conditions.push({ type: 'DiskPressure', status: 'True' })
+  const lists = {
+    nodes: [full],
+    pods: [
+      on1({ phase: 'Failed', reason: 'Evicted' }),
+      pod('till', null, { status: {}, spec: claiming('books') }),
+    ],
+    persistentvolumes: [localVolume('books', 'rack-1')],
+  }
+  expect(pressuresOf(await indexOf(lists))).toEqual([
+    expect.stringMatching(/^rack-1 .*disk pressure.*5 min.*shop\/till-rack-1$/),
+  ])
+  expect((await till(lists))?.why).toContain('rack-1, which is under disk pressure')
+})
+
+it('status names the failing Traefik job of k3s instead of a missing Ingress controller', async () => {
+  const job = pod('helm-install-traefik', 'rack-2', {
+    ...SYSTEM,
+    kind: 'Job',
+    status: waiting('ErrImagePull'),
+  })
+  const index = await indexOf({ ingresses: [ingress('till')], pods: [job] })
+  expect(unansweredOf(index, readyStatus(), null, Date.now())).toEqual([
+    expect.stringMatching(/installing Traefik.* on rack-2: cannot get its image/),
+  ])
 })
