@@ -263,7 +263,7 @@ it.for([
 )
 
 it.for([
-  ["import { execa } from 'execa'", 'runProgram', 'host/os/shell.ts'],
+  ["import { execa } from 'execa'", 'runProgram', 'host/base/run-program.ts'],
   ["import { spawn } from 'node:child_process'", 'runProgram', 'host/state/lock.ts'],
   [
     "import { setTimeout as sleep } from 'node:timers/promises'",

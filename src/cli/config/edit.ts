@@ -4,9 +4,9 @@ import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Command as CliCommand } from 'commander'
-import { execa } from 'execa'
 import { clusterText, readClusterText } from '../../config/cluster/cluster-edits.ts'
 import { splitShellWords } from '../../config/reading/shell-words.ts'
+import { runProgram } from '../../host/base/run-program.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
@@ -72,19 +72,16 @@ async function edit(options: ChangeOptions, context: Context): Promise<void> {
 async function openEditor(file: string, { io: { env } }: Context): Promise<void> {
   const named = env.VISUAL || env.EDITOR || 'vi'
   const [program = '', ...words] = splitShellWords(named) ?? []
-  const { failed, code, exitCode } = await execa(program, [...words, file], {
-    stdio: 'inherit',
-    reject: false,
-  })
-  if (code === 'ENOENT')
+  const { ok, errno, exitCode } = await runProgram(program, [...words, file], { stdio: 'inherit' })
+  if (errno === 'ENOENT')
     throw new UsageError(
       `the editor ${named} is not installed`,
       'set EDITOR to an installed editor, such as `EDITOR=nano muster config edit`',
     )
-  if (failed)
+  if (!ok)
     throw new CliError(
       'MUSTER_E_DECLINED',
-      `${named} failed (${exitCode ?? code}): nothing was changed`,
+      `${named} failed (${exitCode ?? errno}): nothing was changed`,
       `your edits are saved in ${file}`,
     )
 }

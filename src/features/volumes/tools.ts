@@ -1,7 +1,11 @@
 /** Runs restic, cp and find. They are killed when the daemon exits, so they cannot race with a restarted daemon. */
 
-import { execa } from 'execa'
-import { type ProgramOutcome, type RunProgramOptions, runProgram } from '../../host/base/run-program.ts'
+import {
+  type ProgramOutcome,
+  type RunProgramOptions,
+  runProgram,
+  streamProgram,
+} from '../../host/base/run-program.ts'
 import { VolumeError } from './errors.ts'
 
 export interface Pace {
@@ -75,16 +79,14 @@ export async function* streamTool(
   args: readonly string[],
   { signal, env, failsOn }: ToolOptions,
 ): AsyncGenerator<Uint8Array> {
-  const child = execa('setpriv', ['--pdeathsig', 'KILL', tool, ...args], {
+  const child = streamProgram('setpriv', ['--pdeathsig', 'KILL', tool, ...args], {
     env: { PATH: process.env.PATH, ...env },
-    extendEnv: false,
-    cancelSignal: signal,
-    buffer: { stdout: false },
-    reject: false,
+    isEnvWhole: true,
+    signal,
   })
-  yield* child.stdout
-  const { failed, stderr } = await child
-  if (failed || failsOn?.test(stderr)) throw new Error(`${tool} failed: ${stderr.slice(0, 600)}`)
+  yield* child.output
+  const { ok, stderr } = await child.ended
+  if (!ok || failsOn?.test(stderr)) throw new Error(`${tool} failed: ${stderr.slice(0, 600)}`)
 }
 
 /** Returns a directory's apparent size or its allocated disk space, in bytes. */

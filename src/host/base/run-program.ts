@@ -1,10 +1,10 @@
-/**
- * Runs a program until it exits, and returns its exit status and output. The caller reports failures to the user. Use
- * execa directly for long-running programs, and for programs whose children may keep the output pipes open.
- */
+/** Runs programs, and returns their exit status and output. The caller reports failures to the user. */
+import type { FileHandle } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
-import { execa } from 'execa'
+import { execa, type Options, type Result } from 'execa'
 import { explainDenial } from './security-policy.ts'
+
+type Redirection = 'ignore' | 'inherit' | FileHandle
 
 export interface RunProgramOptions {
   /** Environment variables to set in addition to those of this process. */
@@ -13,7 +13,17 @@ export interface RunProgramOptions {
   readonly isEnvWhole?: boolean
   /** The program's standard input, which is empty by default. */
   readonly input?: string | Uint8Array | Readable | undefined
+  /**
+   * Replaces the pipes for standard input, output and error, so the outcome has no output. Use it for interactive
+   * programs, and for programs whose children could keep a pipe open after the program has exited.
+   */
+  readonly stdio?: 'ignore' | 'inherit' | readonly [Redirection, Redirection, Redirection]
+  /** Stops reading after this many characters of output, which counts as a failure. */
+  readonly outputMax?: number
   readonly cwd?: string
+  readonly user?: { readonly uid: number; readonly gid: number }
+  /** Lets the program continue if this process exits. */
+  readonly survivesExit?: boolean
   /** How standard output is decoded. `latin1` preserves every byte, for file names that are not UTF-8. */
   readonly encoding?: 'utf8' | 'latin1'
   readonly timeoutMs?: number
@@ -43,31 +53,84 @@ export interface ProgramOutcome {
 export async function runProgram(
   program: string,
   args: readonly string[],
-  {
-    env = {},
-    isEnvWhole = false,
-    input,
-    cwd,
-    encoding = 'utf8',
-    timeoutMs = 0,
-    signal,
-    killSignal = 'SIGTERM',
-    killDescendants = false,
-  }: RunProgramOptions = {},
+  options: RunProgramOptions = {},
 ): Promise<ProgramOutcome> {
-  const result = await execa(program, args, {
-    reject: false,
-    env,
-    extendEnv: !isEnvWhole,
-    timeout: timeoutMs,
-    killSignal,
-    killDescendants,
+  const { input, stdio, encoding = 'utf8' } = options
+  const stdin = input === undefined ? { stdin: 'ignore' as const } : { input }
+  const streams = stdio === undefined ? stdin : redirect(stdio)
+  return outcomeOf(
+    program,
+    await execa(program, args, { ...execaOptions(options), ...streams, encoding }),
     encoding,
-    ...(cwd !== undefined && { cwd }),
-    ...(signal && { cancelSignal: signal }),
-    ...(input === undefined ? { stdin: 'ignore' as const } : { input }),
+  )
+}
+
+export interface StreamedProgram {
+  /** Start reading at once, or the output is discarded. */
+  readonly output: Readable
+  /** Never rejects. The outcome does not repeat the streamed output. */
+  readonly ended: Promise<ProgramOutcome>
+  stop(): void
+}
+
+/** Starts a program, and streams its standard output. With `mergesStderr`, the stream includes standard error. */
+export function streamProgram(
+  program: string,
+  args: readonly string[],
+  {
+    mergesStderr = false,
+    ...options
+  }: Omit<RunProgramOptions, 'input' | 'stdio' | 'encoding' | 'outputMax'> & {
+    readonly mergesStderr?: boolean
+  } = {},
+): StreamedProgram {
+  const child = execa(program, args, {
+    ...execaOptions(options),
+    stdin: 'ignore',
+    all: mergesStderr,
+    buffer: { stdout: false, stderr: !mergesStderr },
   })
-  const [stdout, stderr] = [result.stdout ?? '', Buffer.from(result.stderr ?? '', encoding).toString()]
+  return {
+    output: child.all ?? child.stdout,
+    ended: child.then((result) => outcomeOf(program, result, 'utf8')),
+    stop: () => void child.kill(),
+  }
+}
+
+const execaOptions = (options: RunProgramOptions) =>
+  ({
+    reject: false,
+    env: options.env ?? {},
+    extendEnv: !options.isEnvWhole,
+    timeout: options.timeoutMs ?? 0,
+    killSignal: options.killSignal ?? 'SIGTERM',
+    killDescendants: options.killDescendants ?? false,
+    cleanup: !options.survivesExit,
+    ...options.user,
+    ...(options.cwd !== undefined && { cwd: options.cwd }),
+    ...(options.outputMax !== undefined && { maxBuffer: options.outputMax }),
+    ...(options.signal && { cancelSignal: options.signal }),
+  }) as const satisfies Options
+
+function redirect(stdio: NonNullable<RunProgramOptions['stdio']>) {
+  const [stdin, stdout, stderr] = typeof stdio === 'string' ? [stdio, stdio, stdio] : stdio
+  // The program inherits the file descriptors, and the caller closes the files.
+  const keepOpen = { autoClose: false }
+  const writeTo = (to: Redirection) => (typeof to === 'string' ? to : to.createWriteStream(keepOpen))
+  return {
+    stdin: typeof stdin === 'string' ? stdin : stdin.createReadStream(keepOpen),
+    stdout: writeTo(stdout),
+    stderr: writeTo(stderr),
+  }
+}
+
+function outcomeOf(
+  program: string,
+  result: Pick<Result, 'failed' | 'exitCode' | 'stdout' | 'stderr' | 'timedOut' | 'code' | 'shortMessage'>,
+  encoding: BufferEncoding,
+): ProgramOutcome {
+  const stdout = String(result.stdout ?? '')
+  const stderr = Buffer.from(String(result.stderr ?? ''), encoding).toString()
   return {
     ok: !result.failed,
     exitCode: result.exitCode ?? null,

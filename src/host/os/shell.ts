@@ -1,9 +1,9 @@
 /** Runs programs and reads files on behalf of the slot engines. */
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
-import { execa } from 'execa'
 import { anonymousFile, readTail } from '../base/files/anonymous-file.ts'
 import { isExecutable } from '../base/files/read.ts'
+import { runProgram } from '../base/run-program.ts'
 import { SlotError } from './slot-engine.ts'
 
 export interface ProgramResult {
@@ -50,22 +50,19 @@ export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
       await using asked = await anonymousFile(input)
       await using answer = await anonymousFile()
       await using log = await anonymousFile()
-      const result = await execa(program, args, {
-        reject: false,
-        timeout: timeoutMs,
+      const result = await runProgram(program, args, {
+        timeoutMs,
         killDescendants: true,
-        stdin: asked.createReadStream(KEEP_OPEN),
-        stdout: answer.createWriteStream(KEEP_OPEN),
-        stderr: log.createWriteStream(KEEP_OPEN),
+        stdio: [asked, answer, log],
         env: { ...env, LC_ALL: 'C' },
       })
-      if (result.exitCode !== undefined && !result.timedOut) {
+      if (result.exitCode !== null && !result.isTimedOut) {
         const stdout = await readTail(answer, OUTPUT_MAX)
         return { exitCode: result.exitCode, stdout, stderr: await readTail(log, STDERR_MAX) }
       }
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
-        `${[program, ...args].join(' ')}: ${result.shortMessage ?? 'it did not run'}`.slice(0, QUOTE_MAX),
+        `${[program, ...args].join(' ')}: ${result.why}`.slice(0, QUOTE_MAX),
         `check that ${program} is installed, and that it works when you run it manually`,
       )
     },
@@ -84,9 +81,6 @@ export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
     },
   }
 }
-
-/** Keeps the file open when its stream ends, because the child process inherits the file descriptor. */
-const KEEP_OPEN = { autoClose: false }
 
 /** Matches the messages with which update tools report a registry's rate limit. */
 const RATE_LIMITED = /toomanyrequests|too many requests|\bstatus(?: code)?:? 429\b/i

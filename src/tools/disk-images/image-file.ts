@@ -8,11 +8,10 @@ import { stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { pipeline } from 'node:stream'
 import { createGunzip } from 'node:zlib'
-import { execa } from 'execa'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
-import { runProgram } from '../../host/base/run-program.ts'
+import { runProgram, streamProgram } from '../../host/base/run-program.ts'
 import { tooLarge } from '../../host/downloads/errors.ts'
 import { findInode, hasName } from '../../host/os/images/debugfs.ts'
 import { FORM_BYTES, imageFormAt, imageFormOf } from '../../host/os/images/image-form.ts'
@@ -101,16 +100,15 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
   if (system?.type !== 'regular')
     throw fileError(`the disk image ${path} contains no operating system`, SUPPORTED_FORMATS_HINT)
   return async function* () {
-    const options = { buffer: false, reject: false, stdin: 'ignore', stderr: 'ignore' } as const
-    const debugfs = execa('debugfs', ['-R', `cat ${SYSTEM_IN_STATE}`, state], options)
+    const debugfs = streamProgram('debugfs', ['-R', `cat ${SYSTEM_IN_STATE}`, state])
     let bytes = 0
     try {
-      for await (const chunk of debugfs.stdout) {
+      for await (const chunk of debugfs.output) {
         bytes += chunk.length
         yield chunk
       }
     } finally {
-      debugfs.kill()
+      debugfs.stop()
     }
     // Check that the whole OS image was read, because debugfs exits with 0 even if its output is incomplete.
     if (bytes !== system.size)

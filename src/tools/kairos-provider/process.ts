@@ -1,5 +1,6 @@
 /** Runs `agent-provider-muster` on this machine. */
-import { execa } from 'execa'
+
+import { runProgram } from '../../host/base/run-program.ts'
 import { answerEvent } from './provider.ts'
 
 export async function answerKairos(event: string, text: string, version: string): Promise<string> {
@@ -10,8 +11,7 @@ export async function answerKairos(event: string, text: string, version: string)
     version,
     run: async (program, args) =>
       // Discard the output, because stdout is reserved for the plugin's response.
-      (await execa(program, args, { reject: false, stdin: 'ignore', stdout: 'ignore', stderr: 'ignore' }))
-        .exitCode ?? -1,
+      (await runProgram(program, args, { stdio: 'ignore' })).exitCode ?? -1,
   })
   return JSON.stringify(answer)
 }

@@ -2,8 +2,8 @@
 
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { execa } from 'execa'
 import { ipv4FromNumber, ipv4ToNumber } from '../../core/base/ipv4.ts'
+import { streamProgram } from '../../host/base/run-program.ts'
 import { explainDenial } from '../../host/base/security-policy.ts'
 import { ServeError } from './errors.ts'
 import type { BootInterface } from './network-interface.ts'
@@ -41,17 +41,17 @@ interface Options {
 
 export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
   const last: string[] = []
-  const child = execa('setpriv', ['--pdeathsig', 'KILL', '--', 'dnsmasq', ...dnsmasqArguments(options)], {
-    // muster parses the log, so disable the translations in Debian's dnsmasq.
-    env: { LC_ALL: 'C', LANGUAGE: '' },
-    reject: false,
-    stdout: 'pipe',
-    all: true,
-    buffer: false,
-    stdin: 'ignore',
-  })
+  const child = streamProgram(
+    'setpriv',
+    ['--pdeathsig', 'KILL', '--', 'dnsmasq', ...dnsmasqArguments(options)],
+    {
+      // muster parses the log, so disable the translations in Debian's dnsmasq.
+      env: { LC_ALL: 'C', LANGUAGE: '' },
+      mergesStderr: true,
+    },
+  )
   const read = reader()
-  const lines = createInterface({ input: child.all })
+  const lines = createInterface({ input: child.output })
   lines.on('line', (line) => {
     last.push(line)
     if (last.length > 3) last.shift()
@@ -59,7 +59,7 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
     if (seen !== null) onSeen(seen)
   })
   let isStopping = false
-  const ended = child.then(() => {
+  const ended = child.ended.then(() => {
     if (isStopping) return new Promise<never>(() => undefined)
     const output = last.map((line) => line.replace(/^dnsmasq[\w-]*\[\d+\]: /, '')).join('; ')
     throw new ServeError(
@@ -74,8 +74,8 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
     ended,
     async stop() {
       isStopping = true
-      child.kill()
-      await child
+      child.stop()
+      await child.ended
     },
   }
 }

@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
-import { execa } from 'execa'
+import { runProgram } from '../../host/base/run-program.ts'
 import { findInode } from '../../host/os/images/debugfs.ts'
 import { programArchitecture } from '../../host/os/images/inspect-image.ts'
 import {
@@ -80,7 +80,8 @@ export async function makeInstaller(
   const initrd = join(work, 'initrd')
   // Pack the initrd with all files owned by root. It needs no device nodes, because the kernel creates them.
   const pack = 'find . -print0 | cpio --quiet --null -o -H newc -R 0:0 | gzip -1 >"$0"'
-  await execa('sh', ['-c', pack, initrd], { cwd: root, cancelSignal: signal })
+  const packed = await runProgram('sh', ['-c', pack, initrd], { cwd: root, signal })
+  if (!packed.ok) throw new Error(`cannot pack the installer: ${packed.why}`)
   await rm(root, { recursive: true })
   return {
     kernel,

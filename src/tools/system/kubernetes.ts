@@ -1,10 +1,10 @@
 /** Downloads k3s or k0s for inclusion in an OS image, and checks that the binary runs in that image. */
 import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { execa } from 'execa'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { K3S_FILES, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import { sha256Of } from '../../host/base/files/checksum.ts'
+import { runProgram } from '../../host/base/run-program.ts'
 import { K0S } from '../../host/distribution/k0s/program.ts'
 import { K3S } from '../../host/distribution/k3s/program.ts'
 import { versionIn } from '../../host/distribution/kubernetes/program/program-info.ts'
@@ -107,23 +107,17 @@ export async function checkKubernetes(
 ): Promise<void> {
   const program = kind === 'k0s' ? K0S : K3S
   const inside = ['--pid', '--fork', '--kill-child', `--root=${root}`, '--mount-proc']
-  const { failed, stdout, all } = await execa(
+  const { ok, stdout, stderr } = await runProgram(
     'unshare',
     [...inside, `/usr/bin/${kind}`, ...program.versionArguments],
-    {
-      all: true,
-      stdin: 'ignore',
-      reject: false,
-      timeout: VERSION_MS,
-      cancelSignal: signal,
-      killSignal: 'SIGKILL',
-    },
+    { timeoutMs: VERSION_MS, signal, killSignal: 'SIGKILL' },
   )
   signal.throwIfAborted()
-  if (!failed && versionIn(program, stdout) !== null) return
+  if (ok && versionIn(program, stdout) !== null) return
+  const output = `${stdout}\n${stderr}`.trim()
   throw new DiskError(
     'MUSTER_E_DISK_BUILD',
-    `${kind} does not report its version in the new OS image: ${all.trim().slice(0, 300) || 'no output'}`,
+    `${kind} does not report its version in the new OS image: ${output.slice(0, 300) || 'no output'}`,
     `use a ${kind} release binary for the machines’ architecture; if your own build needs libraries, list them in \`packages\``,
   )
 }

@@ -1,6 +1,8 @@
 /** Makes a minimal Debian with mmdebstrap, and runs config/debian/install.sh in it. */
-import { execa } from 'execa'
+
+import { textLines } from '../../host/base/files/text-lines.ts'
 import { goVariables } from '../../host/base/outbound/proxies.ts'
+import { streamProgram } from '../../host/base/run-program.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { DebianArchitecture } from './architectures.ts'
 import { BuildLog, type BuildProgress } from './build-log.ts'
@@ -71,21 +73,18 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
   // host's name does not end up in the image.
   const unshareFlags = ['--mount', '--uts', '--pid', '--fork', '--kill-child', '--mount-proc']
   const named = ['sh', '-c', 'echo localhost >/proc/sys/kernel/hostname; umask 022; exec "$@"', 'sh']
-  const running = execa('unshare', [...unshareFlags, ...named, ...mmdebstrap], {
+  const running = streamProgram('unshare', [...unshareFlags, ...named, ...mmdebstrap], {
     env: environmentOf(options),
-    extendEnv: false,
-    stdin: 'ignore',
-    all: true,
-    buffer: false,
-    reject: false,
-    cancelSignal: signal,
+    isEnvWhole: true,
+    mergesStderr: true,
+    signal,
     killSignal: 'SIGKILL',
   })
   const log = new BuildLog(options)
-  for await (const line of running.iterable({ from: 'all' })) log.read(line)
-  const { failed } = await running
+  for await (const line of textLines(running.output)) log.read(line)
+  const { ok } = await running.ended
   signal.throwIfAborted()
-  if (failed) throw new DiskError('MUSTER_E_DISK_BUILD', ...log.failure())
+  if (!ok) throw new DiskError('MUSTER_E_DISK_BUILD', ...log.failure())
 }
 
 function environmentOf({

@@ -2,7 +2,7 @@
 import { existsSync, globSync, readFileSync, statSync } from 'node:fs'
 import { chmod, copyFile, mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { execa } from 'execa'
+import { runProgram } from '../../host/base/run-program.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { INSTALLED, prefixOf } from './installed-files.ts'
 import { type PackageFile, packageFiles } from './package-files.ts'
@@ -53,9 +53,12 @@ async function projectFiles(root: string, signal: AbortSignal): Promise<PackageF
   if (existsSync(script)) {
     // Build as the owner of dist (or the checkout), so that the user is not left with files owned by root.
     const { uid, gid } = statSync(join(root, 'dist'), { throwIfNoEntry: false }) ?? statSync(root)
-    const options = { uid, gid, cwd: root, cancelSignal: signal, reject: false }
-    const { failed, stderr } = await execa(process.execPath, [script], options)
-    if (failed)
+    const { ok, stderr } = await runProgram(process.execPath, [script], {
+      user: { uid, gid },
+      cwd: root,
+      signal,
+    })
+    if (!ok)
       throw new DiskError(
         'MUSTER_E_DISK_TOOLS',
         `muster’s source checkout in ${root} cannot be built: ${stderr.slice(-500)}`,

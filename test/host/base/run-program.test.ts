@@ -1,6 +1,7 @@
 import { Readable } from 'node:stream'
+import { text } from 'node:stream/consumers'
 import { expect, it } from 'vitest'
-import { runProgram } from '../../../src/host/base/run-program.ts'
+import { runProgram, streamProgram } from '../../../src/host/base/run-program.ts'
 
 const shell = (script: string, options = {}) => runProgram('/bin/sh', ['-c', script], options)
 
@@ -47,4 +48,25 @@ it('runProgram with latin1 preserves the bytes of stdout, while stderr stays UTF
   const options = { cwd: '/', input: Uint8Array.of(0xff, 0), encoding: 'latin1' } as const
   const { stdout, stderr } = await runProgram('sh', ['-c', 'pwd; cat; echo é >&2'], options)
   expect([stdout, stderr]).toEqual(['/\n\xff\0', 'é'])
+})
+
+it('runProgram returns the start of an output that exceeds outputMax', async () => {
+  expect(await shell('echo 123456', { outputMax: 3 })).toMatchObject({ ok: false, stdout: '123' })
+})
+
+it.each([
+  [false, ['out'], 'error'],
+  [true, ['error', 'out'], ''],
+])('streamProgram with mergesStderr %s streams %j', async (mergesStderr, lines, stderr) => {
+  const { output, ended } = streamProgram('sh', ['-c', 'echo out; echo error >&2; exit 3'], { mergesStderr })
+  expect((await text(output)).trim().split('\n').sort()).toEqual(lines)
+  expect(await ended).toMatchObject({ exitCode: 3, stdout: '', stderr })
+})
+
+it('streamProgram ends the stream of a missing or stopped program', async () => {
+  const missing = streamProgram('/no/such/program', [], { mergesStderr: true })
+  expect([await text(missing.output), (await missing.ended).errno]).toEqual(['', 'ENOENT'])
+  const sleeping = streamProgram('sleep', ['3600'])
+  sleeping.stop()
+  expect([await text(sleeping.output), (await sleeping.ended).ok]).toEqual(['', false])
 })

@@ -1,10 +1,10 @@
 /** Reads and follows the logs of systemd units through journalctl. */
-import { execa } from 'execa'
 import * as z from 'zod'
 import { jsonOrNull } from '../../base/files/json.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import { textLines } from '../../base/files/text-lines.ts'
 import type { LogEvent } from '../../base/log/log.ts'
+import { runProgram, streamProgram } from '../../base/run-program.ts'
 import { type LogLine, type LogSource, lineOfEvent, lineOfProgram } from './log-line.ts'
 import { type LogReader, linesOf } from './log-reader.ts'
 
@@ -47,28 +47,26 @@ export function journalReader(source: LogSource, units: readonly string[]): LogR
     async recent({ since, lines }) {
       const from = since === null ? [] : [`--since=@${Math.floor(since / 1_000)}`]
       // Read the journal in reverse. With --since, journalctl 252 otherwise returns the oldest lines, not the newest.
-      const { stdout } = await execa('journalctl', argumentsFor(['--reverse', `--lines=${lines}`, ...from]), {
-        reject: false,
-        timeout: READ_MS,
-        maxBuffer: READ_MAX,
-      })
-      return await linesOf((stdout ?? '').split('\n').reverse(), lineOf)
+      const { stdout } = await runProgram(
+        'journalctl',
+        argumentsFor(['--reverse', `--lines=${lines}`, ...from]),
+        {
+          timeoutMs: READ_MS,
+          outputMax: READ_MAX,
+        },
+      )
+      return await linesOf(stdout.split('\n').reverse(), lineOf)
     },
     follow(onLine) {
       const from = cursor === null ? '--lines=0' : `--after-cursor=${cursor}`
-      const reading = execa('journalctl', argumentsFor(['--follow', from]), {
-        reject: false,
-        buffer: false,
-        stdin: 'ignore',
-        stderr: 'ignore',
-      })
+      const reading = streamProgram('journalctl', argumentsFor(['--follow', from]))
       void (async () => {
-        for await (const text of textLines(reading.stdout)) {
+        for await (const text of textLines(reading.output)) {
           const line = lineOf(text)
           if (line !== null) onLine(line)
         }
       })().catch(() => undefined)
-      return () => void reading.kill()
+      return reading.stop
     },
   }
 }

@@ -6,11 +6,11 @@
  */
 import { X509Certificate } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { execa } from 'execa'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { DistributionOrder } from '../../../../core/plan/orders.ts'
 import type { WriteLog } from '../../../base/log/log.ts'
 import { ownCommandLine } from '../../../base/own-command-line.ts'
+import { runProgram } from '../../../base/run-program.ts'
 import { K0S } from '../../k0s/program.ts'
 import { K3S } from '../../k3s/program.ts'
 import type { ServiceManager } from '../../service/service.ts'
@@ -108,6 +108,5 @@ export class CertificateRenewal {
  * exits, because an interrupted restart could leave the service stopped.
  */
 async function runRestart([program = '', ...command]: readonly string[]): Promise<boolean> {
-  const options = { reject: false, cleanup: false, stdio: 'ignore' } as const
-  return (await execa(program, command, options)).exitCode === 0
+  return (await runProgram(program, command, { stdio: 'ignore', survivesExit: true })).ok
 }

@@ -4,12 +4,12 @@
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { execa } from 'execa'
 import * as z from 'zod'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { anonymousFile, readTail } from '../../../base/files/anonymous-file.ts'
 import { writeDurably } from '../../../base/files/durable-file.ts'
 import { readJsonFile } from '../../../base/files/json.ts'
+import { runProgram } from '../../../base/run-program.ts'
 import { HOOK_MS } from '../../timing.ts'
 import { hookFailed } from '../problems/kubernetes-problems.ts'
 
@@ -41,23 +41,20 @@ export async function runHooks(
     const key = `${order.genesis.slice(0, 16)} ${order.epoch} ${order.role} ${when} ${i}`
     if (ran.includes(key)) continue
     await using outputFile = await anonymousFile()
-    const result = await execa('/bin/sh', ['-c', command], {
-      reject: false,
-      stdin: 'ignore',
-      stdout: 'ignore',
-      stderr: outputFile.createWriteStream({ autoClose: false }),
-      timeout: HOOK_MS,
+    const result = await runProgram('/bin/sh', ['-c', command], {
+      stdio: ['ignore', 'ignore', outputFile],
+      timeoutMs: HOOK_MS,
       env: {
         PATH: process.env.PATH,
         MUSTER_ROLE: order.role,
         MUSTER_NODE: order.self.name,
         MUSTER_ADDRESS: order.self.address,
       },
-      extendEnv: false,
+      isEnvWhole: true,
     })
-    if (result.failed) {
+    if (!result.ok) {
       const output = await readTail(outputFile, OUTPUT_TAIL_BYTES)
-      throw hookFailed(order.kind, when, command, output || (result.shortMessage ?? ''))
+      throw hookFailed(order.kind, when, command, output || result.why)
     }
     ran.push(key)
     await writeDurably(path, `${JSON.stringify({ version: 1, ran })}\n`)

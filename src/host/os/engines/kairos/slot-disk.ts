@@ -6,7 +6,6 @@
 import { createHash } from 'node:crypto'
 import { copyFile, mkdir, open, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { execa } from 'execa'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../base/files/durable-file.ts'
 import { freeBytes } from '../../../base/files/free-space.ts'
 import { nullIfMissing } from '../../../base/files/read.ts'
@@ -216,9 +215,9 @@ export async function whileMounted<T>(
  */
 async function checkpoint(mountPoint: string): Promise<void> {
   const both = 'fsfreeze --freeze "$0"; fsfreeze --unfreeze "$0"'
-  const options = { reject: false, cleanup: false, timeout: FREEZE_TIMEOUT_MS }
-  const { timedOut } = await execa('sh', ['-c', both, mountPoint], options)
-  if (timedOut) await thaw(mountPoint)
+  const options = { survivesExit: true, timeoutMs: FREEZE_TIMEOUT_MS }
+  const { isTimedOut } = await runProgram('sh', ['-c', both, mountPoint], options)
+  if (isTimedOut) await thaw(mountPoint)
 }
 
 /** Unfreezes the file system. A freeze left behind by a killed daemon would otherwise block writes forever. */
