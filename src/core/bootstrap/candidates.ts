@@ -3,6 +3,7 @@
  * with exponential backoff, and rejections count only if no quorum is possible without the rejecting nodes.
  */
 
+import { backOffMs } from '../base/back-off.ts'
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId, Term } from '../base/ids.ts'
 import { BOOTSTRAP_BACKOFF_MS, CANDIDACY_PAUSE_MAX_MS } from '../base/timing.ts'
@@ -19,7 +20,7 @@ const CANDIDATES_MAX = 1_024
 export function noteCandidacy(counts: Map<NodeId, CandidacyCount>, candidate: NodeId, now: Millis): boolean {
   const last = counts.get(candidate)
   const times = last?.times ?? 0
-  const pauseMs = times === 0 ? 0 : Math.min(BOOTSTRAP_BACKOFF_MS * 2 ** (times - 1), CANDIDACY_PAUSE_MAX_MS)
+  const pauseMs = times === 0 ? 0 : backOffMs(times, BOOTSTRAP_BACKOFF_MS, CANDIDACY_PAUSE_MAX_MS)
   if (last !== undefined && now < last.at + pauseMs) return false
   setBounded(counts, candidate, { times: times + 1, at: now }, CANDIDATES_MAX)
   return true

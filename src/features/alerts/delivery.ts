@@ -4,6 +4,7 @@
  * skipped, so that nobody is paged for a quorum that was lost an hour ago.
  */
 
+import { backOffMs } from '../../core/base/back-off.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
@@ -11,7 +12,6 @@ import { newClusterEventsOf, type Outage } from '../../core/status/apps/outages.
 import { type ClusterEvent, clusterEventsOf, endOf, idsOfSame } from '../../core/status/cluster-events.ts'
 import { type OnBug, rethrow } from '../../core/status/guard.ts'
 import type { HistoryEntry } from '../../core/status/status.ts'
-import { backOffMs } from '../../host/base/controller-loop.ts'
 import { coalescedSleep } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { type OutboxEntry, openClusterEventOutbox } from './outbox.ts'

@@ -1,13 +1,14 @@
 /** Keeps this machine's disk bound to unlock servers, holds Tang keys for other members, and reports disk problems. */
 
 import { hostname } from 'node:os'
+import { backOffMs } from '../../core/base/back-off.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { Veto } from '../../core/membership/vetoes.ts'
 import { memberOf, type Plan } from '../../core/plan/plan.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
-import { backOffMs, ControllerLoop } from '../../host/base/controller-loop.ts'
+import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import type { DedicatedCall } from '../../host/net/rpc/call.ts'
 import { handleDedicated } from '../../host/net/rpc/call.ts'

@@ -8,11 +8,12 @@
  */
 
 import { join } from 'node:path'
+import { backOffMs } from '../../core/base/back-off.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
 import { type K3sRule, matchesRule } from '../../core/kubernetes/settings.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
-import { backOffMs, ControllerLoop } from '../../host/base/controller-loop.ts'
+import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'

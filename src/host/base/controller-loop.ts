@@ -79,7 +79,3 @@ export class ControllerLoop {
     }
   }
 }
-
-/** Exponential back-off: `minMs` after the first failure, twice as long after each further one, up to `maxMs`. */
-export const backOffMs = (failures: number, minMs: number, maxMs: number): number =>
-  Math.min(minMs * 2 ** (failures - 1), maxMs)

@@ -1,5 +1,6 @@
 /** Polls peers for their progress on one artefact, and tracks which peers are slow, failing or banned. */
 
+import { backOffMs } from '../../core/base/back-off.ts'
 import { millis, type NodeId } from '../../core/base/ids.ts'
 import { type FilePeer, FOLLOWERS_MAX } from '../../core/file-sources.ts'
 import { shuffled } from '../base/shuffled.ts'
@@ -163,7 +164,7 @@ export class DownloadPeers {
     if (error instanceof ProtocolViolation) this.ban(id, error.message)
     const peer = this.#of(id)
     peer.failures += 1
-    peer.restsUntil = performance.now() + Math.min(RETRY_MAX_MS, RETRY_MS * 2 ** peer.failures)
+    peer.restsUntil = performance.now() + backOffMs(peer.failures + 1, RETRY_MS, RETRY_MAX_MS)
     this.#ports.log('debug', 'content.unfollowed', { peer: id, name: this.#name, why: String(error) })
   }
 

@@ -1,5 +1,6 @@
 /** Downloads an artefact from its origin URL, and resumes after dropped connections. */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { backOffMs } from '../../core/base/back-off.ts'
 import { ARTEFACT_BYTES_MAX, type Artefact } from '../../core/file-sources.ts'
 import { sizeMismatch } from './errors.ts'
 import { OriginError, type OriginOptions, openOrigin, originContentError } from './origin.ts'
@@ -41,7 +42,7 @@ export async function* fetchFromOrigin(
       failures = at > begin ? 1 : failures + 1
       if (error.isFinal || failures >= TRIES_MAX || error.restMs > RETRY_AFTER_MAX_MS)
         throw originContentError(name, url, error)
-      await sleep(Math.max(error.restMs, BACKOFF_MS * 2 ** failures), undefined, { signal })
+      await sleep(Math.max(error.restMs, backOffMs(failures + 1, BACKOFF_MS)), undefined, { signal })
     }
   }
 }

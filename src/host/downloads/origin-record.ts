@@ -3,6 +3,7 @@
  * reports also counts as a failure, but only once per peer, so that peers cannot postpone the retry forever.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { backOffMs } from '../../core/base/back-off.ts'
 import { type Millis, millis, type NodeId } from '../../core/base/ids.ts'
 import type { Artefact } from '../../core/file-sources.ts'
 import { type ContentError, checksumMismatch } from './errors.ts'
@@ -101,7 +102,7 @@ export class OriginRecord {
   }
 
   #backOff(now: number, times: number, leastMs: number): void {
-    const delay = Math.max(times * Math.min(RETRY_MAX_MS, RETRY_MS * 2 ** this.#failures), leastMs)
+    const delay = Math.max(times * backOffMs(this.#failures + 1, RETRY_MS, RETRY_MAX_MS), leastMs)
     this.#failures += 1
     this.#until = millis(Math.max(this.#until, Math.round(now) + delay))
   }

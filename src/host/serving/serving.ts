@@ -3,6 +3,7 @@
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
+import { backOffMs } from '../../core/base/back-off.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { ServingOrder } from '../../core/serving/state.ts'
@@ -17,7 +18,7 @@ import {
   workloadPodSchema,
 } from '../../core/serving/verdict.ts'
 import type { StatusNode } from '../../core/status/status.ts'
-import { backOffMs, ControllerLoop } from '../base/controller-loop.ts'
+import { ControllerLoop } from '../base/controller-loop.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 import { readTextOrNull } from '../base/files/read.ts'

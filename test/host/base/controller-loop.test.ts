@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { backOffMs, type Controller, ControllerLoop } from '../../../src/host/base/controller-loop.ts'
+import { backOffMs } from '../../../src/core/base/back-off.ts'
+import { type Controller, ControllerLoop } from '../../../src/host/base/controller-loop.ts'
 
 const HOUR_MS = 3_600_000
 

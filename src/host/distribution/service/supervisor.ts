@@ -1,6 +1,7 @@
 /** Supervises one detached process, and computes an exponential backoff for its restarts. */
+
+import { backOffMs } from '../../../core/base/back-off.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { backOffMs } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { RESTART_MAX_MS, RESTART_MIN_MS, STABLE_MS } from '../timing.ts'
 import type { DetachedProcess, OnExit } from './detached.ts'

@@ -3,10 +3,11 @@
  * observed state (MeshFacts). A single loop makes one change at a time and retries failures.
  */
 import { networkInterfaces } from 'node:os'
+import { backOffMs } from '../../../core/base/back-off.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { MeshFacts, MeshOrder } from '../../../core/plan/orders.ts'
-import { backOffMs, ControllerLoop } from '../../base/controller-loop.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { ProgramOutcome } from '../../base/run-program.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'

@@ -2,6 +2,8 @@
  * Uses WireGuard's byte counters to decide when to try hole punching: with exponential backoff on a relayed path, and
  * on a direct path when sent data gets no reply.
  */
+
+import { backOffMs } from '../../../core/base/back-off.ts'
 import type { PathKind } from '../../../core/plan/orders.ts'
 import { POLL_BUSY_MS, PUNCH_MAX_MS, PUNCH_MIN_MS } from './mesh-timing.ts'
 import type { WireguardPeer } from './wg.ts'
@@ -66,7 +68,7 @@ export function nextPathHealth(
 }
 
 export const isUnresponsive = ({ path, unansweredMs, failures }: PathHealth): boolean =>
-  path === 'direct' && unansweredMs >= UNANSWERED_MS * 2 ** Math.min(failures, DOUBLINGS_MAX)
+  path === 'direct' && unansweredMs >= backOffMs(Math.min(failures, DOUBLINGS_MAX) + 1, UNANSWERED_MS)
 
 /** Whether a peer that is reached through a relay has just timed out: data was sent to it, but nothing came back. */
 export const becameUnresponsive = (before: PathHealth | null, { path, unansweredMs }: PathHealth): boolean =>
@@ -82,5 +84,5 @@ export const afterPunching = (health: PathHealth, now: number): PathHealth => ({
   ...health,
   unansweredMs: 0,
   failures: health.failures + 1,
-  punchAt: now + Math.min(PUNCH_MIN_MS * 2 ** (health.failures + 1), PUNCH_MAX_MS),
+  punchAt: now + backOffMs(health.failures + 2, PUNCH_MIN_MS, PUNCH_MAX_MS),
 })

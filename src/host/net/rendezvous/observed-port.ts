@@ -8,6 +8,7 @@ import { lookup } from 'node:dns/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Connection } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
+import { backOffMs } from '../../../core/base/back-off.ts'
 import { RENDEZVOUS } from '../../../core/plan/orders.ts'
 import { keyText } from '../../state/identity/wireguard-keys.ts'
 import type { Mesh } from '../mesh/mesh.ts'
@@ -57,7 +58,7 @@ export async function watchObservedPort(
       ? [...network.addresses().map(String), ...rooms.connections].sort().join()
       : ''
     if (networkKey !== before) failures = 0
-    const pauseMs = Math.min(PAUSE_MIN_MS * 2 ** failures, PAUSE_MAX_MS)
+    const pauseMs = backOffMs(failures + 1, PAUSE_MIN_MS, PAUSE_MAX_MS)
     if (networkKey !== '' && (networkKey !== before || now - askedAt >= pauseMs)) {
       askedAt = now
       const seen = await rooms.ports(mesh)

@@ -11,6 +11,7 @@ import { generateKeyPair } from '@libp2p/crypto/keys'
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
+import { backOffMs } from '../../../core/base/back-off.ts'
 import { nodeId } from '../../../core/base/ids.ts'
 import { type Token, tableName } from '../../../core/base/token.ts'
 import { shuffled } from '../../base/shuffled.ts'
@@ -317,7 +318,7 @@ class RoomSession {
           await this.#pause()
         }
       } catch {
-        const pauseMs = Math.min(PAUSE_MIN_MS * 2 ** failures, PAUSE_MAX_MS) * (0.75 + Math.random() / 2)
+        const pauseMs = backOffMs(failures + 1, PAUSE_MIN_MS, PAUSE_MAX_MS) * (0.75 + Math.random() / 2)
         await sleep(pauseMs, null, { signal: ending }).catch(() => undefined)
       }
     }

@@ -1,4 +1,6 @@
 /** Schedules rendezvous lookups, keeping the load on third-party servers low. */
+
+import { backOffMs } from '../../../core/base/back-off.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 
 /** How often a machine that has found its cluster republishes its addresses, so that new machines can find it. */
@@ -76,6 +78,6 @@ export class VisitSchedule {
     if (this.#mustRepublish) return PAUSE_MIN_MS
     if (this.#isPublished && this.hasCluster(now)) return SETTLED_PAUSE_MS
     const longestMs = this.#isReached || this.hasCluster(now) ? PAUSE_MAX_MS : UNREACHED_MAX_MS
-    return Math.min(PAUSE_MIN_MS * 2 ** Math.max(this.#failures - 1, 0), longestMs)
+    return backOffMs(Math.max(this.#failures, 1), PAUSE_MIN_MS, longestMs)
   }
 }

@@ -4,6 +4,7 @@
  *     wanted ─▶ opening ─▶ open ◀─▶ lost ─▶ over
  */
 import type { Stream } from '@libp2p/interface'
+import { backOffMs } from '../../../../core/base/back-off.ts'
 import type { NodeId } from '../../../../core/base/ids.ts'
 import { widenWindow } from '../../p2p/connections/yamux.ts'
 import type { Network } from '../../p2p/network.ts'
@@ -139,7 +140,7 @@ export class PeerTunnel {
   #backOff(): void {
     this.#ports.count('mesh.relay.unopened')
     this.#retryAt =
-      performance.now() + Math.min(TUNNEL_RETRY_MIN_MS * 2 ** this.#failures, TUNNEL_RETRY_MAX_MS)
+      performance.now() + backOffMs(this.#failures + 1, TUNNEL_RETRY_MIN_MS, TUNNEL_RETRY_MAX_MS)
     this.#failures += 1
   }
 

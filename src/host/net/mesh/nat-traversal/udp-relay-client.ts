@@ -7,6 +7,7 @@ import { createSocket, type Socket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { backOffMs } from '../../../../core/base/back-off.ts'
 import { errorCode } from '../../../../core/base/error-text.ts'
 import { coalescedSleep } from '../../../base/shared-timer.ts'
 import {
@@ -80,7 +81,7 @@ export class UdpRelayClient {
       if (openMs === null || openMs > UDP_STABLE_MS) failures = 0
       await this.#sleep(UDP_RETRY_MIN_MS, this.#ending.signal)
       this.#waking = new AbortController()
-      const more = Math.min(UDP_RETRY_MIN_MS * 2 ** failures, UDP_RETRY_MAX_MS) - UDP_RETRY_MIN_MS
+      const more = backOffMs(failures + 1, UDP_RETRY_MIN_MS, UDP_RETRY_MAX_MS) - UDP_RETRY_MIN_MS
       if (!this.#ending.signal.aborted) await this.#sleep(more, this.#waking.signal)
     }
   }

@@ -7,6 +7,7 @@ import { mkdir, open, rename, rm, stat } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { backOffMs } from '../../../../core/base/back-off.ts'
 import { errorCode, errorText } from '../../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../base/files/checksum.ts'
 import { reasonOf } from '../../../base/outbound/failure-reason.ts'
@@ -96,7 +97,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
         failures = progress() > before ? 1 : failures + 1
         const restMs = error.restMs ?? 0
         if (error.isFinal || failures >= TRIES_MAX || restMs > DELAY_MAX_MS) throw unreachable(what, error)
-        await sleep(Math.max(restMs, (options.backoffMs ?? BACKOFF_MS) * 2 ** failures), undefined, {
+        await sleep(Math.max(restMs, backOffMs(failures + 1, options.backoffMs ?? BACKOFF_MS)), undefined, {
           signal,
         })
       }

@@ -1,0 +1,3 @@
+/** Exponential back-off: `minMs` after the first failure, twice as long after each further one, up to `maxMs`. */
+export const backOffMs = (failures: number, minMs: number, maxMs = Infinity): number =>
+  Math.min(minMs * 2 ** (failures - 1), maxMs)
