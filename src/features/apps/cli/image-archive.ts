@@ -8,8 +8,8 @@ import { UsageError } from '../../../cli/framework/errors.ts'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { ARCHIVE_IMAGES_MAX, type Archive, archiveSchema } from '../../../core/kubernetes/app-archives.ts'
 import { fullImageName } from '../../../core/status/apps/images.ts'
+import { readImageArchive } from '../../../host/base/files/image-archive.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
-import { tarEntries } from '../../../host/base/files/tar.ts'
 import { type ImageFile, measure, unpackedReader } from '../../../tools/disk-images/image-file.ts'
 
 export interface GivenArchive {
@@ -81,12 +81,9 @@ async function contentOf(path: string) {
   // Require a regular file, because the archive is read several times, which is impossible with a pipe.
   if (!(await stat(path)).isFile()) throw new Error('it is not a file')
   const read = await unpackedReader(path)
-  const files = new Map<string, unknown>()
-  for await (const { header, body } of tarEntries(Readable.from(read())))
-    files.set(
-      posix.normalize(header.name),
-      header.size > DOCUMENT_BYTES_MAX ? null : jsonOrNull(await text(body)),
-    )
+  const files = await readImageArchive(Readable.from(read()), async ({ header, body }) =>
+    header.size > DOCUMENT_BYTES_MAX ? null : jsonOrNull(await text(body)),
+  )
   return { read, images: imagesIn(files) }
 }
 

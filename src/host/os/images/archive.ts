@@ -8,8 +8,8 @@ import { mkdir, open, readFile, rename } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import * as z from 'zod'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
+import { readImageArchive } from '../../base/files/image-archive.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
-import { tarEntries } from '../../base/files/tar.ts'
 import { SlotError } from '../slot-engine.ts'
 import type { OciDescriptor } from './oci.ts'
 import { type ImageBlobs, requireSmall, taggedRoot } from './registry/blobs.ts'
@@ -65,24 +65,12 @@ function manifestOf(bytes: Uint8Array, kept: ReadonlyMap<string, StoredBlob>, na
 }
 
 async function unpack(path: string, work: string, name: string): Promise<Map<string, StoredBlob>> {
-  const kept = new Map<string, StoredBlob>()
-  const links: [from: string, to: string][] = []
   try {
-    for await (const { header, body } of tarEntries(createReadStream(path))) {
-      const at = posix.normalize(header.name)
-      if (header.type === 'symlink') links.push([at, posix.join(posix.dirname(at), header.linkname ?? '')])
-      if (header.type === 'link') links.push([at, posix.normalize(header.linkname ?? '')])
-      if (header.type === undefined || header.type === 'file') kept.set(at, await keep(body, work))
-    }
+    return await readImageArchive(createReadStream(path), ({ body }) => keep(body, work))
   } catch (error) {
     if (errorCode(error) !== null) throw error
     throw badArchive(name, errorText(error))
   }
-  for (const [from, to] of links) {
-    const target = kept.get(to)
-    if (target !== undefined) kept.set(from, target)
-  }
-  return kept
 }
 
 async function keep(body: AsyncIterable<Uint8Array>, work: string): Promise<StoredBlob> {
