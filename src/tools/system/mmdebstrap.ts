@@ -81,7 +81,7 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     killSignal: 'SIGKILL',
   })
   const log = new BuildLog(options)
-  for await (const line of textLines(running.output)) log.read(line)
+  for await (const line of textLines(running.output)) log.read(line.replace(/\r$/, ''))
   const { ok } = await running.ended
   signal.throwIfAborted()
   if (!ok) throw new DiskError('MUSTER_E_DISK_BUILD', ...log.failure())
