@@ -6,7 +6,7 @@
  */
 
 import { millis, type NodeId, term as termOf } from '../../src/core/base/ids.ts'
-import type { Leadership } from '../../src/core/consensus/roles.ts'
+import type { Leadership } from '../../src/core/consensus/state.ts'
 import { votersOf } from '../../src/core/consensus/voters.ts'
 import type { Cause } from '../../src/core/plan/causes.ts'
 import { isLeaving, type Plan } from '../../src/core/plan/plan.ts'

@@ -5,9 +5,9 @@
 
 import { assertNever, type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
 import type { Settings } from '../../src/core/base/settings.ts'
-import type { BootstrapLevels } from '../../src/core/consensus/level.ts'
+import type { BootstrapLevels } from '../../src/core/consensus/state.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
-import type { SavedDowntime } from '../../src/core/membership/downtime.ts'
+import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { type Durable, levelOfState, type NodeState } from '../../src/core/state.ts'
 import { createGuardedCommandPart, type GuardedCommandPart } from '../actors/guarded-command.ts'
 import { identityAt, type Keys, randomBytes, sha256 } from '../engine/crypto.ts'

@@ -8,7 +8,7 @@
  */
 import type { OsFacts, OsOrder, OsRollout } from '../../src/core/plan/os.ts'
 import { majorityOf } from '../../src/core/plan/quorum.ts'
-import type { ServingOrder } from '../../src/core/serving/state.ts'
+import type { ServingOrder } from '../../src/core/serving/types.ts'
 import { recordedImageOf } from '../../src/host/os/rollout-step/facts.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'

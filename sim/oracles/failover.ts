@@ -2,9 +2,9 @@
  * Checks rule 14: a machine is marked as failed only if it is unreachable, and at least half of the machines respond.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
+import { settingsOf } from '../../src/core/old-formats/plan.ts'
 import type { FailoverOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
-import { settingsOf } from '../../src/core/plan/plan.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'

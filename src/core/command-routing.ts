@@ -1,7 +1,8 @@
 /** Routes operator commands to the leader, validates them there, and returns the answers. */
 
-import { type Statement, statement } from './base/codec.ts'
-import { assertNever, type Digest, type Millis, millis, type NodeId } from './base/ids.ts'
+import { statement } from './base/codec.ts'
+import type { Statement } from './base/crypto.ts'
+import { assertNever, type Digest, millis, type NodeId } from './base/ids.ts'
 import { redactedText } from './base/redact.ts'
 import { after, type Deadline, log, refuse, type Step, send } from './base/step.ts'
 import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './base/timing.ts'
@@ -42,40 +43,11 @@ import { downgradeError } from './rollouts/downgrade-check.ts'
 import { osOutlook } from './rollouts/os-rollout.ts'
 import { restoreErrorNow, rollbackError, servingVersions } from './rollouts/rollback.ts'
 import { settingsError } from './rollouts/settings-check.ts'
-import type { NodeState } from './state.ts'
+import type { CommandState, NodeState, PendingCommand } from './state.ts'
 import { doneText } from './status/command-text.ts'
 import { latencyText } from './status/latency-problems.ts'
 
 type CommandEvent = Extract<Event, { kind: 'command' }>
-
-interface PendingCommand {
-  readonly request: string
-  readonly ordered: OrderedCommand
-  readonly basis: Basis | undefined
-  readonly until: Millis
-  askAt: Millis
-  /** The node that the command was last sent to. If the leader changes, the command is resent immediately. */
-  asked: NodeId | null
-}
-
-export interface CommandState {
-  /** The number of commands received since the daemon started. It makes command IDs unique. */
-  given: number
-  readonly waiting: Map<Digest, PendingCommand>
-  /** The round-robin index of the server that an agent asks while it knows no leader. */
-  askNext: number
-}
-
-export type Proposals = Map<
-  Digest,
-  {
-    readonly what: CommandCause
-    readonly basis: Basis | undefined
-    readonly done: string
-    to: NodeId
-    readonly term: number
-  }
->
 
 export const startCommands = (): CommandState => ({
   given: 0,

@@ -8,11 +8,12 @@ import type { Claim } from './base/record.ts'
 import type { Secret } from './base/secret.ts'
 import type { Settings } from './base/settings.ts'
 import type { LeaderRecord } from './consensus/leader-record.ts'
-import type { BootstrapLevels } from './consensus/level.ts'
+import type { BootstrapLevels } from './consensus/state.ts'
 import type { ClusterGeneration } from './generations/generation.ts'
 import type { RecoverySurvey } from './generations/survey.ts'
-import type { SavedDowntime } from './membership/downtime.ts'
+import type { CommandStartRequest } from './guarded-commands/state.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
+import type { SavedDowntime } from './membership/state.ts'
 import type { Basis } from './plan/basis.ts'
 import type { GuardedCommandOrder } from './plan/command-rollout.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'
@@ -28,8 +29,8 @@ import type {
 } from './plan/orders.ts'
 import type { OsFacts, OsOrder } from './plan/os.ts'
 import type { Message } from './protocol.ts'
-import type { Lacking } from './rollouts/apps-wait.ts'
-import type { ServingEvent, ServingOrder } from './serving/state.ts'
+import type { Lacking } from './rollouts/state.ts'
+import type { ServingEvent, ServingOrder } from './serving/types.ts'
 import type { ShutdownHold } from './shutdown/order.ts'
 import type { Durable, StandIn } from './state.ts'
 
@@ -112,14 +113,7 @@ export type Event =
       readonly basis?: Basis | undefined
     }
   /** A `muster run` command asks for permission to start. Its process stays paused until the request is answered. */
-  | {
-      readonly kind: 'errand.begin'
-      readonly request: string
-      readonly attempt: number
-      /** Identifies the command's process, even across a restart of the daemon. */
-      readonly process: string
-      readonly reboots: boolean
-    }
+  | CommandStartRequest
   /** A `muster run` command is waiting for a node drain, and still needs the disruption lock numbered `attempt`. */
   | { readonly kind: 'errand.wanted'; readonly attempt: number }
   /** No `muster run` command on this machine needs the disruption lock numbered `attempt` any more. */

@@ -31,7 +31,7 @@ import { osFactsSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
 import { certifiedPlanSchema, ownLockKindSchema, planSignatureSchema, stageSchema } from './plan/plan.ts'
 import { excusedAppsSchema } from './rollouts/excused-apps.ts'
-import { servingReportSchema } from './serving/state.ts'
+import { servingReportSchema } from './serving/types.ts'
 
 export const promiseSchema = z.strictObject({
   node: nodeIdSchema,

@@ -11,42 +11,34 @@ import {
   termSchema,
 } from './base/record.ts'
 import type { Settings } from './base/settings.ts'
-import type { BootstrapState } from './bootstrap/bootstrap.ts'
-import type { JoiningState } from './bootstrap/joining.ts'
-import type { CommandState, Proposals } from './command-routing.ts'
-import type { HeartbeatState } from './consensus/heartbeats.ts'
-import type { RecallState } from './consensus/recall.ts'
-import type { ReplicationState } from './consensus/roles.ts'
-import type { ManifestState } from './datastore/manifest-lease.ts'
-import type { FailoverState } from './failover/lost-machines.ts'
-import type { Probing } from './failover/witness.ts'
+import type { BootstrapState, JoiningState } from './bootstrap/state.ts'
+import {
+  type HeartbeatState,
+  type RecallState,
+  type ReplicationState,
+  votingSchema,
+} from './consensus/state.ts'
+import type { FailoverState, Probing } from './failover/state.ts'
 import { GENERATIONS_MAX, generationSchema } from './generations/generation.ts'
-import type { GenerationsState } from './generations/generations.ts'
-import type { RecoverState } from './generations/recover.ts'
-import type { CloneState } from './gossip/clones.ts'
-import type { GossipState } from './gossip/gossip.ts'
-import type { GuardedCommandState } from './guarded-commands/phase.ts'
-import type { GuardedCommandQueue } from './guarded-commands/queue.ts'
-import type { LockState } from './locks/permits.ts'
-import type { AdmissionState } from './membership/admission.ts'
-import type { DowntimeState } from './membership/downtime.ts'
-import type { HardwareIds } from './membership/hardware-ids.ts'
-import { hardwareIdsSchema } from './membership/hardware-ids.ts'
-import type { SecretsState } from './membership/secrets.ts'
-import type { MembershipState } from './membership/server-replacement.ts'
-import type { OsState } from './os/os-phase.ts'
-import { causeSchema } from './plan/causes.ts'
+import type { GenerationsState, RecoverState } from './generations/state.ts'
+import type { CloneState, GossipState } from './gossip/state.ts'
+import type { GuardedCommandQueue, GuardedCommandState } from './guarded-commands/state.ts'
+import type { Manifest } from './kubernetes/settings.ts'
+import type { LockState } from './locks/state.ts'
+import { type HardwareIds, hardwareIdsSchema } from './membership/hardware-ids.ts'
+import type { AdmissionState, DowntimeState, MembershipState, SecretsState } from './membership/state.ts'
+import type { OsState } from './os/state.ts'
+import type { Basis } from './plan/basis.ts'
+import type { CommandCause } from './plan/causes.ts'
+import type { OrderedCommand } from './plan/commands.ts'
 import { certifiedGenesisSchema } from './plan/genesis.ts'
-import type { DistributionFacts, MeshFacts } from './plan/orders.ts'
-import { type CertifiedPlan, certifiedPlanSchema, type GenerationRoot, planSchema } from './plan/plan.ts'
+import type { AddressFacts, AddressOrder, DistributionFacts, MeshFacts } from './plan/orders.ts'
+import { type CertifiedPlan, certifiedPlanSchema, type GenerationRoot } from './plan/plan.ts'
 import type { RolloutKind } from './plan/rollout.ts'
-import { proposalSchema } from './protocol.ts'
-import type { AppsWait } from './rollouts/apps-wait.ts'
-import type { RolloutStepTimes } from './rollouts/rollout-steps.ts'
-import type { ServingState } from './serving/state.ts'
-import type { AddressState } from './shared-address/lease.ts'
+import { type MessageOf, proposalSchema } from './protocol.ts'
+import type { AppsWait, RolloutStepTimes } from './rollouts/state.ts'
+import type { ServingState } from './serving/types.ts'
 import type { ShutdownHold } from './shutdown/order.ts'
-import type { SharedProblemsState } from './status/shared-problems.ts'
 import type { SinceClock } from './status/since.ts'
 
 /** The state on disk. It is written in full, and fsynced before any message that depends on it is sent. */
@@ -77,20 +69,7 @@ export const durableSchema = z.strictObject({
   consent: generationSchema.nullable(),
   /** Whether this disk was found to be a stale copy. If so, the node no longer votes (recall.ts). */
   restored: z.boolean(),
-  voting: z.strictObject({
-    term: termSchema,
-    vote: nodeIdSchema.nullable(),
-    /** The latest entry that this voter has signed, or null once the entry is known to be committed. */
-    accepted: z
-      .strictObject({
-        term: termSchema,
-        index: countSchema,
-        base: digestSchema,
-        plan: planSchema,
-        causes: z.array(causeSchema),
-      })
-      .nullable(),
-  }),
+  voting: votingSchema,
   certified: certifiedPlanSchema.nullable(),
   /** The agent secret received from a server, encrypted to this node's key. */
   agentSecret: z
@@ -123,7 +102,6 @@ export const durableSchema = z.strictObject({
     .default(null),
 })
 export type Durable = z.infer<typeof durableSchema>
-export type PlanEntry = NonNullable<Durable['voting']['accepted']>
 
 /** Returns the format level that a release must support to read this state. */
 export const levelOfState = ({ certified, voting, eras, consent, ...rest }: Durable): number =>
@@ -275,4 +253,106 @@ export interface NodeState extends StateOfGeneration {
   }
   problemsAt: Millis
   readonly since: SinceClock
+}
+
+export interface PendingCommand {
+  readonly request: string
+  readonly ordered: OrderedCommand
+  readonly basis: Basis | undefined
+  readonly until: Millis
+  askAt: Millis
+  /** The node that the command was last sent to. If the leader changes, the command is resent immediately. */
+  asked: NodeId | null
+}
+
+export interface CommandState {
+  /** The number of commands received since the daemon started. It makes command IDs unique. */
+  given: number
+  readonly waiting: Map<Digest, PendingCommand>
+  /** The round-robin index of the server that an agent asks while it knows no leader. */
+  askNext: number
+}
+
+export type Proposals = Map<
+  Digest,
+  {
+    readonly what: CommandCause
+    readonly basis: Basis | undefined
+    readonly done: string
+    to: NodeId
+    readonly term: number
+  }
+>
+
+export interface Lease {
+  /** Since when this server has continuously held the lease that allows it to apply manifests. */
+  readonly since: Millis
+  renewedAt: Millis
+  /** The Kubernetes manifests to apply, each with the time and plan version at which this server first saw it. */
+  seen: readonly (Manifest & { readonly at: Millis; readonly index: number; isDue: boolean })[]
+  /** The plan's manifest list when it was last processed. It is kept to detect changes. */
+  planned: readonly Manifest[] | undefined
+}
+
+export interface ManifestState {
+  lease: Lease | null
+  /** The state that was last sent to the manifest reconciler. It is kept so that only changes are sent. */
+  ordered: readonly unknown[]
+  orderedUntil: Millis
+}
+
+export type Fitness = MessageOf<'address.ask'>['fitness']
+
+interface AddressPromise {
+  readonly to: NodeId
+  readonly until: Millis
+  readonly run: string
+  readonly asked: number
+  readonly fitness: Fitness
+  /** When the server for which the virtual IP is reserved first reported its current health (`fitness`). */
+  readonly since: Millis
+}
+
+export interface AddressState {
+  facts: AddressFacts | null
+  promise: AddressPromise | null
+  voters: readonly string[]
+  votersSince: Millis
+  /** The servers that granted this node the lease on the virtual IP, each with the time when it was last requested. */
+  readonly granted: Map<NodeId, Millis>
+  readonly taken: Set<NodeId>
+  heldUntil: Millis | null
+  /** When this node last requested the lease on the virtual IP. */
+  askedAt: Millis
+  askedAs: Fitness
+  void: Millis
+  /** The earliest time at which this server may try again to acquire the virtual IP. It does not delay renewals. */
+  askAt: Millis
+  /**
+   * The sequence number of the pending request to remove the virtual IP from this machine, or null if there is none.
+   */
+  dropping: number | null
+  /** When Kubernetes or etcd on this machine was last healthy. */
+  wellAt: Millis | null
+  /** Whether the daemon is stopping. */
+  leaves: boolean
+  /** The wall clock minus the monotonic clock at the last lease request. A jump in this offset reveals a suspend. */
+  wallOffsetMs: number
+  /** The server that last held the virtual IP, or null once that server has released it. */
+  holder: { readonly id: NodeId; readonly at: Millis } | null
+  /** When any server of this cluster last held the currently configured virtual IP. */
+  heldAt: Millis | null
+  order: AddressOrder
+}
+
+export type SharedProblem = NonNullable<MessageOf<'trouble'>['problem']>
+
+export interface SharedProblemsState {
+  readonly others: Map<
+    NodeId,
+    { readonly problem: SharedProblem; readonly inRecovery: boolean; readonly at: Millis }
+  >
+  /** The problem last sent to the peers, as JSON. Empty if there was no problem. */
+  told: string
+  tellAt: Millis
 }

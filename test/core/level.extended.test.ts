@@ -9,9 +9,10 @@ import { LEVEL, levelOf, SINCE } from '../../src/core/base/levels.ts'
 import { heartbeatIn } from '../../src/core/kubernetes/etcd-heartbeat.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { MARK_FORGOTTEN, resetMarkOf } from '../../src/core/membership/factory-reset.ts'
+import { settingsOf } from '../../src/core/old-formats/plan.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import { DATA_DAMAGED } from '../../src/core/plan/damaged-data.ts'
-import { HISTORY_MAX, settingsOf } from '../../src/core/plan/plan.ts'
+import { HISTORY_MAX } from '../../src/core/plan/plan.ts'
 import { decodeMessage } from '../../src/core/protocol.ts'
 import {
   type Actor,

@@ -6,14 +6,8 @@ import { type Command as CliCommand, InvalidArgumentError } from 'commander'
 import type { ZodError } from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { answerToRepeat } from '../../core/os/repeated-upgrade.ts'
-import {
-  DEFAULT_POLICY,
-  imageOf,
-  type OsRelease,
-  policySchema,
-  type RolloutPolicy,
-  VERSION_MAX,
-} from '../../core/plan/os.ts'
+import { DEFAULT_POLICY, imageOf, type OsRelease, type RolloutPolicy } from '../../core/plan/os.ts'
+import { policySchema, VERSION_MAX } from '../../core/plan/os-schema.ts'
 import { osRolloutOf, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
 import { type ImageFile, openImageFile } from '../../tools/disk-images/image-file.ts'
 import {

@@ -1,18 +1,12 @@
 /** Encodes everything that is hashed, signed, stored or sent as DAG-CBOR, which has one encoding per value. */
 import { decode as decodeCbor, encode as encodeCbor } from '@ipld/dag-cbor'
-import type { Crypto } from './crypto.ts'
+import type { Crypto, Statement } from './crypto.ts'
 import { compareText, type Digest } from './ids.ts'
 
 /** @throws if the value contains `undefined` */
 export const encode = (value: unknown): Uint8Array => encodeCbor(value)
 
 export const decode = (bytes: Uint8Array): unknown => decodeCbor(bytes)
-
-/** Data to sign or hash, with a label that keeps a signature from being valid for another purpose. */
-export interface Statement {
-  readonly label: string
-  readonly parts: readonly unknown[]
-}
 
 export const statement = (label: string, ...parts: readonly unknown[]): Statement => ({ label, parts })
 

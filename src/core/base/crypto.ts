@@ -1,5 +1,4 @@
 /** The core's deterministic crypto interface, implemented by host/state/identity/crypto.ts and the simulator. */
-import type { Statement } from './codec.ts'
 import type { Digest, NodeId } from './ids.ts'
 
 export interface Crypto {
@@ -15,4 +14,10 @@ export interface Crypto {
    * Decrypts the output of `seal`. Returns null if it was encrypted for another node, or with another `context` label.
    */
   open(context: string, sealed: Uint8Array): Uint8Array | null
+}
+
+/** Data to sign or hash, with a label that keeps a signature from being valid for another purpose. */
+export interface Statement {
+  readonly label: string
+  readonly parts: readonly unknown[]
 }

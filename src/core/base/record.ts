@@ -1,7 +1,7 @@
 /** Defines node records: the signed self-descriptions that nodes exchange by gossip. */
 import * as z from 'zod'
-import { encode, type Statement, statement } from './codec.ts'
-import type { Crypto } from './crypto.ts'
+import { encode, statement } from './codec.ts'
+import type { Crypto, Statement } from './crypto.ts'
 import { digest, MAX_TERM, nodeId, term } from './ids.ts'
 
 export const nodeIdSchema = z.string().min(1).max(128).transform(nodeId)

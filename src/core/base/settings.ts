@@ -4,7 +4,7 @@
  */
 
 import type * as z from 'zod'
-import type { clusterSettingsSchema } from '../plan/genesis.ts'
+import type { clusterSettingsSchema } from '../plan/cluster-settings.ts'
 import { type Digest, type NodeId, nodeId } from './ids.ts'
 
 /** The supported Kubernetes distributions. Each one embeds its own datastore. */

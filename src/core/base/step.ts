@@ -78,3 +78,5 @@ export interface Deadline {
 }
 
 export const NEVER: Millis = millis(Number.MAX_SAFE_INTEGER)
+
+export type StateAt = Pick<Step, 'state' | 'now'>

@@ -22,11 +22,11 @@ import {
 } from '../base/timing.ts'
 import { latencyKnownAt } from '../consensus/latencies.ts'
 import { isFresh, mayPromise } from '../gossip/gossip.ts'
-import type { KnownRecord } from '../gossip/record-store.ts'
+import type { KnownRecord } from '../gossip/state.ts'
 import { acceptanceStatement, bootstrapQuorum, genesisIdOf } from '../plan/genesis.ts'
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { type CandidacyCount, noteCandidacy, termToExceed } from './candidates.ts'
+import { noteCandidacy, termToExceed } from './candidates.ts'
 import {
   highestAccepted,
   newGenesis,
@@ -37,40 +37,7 @@ import {
   validPromise,
 } from './proposal.ts'
 import { type BootstrapRefusal, bootstrapRefusal } from './refusal.ts'
-
-/** This node's attempt as Paxos proposer. It is not persisted, so a restart never proposes twice in one term. */
-interface Candidacy {
-  readonly term: Term
-  readonly promises: Map<NodeId, BootstrapPromise>
-  /** The cluster proposals that peers had already accepted and reported in their Paxos promises, by cluster ID. */
-  readonly proposals: Map<Digest, Proposal>
-  quorumAt: Millis | null
-  proposal: { readonly value: Proposal; readonly id: Digest } | null
-  readonly acceptances: Map<NodeId, Uint8Array>
-  /** The peers that rejected this candidate, with the term that each has already promised. */
-  readonly refusals: Map<NodeId, Term>
-  retryAt: Millis
-  retryMs: number
-}
-
-export interface BootstrapState {
-  candidacy: Candidacy | null
-  /** The earliest time at which this node may propose a new cluster again after a rejection. */
-  standAt: Millis
-  backoffMs: number
-  /** Since when this node has continuously seen enough machines to form a cluster. */
-  readySince: Millis | null
-  /** When another node last started an attempt to form the cluster, or sent a proposal for it. */
-  othersAt: Millis | null
-  readonly stood: Map<NodeId, CandidacyCount>
-  /** The codes of the problems that prevent this machine from taking part in bootstrap. */
-  problems: readonly string[]
-  /**
-   * Whether this node accepted the proposal to form the cluster since the daemon last started. If so, its disk cannot
-   * be an old copy that lacks votes in that cluster, so the startup check for such a copy (recall.ts) is skipped.
-   */
-  hasAccepted: boolean
-}
+import type { BootstrapState, Candidacy } from './state.ts'
 
 export const startBootstrap = (now: Millis): BootstrapState => ({
   candidacy: null,

@@ -12,19 +12,7 @@ import { freshUnordered } from '../gossip/gossip.ts'
 import { type CertifiedGenesis, genesisIdOf, verifyCertifiedGenesis } from '../plan/genesis.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-
-export interface JoiningState {
-  askAt: Millis
-  /** Why this node last refused to join a cluster. It is kept so that the same reason is logged only once. */
-  refused: string
-  /** The verified initial states (geneses) of other clusters with this token, which this node passes on to peers. */
-  readonly proven: Map<Digest, CertifiedGenesis>
-  /** Maps the ID of each unverified cluster that a peer advertises to the time when bootstrap stops waiting for it. */
-  readonly claimed: Map<Digest, Millis>
-  trusted: number
-  /** When this node first saw a peer with leftover etcd data. Bootstrap then waits, in case a cluster exists. */
-  dataShownAt: Millis | null
-}
+import type { JoiningState } from './state.ts'
 
 export const startJoining = (now: Millis): JoiningState => ({
   askAt: now,

@@ -2,7 +2,8 @@
  * Builds and verifies Paxos proposals for a new cluster, so that no proposer can ignore an accepted one (rule 1 of
  * docs/protocol.md).
  */
-import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
+import { encode, sameBytes, statement } from '../base/codec.ts'
+import type { Statement } from '../base/crypto.ts'
 import type { Digest, NodeId, Term } from '../base/ids.ts'
 import { FIRST_LEVEL } from '../base/levels.ts'
 import { drawSecret, type Step } from '../base/step.ts'

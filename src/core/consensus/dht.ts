@@ -4,7 +4,7 @@ import { after, log, type Step } from '../base/step.ts'
 import { PUBLISH_MS } from '../base/timing.ts'
 import { type LeaderRecord, leaderRecordKey, verifyLeaderRecord } from './leader-record.ts'
 import { checkForgottenVote } from './recall.ts'
-import type { Leadership } from './roles.ts'
+import type { Leadership } from './state.ts'
 import { certifiedOf } from './voters.ts'
 
 export function publishLeaderRecord(step: Step, leadership: Leadership): void {

@@ -4,8 +4,7 @@
  */
 
 import { asText, sortedBy } from '../base/codec.ts'
-import type { Millis, NodeId, Term } from '../base/ids.ts'
-import { generationTag, millis, term } from '../base/ids.ts'
+import { generationTag, type Millis, millis, type NodeId, type Term, term } from '../base/ids.ts'
 import { after, type Deadline, type Step, send } from '../base/step.ts'
 import {
   FACTS_REPEAT_MS,
@@ -16,55 +15,14 @@ import {
 } from '../base/timing.ts'
 import type { OsReport } from '../plan/os.ts'
 import { memberOf } from '../plan/plan.ts'
-import type { DatastoreView, LeaderView, MessageOf, NodeFacts, NodeView, OsSeen } from '../protocol.ts'
+import type { DatastoreView, LeaderView, MessageOf, NodeFacts, OsSeen } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { NodeStage } from '../status/status.ts'
 import { followLeader, voterAnswered } from './election.ts'
 import { agentHeartbeatMs, factsStaleAfterMs, peerTimeoutMs } from './heartbeat-timing.ts'
 import { sharePlan } from './plan-sync.ts'
+import type { HeartbeatState, VersionedNodeView } from './state.ts'
 import { certifiedOf, connectedServer, isLeader, planOf, votersOf } from './voters.ts'
-
-interface VersionedNodeView extends NodeView {
-  readonly version: number
-}
-
-export interface HeartbeatState {
-  view: {
-    readonly term: Term
-    version: number
-    readonly nodes: Map<NodeId, VersionedNodeView>
-    datastore: DatastoreView | null
-    datastoreVersion: number
-    /** What the rollout is waiting for, as a phrase that completes "waits for …". */
-    ahead: string | null
-    /** The apps that a rollout is waiting for, as a phrase that completes "waits for …". */
-    apps?: string | undefined
-    excused?: LeaderView['excused']
-    /** The server that holds the cluster's virtual IP. */
-    holder: NodeId | null
-  }
-  /** Leader only: the status that each node last reported. */
-  readonly facts: Map<NodeId, NodeFacts>
-  /** Leader only: when each node last sent a heartbeat. */
-  readonly heartbeatsAt: Map<NodeId, Millis>
-  /** Leader only: until when each disconnected node still counts as alive. */
-  readonly backBy: Map<NodeId, Millis>
-  /** Leader only: the plan index that each node last reported. */
-  readonly indexes: Map<NodeId, number>
-  /** Leader only: the version of the member status table that each node has received. */
-  readonly seen: Map<NodeId, number>
-  nextAt: Millis
-  /** The last status sent, serialised with the leader and term, so that an unchanged status is not resent. */
-  sentFacts: string
-  sentFactsAt: Millis
-  /** The content and time of the last heartbeat sent. An agent sends fewer heartbeats while nothing changes. */
-  told: { readonly facts: string; readonly planIndex: number; readonly at: Millis }
-  /** The urgent part of this node's status, as last sent to the leader. If it changes, a heartbeat is sent at once. */
-  sentNews: string
-  askNext: number
-  /** Voters only: the last heartbeat received from the leader. */
-  lastLead: (Pick<MessageOf<'lead'>, 'term' | 'planIndex' | 'indexOfAll'> & { readonly at: Millis }) | null
-}
 
 export const startHeartbeats = (now: Millis): HeartbeatState => ({
   view: {

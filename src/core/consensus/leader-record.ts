@@ -1,7 +1,7 @@
 /** Defines the election result stored in the DHT at `/muster/leader/<era>`. Signed votes prevent forgery. */
 import * as z from 'zod'
-import { decode, encode, type Statement, statement } from '../base/codec.ts'
-import type { Crypto } from '../base/crypto.ts'
+import { decode, encode, statement } from '../base/codec.ts'
+import type { Crypto, Statement } from '../base/crypto.ts'
 import type { Digest, NodeId } from '../base/ids.ts'
 import { digestSchema, nodeIdSchema, termSchema } from '../base/record.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'

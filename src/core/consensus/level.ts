@@ -3,23 +3,19 @@
  * docs/protocol.md). A cluster always forms at the lowest level, and its first log entry sets the chosen level. Only an
  * operator can raise it later.
  */
-import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import { FIRST_LEVEL, LEVEL, levelNeeded, upToLevel } from '../base/levels.ts'
-import { FOUNDERS_MAX, levelSchema, nodeIdSchema } from '../base/record.ts'
+import { FOUNDERS_MAX } from '../base/record.ts'
 import { log, type Step } from '../base/step.ts'
 import { recordOf } from '../gossip/gossip.ts'
+import { settingsOf } from '../old-formats/plan.ts'
 import { toOldSettings } from '../old-formats/settings.ts'
-import { type Plan, settingsOf } from '../plan/plan.ts'
+import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
-import type { Leadership } from './roles.ts'
+import type { BootstrapLevels, Leadership } from './state.ts'
 
 /** How long a new cluster's leader waits to learn which format level each initial member supports. */
 const UNKNOWN_FOUNDER_WAIT_MS = 60_000
-
-/** The highest format level that each initial member of the cluster supported during bootstrap. */
-export const bootstrapLevelsSchema = z.array(z.tuple([nodeIdSchema, levelSchema])).max(FOUNDERS_MAX)
-export type BootstrapLevels = z.infer<typeof bootstrapLevelsSchema>
 
 const levelOfFounder = (state: NodeState, id: NodeId): number | undefined =>
   recordOf(state, id)?.rules ?? state.bootstrapLevels.get(id)

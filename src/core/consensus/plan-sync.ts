@@ -11,12 +11,12 @@ import { applyCause } from '../plan/changes.ts'
 import { keepPatch, patched, patchTo } from '../plan/patch.ts'
 import { type CertifiedPlan, memberOf, type Plan, planHashOf, verifyCertifiedPlan } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
-import type { PlanEntry } from '../state.ts'
 import { leaveTermBehind } from './election.ts'
 import { memberHeartbeatMs } from './heartbeat-timing.ts'
 import { beginRecall, checkForgottenEntry, keepSignatures } from './recall.ts'
 import { blockIfRemoved } from './removed.ts'
 import { becomeIdle, enterTerm } from './roles.ts'
+import type { PlanEntry } from './state.ts'
 import { certifiedOf, generationOf, isAfter, isLargeCluster, isMember, isOldCopy, isVoter } from './voters.ts'
 
 export function handlePlanPull(step: Step, from: NodeId, message: MessageOf<'plan.pull'>): void {

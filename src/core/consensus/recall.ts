@@ -15,31 +15,8 @@ import { type CertifiedPlan, planHashOf, planStatement, votersBefore } from '../
 import type { MessageOf } from '../protocol.ts'
 import type { Blocked, Durable, NodeState } from '../state.ts'
 import { type LeaderRecord, voteStatement } from './leader-record.ts'
-import { type EntryPosition, generationOf, isAfter, isOldCopy, isVoter, lastEntry, planOf } from './voters.ts'
-
-/** Proof that a server signed a Raft log entry. Peers keep it, so that the server can detect data loss on its disk. */
-export type SignedEntry = NonNullable<MessageOf<'recalled'>['entry']>
-export type SignedVote = NonNullable<MessageOf<'recalled'>['vote']>
-
-export interface RecallState {
-  /**
-   * This server's last Raft vote and log position, as read from disk at startup. If a peer proves that the server
-   * signed something newer, the disk was restored from an old copy. Null once this process has signed anything.
-   */
-  remembered: { readonly last: EntryPosition; readonly voting: Durable['voting'] } | null
-  /** Whether this server has started to check that its disk was not restored from an old copy. */
-  began: boolean
-  /**
-   * Until when this server waits for peers to confirm that its disk is up to date, or null if it is not waiting. The
-   * server signs nothing during the wait.
-   */
-  until: Millis | null
-  askAt: Millis
-  readonly told: Set<NodeId>
-  /** The last log entry that each other server signed. A restarted server requests it to detect an outdated disk. */
-  readonly entries: Map<NodeId, SignedEntry>
-  readonly votes: Map<NodeId, SignedVote>
-}
+import type { RecallState, SignedEntry, SignedVote } from './state.ts'
+import { generationOf, isAfter, isOldCopy, isVoter, lastEntry, planOf } from './voters.ts'
 
 export const startRecall = (now: Millis): RecallState => ({
   remembered: null,

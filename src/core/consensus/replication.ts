@@ -8,7 +8,8 @@
  * Each term has at most one pending entry at a time.
  */
 
-import { type Statement, sameItems, sortedBy } from '../base/codec.ts'
+import { sameItems, sortedBy } from '../base/codec.ts'
+import type { Statement } from '../base/crypto.ts'
 import type { NodeId } from '../base/ids.ts'
 import {
   after,
@@ -42,7 +43,7 @@ import {
   planStatement,
 } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
-import type { NodeState, PlanEntry } from '../state.ts'
+import type { NodeState } from '../state.ts'
 import { publishLeaderRecord } from './dht.ts'
 import {
   beginReplication,
@@ -56,7 +57,8 @@ import {
 import { chooseInitialLevel } from './level.ts'
 import { adoptCertified, pullNewer, sharePlan } from './plan-sync.ts'
 import { isRecalling, keepEntry, noteSigned } from './recall.ts'
-import { becomeIdle, type Leadership } from './roles.ts'
+import { becomeIdle } from './roles.ts'
+import type { Leadership, PlanEntry } from './state.ts'
 import { catchUpTerm } from './terms.ts'
 import {
   certifiedOf,

@@ -18,63 +18,11 @@ import {
   LEADERLESS_ELECTION_JITTER_MS,
   LEADERLESS_ELECTION_MIN_MS,
 } from '../base/timing.ts'
-import type { Cause } from '../plan/causes.ts'
-import type { JointConfig } from '../plan/joint-config.ts'
-import type { CertifiedPlan, PlanSignature, VoterChange } from '../plan/plan.ts'
-import type { PlanEntry } from '../state.ts'
+import type { CertifiedPlan } from '../plan/plan.ts'
 import { voteStatement } from './leader-record.ts'
 import { noteSigned } from './recall.ts'
+import type { Leadership, ReplicationState, RoleState } from './state.ts'
 import { chainAfter } from './voters.ts'
-
-/** An entry that the leader has sent in an `offer` message, but that is not committed yet. */
-export interface PendingEntry {
-  readonly entry: PlanEntry
-  readonly config: JointConfig
-  readonly signatures: Map<NodeId, Uint8Array>
-  retryAt: Millis
-  /** If this log entry adds a second server: when the leader cancels the entry unless that server has signed it. */
-  readonly withdrawAt: Millis | null
-}
-
-export interface Leadership {
-  readonly since: Millis
-  readonly votes: readonly PlanSignature[]
-  queue: Cause['what'][]
-  pending: PendingEntry | null
-  /**
-   * The index of the last Raft log entry that this leader cancelled. The index is never reused, because a peer may
-   * already have signed the cancelled entry.
-   */
-  withdrawnIndex: number
-  /** The signed history of voter changes, which proves who was entitled to elect this leader. */
-  readonly chain: readonly VoterChange[]
-  heartbeatAt: Millis
-  publishAt: Millis
-  /** The earliest time at which a large cluster admits the next batch of nodes. */
-  admitAt: Millis
-  /** True while the leader of a newly formed cluster has yet to choose the cluster's format level (level.ts). */
-  isFirst: boolean
-}
-
-interface RoleState {
-  readonly role: 'idle' | 'follower' | 'pre-candidate' | 'candidate' | 'leader'
-  readonly leader: NodeId | null
-  /** The term of the last known leader. This voter may already be in a later term that has no leader yet. */
-  readonly leaderTerm: Term
-  readonly leadership: Leadership | null
-}
-
-export interface ReplicationState extends RoleState {
-  heardLeader: Millis
-  /** When this agent sent its oldest unanswered heartbeat to the leader. */
-  askedLeader: Millis | null
-  /** When the election timeout expires. */
-  electionAt: Millis
-  /** Signatures of the votes for this node; empty for pre-votes. */
-  readonly votes: Map<NodeId, Uint8Array>
-  readonly acked: Map<NodeId, Millis>
-  leaderlessSince: Millis | null
-}
 
 /** Creates the initial Raft state. `since` is the term in which the cluster generation begins. */
 export const startReplication = (now: Millis, since: Term = term(0)): ReplicationState => ({

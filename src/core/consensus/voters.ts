@@ -15,6 +15,7 @@ import {
   withoutDetours,
 } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
+import type { EntryPosition } from './state.ts'
 
 export const certifiedOf = (state: NodeState): CertifiedPlan | null => state.durable.certified
 /** Returns the ID of the current cluster generation, or null if the node has no cluster yet. */
@@ -55,11 +56,6 @@ export function jointConfigOf({ durable: { certified, voting } }: NodeState): Jo
 
 export const votersOf = (state: NodeState): readonly NodeId[] => everyVoter(jointConfigOf(state))
 export const isVoter = (state: NodeState): boolean => votersOf(state).includes(state.id)
-
-export interface EntryPosition {
-  readonly term: number
-  readonly index: number
-}
 
 export const isAfter = (a: EntryPosition, b: EntryPosition): boolean =>
   a.term > b.term || (a.term === b.term && a.index > b.index)

@@ -14,21 +14,13 @@ import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import { isPermitted, ownLock } from '../locks/permits.ts'
 import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
 import { removalUnderWay } from '../membership/server-replacement.ts'
+import { settingsOf } from '../old-formats/plan.ts'
 import { fromOldKubernetes } from '../old-formats/settings.ts'
 import { backupToTake } from '../plan/backup.ts'
 import { pendingName } from '../plan/changes/membership.ts'
 import type { Member } from '../plan/genesis.ts'
 import type { DatastoreMember, DistributionOrder } from '../plan/orders.ts'
-import {
-  departedOf,
-  isLeaving,
-  isServer,
-  madeIn,
-  memberOf,
-  nameOf,
-  type Plan,
-  settingsOf,
-} from '../plan/plan.ts'
+import { departedOf, isLeaving, isServer, madeIn, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { hasMoved, newestSettings, revisionFor, revisionsInUse, settingsUnderWay } from '../plan/revisions.ts'
 import { isDistributionHeldBack, snapshotToTake } from '../plan/rollback-restore.ts'
 import type { Revision } from '../plan/settings-rollout.ts'

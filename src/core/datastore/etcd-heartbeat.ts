@@ -7,9 +7,9 @@ import { latenciesFrom, longestLatency } from '../consensus/latencies.ts'
 import { propose } from '../consensus/replication.ts'
 import { heartbeatFor, heartbeatIn } from '../kubernetes/etcd-heartbeat.ts'
 import { releasesWith } from '../kubernetes/releases.ts'
+import { settingsOf } from '../old-formats/plan.ts'
 import { change } from '../plan/changes.ts'
 import type { Plan } from '../plan/plan.ts'
-import { settingsOf } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
 export function adaptEtcdHeartbeat(step: Step, plan: Plan): string | null {

@@ -16,27 +16,10 @@ import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS, MANIFEST_STEADY_MS } from '../
 import { indexOfAllVoters } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { certifiedOf, isLeader, isOldCopy } from '../consensus/voters.ts'
-import { type Manifest, manifestsOf } from '../kubernetes/settings.ts'
+import { manifestsOf } from '../kubernetes/settings.ts'
 import { type CertifiedPlan, isServer, type Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
-import type { NodeState } from '../state.ts'
-
-interface Lease {
-  /** Since when this server has continuously held the lease that allows it to apply manifests. */
-  readonly since: Millis
-  renewedAt: Millis
-  /** The Kubernetes manifests to apply, each with the time and plan version at which this server first saw it. */
-  seen: readonly (Manifest & { readonly at: Millis; readonly index: number; isDue: boolean })[]
-  /** The plan's manifest list when it was last processed. It is kept to detect changes. */
-  planned: readonly Manifest[] | undefined
-}
-
-export interface ManifestState {
-  lease: Lease | null
-  /** The state that was last sent to the manifest reconciler. It is kept so that only changes are sent. */
-  ordered: readonly unknown[]
-  orderedUntil: Millis
-}
+import type { Lease, ManifestState, NodeState } from '../state.ts'
 
 export const startManifests = (now: Millis): ManifestState => ({
   lease: null,

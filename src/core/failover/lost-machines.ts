@@ -25,34 +25,14 @@ import { isAlive } from '../consensus/heartbeats.ts'
 import { isLargeCluster, isLeader, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import { downtimeMs } from '../membership/downtime.ts'
+import { settingsOf } from '../old-formats/plan.ts'
 import type { Member } from '../plan/genesis.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import type { MeshFacts } from '../plan/orders.ts'
 import type { Plan } from '../plan/plan.ts'
-import { settingsOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-
-interface Suspect {
-  readonly since: Millis
-  /** The voters that could not reach the suspected machine, with the time of each probe request. */
-  readonly witnesses: Map<NodeId, Millis>
-}
-
-export interface FailoverState {
-  /**
-   * The previous leader. A new leader counts that machine's downtime from its last heartbeat. The downtime of other
-   * machines counts from the election, because they sent no heartbeats to this node before.
-   */
-  formerLeader: NodeId | null
-  /** For each peer, when the mesh lost its direct (not relayed) WireGuard connection to that peer. */
-  readonly directUntil: Map<NodeId, Millis>
-  readonly suspects: Map<NodeId, Suspect>
-  checkAt: Millis
-  askedAt: Millis | null
-  /** The failed machines that were last reported to the host layer. */
-  lost: readonly NodeId[]
-}
+import type { FailoverState } from './state.ts'
 
 export const startFailover = (): FailoverState => ({
   formerLeader: null,

@@ -2,7 +2,7 @@
  * Lets a voter probe the daemons and kubelets of the machines that the leader suspects have failed (rule 14 of
  * docs/protocol.md).
  */
-import type { Millis, NodeId } from '../base/ids.ts'
+import type { NodeId } from '../base/ids.ts'
 import { type Step, send } from '../base/step.ts'
 import { PROBE_ROUND_MS } from '../base/timing.ts'
 import { isVoter, planOf } from '../consensus/voters.ts'
@@ -10,13 +10,6 @@ import type { Event } from '../events.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import { handleProbeAnswer, isHeardSince, ping } from './lost-machines.ts'
-
-/** The kubelet probe that the host layer is currently running. */
-export interface Probing {
-  readonly at: Millis
-  readonly leader: NodeId
-  readonly request: MessageOf<'probe'>
-}
 
 export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'>): void {
   const { state, now } = step

@@ -2,7 +2,7 @@
 import { compareText, type NodeId } from '../base/ids.ts'
 import { type CertifiedPlan, madeIn, type Plan } from '../plan/plan.ts'
 import { hasDatastore } from './generation.ts'
-import type { SurveyAnswer } from './recover.ts'
+import type { SurveyAnswer } from './state.ts'
 
 /** Returns the surviving servers that have usable datastore files, with the most recent data first. */
 export function sourcesOf(

@@ -10,8 +10,7 @@
  */
 
 import { setBounded } from '../base/bounded-map.ts'
-import type { NodeId } from '../base/ids.ts'
-import { term } from '../base/ids.ts'
+import { type NodeId, term } from '../base/ids.ts'
 import { after, type Deadline, log, persist, refuse, type Step, send } from '../base/step.ts'
 import { GENERATION_RETRY_MS, GENERATION_SHOWN_MS } from '../base/timing.ts'
 import { beginReplication } from '../consensus/election.ts'
@@ -25,7 +24,7 @@ import type { MessageOf } from '../protocol.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { startOfGeneration } from './fresh-state.ts'
 import { type ClusterGeneration, follows, proofOf, rootOf, withConfirmations } from './generation.ts'
-import type { NextGeneration } from './generations.ts'
+import type { NextGeneration } from './state.ts'
 
 /** The maximum number of disaster recoveries (`muster recover`) announced by peers that a node remembers. */
 const NEXT_MAX = 8

@@ -6,7 +6,7 @@ import { generationOf, isGenerationFull, isOwnOrEarlierGeneration, planOf } from
 import { recordOf } from '../gossip/gossip.ts'
 import { departedOf, memberOf, nameOf } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
-import type { NextGeneration } from './generations.ts'
+import type { NextGeneration } from './state.ts'
 
 export function generationProblems(state: NodeState, now: Millis): HostProblem[] {
   if (planOf(state) === null) return []

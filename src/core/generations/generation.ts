@@ -12,8 +12,8 @@
  *   initialisation also counts, because only the lost servers may know that it completed.
  */
 import * as z from 'zod'
-import { type Statement, statement } from '../base/codec.ts'
-import type { Crypto } from '../base/crypto.ts'
+import { statement } from '../base/codec.ts'
+import type { Crypto, Statement } from '../base/crypto.ts'
 import { compareText, type Digest, digest, type NodeId, term } from '../base/ids.ts'
 import { countSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import { settingsAfterCancelledRestore, withoutBackup } from '../plan/backup.ts'

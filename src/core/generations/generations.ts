@@ -12,23 +12,8 @@ import { genesisIdOf } from '../plan/genesis.ts'
 import { type GenerationRoot, genesisRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Durable } from '../state.ts'
-import { type ClusterGeneration, type GenerationProof, rootOf } from './generation.ts'
-
-export interface NextGeneration {
-  readonly id: Digest
-  readonly era: ClusterGeneration
-  readonly proof: GenerationProof
-}
-
-export interface GenerationsState {
-  /** The disaster recoveries that peers have announced, and that wait for `muster recover` on this node. */
-  readonly next: Map<Digest, NextGeneration>
-  /** The peers in other cluster generations, with the times when each was first and last seen there. */
-  readonly others: Map<NodeId, { readonly era: Digest; readonly since: Millis; readonly at: Millis }>
-  readonly talkAt: Map<NodeId, Millis>
-  /** When to tell the other surviving servers again that `muster recover` was confirmed on this server. */
-  tellAt: Millis
-}
+import { rootOf } from './generation.ts'
+import type { GenerationsState } from './state.ts'
 
 export const startGenerations = (now: Millis): GenerationsState => ({
   next: new Map(),

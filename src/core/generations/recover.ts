@@ -4,7 +4,7 @@
  */
 
 import { setBounded } from '../base/bounded-map.ts'
-import { compareText, type Digest, type Millis, type NodeId } from '../base/ids.ts'
+import { compareText, type Digest, type NodeId } from '../base/ids.ts'
 import { redactedAuthor } from '../base/redact.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
@@ -39,30 +39,8 @@ import {
   rootOf,
   withConfirmations,
 } from './generation.ts'
-import type { NextGeneration } from './generations.ts'
+import type { Draft, NextGeneration, RecoverState, SurveyAnswer, SurveyRequest } from './state.ts'
 import type { GenerationProposal, RecoverySurvey, SurveyNode } from './survey.ts'
-
-export type SurveyAnswer = Omit<MessageOf<'survey.word'>, 'kind' | 'era'>
-
-interface SurveyRequest {
-  readonly request: string
-  readonly from: string | null
-  readonly by: GenerationStart['by']
-  readonly until: Millis
-}
-
-interface Draft {
-  readonly era: ClusterGeneration
-  readonly root: GenerationRoot
-  /** True if this disaster recovery is needed because muster has no leader. It is cancelled if a leader is elected. */
-  readonly isForPlan: boolean
-}
-
-export interface RecoverState {
-  asked: SurveyRequest[]
-  readonly words: Map<NodeId, SurveyAnswer>
-  readonly drafts: Map<Digest, Draft>
-}
 
 export const startRecover = (): RecoverState => ({ asked: [], words: new Map(), drafts: new Map() })
 

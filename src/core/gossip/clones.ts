@@ -4,29 +4,14 @@
  */
 
 import { setBounded } from '../base/bounded-map.ts'
-import { type Millis, millis, type NodeId } from '../base/ids.ts'
+import { type Millis, millis } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import type { SignedRecord } from '../base/record.ts'
 import { type Deadline, log, type Step, send } from '../base/step.ts'
 import { CLONE_GONE_MS, CLONE_SEARCH_MS } from '../base/timing.ts'
 import { nameOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'
-
-export interface CloneState {
-  provenAt: Millis | null
-  /** Other nodes that appear to be running on two machines. */
-  readonly others: Map<NodeId, OlderSession>
-  /** The addresses that this node advertised before it restarted. They are dialled to detect a cloned machine. */
-  earlier: { readonly addresses: readonly string[]; readonly at: Millis } | null
-}
-
-/** A peer's daemon process that still gossips although a newer process with the same node key has started. */
-interface OlderSession {
-  readonly session: string
-  readonly seq: number
-  readonly times: number
-  readonly at: Millis
-}
+import type { CloneState } from './state.ts'
 
 export const startClones = (): CloneState => ({ provenAt: null, others: new Map(), earlier: null })
 

@@ -31,37 +31,8 @@ import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { clonedBlock, watchOtherRun } from './clones.ts'
-import {
-  addToBucket,
-  bucketDigest,
-  bucketOf,
-  inventoryOf,
-  type KnownRecord,
-  type RecordStore,
-  recordsDigest,
-  seqsIn,
-} from './record-store.ts'
-
-export interface GossipState extends RecordStore {
-  /** The sequence number of this node's own gossip record. */
-  seq: number
-  renewAt: Millis
-  roundAt: Millis
-  askedAt: Millis
-  /** Counts gossip record updates, so that callers can detect changes cheaply. */
-  changes: number
-  /** Counts the restarts and endpoint changes of members, so that callers can tell when to reconfigure WireGuard. */
-  moves: number
-  /**
-   * The ID of another daemon process that has gossiped with this node's key. A single message may date from before a
-   * restart, but a second update from that process proves that this machine was cloned.
-   */
-  outbid: string | null
-  /** When a new node was last discovered. Bootstrap waits `settleMs` from this time for further nodes. */
-  newcomerAt: Millis
-  /** Recently restarted nodes, with the time when this node learned of each restart. */
-  readonly ranAnew: Map<NodeId, Millis>
-}
+import { addToBucket, bucketDigest, bucketOf, inventoryOf, recordsDigest, seqsIn } from './record-store.ts'
+import type { GossipState, KnownRecord } from './state.ts'
 
 export const startGossip = (now: Millis, seq: number): GossipState => ({
   records: new Map(),

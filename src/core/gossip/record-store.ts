@@ -1,31 +1,11 @@
 /** Stores gossip records. Two nodes compare their stores by one overall hash, or by one hash per bucket. */
 import { hashOf, sortedBy } from '../base/codec.ts'
-import { compareText, type Millis, type NodeId } from '../base/ids.ts'
+import { compareText, type NodeId } from '../base/ids.ts'
 import type { SignedRecord } from '../base/record.ts'
 import type { Step } from '../base/step.ts'
 import { LARGE_CLUSTER_FROM, RECORD_BUCKETS } from '../base/timing.ts'
 import type { NodeState } from '../state.ts'
-
-export interface KnownRecord {
-  readonly signed: SignedRecord
-  /** When this node first received this version of the peer's gossip record. */
-  readonly advancedAt: Millis
-  /** The hash that determines the order in which nodes propose a new cluster. It is cached for speed. */
-  readonly rank: string
-}
-
-/** A hash bucket of gossip records. All nodes assign a record to the same bucket, so they can compare buckets. */
-interface RecordBucket {
-  readonly seqs: Map<NodeId, number>
-  /** The cached hash of the gossip records, or null if it must be recomputed. */
-  digest: string | null
-}
-
-export interface RecordStore {
-  readonly records: Map<NodeId, KnownRecord>
-  digest: string | null
-  parts: readonly RecordBucket[] | null
-}
+import type { RecordBucket, RecordStore } from './state.ts'
 
 export function addToBucket(store: RecordStore, rank: string, { record }: SignedRecord): void {
   if (store.parts === null) {

@@ -25,13 +25,8 @@ import { type CommandAnswer, no, yes } from '../plan/commands.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { awaitsBaseline, overdueServingFailure, servingFailure, TAKING_BASELINE } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
-import {
-  commandRolloutStep,
-  type GuardedCommandDecision,
-  type GuardedCommandState,
-  guardedCommandDecision,
-  isOver,
-} from './phase.ts'
+import { commandRolloutStep, type GuardedCommandDecision, guardedCommandDecision, isOver } from './phase.ts'
+import type { GuardedCommandState } from './state.ts'
 
 const LONG_AGO = millis(Number.MIN_SAFE_INTEGER)
 

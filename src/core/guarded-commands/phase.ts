@@ -1,24 +1,8 @@
 /** Tracks the progress of a guarded command (`muster run`) on this node. */
 
-import type { Millis } from '../base/ids.ts'
-import type { Event } from '../events.ts'
 import type { OwnLock, Plan } from '../plan/plan.ts'
 import type { Durable, NodeState } from '../state.ts'
-
-export interface GuardedCommandState {
-  /**
-   * The pending request of `muster run` to start its command. The command's process waits until the servers approve.
-   */
-  asking: (Extract<Event, { kind: 'errand.begin' }> & { readonly until: Millis }) | null
-  /** When a command last asked to use this node's disruption lock. A lock that stays unused is released. */
-  wanted: { readonly attempt: number; readonly at: Millis } | null
-  waitsSince: { readonly attempt: number; readonly at: Millis } | null
-  over: number | null
-  /** When the `muster run` command exited, if it should reboot the machine and the reboot has not happened yet. */
-  ended: { readonly attempt: number; readonly at: Millis } | null
-  wellSince: Millis | null
-  verdict: { readonly attempt: number; readonly fault: string | null } | null
-}
+import type { GuardedCommandState } from './state.ts'
 
 export const startGuardedCommand = (): GuardedCommandState => ({
   asking: null,

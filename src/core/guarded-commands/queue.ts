@@ -23,9 +23,6 @@ import { type DisruptionLock, isServer, lockWord, nameOf, type Plan } from '../p
 import { isRestoreDue } from '../plan/rollback-restore.ts'
 import type { NodeState } from '../state.ts'
 
-/** The waiting nodes, in the order of their first request. */
-export type GuardedCommandQueue = Map<NodeId, { at: Millis; readonly acceptDowntime: boolean }>
-
 type LockRequest = Extract<Command, { verb: 'act-run' }>
 
 /** Returns why the node cannot take the disruption lock, or null. If the reason is temporary, the node is queued. */

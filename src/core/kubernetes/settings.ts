@@ -2,7 +2,6 @@
 import * as z from 'zod'
 import { encode, sameBytes } from '../base/codec.ts'
 import { countSchema, NAME_PATTERN } from '../base/record.ts'
-import type { KubernetesKind } from '../base/settings.ts'
 
 const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
 const urlSchema = z.string().min(1).max(1_024)
@@ -185,7 +184,7 @@ export const needsRollout = (a: KubernetesSettings | null, b: KubernetesSettings
   a !== null && b !== null && !sameKubernetes(withSharedOf(a, b), b)
 
 export interface K3sVersion {
-  readonly kind: KubernetesKind
+  readonly kind: 'k3s' | 'k0s'
   readonly major: number
   readonly minor: number
   readonly patch: number

@@ -24,12 +24,7 @@ import { planOf } from '../consensus/voters.ts'
 import { isDatastoreInternal, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import { canDatastoreSpare, isDowntimeAccepted } from './permits.ts'
-
-/** A condition that was continuously true from `since` until it was last observed at `seenAt`. */
-export interface LastingCondition {
-  readonly since: Millis
-  readonly seenAt: Millis
-}
+import type { LastingCondition } from './state.ts'
 
 export function tickIsolated({ state, now }: Step): void {
   const { os, replication } = state

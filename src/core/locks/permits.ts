@@ -4,45 +4,20 @@
  * before it acts, so that a node with outdated cluster state, for example after a suspend, can do no harm.
  */
 
-import { type Statement, statement } from '../base/codec.ts'
+import { statement } from '../base/codec.ts'
+import type { Statement } from '../base/crypto.ts'
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import { after, log, refuse, type Step, send } from '../base/step.ts'
 import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { generationOf, planOf } from '../consensus/voters.ts'
-import type { LockResult } from '../plan/causes.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
 import { isDatastoreInternal, isServer, nameOf, type OwnLock, type Plan } from '../plan/plan.ts'
 import { quorumLackWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-
-/** The operation that the servers are asked to approve. For example, an approved drain does not allow a reboot. */
-export type LockStep = 'begin' | 'drain' | 'reboot' | 'rollback'
-
-export interface LockState {
-  seen: { readonly attempt: number; readonly at: Millis } | null
-  asking: {
-    readonly attempt: number
-    readonly nonce: string
-    readonly until: Millis
-    readonly signers: Set<NodeId>
-  } | null
-  /** The number of approval rounds that this node has started. The count gives each round a unique nonce. */
-  rounds: number
-  /** The number of the disruption lock whose operation a majority of servers has approved, or null. */
-  permitted: number | null
-  permittedFor: LockStep
-  permittedAt: Millis
-  askAt: Millis
-  /** The signed result of this node's work under the disruption lock. It is kept until the cluster state records it. */
-  result: LockResult | null
-  /** When this node's rollout step became blocked, for example by a paused rollout or a closed maintenance window. */
-  waitsSince: Millis | null
-  /** When the leader first saw a server start to create or join the datastore. Used to time out that operation. */
-  heldSince: { readonly attempt: number; readonly at: Millis } | null
-}
+import type { LockState, LockStep } from './state.ts'
 
 export const startLocks = (now: Millis): LockState => ({
   seen: null,

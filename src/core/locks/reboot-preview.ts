@@ -4,6 +4,7 @@
  */
 
 import type { NodeId } from '../base/ids.ts'
+import type { StateAt } from '../base/step.ts'
 import { livingVoters } from '../consensus/election.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { isLeader } from '../consensus/voters.ts'
@@ -11,7 +12,6 @@ import { isDatastoreInternal, nameOf, type Plan, quorumMembersOf } from '../plan
 import { type QuorumLack, quorumLackWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
 import type { NodeFacts } from '../protocol.ts'
-import type { StateAt } from '../rollouts/node-reports.ts'
 import type { NodeState } from '../state.ts'
 
 export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {

@@ -17,19 +17,7 @@ import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { notifyRemoved } from './departure.ts'
 import { isNameFree } from './server-replacement.ts'
-
-export interface AdmissionState {
-  askAt: Millis
-  askNext: number
-  answer: MessageOf<'join.answer'>['state'] | null
-  /** When a join request was last answered by the leader, or by a server that knows the leader. */
-  ledAt: Millis
-  lookupAt: Millis
-  /** The earliest time at which each removed node is notified of its removal again. */
-  readonly toldOut: Map<NodeId, Millis>
-  /** Whether this server was replaced while it was unreachable, and is now asking to rejoin. */
-  returns: boolean
-}
+import type { AdmissionState } from './state.ts'
 
 export const startAdmission = (now: Millis): AdmissionState => ({
   askAt: now,

@@ -5,36 +5,14 @@
  * Time counts only while this server is running and has a leader, because a member may have been alive while this
  * server was partitioned. A member's counter restarts if the member renewed its gossip record in the meantime.
  */
-import * as z from 'zod'
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
-import { countSchema, nodeIdSchema } from '../base/record.ts'
 import { after, type Step, wallNow } from '../base/step.ts'
 import { DOWNTIME_GAP_MAX_MS, DOWNTIME_SAVE_MS, MEMBERSHIP_MS, UNREACHABLE_AFTER_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
-
-interface Downtime {
-  /** When the member became unreachable (monotonic clock), shifted to exclude time that was not observed. */
-  readonly since: Millis
-  /** The version of the unreachable member's gossip record. A higher version shows that it has been running since. */
-  readonly seq: number
-}
-
-export interface DowntimeState {
-  readonly members: Map<NodeId, Downtime>
-  checkAt: Millis
-  saveAt: Millis
-  isKept: boolean
-}
-
-export const savedDowntimeSchema = z.object({
-  /** When the counters were saved, as Unix time in milliseconds. */
-  at: countSchema,
-  members: z.array(z.object({ id: nodeIdSchema, ms: countSchema, seq: countSchema })),
-})
-export type SavedDowntime = z.infer<typeof savedDowntimeSchema>
+import type { Downtime, DowntimeState, SavedDowntime } from './state.ts'
 
 /** Restores the saved downtime counters, unless they are too old or the wall clock (`wallMs`) was set back. */
 export function restoreDowntime(now: Millis, kept: SavedDowntime | null, wallMs: number): DowntimeState {

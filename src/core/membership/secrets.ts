@@ -16,11 +16,7 @@ import type { Member, SealedSecret } from '../plan/genesis.ts'
 import { isServer, memberOf, type Plan } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-
-export interface SecretsState {
-  askAt: Millis
-  askNext: number
-}
+import type { SecretsState } from './state.ts'
 
 export const startSecrets = (now: Millis): SecretsState => ({ askAt: now, askNext: 0 })
 

@@ -3,7 +3,7 @@
  * the voters and the datastore must have a quorum before and after each step (rule 6 of docs/protocol.md).
  */
 
-import { compareText, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
+import { compareText, type Millis, type NodeId, term } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step } from '../base/step.ts'
 import {
@@ -38,30 +38,7 @@ import { byFitness, serverTarget } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'
 import { downtimeMs, trackDowntime } from './downtime.ts'
 import { sealServerSecret } from './secrets.ts'
-
-export interface MembershipState {
-  /** The Raft term in which the leader collected this membership state. The state is discarded in a new term. */
-  term: Term
-  checkAt: Millis
-  /**
-   * After an agent is promoted to server, removals and rollouts wait until this time if the number of servers is even,
-   * so that a second promotion can first make the number odd.
-   */
-  growingUntil: Millis
-  readonly damagedSince: Map<NodeId, Millis>
-  /** Servers that the plan lists as datastore members but etcd does not, with the time when that was noticed. */
-  readonly droppedSince: Map<NodeId, Millis>
-  removal: Removal | null
-}
-
-interface Removal {
-  readonly attempt: number
-  readonly since: Millis
-  /** Whether the datastore has listed the server as a member at any time during this removal. */
-  wasListed: boolean
-  /** Since when removing the server would break a quorum. Null while the removal is safe. */
-  unsafeSince: Millis | null
-}
+import type { MembershipState, Removal } from './state.ts'
 
 export const startMembership = (now: Millis): MembershipState => ({
   term: term(0),

@@ -4,6 +4,7 @@
  */
 import type { NodeId } from '../base/ids.ts'
 import { FIRST_LEVEL, levelOf } from '../base/levels.ts'
+import type { ClusterSettings } from '../base/settings.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { fromOldKubernetes, fromOldSettings } from './settings.ts'
@@ -55,3 +56,6 @@ function withVersion(line: Plan['history'][number]): Plan['history'][number] {
   const version = /^changed: [^;]*distribution\.version to (v[^\s,;]{1,63})/.exec(line.by?.why ?? '')?.[1]
   return line.cause === 'configured' && version !== undefined ? { ...line, version } : line
 }
+
+/** Returns the cluster settings in the current format, whatever the plan's format level. */
+export const settingsOf = (plan: Plan): ClusterSettings => fromOldPlan(plan).settings

@@ -21,32 +21,15 @@
 import type { Millis } from '../base/ids.ts'
 import { LEADER_QUORUM_MS, OS_STEADY_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
 import { isLeader } from '../consensus/voters.ts'
-import type { LastingCondition } from '../locks/isolated.ts'
-import { hasDeclined, type LockStep } from '../locks/permits.ts'
+import { hasDeclined } from '../locks/permits.ts'
+import type { LockStep } from '../locks/state.ts'
 import { bootsWantedImage, isImageOf, type OsFacts, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
 import { servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { healthError } from './machine-health.ts'
-
-export interface OsState {
-  /** The state of this machine's A/B OS slots. Null if it has none, or if they have not been read yet. */
-  facts: OsFacts | null
-  /** True once the host layer has confirmed that the machine has no A/B slots. */
-  slotless: boolean
-  trialSince: Millis | null
-  wellSince: Millis | null
-  /** When muster last requested this machine's reboot for an OS upgrade, and the ID of that rollout step. */
-  goesDown: { readonly attempt: number; readonly at: Millis } | null
-  /** How long this node has been without a leader. It is tracked only while a new OS image is being test-booted. */
-  leaderless: LastingCondition | null
-  datastoreLeaderless: LastingCondition | null
-  /**
-   * When this machine began to roll back its OS without the servers' approval. Cleared if no reboot follows in time.
-   */
-  selfRollbackAt: Millis | null
-}
+import type { OsState } from './state.ts'
 
 export const startOs = (): OsState => ({
   facts: null,

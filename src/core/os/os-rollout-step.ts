@@ -5,7 +5,8 @@ import type { Deadline, Step } from '../base/step.ts'
 import { OS_STEADY_MS } from '../base/timing.ts'
 import { mayGiveHostOrders, planOf } from '../consensus/voters.ts'
 import { isIsolated, isolatedDeadlines, tickIsolated } from '../locks/isolated.ts'
-import { type LockStep, ownLock } from '../locks/permits.ts'
+import { ownLock } from '../locks/permits.ts'
+import type { LockStep } from '../locks/state.ts'
 import { signRebootResult } from '../plan/causes.ts'
 import {
   type OsFacts,

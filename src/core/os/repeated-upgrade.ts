@@ -3,7 +3,8 @@ import * as z from 'zod'
 import { encode, sameBytes } from '../base/codec.ts'
 import type { ImageUpgrade } from '../plan/changes/os.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
-import { isImageOf, type OsRollout, osReleaseSchema, policySchema } from '../plan/os.ts'
+import { isImageOf, type OsRollout } from '../plan/os.ts'
+import { osReleaseSchema, policySchema } from '../plan/os-schema.ts'
 import type { StatusRollout } from '../status/status.ts'
 
 export const FAILED_IMAGES_MAX = 64

@@ -7,9 +7,10 @@ import { countSchema } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
 import { withoutHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
 import { manifestListSchema, manifestNameSchema, manifestsOf, sameManifests } from '../kubernetes/settings.ts'
+import { settingsOf } from '../old-formats/plan.ts'
 import { fromOldChange } from '../old-formats/settings.ts'
 import { type CommandAnswer, changedSettings, no, settingsChange, settingsChangeSchema } from './commands.ts'
-import { type Plan, settingsOf } from './plan.ts'
+import type { Plan } from './plan.ts'
 
 export const basisSchema = z.strictObject({
   /** Settings as `GET /v1/settings` returned them. Null means that the setting was absent. */

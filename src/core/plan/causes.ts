@@ -1,7 +1,7 @@
 /** Defines causes (requested plan changes) and the signed results that release a disruption lock (`act`). */
 import * as z from 'zod'
-import { type Statement, statement } from '../base/codec.ts'
-import type { Crypto } from '../base/crypto.ts'
+import { statement } from '../base/codec.ts'
+import type { Crypto, Statement } from '../base/crypto.ts'
 import type { Digest, NodeId } from '../base/ids.ts'
 import {
   countSchema,
@@ -10,9 +10,10 @@ import {
   signatureSchema,
   signedRecordSchema,
 } from '../base/record.ts'
+import { clusterSettingsSchema } from './cluster-settings.ts'
 import { GUARDED_COMMAND_ERROR_MAX } from './command-rollout.ts'
 import { orderedCommandSchema } from './commands.ts'
-import { clusterSettingsSchema, sealedSecretSchema } from './genesis.ts'
+import { sealedSecretSchema } from './genesis.ts'
 import { isImageOf, type RebootResult, rebootResultSchema } from './os.ts'
 import { ownLockKindSchema, type Plan } from './plan.ts'
 import { revisionOf } from './revisions.ts'

@@ -3,8 +3,8 @@
  * signature (rule 9 of docs/protocol.md). Each command runs once, and expires after {@link COMMAND_WINDOW} commits.
  */
 import * as z from 'zod'
-import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
-import type { Crypto } from '../base/crypto.ts'
+import { encode, sameBytes, statement } from '../base/codec.ts'
+import type { Crypto, Statement } from '../base/crypto.ts'
 import type { Digest, NodeId } from '../base/ids.ts'
 import { levelNeeded } from '../base/levels.ts'
 import { countSchema, digestSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
@@ -13,9 +13,10 @@ import { COMMAND_WAIT_MS } from '../base/timing.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { archiveSchema } from '../kubernetes/app-archives.ts'
 import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../kubernetes/settings.ts'
+import { clusterSettingsSchema } from './cluster-settings.ts'
 import { guardedCommandSchema } from './command-rollout.ts'
-import { clusterSettingsSchema } from './genesis.ts'
-import { limitsSchema, osReleaseSchema, policySchema } from './os.ts'
+import { limitsSchema } from './os.ts'
+import { osReleaseSchema, policySchema } from './os-schema.ts'
 import { resetMarkSchema } from './plan.ts'
 
 /**

@@ -3,8 +3,8 @@
  * possible changes, and changes.ts applies them.
  */
 import * as z from 'zod'
-import { hashOf, type Statement, statement } from '../base/codec.ts'
-import type { Crypto } from '../base/crypto.ts'
+import { hashOf, statement } from '../base/codec.ts'
+import type { Crypto, Statement } from '../base/crypto.ts'
 import { type Digest, type NodeId, term } from '../base/ids.ts'
 import { LEVEL } from '../base/levels.ts'
 import {
@@ -15,19 +15,12 @@ import {
   signatureSchema,
   termSchema,
 } from '../base/record.ts'
-import type { ClusterSettings } from '../base/settings.ts'
 import { appArchivesSchema } from '../kubernetes/app-archives.ts'
-import { fromOldPlan } from '../old-formats/plan.ts'
+import { clusterSettingsSchema } from './cluster-settings.ts'
 import { commandRolloutSchema } from './command-rollout.ts'
-import {
-  clusterSettingsSchema,
-  type Genesis,
-  type Member,
-  memberSchema,
-  sealedSecretSchema,
-} from './genesis.ts'
+import { type Genesis, type Member, memberSchema, sealedSecretSchema } from './genesis.ts'
 import { everyVoter, type JointConfig, voteOutcome } from './joint-config.ts'
-import { osSchema } from './os.ts'
+import { osSchema } from './os-schema.ts'
 import type { QuorumMember } from './quorum.ts'
 import { settingsRolloutSchema } from './settings-rollout.ts'
 
@@ -192,9 +185,6 @@ export const planSchema = z.strictObject({
   history: z.array(historySchema).max(HISTORY_MAX),
 })
 export type Plan = z.infer<typeof planSchema>
-
-/** Returns the cluster settings in the current format, whatever the plan's format level. */
-export const settingsOf = (plan: Plan): ClusterSettings => fromOldPlan(plan).settings
 
 /**
  * Attempts to create the datastore are numbered. Returns the number of the attempt that succeeded, or of the current

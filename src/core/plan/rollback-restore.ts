@@ -5,7 +5,7 @@
  */
 
 import type { NodeId } from '../base/ids.ts'
-import type { NodeState } from '../state.ts'
+import type { OsState } from '../os/state.ts'
 import { bootsWantedImage, isImageOf, type OsRollout, osRolloutStepOf } from './os.ts'
 import { isServer, isThereDatastore, nameOf, type Plan } from './plan.ts'
 
@@ -23,7 +23,10 @@ const isToFollow = (plan: Plan, id: NodeId): boolean =>
 export const needsHealthyDatastore = (plan: Plan, node: NodeId): boolean =>
   isThereDatastore(plan) && !isLeftBehind(plan, node)
 
-export function isDistributionHeldBack({ id, os: { facts } }: NodeState, plan: Plan): boolean {
+export function isDistributionHeldBack(
+  { id, os: { facts } }: { readonly id: NodeId; readonly os: OsState },
+  plan: Plan,
+): boolean {
   const { os } = plan
   if (os === null || os.restore === null) return false
   if (os.restore.isBegun) return isLeftBehind(plan, id)

@@ -1,7 +1,7 @@
 /** Schedules `muster run --all`. An offline machine is skipped for now, and runs the command when it returns. */
 
 import type { NodeId } from '../base/ids.ts'
-import { log, type Step } from '../base/step.ts'
+import { log, type StateAt, type Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { handOver } from '../guarded-commands/queue.ts'
@@ -9,7 +9,7 @@ import { guardedCommandError } from '../plan/changes/guarded-command.ts'
 import { isOsUnderWay } from '../plan/os.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
-import { isAwaited, isReady, type StateAt, stageText } from './node-reports.ts'
+import { isAwaited, isReady, stageText } from './node-reports.ts'
 import { nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
 export function nextGuardedCommand(step: Step, plan: Plan): string | null {

@@ -1,10 +1,11 @@
 /** Detects settings that would downgrade k3s or k0s. The leader refuses them without `--allow-downgrade`. */
+
+import type { StateAt } from '../base/step.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import { type Downgrade, downgradeIn } from '../kubernetes/version-change.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isNewestInUse, revisionOf, revisionsInUse } from '../plan/revisions.ts'
-import type { StateAt } from './node-reports.ts'
 
 export function downgradeError(
   { state, now }: StateAt,

@@ -4,7 +4,7 @@
  */
 
 import type { NodeId } from '../base/ids.ts'
-import type { Step } from '../base/step.ts'
+import type { StateAt } from '../base/step.ts'
 import { factsOf, isAlive, isReporting } from '../consensus/heartbeats.ts'
 import { isLeader } from '../consensus/voters.ts'
 import { datastoreSeen, hasReported } from '../locks/reboot-preview.ts'
@@ -13,8 +13,6 @@ import type { OsReport } from '../plan/os.ts'
 import { type Plan, stageWord } from '../plan/plan.ts'
 import type { NodeFacts } from '../protocol.ts'
 import { stageOf } from './node-stage.ts'
-
-export type StateAt = Pick<Step, 'state' | 'now'>
 
 export interface NodeReport extends Pick<NodeFacts, 'stage' | 'datastore'> {
   readonly os: Omit<OsReport, 'landing' | 'reversible'> | null

@@ -4,7 +4,7 @@
  */
 
 import { compareText, type NodeId } from '../base/ids.ts'
-import type { Step } from '../base/step.ts'
+import type { StateAt, Step } from '../base/step.ts'
 import { OS_ROLLOUT_STEP_MS } from '../base/timing.ts'
 import { livingVoters, transferLeadership } from '../consensus/election.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
@@ -23,7 +23,7 @@ import {
 import { isServer, lockWord, nameOf, type Plan } from '../plan/plan.ts'
 import { firstToRollBack, isLeftBehind } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
-import { isAwaited, isReady, type NodeReport, nodeReport, type StateAt, stageText } from './node-reports.ts'
+import { isAwaited, isReady, type NodeReport, nodeReport, stageText } from './node-reports.ts'
 import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
 /** Starts the OS upgrade of the next machine. Always returns null, because no other operation has a lower priority. */

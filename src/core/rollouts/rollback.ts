@@ -2,12 +2,13 @@
  * Checks whether an OS rollback is safe. If Kubernetes is part of the OS image, a rollback may downgrade it, and an
  * older minor version may be unable to read the data in etcd.
  */
+
+import type { StateAt } from '../base/step.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { savedText } from '../os/os-problems.ts'
 import { isImageOf, type OsRollout } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { stepError } from '../plan/revisions.ts'
-import type { StateAt } from './node-reports.ts'
 
 /** Returns the Kubernetes versions of the reachable servers, if Kubernetes is part of the OS image. */
 export function servingVersions({ state, now }: StateAt, { settings, datastore }: Plan): string[] {

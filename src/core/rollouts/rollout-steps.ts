@@ -4,8 +4,8 @@
  * canaries for an image.
  */
 
-import type { Millis, NodeId } from '../base/ids.ts'
-import { log, type Step } from '../base/step.ts'
+import type { NodeId } from '../base/ids.ts'
+import { log, type StateAt, type Step } from '../base/step.ts'
 import { UPGRADE_ERROR_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
@@ -16,7 +16,7 @@ import { GUARDED_COMMAND_ERROR_MAX } from '../plan/command-rollout.ts'
 import { isServer, lockWord, nameOf, type Plan } from '../plan/plan.ts'
 import type { Rollout } from '../plan/rollout.ts'
 import { appsAwaited } from './apps-wait.ts'
-import type { StateAt } from './node-reports.ts'
+import type { RolloutStepTimes } from './state.ts'
 
 export interface RolloutStrategy {
   readonly rollout: Rollout
@@ -70,12 +70,6 @@ function othersFirst(plan: Plan, { next, rollout }: RolloutStrategy, areServers:
 }
 
 // --- detecting failures ------------------------------------------------------------------------------------
-
-/** The leader's record of when each machine's rollout step began, and when its current error first appeared. */
-export interface RolloutStepTimes {
-  readonly since: Map<NodeId, Millis>
-  readonly faulty: Map<NodeId, Millis>
-}
 
 export const startRolloutStepTimes = (): RolloutStepTimes => ({ since: new Map(), faulty: new Map() })
 

@@ -6,7 +6,8 @@ import { ownLock } from '../locks/permits.ts'
 import { bootsWantedImage, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { revisionOf, revisionsInUse, runsNewest } from '../plan/revisions.ts'
-import { isSameOrder, type ServingOrder } from '../serving/state.ts'
+import { isSameOrder } from '../serving/state.ts'
+import type { ServingOrder } from '../serving/types.ts'
 import type { NodeState } from '../state.ts'
 
 /**

@@ -1,11 +1,12 @@
 /** Validates new settings against the running versions and existing data. plan/revisions.ts has further checks. */
+
+import type { StateAt } from '../base/step.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { BOOTSTRAP_FLAGS, type BootstrapFlag, bootstrapValue } from '../kubernetes/bootstrap-flags.ts'
 import { etcdError } from '../kubernetes/releases.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isStepBack, revisionFor, revisionsInUse, stepError } from '../plan/revisions.ts'
-import type { StateAt } from './node-reports.ts'
 
 interface SettingsIssue {
   readonly message: string

@@ -4,7 +4,7 @@
  */
 
 import type { NodeId } from '../base/ids.ts'
-import { log, type Step } from '../base/step.ts'
+import { log, type StateAt, type Step } from '../base/step.ts'
 import { UPGRADE_DEADLINE_MS } from '../base/timing.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
@@ -15,7 +15,6 @@ import { newestSettings, revisionOf, serversLeft } from '../plan/revisions.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { joinSettingsOf } from '../plan/settings-to-join.ts'
-import type { StateAt } from './node-reports.ts'
 import { halt, haltForUnprepared, lastingError, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
 export function nextSettings(step: Step, plan: Plan): string | null {

@@ -1,9 +1,8 @@
 /** Maps each kind of rollout to its scheduling strategy. */
-import type { Step } from '../base/step.ts'
+import type { StateAt, Step } from '../base/step.ts'
 import type { Plan } from '../plan/plan.ts'
 import { type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import { commandRolloutStrategy } from './command-rollout.ts'
-import type { StateAt } from './node-reports.ts'
 import { imageStrategy } from './os-rollout.ts'
 import { forgetRolloutSteps, type RolloutStrategy, watchRolloutSteps } from './rollout-steps.ts'
 import { settingsStrategy } from './settings-rollout.ts'

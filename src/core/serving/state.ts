@@ -3,54 +3,14 @@
  * the host layer runs them twice: before the change, which gives the baseline, and after it. rollouts/serving-order.ts
  * decides when, and verdict.ts compares the results.
  */
-import * as z from 'zod'
 import type { NodeState } from '../state.ts'
-
-export interface ServingOrder {
-  /** The ID of the upgrade, settings change or command before and after which the machine's pod checks run. */
-  readonly change: string
-  readonly phase: 'before' | 'after'
-  /**
-   * True for an OS upgrade, which must wait until the results of the pre-upgrade health checks are saved to disk. Other
-   * updates proceed even if saving fails, so that a full disk cannot block a repair.
-   */
-  readonly isTrial: boolean
-  /** The revision of the Kubernetes settings that the pod checks test. Results for other revisions are ignored. */
-  readonly revision: number
-  /**
-   * The time limit for the health checks that run before a machine is changed. The change then proceeds anyway, because
-   * it may be the repair for a broken machine.
-   */
-  readonly baselineMs: number
-  /** How long the machine has to pass its health checks after an upgrade or other change. */
-  readonly deadlineMs: number
-}
-
-export interface ServingResult {
-  /** The first failed check with its cause, or null if the machine has passed. */
-  readonly failure: string | null
-  readonly isOverdue: boolean
-  /** The health checks that were skipped or gave no result, with their reasons. Null if there are none. */
-  readonly skipped: string | null
-}
-
-export type ServingEvent =
-  | { readonly kind: 'serving.baseline'; readonly change: string }
-  | { readonly kind: 'serving.result'; readonly order: ServingOrder; readonly result: ServingResult }
-  /**
-   * The result of periodically probing the Ingress on this server. `failure` is the error, or null if there is none.
-   */
-  | { readonly kind: 'serving.entry-point'; readonly failure: string | null }
-
-export interface ServingState {
-  readonly isEnabled: boolean
-  order: ServingOrder | null
-  /** The ID of the upgrade or other change for which this machine has finished its pre-change checks. */
-  baseline: string | null
-  /** The latest result of checking that this machine can run and expose pods. */
-  result: ServingResult | null
-  entryPointFailure: string | null
-}
+import {
+  type ServingEvent,
+  type ServingOrder,
+  type ServingReport,
+  type ServingState,
+  TEXT_MAX,
+} from './types.ts'
 
 export const startServing = (isEnabled: boolean): ServingState => ({
   isEnabled,
@@ -76,8 +36,6 @@ export function takeServingEvent({ serving }: NodeState, event: ServingEvent): v
 export const awaitsBaseline = ({ serving: { order, baseline } }: NodeState): boolean =>
   order?.phase === 'before' && baseline !== order.change
 
-const TEXT_MAX = 340
-
 /**
  * Returns why the machine has not yet passed its pod checks after a change. Null if it has, or if nothing was changed.
  */
@@ -90,17 +48,6 @@ export function servingFailure({ serving: { order, result } }: NodeState): strin
 
 export const overdueServingFailure = (state: NodeState): string | null =>
   state.serving.result?.isOverdue === true ? servingFailure(state) : null
-
-/** The state of a machine's checks that it can run and expose pods. The leader forwards it to the other machines. */
-export const servingReportSchema = z.object({
-  /** What the machine's rollout step is waiting for. */
-  waiting: z.string().max(TEXT_MAX).optional(),
-  /** The check that did not pass in time after the machine's last upgrade or other change, and why it failed. */
-  failed: z.string().max(TEXT_MAX).optional(),
-  skipped: z.string().max(TEXT_MAX).optional(),
-  isEntryPointDown: z.literal(true).optional(),
-})
-export type ServingReport = z.infer<typeof servingReportSchema>
 
 export const TAKING_BASELINE = 'the serving checks are recording what works before the change'
 

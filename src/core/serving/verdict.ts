@@ -1,6 +1,6 @@
 /** Compares a machine's pod and network checks before and after a change. Only what worked before has to work again. */
 import * as z from 'zod'
-import type { ServingResult } from './state.ts'
+import type { ServingResult } from './types.ts'
 
 /**
  * The checks that a machine can run and expose pods. Only the first failure is reported, so the most basic checks come

@@ -29,10 +29,9 @@ import { isDistributionReady } from '../datastore/distribution.ts'
 import { guardedCommandDecision } from '../guarded-commands/phase.ts'
 import { isPermitted, ownLock } from '../locks/permits.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
-import type { AddressFacts, AddressOrder } from '../plan/orders.ts'
 import type { MessageOf } from '../protocol.ts'
 import { servingFailure } from '../serving/state.ts'
-import type { NodeState } from '../state.ts'
+import type { AddressState, Fitness, NodeState } from '../state.ts'
 
 const isMajority = (state: NodeState, ids: ReadonlySet<NodeId>): boolean =>
   voteOutcome(jointConfigOf(state), ids) === 'won'
@@ -42,49 +41,6 @@ const GOES_DOWN = 0
 /** The priority of a running but unhealthy server in the election for the virtual IP. Its apps may still respond. */
 const IS_UP = 1
 const IS_HEALTHY = 2
-type Fitness = MessageOf<'address.ask'>['fitness']
-
-interface AddressPromise {
-  readonly to: NodeId
-  readonly until: Millis
-  readonly run: string
-  readonly asked: number
-  readonly fitness: Fitness
-  /** When the server for which the virtual IP is reserved first reported its current health (`fitness`). */
-  readonly since: Millis
-}
-
-export interface AddressState {
-  facts: AddressFacts | null
-  promise: AddressPromise | null
-  voters: readonly string[]
-  votersSince: Millis
-  /** The servers that granted this node the lease on the virtual IP, each with the time when it was last requested. */
-  readonly granted: Map<NodeId, Millis>
-  readonly taken: Set<NodeId>
-  heldUntil: Millis | null
-  /** When this node last requested the lease on the virtual IP. */
-  askedAt: Millis
-  askedAs: Fitness
-  void: Millis
-  /** The earliest time at which this server may try again to acquire the virtual IP. It does not delay renewals. */
-  askAt: Millis
-  /**
-   * The sequence number of the pending request to remove the virtual IP from this machine, or null if there is none.
-   */
-  dropping: number | null
-  /** When Kubernetes or etcd on this machine was last healthy. */
-  wellAt: Millis | null
-  /** Whether the daemon is stopping. */
-  leaves: boolean
-  /** The wall clock minus the monotonic clock at the last lease request. A jump in this offset reveals a suspend. */
-  wallOffsetMs: number
-  /** The server that last held the virtual IP, or null once that server has released it. */
-  holder: { readonly id: NodeId; readonly at: Millis } | null
-  /** When any server of this cluster last held the currently configured virtual IP. */
-  heldAt: Millis | null
-  order: AddressOrder
-}
 
 export const startAddress = (now: Millis): AddressState => ({
   facts: null,

@@ -2,11 +2,10 @@
 
 import type { HostProblem } from '../base/problem.ts'
 import { PLAIN_SETTINGS, SETTINGS, settingsWhere, writtenValue } from '../base/setting-keys.ts'
-import type { Settings } from '../base/settings.ts'
-import { writtenKeys } from '../base/settings.ts'
+import { type Settings, writtenKeys } from '../base/settings.ts'
 import { k3sDifferences } from '../kubernetes/settings.ts'
+import { settingsOf } from '../old-formats/plan.ts'
 import type { Plan } from '../plan/plan.ts'
-import { settingsOf } from '../plan/plan.ts'
 
 export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): HostProblem[] {
   const inPlan = settingsOf(plan)

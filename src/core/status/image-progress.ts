@@ -1,11 +1,12 @@
 /** Describes a machine's progress in an OS image rollout. */
 import type { NodeId } from '../base/ids.ts'
+import type { StateAt } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isLeftover } from '../os/os-phase.ts'
 import { osTargetText } from '../os/os-problems.ts'
 import { bootsWantedImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
 import { nameOf, type Plan, stageWord } from '../plan/plan.ts'
-import { nodeReport, type StateAt } from '../rollouts/node-reports.ts'
+import { nodeReport } from '../rollouts/node-reports.ts'
 
 export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): string {
   const known = nodeReport(view, plan, id)

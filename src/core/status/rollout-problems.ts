@@ -1,13 +1,13 @@
 /** Reports halted and paused rollouts, and what running rollouts are waiting for. */
 import type { NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
+import type { StateAt } from '../base/step.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { awaitsReboot, rebootHint } from '../guarded-commands/awaited-reboot.ts'
 import { imageRolloutCommandText, lostText, osTargetText, savedText } from '../os/os-problems.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import { appsAwaited, isAwaitedLong } from '../rollouts/apps-wait.ts'
-import type { StateAt } from '../rollouts/node-reports.ts'
 
 export const rolloutProblems = (view: StateAt, plan: Plan): HostProblem[] =>
   ROLLOUT_KINDS.flatMap((kind) => {

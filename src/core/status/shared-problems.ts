@@ -13,20 +13,8 @@ import { awaitedReboot } from '../guarded-commands/awaited-reboot.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import { entryPointProblems } from '../serving/problems.ts'
-import type { NodeState } from '../state.ts'
+import type { NodeState, SharedProblem, SharedProblemsState } from '../state.ts'
 import { excusedByShutdown } from './after-shutdown.ts'
-
-export type SharedProblem = NonNullable<MessageOf<'trouble'>['problem']>
-
-export interface SharedProblemsState {
-  readonly others: Map<
-    NodeId,
-    { readonly problem: SharedProblem; readonly inRecovery: boolean; readonly at: Millis }
-  >
-  /** The problem last sent to the peers, as JSON. Empty if there was no problem. */
-  told: string
-  tellAt: Millis
-}
 
 export const startSharedProblems = (now: Millis): SharedProblemsState => ({
   others: new Map(),

@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import type { Inferred } from '../../core/base/inferred.ts'
 import { appArchivesSchema } from '../../core/kubernetes/app-archives.ts'
-import { clusterSettingsSchema } from '../../core/plan/genesis.ts'
+import { clusterSettingsSchema } from '../../core/plan/cluster-settings.ts'
 import { boundedText, COMMAND_MS, get, IMAGE_MS, post, type RouteTable } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 import { backupSchema, takeoverSchema } from '../backups/api.ts'

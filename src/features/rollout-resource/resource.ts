@@ -1,6 +1,7 @@
 /** Defines the spec and status of Rollout, the custom resource that upgrades every machine's operating system. */
 import * as z from 'zod'
-import { DEFAULT_POLICY, VERSION_MAX, windowSchema } from '../../core/plan/os.ts'
+import { DEFAULT_POLICY } from '../../core/plan/os.ts'
+import { VERSION_MAX, windowSchema } from '../../core/plan/os-schema.ts'
 
 /** Matches an OS image reference: a URL with a digest, a container image, or a `ref:` for the OS's own upgrade tool. */
 const IMAGE =

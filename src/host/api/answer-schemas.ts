@@ -1,7 +1,7 @@
 /** Defines response schemas that several routes share, or that are too long to inline in routes.ts. */
 import * as z from 'zod'
 import { kubernetesSettingsSchema } from '../../core/kubernetes/settings.ts'
-import { clusterSettingsSchema } from '../../core/plan/genesis.ts'
+import { clusterSettingsSchema } from '../../core/plan/cluster-settings.ts'
 
 export const documentOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z.object({ apiVersion: z.literal('muster/v1'), ...shape })

@@ -8,7 +8,7 @@ import { surveySchema } from '../../core/generations/survey.ts'
 import { DEPARTURE_KINDS } from '../../core/membership/vetoes.ts'
 import { pastUpgradesSchema } from '../../core/os/repeated-upgrade.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
-import { osReleaseSchema } from '../../core/plan/os.ts'
+import { osReleaseSchema } from '../../core/plan/os-schema.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
 import { healthSchema } from '../../core/status/health.ts'
 import { historyEntrySchema, statusSchema } from '../../core/status/status.ts'
@@ -37,8 +37,7 @@ import {
   pathSchema,
   processSchema,
 } from './request-schemas.ts'
-import type { PartOf, RouteTable } from './route.ts'
-import { boundedText, get, IMAGE_MS, post } from './route.ts'
+import { boundedText, get, IMAGE_MS, type PartOf, post, type RouteTable } from './route.ts'
 
 /** The upload timeout. It allows for one chunk at 128 kbit/s, or for rereading a partial upload after a restart. */
 const PIECE_MS = 10 * 60_000

@@ -5,7 +5,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { errorText } from '../../core/base/error-text.ts'
-import type { ServingEvent, ServingOrder } from '../../core/serving/state.ts'
+import type { ServingEvent, ServingOrder } from '../../core/serving/types.ts'
 import {
   awaitedPods,
   type Baseline,

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { backOffMs } from '../../core/base/back-off.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import type { ServingOrder } from '../../core/serving/state.ts'
+import type { ServingOrder } from '../../core/serving/types.ts'
 import {
   baselineSchema,
   failed,
@@ -24,18 +24,15 @@ import { readJsonFile } from '../base/files/json.ts'
 import { readTextOrNull } from '../base/files/read.ts'
 import { type LocalControlPlane, withOwnApi } from '../distribution/control-plane.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
-import type { PeerCallHandler } from '../net/rpc/call.ts'
-import { handleCall, peerCall } from '../net/rpc/call.ts'
-import type { ClusterCaller } from '../net/rpc/collect.ts'
-import { itemsFrom, itemsFromAnyServer } from '../net/rpc/collect.ts'
+import { handleCall, type PeerCallHandler, peerCall } from '../net/rpc/call.ts'
+import { type ClusterCaller, itemsFrom, itemsFromAnyServer } from '../net/rpc/collect.ts'
 import { watchEntryPoint } from './entry-point-watch.ts'
 import { probeFromPod } from './pod-probes.ts'
 import { addressInSubnetOf, probeEntryPoint, probeTcp, probeVolumes, runningContainers } from './probes.ts'
 import { type CheckedMachine, RolloutChecks } from './rollout-checks.ts'
 import { isSandboxImage } from './sandbox-image.ts'
 import { type EntryPoint, findEntryPoint, type Survey, surveyNode, surveySchema } from './survey.ts'
-import type { TestPodRequest } from './test-pod.ts'
-import { testPodRequestSchema } from './test-pod.ts'
+import { type TestPodRequest, testPodRequestSchema } from './test-pod.ts'
 
 export interface ServingOptions
   extends LocalControlPlane,

@@ -3,7 +3,7 @@
  * own file because earlier releases reject a state file with an unknown key.
  */
 import { join } from 'node:path'
-import { type BootstrapLevels, bootstrapLevelsSchema } from '../../core/consensus/level.ts'
+import { type BootstrapLevels, bootstrapLevelsSchema } from '../../core/consensus/state.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 import { storeErrorOf } from './store-errors.ts'

@@ -16,7 +16,7 @@ import {
   type LeaderRecord,
   leaderRecordKey,
 } from '../../core/consensus/leader-record.ts'
-import type { BootstrapLevels } from '../../core/consensus/level.ts'
+import type { BootstrapLevels } from '../../core/consensus/state.ts'
 import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
@@ -24,9 +24,9 @@ import type { RecoverySurvey } from '../../core/generations/survey.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
-import type { SavedDowntime } from '../../core/membership/downtime.ts'
 import { resetMarkOf } from '../../core/membership/factory-reset.ts'
 import type { HardwareIds } from '../../core/membership/hardware-ids.ts'
+import type { SavedDowntime } from '../../core/membership/state.ts'
 import { nextDeadline, start, step } from '../../core/node.ts'
 import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
@@ -50,12 +50,18 @@ import type { OsOrder } from '../../core/plan/os.ts'
 import { type GenerationRoot, isServer, memberOf, type Plan } from '../../core/plan/plan.ts'
 import { settingsUnderWay } from '../../core/plan/revisions.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
-import type { Lacking } from '../../core/rollouts/apps-wait.ts'
-import type { ServingOrder } from '../../core/serving/state.ts'
+import type { Lacking } from '../../core/rollouts/state.ts'
+import type { ServingOrder } from '../../core/serving/types.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
 import { guarded } from '../../core/status/guard.ts'
-import type { ClusterMember } from '../../core/status/report.ts'
-import { clusterMembers, historyOf, otherMembers, shownProblem, statusOf } from '../../core/status/report.ts'
+import {
+  type ClusterMember,
+  clusterMembers,
+  historyOf,
+  otherMembers,
+  shownProblem,
+  statusOf,
+} from '../../core/status/report.ts'
 import { noteHostProblems } from '../../core/status/since.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { Bugs } from '../base/bugs.ts'

@@ -3,7 +3,7 @@
  * durations have their own file because earlier releases reject a state file with an unknown key.
  */
 import { join } from 'node:path'
-import { type SavedDowntime, savedDowntimeSchema } from '../../core/membership/downtime.ts'
+import { type SavedDowntime, savedDowntimeSchema } from '../../core/membership/state.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 

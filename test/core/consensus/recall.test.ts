@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import type { Statement } from '../../../src/core/base/codec.ts'
+import type { Statement } from '../../../src/core/base/crypto.ts'
 import { term } from '../../../src/core/base/ids.ts'
 import { RECALL_MS, RECALL_RETRY_MS } from '../../../src/core/base/timing.ts'
 import { type LeaderRecord, voteStatement } from '../../../src/core/consensus/leader-record.ts'

@@ -11,7 +11,7 @@ import {
   withoutHeartbeat,
 } from '../../../src/core/kubernetes/etcd-heartbeat.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { clusterSettingsSchema } from '../../../src/core/plan/genesis.ts'
+import { clusterSettingsSchema } from '../../../src/core/plan/cluster-settings.ts'
 
 const settingsOf = (distribution: ClusterSettings['distribution']): ClusterSettings => ({
   ...CLUSTER,

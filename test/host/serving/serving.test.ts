@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
-import type { ServingOrder, ServingResult } from '../../../src/core/serving/state.ts'
+import type { ServingOrder, ServingResult } from '../../../src/core/serving/types.ts'
 import { type Baseline, failed, PASSED, type WorkloadPod } from '../../../src/core/serving/verdict.ts'
 import { watchEntryPoint } from '../../../src/host/serving/entry-point-watch.ts'
 import { wholePodNetwork } from '../../../src/host/serving/pod-probes.ts'

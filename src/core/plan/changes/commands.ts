@@ -13,7 +13,7 @@ import {
   manifestsOf,
   sameKubernetes,
 } from '../../kubernetes/settings.ts'
-import { markInReason } from '../../old-formats/plan.ts'
+import { markInReason, settingsOf } from '../../old-formats/plan.ts'
 import { fromOldChange, withOldFailoverOf } from '../../old-formats/settings.ts'
 import {
   backupError,
@@ -38,7 +38,6 @@ import {
   nameOf,
   type Plan,
   revokedWithSecrets,
-  settingsOf,
 } from '../plan.ts'
 import { kubernetesChangeError, restartError, settingsUnderWay } from '../revisions.ts'
 import { snapshotToTake } from '../rollback-restore.ts'

@@ -9,11 +9,11 @@ import {
   isHeartbeatUserDefined,
   withHeartbeat,
 } from '../../kubernetes/etcd-heartbeat.ts'
+import { settingsOf } from '../../old-formats/plan.ts'
 import { withOldHeartbeat } from '../../old-formats/settings.ts'
-import { clusterSettingsSchema } from '../genesis.ts'
+import { clusterSettingsSchema } from '../cluster-settings.ts'
 import { isOsUnderWay } from '../os.ts'
 import type { NextPlan, Plan } from '../plan.ts'
-import { settingsOf } from '../plan.ts'
 import { settingsUnderWay } from '../revisions.ts'
 import { changeKubernetes } from './settings-rollout.ts'
 

@@ -6,7 +6,7 @@
  *     any ──▶ aborted                                    an operator aborted it
  */
 import type { NodeId } from '../../base/ids.ts'
-import { FAILED_MAX } from '../os.ts'
+import { FAILED_MAX } from '../os-schema.ts'
 import { type NextPlan, nameOf, type Plan } from '../plan.ts'
 import { withNewest } from '../revisions.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf, storeRollout } from '../rollout.ts'

@@ -4,7 +4,7 @@ import { encode, sameBytes } from '../../../core/base/codec.ts'
 import { type SettingName, settingsWhere } from '../../../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import { appArchivesSchema } from '../../../core/kubernetes/app-archives.ts'
-import { clusterSettingsSchema } from '../../../core/plan/genesis.ts'
+import { clusterSettingsSchema } from '../../../core/plan/cluster-settings.ts'
 
 export const setupSchema = z.object({
   settings: clusterSettingsSchema,

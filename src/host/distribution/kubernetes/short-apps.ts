@@ -1,7 +1,7 @@
 /** Finds the apps that are missing ready replicas. A rollout waits for them (core/rollouts/apps-wait.ts). */
 
 import * as z from 'zod'
-import type { Lacking } from '../../../core/rollouts/apps-wait.ts'
+import type { Lacking } from '../../../core/rollouts/state.ts'
 import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
 import { listObjects, type Requests } from './objects.ts'
 import type { ReadReplicatedVolumes } from './replicated-volumes.ts'

@@ -1,6 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { type ImageOrigin, originIn, osReleaseSchema } from '../../../../src/core/plan/os.ts'
+import { type ImageOrigin, originIn } from '../../../../src/core/plan/os.ts'
+import { osReleaseSchema } from '../../../../src/core/plan/os-schema.ts'
 import { pinBranch } from '../../../../src/host/os/engines/ostree.ts'
 import type { SlotKind } from '../../../../src/host/os/slot-settings.ts'
 import { fetchForSystem } from '../../../../src/host/os/sources/fetch-image.ts'

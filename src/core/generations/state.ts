@@ -1,0 +1,43 @@
+/** The part of a node's state that belongs to cluster generations and quorum recovery. */
+import type { Digest, Millis, NodeId } from '../base/ids.ts'
+import type { GenerationRoot } from '../plan/plan.ts'
+import type { MessageOf } from '../protocol.ts'
+import type { ClusterGeneration, GenerationProof, GenerationStart } from './generation.ts'
+
+export interface NextGeneration {
+  readonly id: Digest
+  readonly era: ClusterGeneration
+  readonly proof: GenerationProof
+}
+
+export interface GenerationsState {
+  /** The disaster recoveries that peers have announced, and that wait for `muster recover` on this node. */
+  readonly next: Map<Digest, NextGeneration>
+  /** The peers in other cluster generations, with the times when each was first and last seen there. */
+  readonly others: Map<NodeId, { readonly era: Digest; readonly since: Millis; readonly at: Millis }>
+  readonly talkAt: Map<NodeId, Millis>
+  /** When to tell the other surviving servers again that `muster recover` was confirmed on this server. */
+  tellAt: Millis
+}
+
+export type SurveyAnswer = Omit<MessageOf<'survey.word'>, 'kind' | 'era'>
+
+export interface SurveyRequest {
+  readonly request: string
+  readonly from: string | null
+  readonly by: GenerationStart['by']
+  readonly until: Millis
+}
+
+export interface Draft {
+  readonly era: ClusterGeneration
+  readonly root: GenerationRoot
+  /** True if this disaster recovery is needed because muster has no leader. It is cancelled if a leader is elected. */
+  readonly isForPlan: boolean
+}
+
+export interface RecoverState {
+  asked: SurveyRequest[]
+  readonly words: Map<NodeId, SurveyAnswer>
+  readonly drafts: Map<Digest, Draft>
+}

@@ -1,0 +1,61 @@
+/** The part of a node's state that belongs to gossip. */
+import type { Millis, NodeId } from '../base/ids.ts'
+import type { SignedRecord } from '../base/record.ts'
+
+export interface KnownRecord {
+  readonly signed: SignedRecord
+  /** When this node first received this version of the peer's gossip record. */
+  readonly advancedAt: Millis
+  /** The hash that determines the order in which nodes propose a new cluster. It is cached for speed. */
+  readonly rank: string
+}
+
+/** A hash bucket of gossip records. All nodes assign a record to the same bucket, so they can compare buckets. */
+export interface RecordBucket {
+  readonly seqs: Map<NodeId, number>
+  /** The cached hash of the gossip records, or null if it must be recomputed. */
+  digest: string | null
+}
+
+export interface RecordStore {
+  readonly records: Map<NodeId, KnownRecord>
+  digest: string | null
+  parts: readonly RecordBucket[] | null
+}
+
+export interface CloneState {
+  provenAt: Millis | null
+  /** Other nodes that appear to be running on two machines. */
+  readonly others: Map<NodeId, OlderSession>
+  /** The addresses that this node advertised before it restarted. They are dialled to detect a cloned machine. */
+  earlier: { readonly addresses: readonly string[]; readonly at: Millis } | null
+}
+
+/** A peer's daemon process that still gossips although a newer process with the same node key has started. */
+interface OlderSession {
+  readonly session: string
+  readonly seq: number
+  readonly times: number
+  readonly at: Millis
+}
+
+export interface GossipState extends RecordStore {
+  /** The sequence number of this node's own gossip record. */
+  seq: number
+  renewAt: Millis
+  roundAt: Millis
+  askedAt: Millis
+  /** Counts gossip record updates, so that callers can detect changes cheaply. */
+  changes: number
+  /** Counts the restarts and endpoint changes of members, so that callers can tell when to reconfigure WireGuard. */
+  moves: number
+  /**
+   * The ID of another daemon process that has gossiped with this node's key. A single message may date from before a
+   * restart, but a second update from that process proves that this machine was cloned.
+   */
+  outbid: string | null
+  /** When a new node was last discovered. Bootstrap waits `settleMs` from this time for further nodes. */
+  newcomerAt: Millis
+  /** Recently restarted nodes, with the time when this node learned of each restart. */
+  readonly ranAnew: Map<NodeId, Millis>
+}

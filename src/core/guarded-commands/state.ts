@@ -1,0 +1,29 @@
+/** The part of a node's state that belongs to guarded commands. */
+import type { Millis, NodeId } from '../base/ids.ts'
+
+export interface GuardedCommandState {
+  /**
+   * The pending request of `muster run` to start its command. The command's process waits until the servers approve.
+   */
+  asking: (CommandStartRequest & { readonly until: Millis }) | null
+  /** When a command last asked to use this node's disruption lock. A lock that stays unused is released. */
+  wanted: { readonly attempt: number; readonly at: Millis } | null
+  waitsSince: { readonly attempt: number; readonly at: Millis } | null
+  over: number | null
+  /** When the `muster run` command exited, if it should reboot the machine and the reboot has not happened yet. */
+  ended: { readonly attempt: number; readonly at: Millis } | null
+  wellSince: Millis | null
+  verdict: { readonly attempt: number; readonly fault: string | null } | null
+}
+
+export interface CommandStartRequest {
+  readonly kind: 'errand.begin'
+  readonly request: string
+  readonly attempt: number
+  /** Identifies the command's process, even across a restart of the daemon. */
+  readonly process: string
+  readonly reboots: boolean
+}
+
+/** The waiting nodes, in the order of their first request. */
+export type GuardedCommandQueue = Map<NodeId, { at: Millis; readonly acceptDowntime: boolean }>

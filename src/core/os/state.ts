@@ -1,0 +1,22 @@
+/** The part of a node's state that belongs to OS upgrades. */
+import type { Millis } from '../base/ids.ts'
+import type { LastingCondition } from '../locks/state.ts'
+import type { OsFacts } from '../plan/os.ts'
+
+export interface OsState {
+  /** The state of this machine's A/B OS slots. Null if it has none, or if they have not been read yet. */
+  facts: OsFacts | null
+  /** True once the host layer has confirmed that the machine has no A/B slots. */
+  slotless: boolean
+  trialSince: Millis | null
+  wellSince: Millis | null
+  /** When muster last requested this machine's reboot for an OS upgrade, and the ID of that rollout step. */
+  goesDown: { readonly attempt: number; readonly at: Millis } | null
+  /** How long this node has been without a leader. It is tracked only while a new OS image is being test-booted. */
+  leaderless: LastingCondition | null
+  datastoreLeaderless: LastingCondition | null
+  /**
+   * When this machine began to roll back its OS without the servers' approval. Cleared if no reboot follows in time.
+   */
+  selfRollbackAt: Millis | null
+}

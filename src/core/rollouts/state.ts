@@ -1,0 +1,43 @@
+/** The part of a node's state that belongs to rollouts. */
+import type { Millis, NodeId } from '../base/ids.ts'
+
+export interface Lacking {
+  /** The apps and volumes that lack replicas, or null if the Kubernetes API did not answer. */
+  readonly short: readonly string[] | null
+  /**
+   * The volume replicas that are being rebuilt. A rollout waits for them without a timeout, because copying can take
+   * hours. An operator can skip the wait by pausing and resuming the rollout between two machines.
+   */
+  readonly rebuilding?: readonly string[]
+}
+
+/** The leader's record of which apps one rollout is waiting for. */
+export interface AppsWait {
+  readonly number: number
+  /**
+   * The apps that the rollout does not wait for, because they were not ready when it began or was resumed. `next` means
+   * that they have not been queried yet, and null that the list was lost when the leader changed.
+   */
+  excused: readonly string[] | 'next' | null
+  /** Set while a running rollout is between two machines, where it waits for the apps to become ready again. */
+  gap: {
+    readonly moved: number
+    readonly since: Millis
+    /** When the pending query for unready apps was sent, or null if no query is pending. */
+    askedAt: Millis | null
+    askAt: Millis
+    /** The apps and volumes that still lack replicas, or null until the first query is answered. */
+    short: readonly string[] | null
+    /**
+     * The volume replicas that were last seen rebuilding. The rollout keeps waiting for them if the Kubernetes API
+     * stops responding, because the disk load of a rebuild can stall the API.
+     */
+    rebuilding: readonly string[]
+  } | null
+}
+
+/** The leader's record of when each machine's rollout step began, and when its current error first appeared. */
+export interface RolloutStepTimes {
+  readonly since: Map<NodeId, Millis>
+  readonly faulty: Map<NodeId, Millis>
+}
