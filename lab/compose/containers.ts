@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import * as z from 'zod'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { type Identity, loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
+import type { Identity } from '../../src/host/state/identity/crypto.ts'
+import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 
 const COMPOSE_FILE = join(import.meta.dirname, '../compose.yaml')
 /** The override file for k3s. */

@@ -4,7 +4,7 @@ import * as z from 'zod'
 import type { DistributionKind } from '../../core/base/settings.ts'
 import { FILE_NAME_PATTERN, k3sVersion } from '../../core/kubernetes/settings.ts'
 import { shown } from '../config-error.ts'
-import { externalDbError } from '../local/external-db.ts'
+import { externalDbError } from '../local/addresses.ts'
 import { withoutQuotes } from '../reading/shell-words.ts'
 import {
   absolutePath,

@@ -1,40 +1,10 @@
 /** Reads the key `address`: the cluster's virtual IP address, which one healthy server holds at a time. */
 import { isIP } from 'node:net'
-import ipaddr from 'ipaddr.js'
 import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
-import { shown } from '../config-error.ts'
-import { checked } from '../reading/values.ts'
 import { flagValue } from './argument-checks.ts'
 import type { KubernetesInputs } from './k3s.ts'
 import { K0S_RANGES, KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
-
-/**
- * The schema of the cluster's virtual IP. A prefix length such as /24 is accepted but dropped, because each server
- * takes the subnet from its own network interface.
- */
-export const addressKey = () =>
-  checked('an IP address', addressError).transform((value) => ipaddr.parse(withoutPrefix(value)).toString())
-
-const withoutPrefix = (value: string): string =>
-  ipaddr.isValidCIDR(value) ? value.replace(/\/\d+$/, '') : value
-
-function addressError(value: string): string | null {
-  if (!isShareable(withoutPrefix(value)))
-    return `must be a free IP address on the LAN, such as 192.168.1.10, not ${shown(value)}`
-  if (!value.includes('/')) return null
-  const [address, bits] = ipaddr.parseCIDR(value)
-  const family = address.kind() === 'ipv4' ? ipaddr.IPv4 : ipaddr.IPv6
-  const isRange = bits < address.toByteArray().length * 8 - 1
-  return isRange && family.networkAddressFromCIDR(value).toString() === address.toString()
-    ? `is the whole network ${value}: write one free address in it, without /${bits}`
-    : null
-}
-
-/** Whether the value is a unicast IP address that other machines can reach. */
-const isShareable = (value: string): boolean =>
-  isIP(value) !== 0 &&
-  ['private', 'unicast', 'uniqueLocal', 'carrierGradeNat', 'reserved'].includes(ipaddr.parse(value).range())
 
 interface Cluster {
   readonly kind: DistributionKind

@@ -12,10 +12,10 @@ import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { isRecord } from '../../host/base/files/json.ts'
 import { argumentError, variableError } from '../cluster/argument-checks.ts'
 import { shown } from '../config-error.ts'
-import { externalDbError } from '../local/external-db.ts'
+import { externalDbError } from '../local/addresses.ts'
 import { holdsToken } from '../reading/secrecy.ts'
 import { splitShellWords } from '../reading/shell-words.ts'
-import type { KairosArguments, KairosEntry, KairosK3s, Warn } from './kairos.ts'
+import type { KairosArguments, KairosEntry, KairosK3s, Warn } from './types.ts'
 
 const isScalar = (value: unknown): value is string | number | boolean =>
   typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean'

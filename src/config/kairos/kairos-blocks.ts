@@ -12,14 +12,8 @@ import {
 import type { ConfigDocument } from '../reading/document.ts'
 import { suggestion } from '../reading/suggestion.ts'
 import { numberOf } from '../reading/values.ts'
-import {
-  emptyDraft,
-  isEmptyOrFalse,
-  KAIROS_BLOCKS,
-  KAIROS_SYNONYMS,
-  KAIROS_TABLE,
-  type KairosDraft,
-} from './kairos.ts'
+import { emptyDraft, isEmptyOrFalse, KAIROS_BLOCKS, KAIROS_SYNONYMS, KAIROS_TABLE } from './kairos.ts'
+import type { KairosDraft } from './types.ts'
 
 interface LocatedValue {
   readonly value: unknown

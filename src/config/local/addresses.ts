@@ -41,3 +41,10 @@ export function listenError(text: string): string | null {
     ? `must be an IP address of this machine, not ${shown(text)}`
     : null
 }
+
+const DATASTORES = /^(mysql|postgres|postgresql|https?|nats):\/\/./
+
+export function externalDbError(value: string): string | null {
+  if (value === '' || value.split(',').every((part) => DATASTORES.test(part.trim()))) return null
+  return 'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)'
+}

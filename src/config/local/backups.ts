@@ -3,16 +3,16 @@
  * they also work while other members run older muster releases.
  */
 import { statSync } from 'node:fs'
-import ipaddr from 'ipaddr.js'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
-import { possibleBuckets, regionIn } from '../../host/base/s3/s3-address.ts'
+import { regionIn } from '../../host/base/s3/s3-address.ts'
 import { keysWarning } from '../../host/base/s3/s3-keys.ts'
 import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile } from '../reading/config-files.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { absolutePath, checked, duration, text, trueOrFalse, whole } from '../reading/values.ts'
+import { whole } from '../reading/values.ts'
+import { DAY_MS } from './backup-keys.ts'
 
 export interface BackupSettings {
   /** The backup schedule, or null if none is configured. */
@@ -37,46 +37,6 @@ const BACKUP_DEFAULTS = {
   /** Most S3 providers other than AWS accept this region. */
   region: 'us-east-1',
 } as const
-
-const DAY_MS = 86_400_000
-const INTERVAL_MIN_MS = 60_000
-const TIME_OF_DAY = /^([01]\d|2[0-3]):([0-5]\d)$/
-
-export const backupKeys = () => ({
-  every: duration(30 * DAY_MS, '720h', 'never').refine((ms) => ms === 0 || ms >= INTERVAL_MIN_MS, {
-    error: 'must be at least a minute, or 0s for no schedule',
-  }),
-  at: checked('a time of day such as 03:00', (value) =>
-    TIME_OF_DAY.test(value) ? null : 'must be a time of day in UTC, such as 03:00',
-  ).transform((value) => {
-    const [hours = 0, minutes = 0] = value.split(':').map(Number)
-    return (hours * 60 + minutes) * 60_000
-  }),
-  keep: whole(1, 100),
-  folder: absolutePath,
-  drill: trueOrFalse,
-  s3: checked('a URL', addressError),
-  s3_region: text('the name of a region'),
-  s3_credentials_file: text('the name of a file'),
-})
-
-function addressError(value: string): string | null {
-  if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isBucketUrl(value))
-    return 'is not the URL of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25'
-  const host = new URL(value).hostname.replace(/^\[|\]$/g, '')
-  const isLinkLocal = ipaddr.isValid(host) && ipaddr.process(host).range() === 'linkLocal'
-  return isLinkLocal
-    ? 'has a link-local host: such addresses belong to services of the machine or the cloud, not to S3'
-    : null
-}
-
-function isBucketUrl(address: string): boolean {
-  try {
-    return possibleBuckets(address).length > 0
-  } catch {
-    return false
-  }
-}
 
 export function readBackups({ muster, errors, warnings }: SectionInputs): BackupSettings {
   const {

@@ -4,9 +4,8 @@ import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { checked, oneOf, text } from '../reading/values.ts'
+import { EVENT_FORMATS } from './event-keys.ts'
 
-export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
 export type EventFormat = (typeof EVENT_FORMATS)[number]
 
 export interface EventSettings {
@@ -17,26 +16,9 @@ export interface EventSettings {
   readonly format: EventFormat
 }
 
-const URL_MAX = 2_048
 const KEY_BYTES_MAX = 4_096
 /** The minimum length of the signing key. Shorter keys could be guessed. */
 const KEY_MIN = 16
-
-export const eventKeys = () => ({
-  webhook: checked('an http or https URL', webhookError),
-  key_file: text('a path'),
-  format: oneOf(EVENT_FORMATS, 'json, ntfy or slack'),
-})
-
-function webhookError(value: string): string | null {
-  if (value.length > URL_MAX) return `has more than ${URL_MAX} characters`
-  const url = URL.canParse(value) ? new URL(value) : null
-  if (url === null || !['http:', 'https:'].includes(url.protocol))
-    return 'must be a URL that begins with https:// or http://'
-  return url.username === '' && url.password === ''
-    ? null
-    : 'must not contain a user name or password: events are signed with the key in key_file'
-}
 
 export function readEvents(inputs: SectionInputs): EventSettings | null {
   const { muster, errors } = inputs

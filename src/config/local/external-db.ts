@@ -9,14 +9,9 @@ import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { bareValue, withoutComments } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
+import { externalDbError } from './addresses.ts'
 
 const BYTES_MAX = 4_096
-const DATASTORES = /^(mysql|postgres|postgresql|https?|nats):\/\/./
-
-export function externalDbError(value: string): string | null {
-  if (value === '' || value.split(',').every((part) => DATASTORES.test(part.trim()))) return null
-  return 'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)'
-}
 
 export interface ExternalDbInputs {
   readonly muster: MergedConfig

@@ -1,17 +1,13 @@
 /** Reads the machine-local OS upgrade settings under `muster.os:`. */
 import { accessSync, constants } from 'node:fs'
-import ipaddr from 'ipaddr.js'
-import * as z from 'zod'
 import { Secret } from '../../core/base/secret.ts'
-import { parseSigningKey } from '../../host/os/images/minisign.ts'
 import { parseReference, type RegistrySettings } from '../../host/os/images/registry/reference.ts'
-import { type HealthSettings, SLOT_KINDS, type SlotsSettings } from '../../host/os/slot-settings.ts'
+import type { HealthSettings, SlotsSettings } from '../../host/os/slot-settings.ts'
 import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
 import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { absolutePath, checked, duration, item, oneOf, text, trueOrFalse, wants } from '../reading/values.ts'
 import { dockerPassword, type Login } from './docker-login.ts'
 
 export interface OsSettings extends SlotsSettings {
@@ -38,55 +34,7 @@ const OS_DEFAULTS = {
   drainTimeoutMs: 5 * 60_000,
 } as const
 
-const HEALTH_MAX_MS = 600_000
-/** The maximum drain timeout. It must be less than the time allowed for upgrading one machine (OS_ROLLOUT_STEP_MS). */
-const DRAIN_MAX_MS = 900_000
 const PASSWORD_BYTES_MAX = 64 * 1024
-
-export function osKeys() {
-  const host = checked('the host of a registry', (value) =>
-    parseReference(`${value}/any/image`)?.repository === 'any/image' && !value.includes('/')
-      ? null
-      : 'is not the host of a registry, such as registry.example.org:5000',
-  )
-
-  const mirror = checked('the host of a mirror', (value) =>
-    parseReference(`${value}/any/image`)?.registry === value.split('/')[0]
-      ? null
-      : 'is not a mirror, such as mirror.example.org:5000, or mirror.example.org/docker-hub if its images are under a path',
-  )
-
-  const registry = item({
-    host,
-    mirror,
-    username: text('a name'),
-    password_file: text('a path'),
-    ca_file: absolutePath,
-  })
-
-  return {
-    slots: oneOf(['auto', ...SLOT_KINDS], `auto or one of ${SLOT_KINDS.join(', ')}`),
-    exec: absolutePath,
-    talos_node: checked('an IP address', (value) => (ipaddr.isValid(value) ? null : 'is not an IP address')),
-    keys: z
-      .array(
-        checked('a public key of minisign', (value) =>
-          parseSigningKey(value) === null ? 'is not a minisign public key, which begins with RW' : null,
-        ),
-        wants('a list of public keys'),
-      )
-      .max(16, 'has more than 16 items'),
-    health: z
-      .array(text('a command').max(4_096, wants('a command')), wants('a list of commands'))
-      .max(16, 'has more than 16 items'),
-    health_timeout: duration(HEALTH_MAX_MS, '10m'),
-    drain_timeout: duration(DRAIN_MAX_MS, '15m'),
-    accept_downtime: trueOrFalse,
-    only_muster_reboots: trueOrFalse,
-    kubernetes: trueOrFalse,
-    registries: z.array(registry, wants('a list of registries')).max(32, 'has more than 32 items'),
-  }
-}
 
 export function readOs(inputs: SectionInputs): OsSettings {
   const { os: configured } = inputs.muster.values

@@ -9,12 +9,12 @@ import { DISCOVERY_MS, FAILOVER_AFTER_MAX_MS } from '../../core/base/timing.ts'
 import { isRecord } from '../../host/base/files/json.ts'
 import { distributionKeys } from '../cluster/distribution.ts'
 import { cidrError } from '../cluster/mesh-range.ts'
-import { addressKey } from '../cluster/shared-address.ts'
+import { addressKey } from '../cluster/shared-addre-keys.ts'
 import { shown } from '../config-error.ts'
 import { listenError, peerError, relayAddressError, rendezvousError } from '../local/addresses.ts'
-import { backupKeys } from '../local/backups.ts'
-import { eventKeys } from '../local/events.ts'
-import { osKeys } from '../local/os.ts'
+import { backupKeys } from '../local/backup-keys.ts'
+import { eventKeys } from '../local/event-keys.ts'
+import { osKeys } from '../local/os-keys.ts'
 import {
   absolutePath,
   checked,

@@ -1,25 +1,7 @@
 /** Detects user data that needs preprocessing by cloud-init, such as MIME messages and Jinja templates. */
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type ConfigIssue, locationText } from '../config-error.ts'
-import type { ConfigDocument } from './document.ts'
-
-type Cause = readonly [message: string, hint: string]
-
-export const isTemplate = (text: string): boolean => /^## *template: *jinja/i.test(text)
-
-const OWN_FILE = 'let cloud-init write muster’s part into /etc/muster/muster.yaml, with write_files'
-
-/** Returns an error if a configuration file is a MIME message or a Jinja template, which only cloud-init can read. */
-export function otherForm(text: string): Cause | null {
-  if (/^Content-Type: *multipart\//im.test(text.split('\n\n', 1)[0] ?? ''))
-    return [
-      'is a multipart MIME message, which muster cannot read',
-      `name a file with only the part that begins with #cloud-config, or ${OWN_FILE}`,
-    ]
-  if (isTemplate(text) || /^\s*\{%/m.test(text))
-    return ['is a Jinja template, which muster does not fill in', `specify the rendered file, or ${OWN_FILE}`]
-  return null
-}
+import { type ConfigDocument, OWN_FILE } from './document.ts'
 
 export function templateWarnings(document: ConfigDocument): HostProblem[] {
   if (!document.isTemplate) return []

@@ -6,9 +6,9 @@
 import * as z from 'zod'
 import type { KubernetesApi, KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
 import { CORDONED } from '../../host/distribution/kubernetes/nodes/drain.ts'
-import { listObjects } from '../../host/distribution/kubernetes/objects.ts'
-import { deletePod, isDrainable } from '../../host/distribution/kubernetes/pods.ts'
-import { volumesToDetach } from './attachments.ts'
+import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { claimsOf, deletePod, isDrainable, mapPods } from '../../host/distribution/kubernetes/pods.ts'
+import { readVolumes } from '../../host/observe/health/read-workloads.ts'
 
 /** Marks a Node that a shutdown cordoned. The value is `on` if the machine took part, and `absent` otherwise. */
 export const SHUT_DOWN = 'muster.dev/shutdown'
@@ -95,4 +95,28 @@ export async function startApps(api: KubernetesApi, marked: readonly KubernetesN
       }),
     ),
   )
+}
+
+const attachmentSchema = z.object({
+  spec: z.object({ nodeName: z.string(), source: z.object({ persistentVolumeName: z.string().optional() }) }),
+})
+
+/**
+ * Lets a shutdown wait until volumes are detached. Storage such as Longhorn detaches a volume a few seconds after its
+ * pod has stopped, and would mark the replicas as failed if their machines powered off before that.
+ *
+ * Counts the volumes that are still attached to these machines, except those that a running pod uses.
+ */
+export async function volumesToDetach(api: Requests, machines: readonly string[]): Promise<number> {
+  const all = await listObjects(api, '/apis/storage.k8s.io/v1/volumeattachments', attachmentSchema)
+  const attached = all.filter(({ spec }) => machines.includes(spec.nodeName))
+  if (attached.length === 0) return 0
+  const claims = new Map((await readVolumes(api)).map(({ name, claim }) => [name, claim]))
+  const mounted = await mapPods(api, {}, (pod) =>
+    pod.status.phase === 'Running' ? claimsOf(pod).map((claim) => `${pod.spec.nodeName} ${claim}`) : [],
+  )
+  const used = new Set(mounted.flat())
+  return attached.filter(
+    ({ spec }) => !used.has(`${spec.nodeName} ${claims.get(spec.source.persistentVolumeName ?? '')}`),
+  ).length
 }

@@ -1,12 +1,11 @@
 /** Implements the API requests that need more than a single call to a daemon component. */
 
 import * as z from 'zod'
-import type { Artefact } from '../../core/file-sources.ts'
-import { artefactSchema } from '../../core/file-sources.ts'
+import { type Artefact, artefactSchema } from '../../core/file-sources.ts'
 import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { DatastoreError } from '../distribution/datastore-problems.ts'
-import type { Distribution } from '../distribution/distribution.ts'
+import type { Distribution } from '../distribution/reconciler/reconciler.ts'
 import { ContentError } from '../downloads/errors.ts'
 import { peerCall } from '../net/rpc/call.ts'
 import { itemFrom } from '../net/rpc/collect.ts'

@@ -29,7 +29,7 @@ import {
   type Routes,
   serve,
 } from './routing.ts'
-import type { DaemonParts, DaemonView } from './view.ts'
+import type { DaemonParts } from './view.ts'
 
 /** The handlers of the API routes that are implemented by the daemon instead of in this file. */
 export type DaemonHandlers = Omit<Handlers<typeof ROUTES>, keyof ReturnType<typeof handlersOver>>
@@ -133,3 +133,5 @@ const NO_PLAN: ErrorDocument['error'] = {
   message: 'this node is not in a cluster yet',
   hint: '`muster status` shows what this node is waiting for',
 }
+
+export type DaemonView = DaemonParts & DaemonHandlers

@@ -2,7 +2,6 @@
  * Defines the permission table that docs/security.md shows, and enforces it for remote API requests. Cluster commands,
  * including those from the local socket, are authorized separately in core/plan/command-authority.ts.
  */
-import type { Route } from './route.ts'
 
 /** Whether an action is allowed. `signed` allows it only with an operator's signature on each command. */
 type Right = 'yes' | 'signed' | 'no'
@@ -108,7 +107,10 @@ export interface AccessDenied {
 }
 
 /** Returns why a remote client may not use a route, or null if it may. Unknown routes are always denied. */
-export function whyRemoteDenied(caller: RemoteCaller, route: Route | undefined): AccessDenied | null {
+export function whyRemoteDenied(
+  caller: RemoteCaller,
+  route: { readonly may: PermissionName } | undefined,
+): AccessDenied | null {
   const permission = route && PERMISSIONS[route.may]
   if (permission !== undefined && permission[caller] !== 'no') return null
   const isForOperators = permission !== undefined && permission.operator !== 'no'
@@ -125,7 +127,11 @@ export function whyRemoteDenied(caller: RemoteCaller, route: Route | undefined):
 }
 
 /** Whether a request lacks the operator signature that its route requires. It does not verify a signature. */
-export const isUnsigned = (caller: RemoteCaller, route: Route, request: unknown): boolean =>
+export const isUnsigned = (
+  caller: RemoteCaller,
+  route: { readonly may: PermissionName },
+  request: unknown,
+): boolean =>
   PERMISSIONS[route.may][caller] === 'signed' &&
   !(request instanceof Object && 'operator' in request && request.operator)
 

@@ -8,12 +8,9 @@ import type { ClusterHealth } from '../../core/status/health.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { LogEvent } from '../base/log/log.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
-import type { DaemonHandlers } from './handlers.ts'
 import type { ApiIssuer } from './request-schemas.ts'
 import type { AnswerOf, RequestOf } from './routes.ts'
 import type { BoundRoute } from './routing.ts'
-
-export type DaemonView = DaemonParts & DaemonHandlers
 
 export type PlanSettings = Readonly<Omit<AnswerOf<'settings'>, 'apiVersion'>>
 export type TakenFile = AnswerOf<'takeFile'>

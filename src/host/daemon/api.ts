@@ -11,12 +11,12 @@ import {
   withDowntime,
   withRefusal,
 } from '../api/daemon-requests.ts'
+import type { DaemonView } from '../api/handlers.ts'
 import { trackPreviousSettings } from '../api/previous-settings.ts'
 import { credentialsOf } from '../api/remote/certificate.ts'
 import { startRemoteApi } from '../api/remote/https-server.ts'
 import { type LocalApiServer, startLocalApi } from '../api/server.ts'
 import { spreadManifest } from '../api/spread-manifests.ts'
-import type { DaemonView } from '../api/view.ts'
 import { stackOf } from '../base/as-error.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { startHealthPoller } from '../observe/health/health-poller.ts'

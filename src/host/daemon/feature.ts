@@ -4,37 +4,43 @@ import type { NodeConfig } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
+import type { Token } from '../../core/base/token.ts'
 import type { Disruption, Veto } from '../../core/membership/vetoes.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import type { ShutdownRecord } from '../../core/shutdown/order.ts'
+import type { StandIn } from '../../core/state.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
+import type { DaemonView } from '../api/handlers.ts'
 import type { KeyCredentials } from '../api/remote/certificate.ts'
 import type { BoundRoute } from '../api/routing.ts'
-import type { DaemonView } from '../api/view.ts'
 import type { Clock } from '../base/clock.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
-import type { Distribution } from '../distribution/distribution.ts'
 import type { ReadReplicatedVolumes } from '../distribution/kubernetes/replicated-volumes.ts'
+import type { Distribution } from '../distribution/reconciler/reconciler.ts'
 import type { Content } from '../downloads/content.ts'
 import type { OriginOptions } from '../downloads/origin.ts'
 import type { Mesh } from '../net/mesh/mesh.ts'
-import type { Network } from '../net/p2p/network.ts'
+import type { TokenHistory } from '../net/p2p/admission/token-history.ts'
+import type { Network } from '../net/p2p/types.ts'
 import type { PeerCallHandler } from '../net/rpc/call.ts'
 import type { PeerClient } from '../net/rpc/peers.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
 import type { FeatureGauge } from '../observe/metrics/state-metrics.ts'
 import type { OfferOptions } from '../os/sources/image-offer.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
-import type { DaemonContext } from './context.ts'
 
 /** The services that a feature receives. Features start after the core state machine and before the libp2p network. */
-export interface FeatureContext
-  extends LocalControlPlane,
-    PeerClient,
-    Pick<DaemonContext, 'token' | 'configuredToken' | 'standIn' | 'shutdown'> {
+export interface FeatureContext extends LocalControlPlane, PeerClient {
+  readonly token: TokenHistory
+  /** The network token as written in the configuration files. It is outdated if the cluster has rotated its token. */
+  readonly configuredToken: Token
+  readonly standIn: StandIn | null
+  /** The record of the last `muster shutdown`, as read when the daemon started. */
+  readonly shutdown: ShutdownRecord | null
   readonly config: NodeConfig
   readonly self: NodeId
   /** True if this machine belonged to no cluster when the daemon started. */

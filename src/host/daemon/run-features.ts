@@ -1,15 +1,14 @@
 /** Starts the features, and connects them to the daemon. */
 
 import { originOptionsOf } from '../../config.ts'
+import type { DaemonView } from '../api/handlers.ts'
 import { credentialsOf } from '../api/remote/certificate.ts'
-import type { DaemonView } from '../api/view.ts'
 import { SYSTEM_CLOCK } from '../base/clock.ts'
 import type { PeerClient } from '../net/rpc/peers.ts'
 import { signingKeyOf } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
 import type { Feature, FeatureContext } from './feature.ts'
-import type { Parts } from './parts.ts'
-import { controlPlaneOf } from './parts.ts'
+import { controlPlaneOf, type Parts } from './parts.ts'
 
 export function runFeatures(
   base: DaemonContext,

@@ -21,28 +21,9 @@ import { SharedFiles } from './kubernetes/program/shared-files.ts'
 import type { VersionQuery, VersionReport } from './kubernetes/program/version-query.ts'
 import type { NodeDrainer } from './node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from './opened-backup.ts'
-import { DatastoreReconciler } from './reconciler/reconciler.ts'
+import { DatastoreReconciler, type Distribution } from './reconciler/reconciler.ts'
 import { serviceManager } from './service/service.ts'
 import { KUBERNETES_POLL_FAST_MS, POLL_FAST_MS } from './timing.ts'
-
-/** Reconciles the local k3s, k0s or etcd with the latest order (the desired state) in the background. */
-export interface Distribution {
-  apply(order: DistributionOrder): void
-  /** Returns the observed state of k3s, k0s or etcd. Before the first poll, only the data on disk is known. */
-  facts(): DistributionFacts
-  /** Returns the administrator's kubeconfig. `address` is `lan`, `mesh`, `vip`, or a server's host name or IP. */
-  kubeconfig(address: string): Promise<string>
-  save(directory: string): Promise<DatastoreSnapshot>
-  /** Throws a DatastoreError if the backup cannot be restored on this machine. */
-  checkBackup(backup: OpenedBackup): Promise<void>
-  /** Offers the local k3s or k0s binary to another machine. Returns null if no local version matches the request. */
-  offerProgram(request: ProgramRequest): Promise<ProgramOffer | null>
-  /** Reports which k3s binary this machine has, so that a machine without k3s can choose a version. */
-  versionReport(request: VersionQuery): Promise<VersionReport>
-  readonly drainer: NodeDrainer
-  /** Stops reconciling. With `keep`, k3s, k0s or etcd keeps running, and the next daemon adopts the process. */
-  stop(keep?: boolean): Promise<void>
-}
 
 export interface DistributionOptions {
   /** The distribution (k3s, k0s or etcd) to assume when muster looks for data on disk before the plan is known. */

@@ -23,6 +23,7 @@ import { writeDurably } from '../base/files/durable-file.ts'
 import { readJsonFile } from '../base/files/json.ts'
 import { readTextOrNull } from '../base/files/read.ts'
 import { type LocalControlPlane, withOwnApi } from '../distribution/control-plane.ts'
+import { flagValues } from '../distribution/k3s/user-flags.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../net/rpc/call.ts'
 import { type ClusterCaller, itemsFrom, itemsFromAnyServer } from '../net/rpc/collect.ts'
@@ -30,7 +31,6 @@ import { watchEntryPoint } from './entry-point-watch.ts'
 import { probeFromPod } from './pod-probes.ts'
 import { addressInSubnetOf, probeEntryPoint, probeTcp, probeVolumes, runningContainers } from './probes.ts'
 import { type CheckedMachine, RolloutChecks } from './rollout-checks.ts'
-import { isSandboxImage } from './sandbox-image.ts'
 import { type EntryPoint, findEntryPoint, type Survey, surveyNode, surveySchema } from './survey.ts'
 import { type TestPodRequest, testPodRequestSchema } from './test-pod.ts'
 
@@ -223,4 +223,24 @@ function peerCalls(options: ServingOptions): PeerCallHandler[] {
       return [{ ...found, testPod: isAllowed ? found.testPod : WRONG_IMAGE, pods: [] }, ...found.pods]
     }),
   ]
+}
+
+/**
+ * The default pause images of k3s and k0s, which agents may request for a test pod. They are hard-coded, because a
+ * server that runs no kubelet has no containerd to ask for its pause image.
+ */
+const DEFAULT_IMAGES = ['rancher/mirrored-pause', 'quay.io/k0sproject/pause', 'registry.k8s.io/pause']
+
+const repositoryOf = (image: string): string =>
+  image.replace(/^docker\.io\//, '').replace(/(:[\w.-]+)?(@sha256:[0-9a-f]{64})?$/, '')
+
+/**
+ * Whether the image that an agent requests for its test pod is a known pause image. The tag is ignored, because the
+ * agent and this server may run different Kubernetes releases during an upgrade.
+ * @param own this server's pause image
+ */
+export function isSandboxImage(image: string, own: string | null, k3s: ClusterSettings['k3s']): boolean {
+  const configured = flagValues(k3s?.agent.args ?? [], 'pause-image')
+  const known = [...DEFAULT_IMAGES, ...configured, ...(own === null ? [] : [own])]
+  return known.map(repositoryOf).includes(repositoryOf(image))
 }

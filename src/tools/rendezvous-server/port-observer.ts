@@ -4,13 +4,13 @@
  * The server replies with the source address and port of that handshake.
  */
 import type { Stream } from '@libp2p/interface'
+import { blake2s } from '@noble/hashes/blake2.js'
 import { KeyedRateLimits, rateLimitKey } from '../../host/base/rate-limit.ts'
 import { endpointAt } from '../../host/net/mesh/nat-traversal/observed-endpoints.ts'
 import type { UdpAddress } from '../../host/net/mesh/nat-traversal/udp-relay.ts'
 import { RELAY_CODEC, textSchema } from '../../host/net/p2p/relay/relay-requests.ts'
 import { TypedStream } from '../../host/net/p2p/streams/typed-stream.ts'
 import { PORT_MS } from '../../host/net/rendezvous/protocol.ts'
-import { initiationFor, isHandshakeInitiation } from './handshake-initiation.ts'
 
 const KEY_BYTES = 32
 const REQUESTS_MAX = 128
@@ -86,5 +86,27 @@ export class PortObserver {
       ofClient.length < CLIENT_REQUESTS_MAX &&
       this.#requestLimits.take(client, now)
     )
+  }
+}
+
+const TYPE = 1
+const BYTES = 148
+/** The offset of the `mac1` field in a WireGuard handshake initiation. The MAC covers all preceding bytes. */
+const MAC_AT = 116
+const MAC_BYTES = 16
+const LABEL = Buffer.from('mac1----')
+
+/**
+ * Recognises WireGuard handshake initiations. Anyone who knows a public key can check whether an initiation is
+ * addressed to that key, but learns nothing else (whitepaper, 5.4.4).
+ */
+export const isHandshakeInitiation = (datagram: Uint8Array): boolean =>
+  datagram.length === BYTES && Buffer.from(datagram.subarray(0, 4)).readUInt32LE() === TYPE
+
+export function initiationFor(publicKey: Uint8Array): (initiation: Uint8Array) => boolean {
+  const key = blake2s(Buffer.concat([LABEL, publicKey]))
+  return (initiation) => {
+    const mac = blake2s(initiation.subarray(0, MAC_AT), { key, dkLen: MAC_BYTES })
+    return Buffer.compare(mac, initiation.subarray(MAC_AT, MAC_AT + MAC_BYTES)) === 0
   }
 }

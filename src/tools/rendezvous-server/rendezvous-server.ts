@@ -1,7 +1,13 @@
 /** Implements `muster rendezvous`: a standalone DHT server and a relay. It has no token and never dials out. */
-import { join } from 'node:path'
+
+import { randomBytes } from 'node:crypto'
+import { mkdir } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
+import type { PrivateKey } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { NodeId } from '../../core/base/ids.ts'
+import { writeDurably } from '../../host/base/files/durable-file.ts'
 import {
   dialableAddresses,
   ipOf,
@@ -11,12 +17,13 @@ import {
 import { listenError } from '../../host/net/p2p/addresses/listen-error.ts'
 import { ownAddresses } from '../../host/net/p2p/addresses/own-addresses.ts'
 import { startPublicNode } from '../../host/net/rendezvous/public-node.ts'
+import { readIfThere } from '../../host/state/store.ts'
+import { storeErrorOf } from '../../host/state/store-errors.ts'
 import { type Limits, refusalsOf } from './limits.ts'
 import { RelayQuotas } from './quotas.ts'
 import { serveRemoteRelay } from './remote-listener.ts'
 import { RendezvousStore } from './rendezvous-store.ts'
 import { serveRooms } from './room-server.ts'
-import { loadOrCreateServerKey } from './server-key.ts'
 
 /** The default port, which is the one that most nodes of the public DHT use. */
 const RENDEZVOUS_PORT = 4001
@@ -89,5 +96,21 @@ export async function startRendezvousServer(options: {
       await closeRooms()
       await node.stop()
     },
+  }
+}
+
+/** Loads or creates the rendezvous server's key. The key is persisted because its peer ID is part of the address. */
+async function loadOrCreateServerKey(path: string): Promise<PrivateKey> {
+  try {
+    const kept = await readIfThere(path)
+    const text = kept === null ? randomBytes(32).toString('hex') : Buffer.from(kept).toString('latin1').trim()
+    if (!/^[0-9a-f]{64}$/.test(text)) throw new Error('the file does not contain a key of 64 hex digits')
+    if (kept === null) {
+      await mkdir(dirname(path), { recursive: true, mode: 0o700 })
+      await writeDurably(path, text)
+    }
+    return await generateKeyPairFromSeed('Ed25519', Buffer.from(text, 'hex'))
+  } catch (error) {
+    throw storeErrorOf(error, `cannot load or save the key of this rendezvous server in ${path}`)
   }
 }

@@ -23,16 +23,10 @@ import type { ShutdownProgress } from '../../../src/features/shutdown/core/stage
 import { shutdownRoutes } from '../../../src/features/shutdown/feature.ts'
 import type { Shutdown } from '../../../src/features/shutdown/shutdown.ts'
 import { VOLUME_ROUTES } from '../../../src/features/volumes/api.ts'
+import type { DaemonView } from '../../../src/host/api/handlers.ts'
 import type { AnswerOf, RequestOf } from '../../../src/host/api/routes.ts'
-import type { BoundRoute, Handlers } from '../../../src/host/api/routing.ts'
-import { bindRoutes, errorResponse } from '../../../src/host/api/routing.ts'
-import type {
-  DaemonView,
-  ImageAnswer,
-  ImageRequest,
-  PlanSettings,
-  TakenFile,
-} from '../../../src/host/api/view.ts'
+import { type BoundRoute, bindRoutes, errorResponse, type Handlers } from '../../../src/host/api/routing.ts'
+import type { ImageAnswer, ImageRequest, PlanSettings, TakenFile } from '../../../src/host/api/view.ts'
 import type { LogEvent } from '../../../src/host/base/log/log.ts'
 import type { PeerTraffic } from '../../../src/host/net/mesh/wg.ts'
 import { PeerCallError, type PeerRequest } from '../../../src/host/net/rpc/protocol.ts'

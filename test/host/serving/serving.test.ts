@@ -5,7 +5,7 @@ import { watchEntryPoint } from '../../../src/host/serving/entry-point-watch.ts'
 import { wholePodNetwork } from '../../../src/host/serving/pod-probes.ts'
 import { probeVolumes } from '../../../src/host/serving/probes.ts'
 import { type CheckedMachine, RolloutChecks } from '../../../src/host/serving/rollout-checks.ts'
-import { isSandboxImage } from '../../../src/host/serving/sandbox-image.ts'
+import { isSandboxImage } from '../../../src/host/serving/serving.ts'
 import type { Survey } from '../../../src/host/serving/survey.ts'
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['performance'] }))

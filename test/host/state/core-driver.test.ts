@@ -18,8 +18,8 @@ import {
   startCoreDriver,
   startReadOnlyDriver,
 } from '../../../src/host/state/core-driver.ts'
-import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
-import { type Identity, loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
+import { createCrypto, type Identity } from '../../../src/host/state/identity/crypto.ts'
+import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { openStateStore } from '../../../src/host/state/store.ts'
 import { StoreError } from '../../../src/host/state/store-errors.ts'
 import { leaderOf } from '../../core/harness.ts'

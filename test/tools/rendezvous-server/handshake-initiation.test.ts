@@ -1,8 +1,5 @@
 import { expect, it } from 'vitest'
-import {
-  initiationFor,
-  isHandshakeInitiation,
-} from '../../../src/tools/rendezvous-server/handshake-initiation.ts'
+import { initiationFor, isHandshakeInitiation } from '../../../src/tools/rendezvous-server/port-observer.ts'
 import { INITIATION, initiationTo, RECEIVER } from '../../host/net/mesh/initiation.ts'
 
 it('a real WireGuard handshake initiation matches only its recipient’s public key', () => {

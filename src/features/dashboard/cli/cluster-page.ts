@@ -23,7 +23,6 @@ import type { Listing } from '../../volumes/core/listing.ts'
 import { SCRIPT, STYLE } from '../assets.ts'
 import { type Html, withCode } from '../markup.ts'
 import { renderDashboard } from '../render.ts'
-import { abortedBy } from './abort.ts'
 import { actionLinks, formPath } from './action-links.ts'
 import { type ActionField, DASHBOARD_ACTIONS, type DashboardAction, type PreparedAction } from './actions.ts'
 import { addAssets, addErrorPages, errorHtml, smallPage } from './layout.ts'
@@ -232,3 +231,19 @@ ${Object.entries(flags).map(([flag, label]) => checkbox(flag, label, given.has(f
 ${takesReason ? html`<label>reason <small>optional; recorded in the cluster’s history</small><input name="why" maxlength="${WHY_MAX}" autocomplete="off"></label>` : ''}
 <button>Continue</button></form></section>`
 }
+
+/** Cancels running dashboard actions on Ctrl-C, so that an image that is still being prepared is not rolled out. */
+const abortedBy = (context: Context, signal: AbortSignal): Context => ({
+  ...context,
+  connect(options) {
+    const client = context.connect(options)
+    return {
+      ...client,
+      image: (wanted) => client.image(wanted, signal),
+      async order(command, by) {
+        signal.throwIfAborted()
+        return await client.order(command, by)
+      },
+    }
+  },
+})

@@ -17,12 +17,12 @@ import { contextsPath } from '../../../cli/sites/contexts-path.ts'
 import { remoteClusterOf } from '../../../cli/sites/remote-cluster.ts'
 import { summarizeSites } from '../../../cli/sites/sites.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
 import { closeGently, httpServer } from '../../../host/api/http.ts'
 import { STYLE } from '../assets.ts'
 import { type BrowserGuard, guardForOneBrowser } from './browser-guard.ts'
 import { CLUSTER_PATH, clustersPage } from './cluster-list.ts'
 import { type ActionResults, clusterRoutes } from './cluster-page.ts'
-import { showsClusterList } from './first-page.ts'
 import { addAssets } from './layout.ts'
 
 interface Options extends SocketOption, KeyOption {
@@ -138,4 +138,24 @@ function addClusters(
     const cluster = clusterOf(request.req.param('name'))
     return cluster === null ? request.notFound() : await cluster.fetch(request.req.raw, request.env)
   })
+}
+
+/**
+ * Whether the dashboard opens with the list of clusters, rather than with a single cluster.
+ * @param current the cluster selected with `muster context use`, if any
+ */
+export async function showsClusterList(
+  contextCount: number,
+  current: string | null,
+  localDaemon: () => Pick<DaemonClient, 'status'>,
+): Promise<boolean> {
+  if (current !== null) return contextCount > 1
+  if (contextCount === 0) return false
+  // If a local daemon responds, default to its cluster, as every other command does.
+  return await localDaemon()
+    .status()
+    .then(
+      () => false,
+      () => true,
+    )
 }

@@ -11,7 +11,7 @@
 import type { LostMachine } from '../../../core/plan/orders.ts'
 import { nodePath } from '../kubernetes/api.ts'
 import { patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
-import { deletePod, listPods, podPath } from '../kubernetes/pods.ts'
+import { claimsOf, deletePod, listPods, podPath } from '../kubernetes/pods.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
 import {
   conditionOf,
@@ -23,9 +23,8 @@ import {
 } from '../kubernetes/schemas.ts'
 import { disableEndpoints, lastPodsOn, readSlices } from './endpoints.ts'
 import { hasReportedSince, taintAsLost } from './lost-taint.ts'
-import { mayMove, UNREACHABLE } from './movable-pods.ts'
+import { mayMove, mayMoveWithClaims, UNREACHABLE } from './movable-pods.ts'
 import { replacePod } from './released-pods.ts'
-import { moveReplicatedPods } from './replicated-pods.ts'
 
 const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
 
@@ -139,4 +138,20 @@ async function releaseLeases(api: Requests, { hostName }: LostMachine): Promise<
         await patchObject(api, `${LEASES}/${name}`, lease, { spec: { holderIdentity: '' } })
     }),
   )
+}
+
+async function moveReplicatedPods(
+  api: Requests,
+  machine: string,
+  pods: readonly Pod[],
+  readVolumes: ReadReplicatedVolumes,
+): Promise<void> {
+  const candidates = pods.filter((pod) => claimsOf(pod).length > 0 && mayMoveWithClaims(pod))
+  if (candidates.length === 0) return
+  const elsewhere = (await readVolumes(api)).filter(({ good }) => good.some((name) => name !== machine))
+  const claims = new Set(elsewhere.map(({ claim }) => claim))
+  // Use a grace period of 1 s instead of 0, because Longhorn releases a pod's volume only if it sees the pod in the
+  // Terminating state.
+  for (const pod of candidates.filter((one) => claimsOf(one).every((claim) => claims.has(claim))))
+    await deletePod(api, pod.metadata, { gracePeriodSeconds: 1 })
 }

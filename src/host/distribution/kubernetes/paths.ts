@@ -8,8 +8,6 @@ export const ETCD_PEER_PORT = 2380
 
 export const PATH = process.env.PATH ?? '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
-export type NodeRole = 'server' | 'agent'
-
 export const DEFAULT_DATA_DIRECTORY: Readonly<Record<KubernetesKind, string>> = {
   k3s: '/var/lib/rancher/k3s',
   k0s: '/var/lib/k0s',

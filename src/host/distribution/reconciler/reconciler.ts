@@ -17,7 +17,6 @@ import type { DistributionFacts, DistributionOrder } from '../../../core/plan/or
 import type { OnBug } from '../../../core/status/guard.ts'
 import type { LogLevel, WriteLog } from '../../base/log/log.ts'
 import { nothingToSave } from '../datastore-problems.ts'
-import type { Distribution } from '../distribution.ts'
 import { isLogBlank } from '../etcd/blank-log.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
 import {
@@ -296,4 +295,23 @@ function ownPart(order: DistributionOrder): unknown {
   const { kind, action, epoch, genesis, self } = order
   const ofKubernetes = order.kind === 'etcd' ? [] : [order.role, order.revision, order.clusterId]
   return [kind, action, epoch, genesis, self, ...ofKubernetes]
+}
+
+/** Reconciles the local k3s, k0s or etcd with the latest order (the desired state) in the background. */
+export interface Distribution {
+  apply(order: DistributionOrder): void
+  /** Returns the observed state of k3s, k0s or etcd. Before the first poll, only the data on disk is known. */
+  facts(): DistributionFacts
+  /** Returns the administrator's kubeconfig. `address` is `lan`, `mesh`, `vip`, or a server's host name or IP. */
+  kubeconfig(address: string): Promise<string>
+  save(directory: string): Promise<DatastoreSnapshot>
+  /** Throws a DatastoreError if the backup cannot be restored on this machine. */
+  checkBackup(backup: OpenedBackup): Promise<void>
+  /** Offers the local k3s or k0s binary to another machine. Returns null if no local version matches the request. */
+  offerProgram(request: ProgramRequest): Promise<ProgramOffer | null>
+  /** Reports which k3s binary this machine has, so that a machine without k3s can choose a version. */
+  versionReport(request: VersionQuery): Promise<VersionReport>
+  readonly drainer: NodeDrainer
+  /** Stops reconciling. With `keep`, k3s, k0s or etcd keeps running, and the next daemon adopts the process. */
+  stop(keep?: boolean): Promise<void>
 }

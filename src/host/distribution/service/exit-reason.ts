@@ -4,7 +4,6 @@
  */
 import * as z from 'zod'
 import { jsonOrNull } from '../../base/files/json.ts'
-import type { ProgramInfo } from '../kubernetes/program/program-info.ts'
 
 export type ExitCause =
   | 'unknown-flag'
@@ -105,7 +104,10 @@ const LINES_READ = 20
  * permanent failure: that its etcd member was removed, or that its etcd has stopped.
  */
 export function reasonWhileRunning(
-  { exitReason, withoutEtcd }: Pick<ProgramInfo, 'exitReason' | 'withoutEtcd'>,
+  {
+    exitReason,
+    withoutEtcd,
+  }: { exitReason(output: string): ExitReason; readonly withoutEtcd: RegExp | null },
   output: string,
 ): ExitReason {
   const all = exitReason(output)

@@ -4,8 +4,8 @@
  */
 import { join } from 'node:path'
 import { shellWord } from '../../../core/base/shell-quoted.ts'
-import type { KubernetesPaths, NodeRole } from '../kubernetes/paths.ts'
-import { fileHeader, type ProgramInfo } from '../kubernetes/program/program-info.ts'
+import type { KubernetesPaths } from '../kubernetes/paths.ts'
+import { fileHeader, type NodeRole, type ProgramInfo } from '../kubernetes/program/program-info.ts'
 import type { Launch } from './service.ts'
 
 export interface UnitSettings {

@@ -2,7 +2,6 @@
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem, ProblemCode } from '../../../core/base/problem.ts'
 import type { PolicyDenial } from '../../base/security-policy.ts'
-import type { IpRoute } from './network-survey.ts'
 
 export class MeshError extends Error {
   readonly code = 'MUSTER_E_MESH'
@@ -21,7 +20,10 @@ const failure = (code: ProblemCode, message: string, hint: string): MeshError =>
 /** Shown in place of the interface name for a route without a single device, such as a multipath route. */
 const SEVERAL = 'several interfaces'
 
-export const rangeOverlap = (cidr: string, { dst, dev = SEVERAL }: IpRoute): MeshError =>
+export const rangeOverlap = (
+  cidr: string,
+  { dst, dev = SEVERAL }: { dst: string; dev?: string | undefined },
+): MeshError =>
   failure(
     'mesh.range-overlap',
     `the mesh range ${cidr} overlaps the local route ${dst} through ${dev}, so muster does not create the mesh interface`,
@@ -29,7 +31,10 @@ export const rangeOverlap = (cidr: string, { dst, dev = SEVERAL }: IpRoute): Mes
   )
 
 /** The error for a local network that appeared inside the mesh range after the mesh was already up. */
-export const rangeTaken = (cidr: string, { dst, dev = SEVERAL }: IpRoute): MeshError =>
+export const rangeTaken = (
+  cidr: string,
+  { dst, dev = SEVERAL }: { dst: string; dev?: string | undefined },
+): MeshError =>
   failure(
     'mesh.range-taken',
     `the local route ${dst} through ${dev} lies in the mesh range ${cidr}: this machine cannot reach members in the overlapping range, and has no mesh after a reboot`,

@@ -2,11 +2,12 @@
  * Probes the path MTU to each peer by sending full-size packets through WireGuard. Some uplinks drop fragments, so
  * pings pass but transfers stall. In that case the peer gets a route with a lower MTU.
  */
+
+import type { RelayFacts } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { isUdpRefused } from '../reachability.ts'
 import { MTU_DEFAULT, MTU_MIN } from './mesh-timing.ts'
 import { runNetworkTool } from './network-tools.ts'
-import type { DatagramRoute } from './peer-path.ts'
 import { parseKernelRoutes, podRoutesIn, readKernelRoutes } from './pod-routes.ts'
 import { hostOfEndpoint } from './usable-peers.ts'
 
@@ -158,4 +159,14 @@ export const uplinksIn = (table: string): string =>
 const hasRoute = (table: string, name: string, address: string): boolean => {
   const destination = Buffer.from(address.split('.').map(Number).reverse()).toString('hex').toUpperCase()
   return table.split('\n').some((line) => line.startsWith(`${name}\t${destination}\t`))
+}
+
+export interface DatagramRoute {
+  readonly by: 'none' | 'direct' | 'relay' | 'tcp'
+  /** WireGuard's endpoint for the peer: either the peer's address or the loopback address of a tunnel. */
+  readonly endpoint: string | null
+  readonly via: RelayFacts['via']
+  readonly why: string
+  /** Why WireGuard cannot reach the peer directly, such as blocked UDP. Null if no cause is known. */
+  readonly obstacle: RelayFacts['obstacle']
 }

@@ -34,19 +34,9 @@ import {
   nextPathHealth,
   type PathHealth,
 } from './path-health.ts'
-import { DISCARD_PORT, PathMtu, type PathMtuOptions } from './path-mtu.ts'
+import { type DatagramRoute, DISCARD_PORT, PathMtu, type PathMtuOptions } from './path-mtu.ts'
 import type { UsablePeer } from './usable-peers.ts'
 import type { WireguardPeer } from './wg.ts'
-
-export interface DatagramRoute {
-  readonly by: 'none' | 'direct' | 'relay' | 'tcp'
-  /** WireGuard's endpoint for the peer: either the peer's address or the loopback address of a tunnel. */
-  readonly endpoint: string | null
-  readonly via: RelayFacts['via']
-  readonly why: string
-  /** Why WireGuard cannot reach the peer directly, such as blocked UDP. Null if no cause is known. */
-  readonly obstacle: RelayFacts['obstacle']
-}
 
 export interface RouteChange extends DatagramRoute {
   readonly at: string

@@ -3,7 +3,7 @@
  * the network has started.
  */
 import type { NodeId } from '../../../core/base/ids.ts'
-import type { Network } from './network.ts'
+import type { Network } from './types.ts'
 
 type JoinNetwork = (network: Network) => Promise<void>
 

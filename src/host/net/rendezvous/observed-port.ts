@@ -15,11 +15,10 @@ import type { Mesh } from '../mesh/mesh.ts'
 import { KEEPALIVE_S } from '../mesh/mesh-timing.ts'
 import type { ObservedAddressWatch } from '../mesh/nat-traversal/observed-address.ts'
 import { endpointAt } from '../mesh/nat-traversal/observed-endpoints.ts'
-import type { Network } from '../p2p/network.ts'
 import { relayRequest, textSchema } from '../p2p/relay/relay-requests.ts'
+import type { Network } from '../p2p/types.ts'
 import { startRequest, viaConnection } from '../rpc/exchange.ts'
 import { PORT_MS, PORT_PROTOCOL } from './protocol.ts'
-import type { RoomClient } from './room-client.ts'
 
 const PORT = { ...relayRequest(PORT_PROTOCOL), timeoutMs: PORT_MS }
 const POLL_MS = 1_000
@@ -33,7 +32,10 @@ const PAUSE_MAX_MS = 10 * 60_000
 interface ObservedPortOptions {
   readonly mesh: Pick<Mesh, 'beacon' | 'facts'>
   readonly network: Pick<Network, 'addresses' | 'routeTo'>
-  readonly rooms: Pick<RoomClient, 'ports' | 'connections'>
+  readonly rooms: {
+    readonly connections: readonly string[]
+    ports(mesh: Pick<Mesh, 'beacon'>): Promise<ReadonlyMap<string, string>>
+  }
   readonly outside: Pick<ObservedAddressWatch, 'sighted'>
 }
 

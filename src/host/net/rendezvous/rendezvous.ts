@@ -6,6 +6,7 @@ import { hkdfSync } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import type { PrivateKey } from '@libp2p/interface'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { rendezvousKey, type Token } from '../../../core/base/token.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import type { Variables } from '../../base/outbound/settings.ts'
@@ -13,13 +14,12 @@ import { shuffled } from '../../base/shuffled.ts'
 import type { Mesh } from '../mesh/mesh.ts'
 import type { ObservedAddressWatch } from '../mesh/nat-traversal/observed-address.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
-import type { Network } from '../p2p/network.ts'
 import type { NetworkCallbacks } from '../p2p/network-callbacks.ts'
+import type { Network } from '../p2p/types.ts'
 import { type VisitResult, visitDht } from './dht-visit.ts'
 import { watchObservedPort } from './observed-port.ts'
 import { limitProblem, rendezvousProblems, type VisitOutcome } from './rendezvous-problems.ts'
 import { RoomClient } from './room-client.ts'
-import type { Rendezvous } from './start-if-configured.ts'
 import { VisitSchedule } from './visit-schedule.ts'
 
 const DAY_MS = 24 * 60 * 60_000
@@ -209,3 +209,8 @@ export const keyOfDay = (privateKey: Uint8Array, day: number): Promise<PrivateKe
     'Ed25519',
     new Uint8Array(hkdfSync('sha256', privateKey, '', `muster rendezvous ${day}`, 32)),
   )
+
+export interface Rendezvous {
+  problems(): HostProblem[]
+  stop(): Promise<void>
+}

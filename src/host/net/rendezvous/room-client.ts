@@ -17,9 +17,8 @@ import { type Token, tableName } from '../../../core/base/token.ts'
 import { shuffled } from '../../base/shuffled.ts'
 import type { Mesh } from '../mesh/mesh.ts'
 import { type RelayTicket, requestTicket } from '../mesh/nat-traversal/udp-relay-tickets.ts'
-import type { Network } from '../p2p/network.ts'
-import type { RendezvousRelay } from '../p2p/relay/relay.ts'
 import { RELAYED_MAX } from '../p2p/relay/relay-budget.ts'
+import type { RendezvousRelay } from '../p2p/relay/relay-dialling.ts'
 import {
   acceptOrReject,
   RELAYED_PROTOCOL,
@@ -28,6 +27,7 @@ import {
 } from '../p2p/relay/relay-protocol.ts'
 import { RELAY_CODEC, textSchema } from '../p2p/relay/relay-requests.ts'
 import { TypedStream } from '../p2p/streams/typed-stream.ts'
+import type { Network } from '../p2p/types.ts'
 import { requestObservedPort } from './observed-port.ts'
 import {
   OTHERS_BYTES_MAX,

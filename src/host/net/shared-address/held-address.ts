@@ -5,9 +5,10 @@ import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { NEVER } from '../../../core/base/step.ts'
 import type { WriteLog } from '../../base/log/log.ts'
+import { runProgram } from '../../base/run-program.ts'
+import { toolEnvironment } from '../mesh/network-tools.ts'
 import { keptFile, type PlacedAddress } from './kept-address.ts'
 import { announce, Renewals, removeAddress, setAddress } from './network-interface.ts'
-import { deleteStaleConnections } from './stale-connections.ts'
 
 /** The delays after which the ARP announcement is repeated, because a broadcast may be lost. */
 const AGAIN_MS = [1_000, 2_000, 4_000, 8_000] as const
@@ -110,3 +111,31 @@ export class HeldAddress {
 /** Whether the IP address is assigned to one of this machine's network interfaces whose link is up. */
 export const isOn = (address: string): boolean =>
   Object.values(networkInterfaces()).some((list) => list?.some((each) => each.address === address))
+
+const TIMEOUT_MS = 5_000
+
+const FILTERS = { tcp: ['--proto', 'tcp', '--state', 'SYN_SENT'], udp: ['--proto', 'udp'] } as const
+
+/**
+ * Deletes the conntrack entries of packets that reached this server while it did not have the virtual IP.
+ *
+ * A hostPort's DNAT rule matches only local addresses, and the kernel applies NAT rules only to a connection's first
+ * packet. When the address returns, a retransmitted SYN would therefore bypass the rule and be refused. A UDP flow
+ * would bypass the rule for as long as the client keeps sending.
+ *
+ * Ignores failures, because `conntrack` is optional, and exits with an error if no entry matches.
+ */
+async function deleteStaleConnections(
+  address: string,
+  protocol: keyof typeof FILTERS,
+  bundledTools: string,
+): Promise<void> {
+  const env = toolEnvironment()
+  // An entry without DNAT expects its replies from the virtual IP itself.
+  const args = ['--delete', '--orig-dst', address, '--reply-src', address, ...FILTERS[protocol]]
+  await runProgram('conntrack', args, {
+    env: { ...env, PATH: `${env.PATH}:${bundledTools}` },
+    isEnvWhole: true,
+    timeoutMs: TIMEOUT_MS,
+  })
+}

@@ -3,7 +3,7 @@ import type { Secret } from '../../../core/base/secret.ts'
 import { deriveKeys, encodeToken, type Token } from '../../../core/base/token.ts'
 import { percentDecoded } from '../../base/percent-decoded.ts'
 import { readKeys } from '../../base/s3/s3-keys.ts'
-import type { Identity } from '../../state/identity/identity.ts'
+import type { Identity } from '../../state/identity/crypto.ts'
 import { encodingsOfBytes, encodingsOfText } from './known-secrets.ts'
 
 export interface SettingsWithPasswords {

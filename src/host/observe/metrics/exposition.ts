@@ -1,7 +1,6 @@
 /** Renders the metrics in Prometheus' text format. */
 import { Counter, Registry } from 'prom-client'
 import { guarded, type OnBug } from '../../../core/status/guard.ts'
-import type { CounterSeries } from './metrics.ts'
 import { gauge, STATE_METRICS, type StateMetrics } from './state-metrics.ts'
 
 export function expose(
@@ -41,4 +40,11 @@ function exposeProcess(registry: Registry): void {
     process.memoryUsage.rss(),
   )
   gauge(registry, 'process_uptime_seconds', 'Time since this daemon started', process.uptime())
+}
+
+export type MetricLabels = Readonly<Record<string, string>>
+
+export interface CounterSeries {
+  readonly labels: MetricLabels
+  count: number
 }

@@ -1,8 +1,7 @@
 /** Keeps Prometheus counters named after log events: `message.refused` becomes muster_message_refused_total. */
 import { type OnBug, rethrow } from '../../../core/status/guard.ts'
+import type { CounterSeries, MetricLabels } from './exposition.ts'
 import type { StateMetrics } from './state-metrics.ts'
-
-export type MetricLabels = Readonly<Record<string, string>>
 
 export interface Metrics {
   /** Increments a counter. Label values must not come from a peer, whose input is untrusted. */
@@ -17,11 +16,6 @@ export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 /** The maximum number of series per counter. Further label combinations are counted under `other`. */
 const SERIES_MAX = 64
 const COUNTERS_MAX = 512
-
-export interface CounterSeries {
-  readonly labels: MetricLabels
-  count: number
-}
 
 export function createMetrics(): Metrics {
   const counters = new Map<string, Map<string, CounterSeries>>()

@@ -14,7 +14,7 @@ import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
 import type { PeerTraffic } from '../../net/mesh/wg.ts'
 import { isOnLocalNetwork } from '../../net/p2p/addresses/addresses.ts'
 import { addressesOn, isVirtualInterface } from '../../net/p2p/addresses/interfaces.ts'
-import type { Network } from '../../net/p2p/network.ts'
+import type { Network } from '../../net/p2p/types.ts'
 import { answersTcp, isUdpRefused } from '../../net/reachability.ts'
 import {
   meshRangeConflicts,

@@ -5,7 +5,6 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, leadsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
 import type { KubernetesApi } from '../../distribution/kubernetes/api.ts'
-import type { RebootingProgram } from './rebooters.ts'
 
 const BY_GROUP: Readonly<Record<string, RebootingProgram>> = {
   'operator.kairos.io': {
@@ -104,4 +103,10 @@ export function watchClusterRebooters(
     },
   })
   return { found: () => found, stop: () => loop.stop() }
+}
+
+export interface RebootingProgram {
+  readonly unit: string
+  readonly does: string
+  readonly off: string
 }

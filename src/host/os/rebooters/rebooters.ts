@@ -8,13 +8,7 @@ import type { WriteLog } from '../../base/log/log.ts'
 import type { LocalControlPlane } from '../../distribution/control-plane.ts'
 import type { Shell } from '../shell.ts'
 import { SlotError } from '../slot-engine.ts'
-import { type ClusterRebooters, watchClusterRebooters } from './cluster-rebooters.ts'
-
-export interface RebootingProgram {
-  readonly unit: string
-  readonly does: string
-  readonly off: string
-}
+import { type ClusterRebooters, type RebootingProgram, watchClusterRebooters } from './cluster-rebooters.ts'
 
 interface Rebooter extends RebootingProgram {
   /** Returns true if the program is configured so that it never reboots the machine. */

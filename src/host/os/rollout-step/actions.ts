@@ -9,14 +9,9 @@ import { DrainError, type NodeDrainer, PodsRemainError } from '../../distributio
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
 import { armedIn, drainedFor, inSlot, isLeftArmed, recordedImageOf, stagedIn } from './facts.ts'
 import { RebootRequest } from './reboot.ts'
+import type { RolloutStepState } from './record-file.ts'
 import { RecoveryRenewal } from './recovery.ts'
-import {
-  isOnTrial,
-  type OffTrial,
-  type RolloutStepRecord,
-  type RolloutStepState,
-  withdrawn,
-} from './rollout-step.ts'
+import { isOnTrial, type OffTrial, type RolloutStepRecord, withdrawn } from './rollout-step.ts'
 
 export interface CarriedConfig {
   /** Validates the cloud-config embedded in an image file. @throws SlotError if the image must not be staged */

@@ -1,7 +1,7 @@
 /** Derives this machine's reported OS upgrade status from the state of its slots and of its rollout step. */
 import { isImageOf, type OsRelease } from '../../../core/plan/os.ts'
 import type { EngineTraits, SlotStatus, StageTarget } from '../slot-engine.ts'
-import type { RolloutStepMemory, RolloutStepState } from './rollout-step.ts'
+import type { RolloutStepMemory, RolloutStepState } from './record-file.ts'
 
 export function inSlot({ booted, slots }: SlotStatus, target: OsRelease): StageTarget | null {
   const here = slots.find(

@@ -9,7 +9,6 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
-import type { RolloutStepMemory, RolloutStepState } from './rollout-step.ts'
 
 const attemptSchema = z.number().int()
 const inBootSchema = z.strictObject({ attempt: attemptSchema, bootId: z.string().nullable() })
@@ -147,4 +146,55 @@ function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
   if (isOrdered) return { kind: 'up', attempt, bootId: rebooted.bootId, undoes: takenBack }
   if (staging?.attempt === attempt) return { kind: 'staging', attempt, bootId: staging.bootId }
   return { kind: 'again', attempt, digest: tried?.digest ?? '' }
+}
+
+interface Attempted {
+  /** Identifies one OS upgrade or rollback attempt on this machine. The number keeps increasing across rollouts. */
+  readonly attempt: number
+}
+/** A rollout step state that is valid only until the next reboot, which is detected by a changed boot ID. */
+interface InBoot extends Attempted {
+  readonly bootId: string | null
+}
+interface Directed extends Attempted {
+  /** For a rollback, the upgrade attempt that is being undone. Null for an upgrade. */
+  readonly undoes: number | null
+}
+
+export type RolloutStepState =
+  | { readonly kind: 'idle' }
+  /** The system's update tool is installing the image, which also sets the image to boot next. */
+  | (InBoot & { readonly kind: 'staging' })
+  /** The machine is drained and ready to reboot into the target image. */
+  | (InBoot & Directed & { readonly kind: 'ready' })
+  | (InBoot & Directed & { readonly kind: 'down' })
+  /** The new image has booted and muster is running, but the image is not confirmed yet. */
+  | (Attempted & {
+      readonly kind: 'trial'
+      readonly digest: string
+      /**
+       * Whether muster requested the reboot into the new image. False after an unplanned reboot, such as a power cut.
+       */
+      readonly isOrdered: boolean
+      /** Whether the boot loader counts boot attempts, and so retries the image by itself. */
+      readonly isCounted: boolean
+    })
+  /** The image failed its trial boot, but keeps running until the machine reboots. */
+  | (InBoot & { readonly kind: 'leaving'; readonly isOrdered: boolean })
+  | (InBoot & Directed & { readonly kind: 'up' })
+  /** The trial boot will be retried, because a power cut may have caused its failure. */
+  | (Attempted & { readonly kind: 'again'; readonly digest: string })
+  /** This machine's upgrade was cancelled. Booting the old OS image is then normal, and does not count as a failure. */
+  | (Attempted & { readonly kind: 'withdrawn' })
+  | (Attempted & { readonly kind: 'refused'; readonly reason: string })
+  | (Attempted & { readonly kind: 'fallen'; readonly reason: string })
+
+export interface RolloutStepMemory {
+  readonly state: RolloutStepState
+  /** The digest of the OS image that was last written to a slot, and the number of the rollout that requested it. */
+  readonly image: { readonly number: number; readonly digest: string } | null
+  /** Whether muster has drained this machine and has not uncordoned it yet. */
+  readonly isEmpty: boolean
+  /** The last trial boot that was retried. Each image gets only one retry. */
+  readonly retried: { readonly digest: string; readonly attempt: number } | null
 }

@@ -1,14 +1,14 @@
 /** Copies the running image to the recovery slot if the engine supports it, once per image and daemon start. */
 
-import type { SlotControllerOptions } from '../slot-controller.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import type { SlotEngine } from '../slot-engine.ts'
 
 export class RecoveryRenewal {
   readonly #engine: SlotEngine
-  readonly #log: SlotControllerOptions['log']
+  readonly #log: WriteLog
   #renewedFor: string | null = null
 
-  constructor({ engine, log }: Pick<SlotControllerOptions, 'engine' | 'log'>) {
+  constructor({ engine, log }: { engine: SlotEngine; log: WriteLog }) {
     this.#engine = engine
     this.#log = log
   }

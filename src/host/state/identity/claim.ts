@@ -5,7 +5,7 @@
 import { availableParallelism, hostname, totalmem } from 'node:os'
 import type { Claim } from '../../../core/base/record.ts'
 import type { Settings } from '../../../core/base/settings.ts'
-import type { Identity } from './identity.ts'
+import type { Identity } from './crypto.ts'
 
 export function machineClaim(identity: Identity, settings: Settings): Claim {
   return {

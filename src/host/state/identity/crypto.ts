@@ -22,7 +22,7 @@ import { setBounded } from '../../../core/base/bounded-map.ts'
 import { bytesOf } from '../../../core/base/codec.ts'
 import type { Crypto } from '../../../core/base/crypto.ts'
 import { digest, type NodeId } from '../../../core/base/ids.ts'
-import type { Identity } from './identity.ts'
+import { Secret } from '../../../core/base/secret.ts'
 import { publicKeyOf } from './peer-id.ts'
 
 export function createCrypto(identity: Identity): Crypto {
@@ -149,3 +149,17 @@ const pkcs8 = (curve: '6e' | '70', raw: Uint8Array): KeyObject =>
     format: 'der',
     type: 'pkcs8',
   })
+
+export interface KeyPair {
+  readonly publicKey: Uint8Array
+  readonly privateKey: Secret<Uint8Array>
+}
+
+export interface Identity {
+  readonly id: NodeId
+  readonly privateKeyProtobuf: Secret<Uint8Array>
+  /** The X25519 key pair to which other nodes encrypt secrets. */
+  readonly sealKey: KeyPair
+  /** The X25519 key pair for WireGuard. The private key is clamped as by `wg genkey`. */
+  readonly wireguard: KeyPair
+}

@@ -8,29 +8,15 @@ import { generateKeyPair, privateKeyFromProtobuf, privateKeyToProtobuf } from '@
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import * as z from 'zod'
 import { decode, encode } from '../../../core/base/codec.ts'
-import { type NodeId, nodeId } from '../../../core/base/ids.ts'
+import { nodeId } from '../../../core/base/ids.ts'
 import { keySchema } from '../../../core/base/record.ts'
 import { Secret } from '../../../core/base/secret.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import { envelop, openEnvelope } from '../envelope.ts'
 import { IDENTITY_FILE, readIfThere, type StateStore } from '../store.ts'
 import { StoreError, storeErrorOf } from '../store-errors.ts'
-import { x25519PublicKey } from './crypto.ts'
+import { type Identity, x25519PublicKey } from './crypto.ts'
 import { wireguardKeys, wireguardPublicKey } from './wireguard-keys.ts'
-
-export interface KeyPair {
-  readonly publicKey: Uint8Array
-  readonly privateKey: Secret<Uint8Array>
-}
-
-export interface Identity {
-  readonly id: NodeId
-  readonly privateKeyProtobuf: Secret<Uint8Array>
-  /** The X25519 key pair to which other nodes encrypt secrets. */
-  readonly sealKey: KeyPair
-  /** The X25519 key pair for WireGuard. The private key is clamped as by `wg genkey`. */
-  readonly wireguard: KeyPair
-}
 
 const MAGIC = 'MUSTERID'
 const VERSION = 1

@@ -17,10 +17,11 @@ import type {
   DistributionFacts,
   DistributionOrder,
 } from '../../../../src/core/plan/orders.ts'
-import { type Distribution, startDistribution } from '../../../../src/host/distribution/distribution.ts'
+import { startDistribution } from '../../../../src/host/distribution/distribution.ts'
 import { connectEtcd, type EtcdClient } from '../../../../src/host/distribution/etcd/client.ts'
 import { issueCredentials } from '../../../../src/host/distribution/etcd/pki.ts'
 import type { ClientCredentials } from '../../../../src/host/distribution/kubernetes/api.ts'
+import type { Distribution } from '../../../../src/host/distribution/reconciler/reconciler.ts'
 
 export const CLIENT_PORT = 23_790
 export const PEER_PORT = 23_800

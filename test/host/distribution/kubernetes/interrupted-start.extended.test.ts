@@ -7,13 +7,15 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
-import type { Distribution } from '../../../../src/host/distribution/distribution.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import type { Distro } from '../../../../src/host/distribution/kubernetes/distro.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
 import { writeStarted } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
-import { DatastoreReconciler } from '../../../../src/host/distribution/reconciler/reconciler.ts'
+import {
+  DatastoreReconciler,
+  type Distribution,
+} from '../../../../src/host/distribution/reconciler/reconciler.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
 
 /** New releases exit if etcd has a log without the CAs. */

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { K3S } from '../../../../src/host/distribution/k3s/program.ts'
-import type { NodeRole } from '../../../../src/host/distribution/kubernetes/paths.ts'
+import type { NodeRole } from '../../../../src/host/distribution/kubernetes/program/program-info.ts'
 import {
   type InitSystem,
   managedService,

@@ -14,7 +14,7 @@ import { keyText, wireguardKeys } from '../../../../src/host/state/identity/wire
 import {
   initiationFor,
   isHandshakeInitiation,
-} from '../../../../src/tools/rendezvous-server/handshake-initiation.ts'
+} from '../../../../src/tools/rendezvous-server/port-observer.ts'
 
 const run = (command: string): string => execFileSync('sh', ['-ec', command], { encoding: 'utf8' })
 const orderOf = (peers: number): MeshOrder => ({

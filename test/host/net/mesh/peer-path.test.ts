@@ -1,7 +1,8 @@
 /** The mesh address is on loopback, so nothing leaves this machine. */
 import { expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
-import { type DatagramRoute, PeerPath } from '../../../../src/host/net/mesh/peer-path.ts'
+import type { DatagramRoute } from '../../../../src/host/net/mesh/path-mtu.ts'
+import { PeerPath } from '../../../../src/host/net/mesh/peer-path.ts'
 import type { WireguardPeer } from '../../../../src/host/net/mesh/wg.ts'
 import { RoundTrips } from '../../../../src/host/net/p2p/latency/round-trips.ts'
 

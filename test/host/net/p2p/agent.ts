@@ -1,7 +1,8 @@
 /** Runs the p2p network in a separate process on a lab host. Commands and events are JSON lines. */
 import { createInterface } from 'node:readline'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
-import { type Network, startNetwork } from '../../../../src/host/net/p2p/network.ts'
+import { startNetwork } from '../../../../src/host/net/p2p/network.ts'
+import type { Network } from '../../../../src/host/net/p2p/types.ts'
 
 export interface AgentStart {
   /** In libp2p's protobuf encoding, as base64. */

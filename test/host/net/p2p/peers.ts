@@ -12,8 +12,9 @@ import { createLibp2p } from 'libp2p'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
 import { Keyring } from '../../../../src/host/net/p2p/admission/keyring.ts'
 import { encryptWithToken } from '../../../../src/host/net/p2p/admission/token-encryption.ts'
-import { type Network, type NetworkOptions, startNetwork } from '../../../../src/host/net/p2p/network.ts'
+import { startNetwork } from '../../../../src/host/net/p2p/network.ts'
 import { MESSAGE_PROTOCOL } from '../../../../src/host/net/p2p/streams/messages.ts'
+import type { Network, NetworkOptions } from '../../../../src/host/net/p2p/types.ts'
 
 export const text = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
 export const bytes = (words: string): Uint8Array => new TextEncoder().encode(words)

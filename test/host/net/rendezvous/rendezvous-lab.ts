@@ -9,8 +9,11 @@ import { onTestFinished } from 'vitest'
 import type { Token } from '../../../../src/core/base/token.ts'
 import { ROOM_PROTOCOL } from '../../../../src/host/net/rendezvous/protocol.ts'
 import { startPublicNode } from '../../../../src/host/net/rendezvous/public-node.ts'
-import { type RendezvousOptions, startRendezvous } from '../../../../src/host/net/rendezvous/rendezvous.ts'
-import type { Rendezvous } from '../../../../src/host/net/rendezvous/start-if-configured.ts'
+import {
+  type Rendezvous,
+  type RendezvousOptions,
+  startRendezvous,
+} from '../../../../src/host/net/rendezvous/rendezvous.ts'
 import { DEFAULT_LIMITS, type Limits } from '../../../../src/tools/rendezvous-server/limits.ts'
 import {
   type RendezvousServer,

@@ -10,8 +10,7 @@ import { describe, expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import { Secret } from '../../../../src/core/base/secret.ts'
 import { writtenKeys } from '../../../../src/core/base/settings.ts'
-import { createCrypto } from '../../../../src/host/state/identity/crypto.ts'
-import type { Identity } from '../../../../src/host/state/identity/identity.ts'
+import { createCrypto, type Identity } from '../../../../src/host/state/identity/crypto.ts'
 
 async function identityFrom(fill: number): Promise<Identity> {
   const key = await generateKeyPairFromSeed('Ed25519', new Uint8Array(32).fill(fill))

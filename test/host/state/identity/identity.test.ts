@@ -7,7 +7,8 @@ import { inspect } from 'node:util'
 import { privateKeyFromProtobuf } from '@libp2p/crypto/keys'
 import { pino } from 'pino'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { type Identity, loadOrCreateIdentity } from '../../../../src/host/state/identity/identity.ts'
+import type { Identity } from '../../../../src/host/state/identity/crypto.ts'
+import { loadOrCreateIdentity } from '../../../../src/host/state/identity/identity.ts'
 import { openStateStore, type StateStore } from '../../../../src/host/state/store.ts'
 
 const format = { version: 1, parse: (value: unknown) => value }

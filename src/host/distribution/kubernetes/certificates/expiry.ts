@@ -6,8 +6,9 @@ import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
 import { readIfExists } from '../managed-files.ts'
-import type { KubernetesPaths, NodeRole } from '../paths.ts'
+import type { KubernetesPaths } from '../paths.ts'
 import { certificatesExpiring } from '../problems/warnings.ts'
+import type { NodeRole } from '../program/program-info.ts'
 
 const HOUR_MS = 60 * 60_000
 const DAY_MS = 24 * HOUR_MS

@@ -1,7 +1,6 @@
 /** Defines the static description of a k3s or k0s binary. */
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { ExitReason } from '../../service/exit-reason.ts'
-import type { KubernetesPaths, NodeRole } from '../paths.ts'
 
 export interface ProgramInfo {
   /** The distribution's name, which is also the binary's file name. */
@@ -13,7 +12,7 @@ export interface ProgramInfo {
   readonly unitType: Readonly<Record<NodeRole, 'notify' | 'exec'>>
   readonly versionArguments: readonly string[]
   readonly versionPattern: RegExp
-  environment(paths: KubernetesPaths): Readonly<Record<string, string>>
+  environment(paths: { readonly data: string }): Readonly<Record<string, string>>
   releaseName(architecture: string): string
   exitReason(output: string): ExitReason
   /** Matches the log output of a k3s that keeps running after its embedded etcd has stopped. Null for k0s. */
@@ -25,3 +24,5 @@ export const versionIn = ({ versionPattern }: ProgramInfo, output: string): stri
 
 export const fileHeader = ({ kind }: ProgramInfo): string =>
   `# Written by muster, which writes it again: settings of ${kind} belong into muster’s own file.`
+
+export type NodeRole = 'server' | 'agent'

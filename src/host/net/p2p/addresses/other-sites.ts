@@ -2,7 +2,7 @@
 import ipaddr from 'ipaddr.js'
 import { type NodeId, nodeId } from '../../../../core/base/ids.ts'
 import type { StatusDocument } from '../../../../core/status/status.ts'
-import type { Network } from '../network.ts'
+import type { Network } from '../types.ts'
 import { ipOf } from './addresses.ts'
 
 /** Address ranges that are not globally unique, so other sites may use them for other machines. */

@@ -1,8 +1,8 @@
 /** Closes connections of peers that broke the protocol, were revoked, or lack the current token after a rotation. */
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { Connections } from '../connections/connections.ts'
-import type { Network } from '../network.ts'
 import type { Swarm } from '../swarm.ts'
+import type { Network } from '../types.ts'
 import type { Gatekeeper } from './connection-gater.ts'
 import { remoteIp } from './strangers.ts'
 

@@ -2,7 +2,7 @@
 import type { ConnectionProtector } from '@libp2p/interface'
 import { nodeId } from '../../../../core/base/ids.ts'
 import { isDialSelf } from '../discovery/clone-detector.ts'
-import type { NetworkOptions } from '../network.ts'
+import type { NetworkOptions } from '../types.ts'
 import { BlockedPeers } from './blocked-peers.ts'
 import { FormerTokenDetector } from './former-token.ts'
 import { Keyring } from './keyring.ts'

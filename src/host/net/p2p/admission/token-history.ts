@@ -4,7 +4,7 @@ import type { Digest } from '../../../../core/base/ids.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import { deriveKeys, encodeToken, rotatedToken, type Token } from '../../../../core/base/token.ts'
 import type { Effect } from '../../../../core/events.ts'
-import type { Network, NetworkOptions } from '../network.ts'
+import type { Network, NetworkOptions } from '../types.ts'
 import { type NetworkKey, readFormerKeys, saveFormerKeys } from './former-keys.ts'
 import { FORMER_TOKEN } from './former-token.ts'
 

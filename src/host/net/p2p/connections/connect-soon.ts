@@ -1,7 +1,7 @@
 /** Connects to a cluster member on demand. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodeId } from '../../../../core/base/ids.ts'
-import type { Network } from '../network.ts'
+import type { Network } from '../types.ts'
 
 export type MemberNetwork = Pick<Network, 'streams' | 'dial' | 'connected'>
 

@@ -4,9 +4,9 @@ import { nodeId } from '../../../../core/base/ids.ts'
 import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
 import { ipOf, isOnLocalNetwork, withoutPeerId } from '../addresses/addresses.ts'
 import type { RoundTrips } from '../latency/round-trips.ts'
-import type { Network } from '../network.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
 import { relayOf } from '../relay/relayed-connection.ts'
+import type { Network } from '../types.ts'
 import type { Connections } from './connections.ts'
 
 export function trackConnectedPeers(

@@ -1,9 +1,13 @@
 /** Connects to peers that cannot be dialled (behind NAT, for example) through a member or a rendezvous server. */
+
+import type { Connection, Stream } from '@libp2p/interface'
+import type { Multiaddr } from '@multiformats/multiaddr'
+import type { HostProblem } from '../../../../core/base/problem.ts'
+import type { RelayTicket } from '../../mesh/nat-traversal/udp-relay-tickets.ts'
 import { ipOf } from '../addresses/addresses.ts'
 import { CONNECTIONS_KEPT } from '../connections/connection-limit.ts'
 import { startAdaptivePolling } from '../dialling/adaptive-polling.ts'
 import type { PeerStore, StoredPeer } from '../dialling/peer-store.ts'
-import type { Relay } from './relay.ts'
 import { type RelayNeighbours, relayCandidates } from './relay-candidates.ts'
 
 const ROUND_MS = 500
@@ -113,4 +117,23 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
 export function pauseMs(absenceMs: number, absent: number): number {
   const longest = Math.min(Math.max(PAUSE_MAX_MS, absent * PAUSE_PER_TARGET_MS), PAUSE_OF_MANY_MAX_MS)
   return Math.min(Math.max(absenceMs * BACKOFF_RATIO, PAUSE_MIN_MS), longest)
+}
+
+/** A rendezvous server used as a relay. It is not a cluster member, but the machines keep connections to it. */
+export interface RendezvousRelay {
+  readonly isOpen: boolean
+  reach(peer: string): Promise<Stream>
+  relayTicket(peer: string): Promise<RelayTicket>
+}
+
+export interface Relay {
+  connect(peer: string, through: Connection | null): Promise<void>
+  useRendezvous(rendezvous: RendezvousRelay): void
+  readonly hasRendezvous: boolean
+  upgradeStream(stream: Stream, peer: string | null): Promise<void>
+  latencyFrom(peer: string, through: Connection): Promise<number | null>
+  relayTicket(peer: string): Promise<RelayTicket | null>
+  listen(listeners: readonly Multiaddr[]): Promise<void>
+  problems(): readonly HostProblem[]
+  stop(): void
 }

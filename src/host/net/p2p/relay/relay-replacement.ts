@@ -7,8 +7,8 @@ import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
 import { coalescedSleep } from '../../../base/shared-timer.ts'
 import { shuffled } from '../../../base/shuffled.ts'
 import { RelayComparison, type RelayRoute } from './better-relay.ts'
-import type { Relay } from './relay.ts'
 import { type RelayNeighbours, relayCandidates } from './relay-candidates.ts'
+import type { Relay } from './relay-dialling.ts'
 import { relayOf } from './relayed-connection.ts'
 
 const ROUND_MS = 5_000

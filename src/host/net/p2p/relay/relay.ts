@@ -8,24 +8,18 @@
 import type { Connection, Stream, Upgrader } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import type { HostProblem } from '../../../../core/base/problem.ts'
 import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
 import { asError } from '../../../base/as-error.ts'
 import { UdpRelay } from '../../mesh/nat-traversal/udp-relay.ts'
 import { openUdpRelaySockets, type UdpRelaySockets } from '../../mesh/nat-traversal/udp-relay-sockets.ts'
-import {
-  issueTicket,
-  type RelayTicket,
-  requestTicket,
-  TICKET_REQUEST,
-} from '../../mesh/nat-traversal/udp-relay-tickets.ts'
+import { issueTicket, requestTicket, TICKET_REQUEST } from '../../mesh/nat-traversal/udp-relay-tickets.ts'
 import { streamLimits } from '../../rpc/exchange.ts'
 import type { PeerStore } from '../dialling/peer-store.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
 import type { Swarm } from '../swarm.ts'
 import { RELAYED_MAX, RelayBudget } from './relay-budget.ts'
 import type { RelayNeighbours } from './relay-candidates.ts'
-import { startRelayDialling } from './relay-dialling.ts'
+import { type Relay, type RendezvousRelay, startRelayDialling } from './relay-dialling.ts'
 import { startRelayLatency } from './relay-latency.ts'
 import {
   acceptOrReject,
@@ -40,25 +34,6 @@ import { RelayedConnection, relayedAddress, relayOf, rendezvousAddress } from '.
 
 const STREAMS_MAX = 64
 const UPGRADE_MS = 10_000
-
-/** A rendezvous server used as a relay. It is not a cluster member, but the machines keep connections to it. */
-export interface RendezvousRelay {
-  readonly isOpen: boolean
-  reach(peer: string): Promise<Stream>
-  relayTicket(peer: string): Promise<RelayTicket>
-}
-
-export interface Relay {
-  connect(peer: string, through: Connection | null): Promise<void>
-  useRendezvous(rendezvous: RendezvousRelay): void
-  readonly hasRendezvous: boolean
-  upgradeStream(stream: Stream, peer: string | null): Promise<void>
-  latencyFrom(peer: string, through: Connection): Promise<number | null>
-  relayTicket(peer: string): Promise<RelayTicket | null>
-  listen(listeners: readonly Multiaddr[]): Promise<void>
-  problems(): readonly HostProblem[]
-  stop(): void
-}
 
 interface RelayOptions extends RelayNeighbours {
   readonly node: Swarm

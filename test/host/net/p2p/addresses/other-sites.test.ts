@@ -2,7 +2,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { expect, it } from 'vitest'
 import { nodeId } from '../../../../../src/core/base/ids.ts'
 import { ServersElsewhere } from '../../../../../src/host/net/p2p/addresses/other-sites.ts'
-import type { Network } from '../../../../../src/host/net/p2p/network.ts'
+import type { Network } from '../../../../../src/host/net/p2p/types.ts'
 import { node, readyStatus } from '../../../api/fixtures.ts'
 
 /** The connection to each server. */

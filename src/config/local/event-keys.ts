@@ -1,0 +1,20 @@
+/** The syntax of the alert settings. */
+import { checked, oneOf, text } from '../reading/values.ts'
+
+export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
+const URL_MAX = 2_048
+export const eventKeys = () => ({
+  webhook: checked('an http or https URL', webhookError),
+  key_file: text('a path'),
+  format: oneOf(EVENT_FORMATS, 'json, ntfy or slack'),
+})
+
+function webhookError(value: string): string | null {
+  if (value.length > URL_MAX) return `has more than ${URL_MAX} characters`
+  const url = URL.canParse(value) ? new URL(value) : null
+  if (url === null || !['http:', 'https:'].includes(url.protocol))
+    return 'must be a URL that begins with https:// or http://'
+  return url.username === '' && url.password === ''
+    ? null
+    : 'must not contain a user name or password: events are signed with the key in key_file'
+}
