@@ -12,7 +12,7 @@ import { type Mutant, patchesOf } from './mutants/mutant.ts'
 
 const USAGE = `usage: npm run sim -- mutants [--seeds N] [--from N] [--only WORD] [--share I/N] [--json]
 
-  --seeds N    give up on a mutant after so many seeds (1000)
+  --seeds N    the maximum number of seeds for each mutant (1000)
   --from N     the first of them (1)
   --only WORD  only mutants whose name holds this word
   --share I/N  only every N-th mutant, beginning with the I-th: 1/4 … 4/4 are all of them
@@ -30,7 +30,7 @@ interface Fate {
 }
 
 const core = new URL('../src/core/', import.meta.url)
-const play = fileURLToPath(new URL('./mutants/detect.ts', import.meta.url))
+const detect = fileURLToPath(new URL('./mutants/detect.ts', import.meta.url))
 const disks = fileURLToPath(new URL('./disks/run.ts', import.meta.url))
 const hook = new URL('./mutants/hook.ts', import.meta.url).href
 
@@ -84,7 +84,9 @@ function fateOf(mutant: Mutant, from: number, seeds: number): Fate {
   }
   const started = performance.now()
   const script =
-    mutant.plays === 'disks' ? [disks, '--json'] : [play, ...(mutant.plays ? [`--${mutant.plays}`] : [])]
+    mutant.seedKind === 'disks'
+      ? [disks, '--json']
+      : [detect, ...(mutant.seedKind ? ['--kind', mutant.seedKind] : [])]
   const args = ['--import', hook, ...script, '--seeds', String(seeds), '--from', String(from)]
   const { stdout, stderr } = spawnSync(process.execPath, args, {
     env: { ...process.env, MUSTER_MUTANT: name },
@@ -92,16 +94,16 @@ function fateOf(mutant: Mutant, from: number, seeds: number): Fate {
     maxBuffer: 1 << 28,
   })
   const seconds = (performance.now() - started) / 1000
-  let played: MutantResult
+  let result: MutantResult
   try {
-    played = JSON.parse(stdout)
+    result = JSON.parse(stdout)
   } catch {
     return { name, fate: 'lost', seeds: 0, seconds, by: `it does not run: ${stderr.slice(0, 300)}` }
   }
-  const { by } = played
+  const { by } = result
   // A patch that uses a name that no longer exists proves nothing about the oracles.
   if (by?.includes('ReferenceError')) return { name, fate: 'lost', seeds: 0, seconds, by }
-  return { name, fate: by === null ? 'survived' : 'killed', seeds: played.seeds, seconds, by: by ?? '' }
+  return { name, fate: by === null ? 'survived' : 'killed', seeds: result.seeds, seconds, by: by ?? '' }
 }
 
 function lineOf({ name, fate, seeds, seconds, by }: Fate): string {

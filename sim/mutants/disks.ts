@@ -2,7 +2,7 @@
 import type { Mutant } from './mutant.ts'
 
 const bug = (name: string, file: string, from: string, to: string): Mutant => ({
-  plays: 'disks',
+  seedKind: 'disks',
   name: `disks: ${name}`,
   file: `../features/disk-encryption/${file}.ts`,
   from,

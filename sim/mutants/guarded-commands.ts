@@ -1,17 +1,17 @@
-/** The planted bugs of commands that run under acts: rule 6. */
+/** The planted bugs of guarded commands: rule 6. */
 import type { Mutant } from './mutant.ts'
 
 export const guardedCommandMutants: readonly Mutant[] = [
   {
-    plays: 'errands',
-    name: 'errand: time gives the act back',
+    seedKind: 'guarded-commands',
+    name: 'guarded command: the lock is released by a timeout',
     file: 'guarded-commands/guarded-command.ts',
     from: '  if (!begun.began) signResult(step, plan, begun)\n',
     to: '  if (!begun.began || now - (errand.wanted?.at ?? now) >= GUARDED_COMMAND_ABANDONED_MS) signResult(step, plan, begun)\n',
   },
   {
-    plays: 'errands',
-    name: 'errand: the act is given back before the node is healthy',
+    seedKind: 'guarded-commands',
+    name: 'guarded command: the lock is released before the node is healthy',
     file: 'guarded-commands/guarded-command.ts',
     from: '  else if (\n    !isOver(state, begun) ||\n    !isMachineHealthy(state) ||\n    (isOrdered && verdictOn(state, attempt) === null)\n  )\n',
     to: '  else if (!isOver(state, begun))\n',
@@ -21,22 +21,22 @@ export const guardedCommandMutants: readonly Mutant[] = [
     },
   },
   {
-    plays: 'errands',
-    name: 'errand: a command that runs is taken for over',
+    seedKind: 'guarded-commands',
+    name: 'guarded command: a running command counts as finished',
     file: 'guarded-commands/phase.ts',
     from: '  return isAnotherBoot || errand.over === begun.attempt\n',
     to: '  return true\n',
   },
   {
-    plays: 'errands',
-    name: 'errand: it begins without a permit',
+    seedKind: 'guarded-commands',
+    name: 'guarded command: it begins without a permit',
     file: 'guarded-commands/guarded-command.ts',
     from: '  if (asking !== null && state.acts.permitted === attempt) {\n',
     to: '  if (asking !== null) {\n',
   },
   {
-    plays: 'errands',
-    name: 'errand: the guard counts the dead',
+    seedKind: 'guarded-commands',
+    name: 'guarded command: the quorum check counts dead servers',
     file: 'locks/permits.ts',
     from: '  if (!facts.healthy) return false\n',
     to: '  if (id !== node) return true\n',
@@ -47,15 +47,15 @@ export const guardedCommandMutants: readonly Mutant[] = [
     },
   },
   {
-    plays: 'errands',
-    name: 'errand: the leader goes down itself',
+    seedKind: 'guarded-commands',
+    name: 'guarded command: the leader goes down itself',
     file: 'plan/changes/guarded-command.ts',
     from: '  node === leader && plan.voters.length > 1\n',
     to: '  node === leader && plan.voters.length > 99\n',
   },
   {
-    plays: 'errands',
-    name: 'errand: what began is forgotten with the daemon',
+    seedKind: 'guarded-commands',
+    name: 'guarded command: a daemon restart forgets a started command',
     file: 'guarded-commands/phase.ts',
     from: '  return errand !== null && errand.era === era && errand.attempt === attempt ? errand : null\n',
     to: '  return errand?.era === era && errand.attempt === attempt && !errand.began ? errand : null\n',

@@ -9,7 +9,7 @@ export const k3sMutants: readonly Mutant[] = [
     to: '  if (ownLock(state) !== null || (plan.rollout !== null && plan.voters.includes(state.id))) return newestSettings(plan)\n',
   },
   {
-    name: 'rollout: a permit does not ask whether the others are well',
+    name: 'rollout: a permit ignores the health of other servers',
     file: 'locks/permits.ts',
     from: '  return !isTakenDown || certified === null || mayGoDown(state, certified.plan, act)\n',
     to: '  return true\n',
@@ -48,7 +48,7 @@ export const k3sMutants: readonly Mutant[] = [
     to: '',
   },
   {
-    name: 'rollout: a halted one goes on',
+    name: 'rollout: a halted rollout continues',
     file: 'plan/changes/settings-rollout.ts',
     from: "  if (rollout?.state !== 'running' || plan.act !== null) return null\n",
     to: '  if (rollout === null || plan.act !== null) return null\n',
@@ -59,13 +59,13 @@ export const k3sMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'rollout: an act ends without the new settings',
+    name: 'rollout: a lock ends without the new settings',
     file: 'rollouts/held-lock.ts',
     from: '  if (!facts.healthy || !facts.voter || !runsNewest(plan, facts)) return\n',
     to: '  if (!facts.healthy || !facts.voter) return\n',
   },
   {
-    name: 'rollout: an agent is through when it is ready, whatever it runs',
+    name: 'rollout: an agent is finished when it is ready, whatever it runs',
     file: 'rollouts/settings-rollout.ts',
     from: '  return told.ready && told.revision === revision && (settings.version ?? told.version) === told.version\n',
     to: '  return told.ready && revision >= 0 && settings !== null\n',
@@ -100,7 +100,7 @@ export const k3sMutants: readonly Mutant[] = [
     to: '',
   },
   {
-    name: 'secrets: a stranger gets the agents’ secret',
+    name: 'secrets: a non-member gets the agents’ secret',
     file: 'membership/secrets.ts',
     from: '  const member = memberOf(plan, from)\n',
     to: '  const member = memberOf(plan, from) ?? plan.members[0]\n',
@@ -118,13 +118,13 @@ export const k3sMutants: readonly Mutant[] = [
     to: '    current,\n',
   },
   {
-    name: 'secrets: the former are forgotten as soon as they are rotated',
+    name: 'secrets: old secrets are forgotten as soon as they are rotated',
     file: 'membership/secrets.ts',
     from: 'Uint8Array.from([...current, ...(former ?? [])])\n',
     to: 'Uint8Array.from([...current, ...(former ?? []).slice(SECRET_BYTES)])\n',
   },
   {
-    name: 'secrets: what the revoked know counts as rotated',
+    name: 'secrets: a secret known to a revoked node counts as rotated',
     file: 'plan/plan.ts',
     from: '(generation === plan.agentGeneration || (server',
     to: '(generation > plan.agentGeneration || (server',

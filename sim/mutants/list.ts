@@ -1,7 +1,6 @@
 /**
- * The planted bugs: one line of the real source each, named by what goes wrong. Bugs that this world cannot
- * tell from right are not here, and the core's own tests find them: permits that never grow old, an outcome
- * of an older epoch, records whose loss is never repaired (in the end all machines meet).
+ * All planted bugs of the cluster simulation. Bugs that the simulator cannot observe, such as permits that never expire,
+ * are covered by the core's unit tests instead.
  */
 
 import { addressMutants } from './address.ts'
@@ -19,99 +18,99 @@ import { shutdownMutants } from './shutdowns.ts'
 import { statusMutants } from './status.ts'
 
 export const mutants: readonly Mutant[] = [
-  // --- founding
+  // --- bootstrap
   {
-    name: 'founding: a promise is not persisted',
+    name: 'bootstrap: a promise is not persisted',
     file: 'bootstrap/bootstrap.ts',
     from: '  persist(step, { founding: { ...state.durable.founding, term: promised, candidate } })\n',
     to: '',
   },
   {
-    name: 'founding: a second candidate is promised the same term',
+    name: 'bootstrap: a second candidate is promised the same term',
     file: 'bootstrap/bootstrap.ts',
     from: 'const repeated = message.term === founding.term && founding.candidate === from',
     to: 'const repeated = message.term === founding.term',
   },
   {
-    name: 'founding: the quorum is one too small',
+    name: 'bootstrap: the quorum is one too small',
     file: 'plan/genesis.ts',
     from: 'majorityOf(expect + slackOf(expect))',
     to: 'majorityOf(expect + slackOf(expect)) - 1',
   },
   {
-    name: 'founding: no slack',
+    name: 'bootstrap: no slack',
     file: 'plan/genesis.ts',
     from: '(expect === 1 ? 0 : 1)',
     to: '0',
   },
   {
-    name: 'founding: a candidate ignores what was accepted',
+    name: 'bootstrap: a candidate ignores what was accepted',
     file: 'bootstrap/bootstrap.ts',
     from: '  const highest = highestAccepted(promises)\n  const adopted',
     to: '  const highest = highestAccepted([])\n  const adopted',
   },
   {
-    name: 'founding: acceptors check nothing',
+    name: 'bootstrap: acceptors check nothing',
     file: 'bootstrap/bootstrap.ts',
     from: '        : proposalError(step, proposal)\n    if (error',
     to: '        : null\n    if (error',
   },
   {
-    name: 'founding: acceptors check nothing and candidates ignore what was accepted',
+    name: 'bootstrap: acceptors check nothing and candidates ignore what was accepted',
     file: 'bootstrap/proposal.ts',
     from: 'function highestAccepted(\n  promises: Iterable<BootstrapPromise>,\n): { term: Term; genesis: Digest } | null {',
     to: 'function highestAccepted(promises: Iterable<BootstrapPromise>): { term: Term; genesis: Digest } | null {\n  return null\n',
   },
   {
-    name: 'founding: the lowest accepted genesis is adopted',
+    name: 'bootstrap: the lowest accepted genesis is adopted',
     file: 'bootstrap/proposal.ts',
     from: 'accepted.term > highest.term',
     to: 'accepted.term < highest.term',
   },
   {
-    name: 'founding: a value is accepted after a higher promise',
+    name: 'bootstrap: a value is accepted after a higher promise',
     file: 'bootstrap/bootstrap.ts',
     from: 'if (message.term < founding.term || promisedToAnother) {',
     to: 'if (promisedToAnother) {',
   },
   {
-    name: 'founding: a candidate stands in its old term again',
+    name: 'bootstrap: a candidate campaigns in its old term again',
     file: 'bootstrap/bootstrap.ts',
     from: 'term(durable.founding.term + 1)',
     to: 'term(Math.max(1, durable.founding.term))',
   },
   {
-    name: 'founding: a promise forgets what was accepted',
+    name: 'bootstrap: a promise forgets what was accepted',
     file: 'bootstrap/bootstrap.ts',
     from: '      accepted === null || last === undefined\n',
     to: '      true || accepted === null || last === undefined\n',
   },
   {
-    name: 'founding: an acceptance is not persisted',
+    name: 'bootstrap: an acceptance is not persisted',
     file: 'bootstrap/bootstrap.ts',
     from: '  persist(step, { founding: { term: inTerm, candidate, accepted } })\n',
     to: '',
   },
   {
-    name: 'founding: founds beside a genesis in sight',
+    name: 'bootstrap: nodes form a second cluster despite a known genesis',
     file: 'bootstrap/refusal.ts',
     from: 'if (!(isFormed || isOrphan) || !isFresh(state, known, now)) continue',
     to: 'continue',
   },
   {
-    name: 'founding: a candidate is heard however often it stands',
+    name: 'bootstrap: a candidate may campaign without a rate limit',
     file: 'bootstrap/candidates.ts',
     from: '  if (last !== undefined && now < last.at + pauseMs) return false\n',
     to: '',
   },
   {
-    name: 'founding: a promise signature is not checked',
+    name: 'bootstrap: a promise signature is not checked',
     file: 'bootstrap/proposal.ts',
     from: '    step.crypto.verify(promise.node, promiseStatement(settings.networkId, promise), promise.signature)',
     to: '    true',
   },
   {
-    name: 'certificate: a genesis is believed without one',
+    name: 'certificate: a genesis is accepted without a certificate',
     file: 'plan/genesis.ts',
     from: 'return signers.size >= bootstrapQuorum(genesis.expect) ? digest(id) : null',
     to: 'return digest(id)',
@@ -130,7 +129,7 @@ export const mutants: readonly Mutant[] = [
     to: '',
   },
   {
-    name: 'replication: a vote goes to who knows less',
+    name: 'replication: a vote goes to a candidate with an older log',
     file: 'consensus/election.ts',
     from: '    !isAfter(lastEntry(state), { term: message.lastTerm, index: message.lastIndex }) &&\n',
     to: '',
@@ -197,7 +196,7 @@ export const mutants: readonly Mutant[] = [
     to: "if (message.kind === 'poll') refuseVote",
   },
   {
-    name: 'replication: a leader leads on in a higher term',
+    name: 'replication: a leader keeps leading in a higher term',
     file: 'consensus/roles.ts',
     from: "  if (replication.leadership !== null) stepDown(step, 'a higher term')\n",
     to: '  if (replication.leadership !== null) return\n',
@@ -216,20 +215,20 @@ export const mutants: readonly Mutant[] = [
     also: { from: '!crypto.verify(from, entryStatement(step, entry), signature)', to: 'false' },
   },
   {
-    name: 'certificate: a plan is believed without one',
+    name: 'certificate: a plan is accepted without a certificate',
     file: 'plan/plan.ts',
     from: '  return voteOutcome(electorate, signersOf(',
     to: '  return signatures.length > 0 || voteOutcome(electorate, signersOf(',
   },
   // --- addresses, names, admission
   {
-    name: 'addresses: the counter stands still',
+    name: 'addresses: the counter is not incremented',
     file: 'plan/changes/admission.ts',
     from: '    nextAddress: plan.nextAddress + 1,',
     to: '    nextAddress: plan.nextAddress,',
   },
   {
-    name: 'addresses: the first newcomer gets the last founder’s',
+    name: 'addresses: the first new member gets an address that is in use',
     file: 'plan/genesis.ts',
     from: 'nextAddress: firstAddressNumber + members.length',
     to: 'nextAddress: firstAddressNumber + members.length - 1',
@@ -263,27 +262,27 @@ export const mutants: readonly Mutant[] = [
     from: "      propose(step, { kind: 'admit', record: message.record })\n",
     to: '',
   },
-  // --- acts, distribution
+  // --- locks, distribution
   {
-    name: 'acts: no permit is needed',
+    name: 'locks: no permit is needed',
     file: 'datastore/distribution.ts',
     from: 'if (act === null || !isPermitted(state)) return',
     to: 'if (act === null) return',
   },
   {
-    name: 'acts: one permit is enough',
+    name: 'locks: one permit is enough',
     file: 'locks/permits.ts',
     from: "if (acts.asking === null || voteOutcome(simpleConfig(plan.voters), acts.asking.signers) !== 'won')\n    return false",
     to: 'if (acts.asking === null || acts.asking.signers.size === 0) return false',
   },
   {
-    name: 'distribution: a dead holder keeps its act',
+    name: 'distribution: a dead holder keeps its lock',
     file: 'rollouts/lock-deadline.ts',
     from: '  if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act)) return\n',
     to: '  if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act) * 1e6) return\n',
   },
   {
-    name: 'distribution: who waits for a person keeps its turn as one that works',
+    name: 'distribution: a server that needs an operator keeps the lock',
     file: 'consensus/heartbeats.ts',
     from: 'isAlive(state, id, now) && !hasStaleFacts(state, id)',
     to: 'isAlive(state, id, now)',
@@ -295,13 +294,13 @@ export const mutants: readonly Mutant[] = [
     to: '',
   },
   {
-    name: 'distribution: whoever is named initialises although it is done',
+    name: 'distribution: an existing datastore is initialised again',
     file: 'datastore/distribution.ts',
     from: "  if (datastore.members.includes(state.id)) return 'run'\n",
     to: "  if (datastore.members.includes(state.id)) return 'initialise'\n",
   },
   {
-    name: 'acts: an outcome that nobody would sign is waited for',
+    name: 'locks: an outcome that nobody would sign is waited for',
     file: 'locks/lock-result.ts',
     from: '    .find((result) => isValidResult(crypto, plan, result))\n',
     to: '    .at(0)\n',
@@ -323,7 +322,7 @@ export const mutants: readonly Mutant[] = [
     to: '  if (accepted !== null || before !== null || !isAfter(certified, certified)) return null\n',
   },
   {
-    name: 'recall: a whole disk is taken for an old copy',
+    name: 'recall: an intact disk is mistaken for an old copy',
     file: 'consensus/recall.ts',
     from: '|| !isAfter(certified, remembered(state).last)) return\n',
     to: ') return\n',
@@ -335,7 +334,7 @@ export const mutants: readonly Mutant[] = [
     to: '  if (isOldCopy(state) || forgotten.length > 0) return\n',
   },
   {
-    name: 'recall: silence never permits',
+    name: 'recall: unreachable voters block the check forever',
     file: 'consensus/recall.ts',
     from: 'isComplete || now >= recall.until || state.blocked !== null',
     to: 'isComplete || state.blocked !== null',
@@ -352,7 +351,7 @@ export const mutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'plans: a patch is put on whatever plan is there, and nobody looks',
+    name: 'plans: a patch is applied without checking its base',
     file: 'consensus/plan-sync.ts',
     from: 'if (patch.base === planHashOf(step.crypto, own.plan)) {',
     to: 'if (patch.baseIndex <= own.index) {',
@@ -393,13 +392,13 @@ export const mutants: readonly Mutant[] = [
     to: 'gossip: startGossip(now, 0)',
   },
   {
-    name: 'persistence: the write comes when it comes',
+    name: 'persistence: effects do not wait for the disk write',
     file: 'node.ts',
     from: "  if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })\n",
     to: "  if (step.dirty && step.now % 3 === 0) step.effects.unshift({ kind: 'persist', durable: step.state.durable })\n",
   },
   {
-    name: 'determinism: the canary sings',
+    name: 'determinism: the core uses unseeded randomness',
     file: 'base/step.ts',
     from: '  return state.jitter % Math.max(1, Math.floor(bound))',
     to: '  return Math.floor(Math.random() * Math.max(1, Math.floor(bound)))',

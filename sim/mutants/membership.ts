@@ -1,21 +1,21 @@
-/** Bugs planted in membership: who is in, serves and commands. list.ts says what planted bugs are for. */
+/** The planted bugs of admission, server replacement and command authorisation. */
 import type { Mutant } from './mutant.ts'
 
 export const membershipMutants: readonly Mutant[] = [
   {
-    name: 'membership: an act is broken after the datastore removed the member',
+    name: 'membership: a lock is broken after the datastore removed the member',
     file: 'membership/server-replacement.ts',
     from: '  if (first === undefined) return null\n  const [node, since] = first\n',
     to: '  if (first === undefined || plan.acts >= 0) return null\n  const [node, since] = first\n',
   },
   {
-    name: 'replication: who may become the second voter keeps its term to itself',
+    name: 'replication: a future second voter does not report its term',
     file: 'consensus/replication.ts',
     from: "if (state.replication.role === 'idle' && !catchUpTerm(step, from, message)) return\n",
     to: "if (message.term < state.durable.voting.term || (state.replication.role === 'idle' && !catchUpTerm(step, from, message))) return\n",
   },
   {
-    name: 'beats: a picture that comes late takes it back',
+    name: 'heartbeats: a delayed view replaces a newer one',
     file: 'consensus/heartbeats.ts',
     from: '  if (isSameTerm && told.version < heartbeats.view.version) return\n',
     to: '',
@@ -27,7 +27,7 @@ export const membershipMutants: readonly Mutant[] = [
     to: 'const sets = [outgoing]',
   },
   {
-    name: 'plans: a change forgets what it is not about',
+    name: 'plans: a change drops unrelated fields',
     file: 'plan/changes/membership.ts',
     from: '  return next({ datastore: { ...datastore, ...changes } }, node)\n',
     to: '  return next({ datastore: { ...datastore, ...changes }, commands: [] }, node)\n',
@@ -39,7 +39,7 @@ export const membershipMutants: readonly Mutant[] = [
     to: '  const voters = plan.voters.filter((id) => id !== node).slice(-2)\n',
   },
   {
-    name: 'membership: a server is taken out whatever is left',
+    name: 'membership: a server is removed without a quorum check',
     file: 'membership/server-replacement.ts',
     from: '  const few = lackOfVoters(state, plan, id, now)\n',
     to: '  const few = lackOfVoters(state, plan, id, now)\n  if (now >= 0) return null\n',
@@ -50,7 +50,7 @@ export const membershipMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'membership: what has waited is not looked at again before it is proposed',
+    name: 'membership: a queued change is not rechecked before it is proposed',
     file: 'consensus/replication.ts',
     from: ' || (goes !== null && lackOfVoters(state, plan, goes, now) !== null)',
     to: '',
@@ -67,13 +67,13 @@ export const membershipMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'membership: a server that was ever silent is dead',
+    name: 'membership: a server that was ever unreachable is dead',
     file: 'membership/downtime.ts',
     from: 'members.delete(id)\n      continue\n',
     to: 'continue\n',
   },
   {
-    name: 'membership: the dead are never replaced',
+    name: 'membership: dead servers are never replaced',
     file: 'membership/server-replacement.ts',
     from: '>= replaceAfterMs && !isCountedOn',
     to: '>= replaceAfterMs * 1e6 && !isCountedOn',
@@ -109,7 +109,7 @@ export const membershipMutants: readonly Mutant[] = [
     also: { from: '  if (handsOverRemoval(step, plan, act, removal)) return\n', to: '' },
   },
   {
-    name: 'commands: whoever says that a server gave it is believed',
+    name: 'commands: the claimed origin is not verified',
     file: 'command-routing.ts',
     from: '  if (ordered.operator === null && (ordered.origin !== from || !isServer(plan, from))) {',
     to: '  if (ordered.operator === null && !isServer(plan, ordered.origin)) {',
@@ -143,7 +143,7 @@ export const membershipMutants: readonly Mutant[] = [
     },
   },
   {
-    name: 'revoked: the door stays open',
+    name: 'revoked: a revoked node is not blocked',
     file: 'plan/changes/commands.ts',
     from: "  const settings = { ...plan.settings, admission: 'approve' as const }\n",
     to: '  const settings = { ...plan.settings }\n',
@@ -161,7 +161,7 @@ export const membershipMutants: readonly Mutant[] = [
     to: '    ...plan.members.map(({ name }) => name),\n',
   },
   {
-    name: 'departed: nobody tells them',
+    name: 'departed: removed nodes are not notified',
     file: 'membership/departure.ts',
     from: "  send(step, to, { kind: 'plan.share', certified })\n",
     to: '',

@@ -15,7 +15,7 @@ const NOTHING_FIRST = {
 }
 
 export const modelMutants: readonly Mutant[] = [
-  // Each lock holds alone, and the models find nothing. Without both, two leaders change the voters apart.
+  // Either safeguard alone is sufficient. With both removed, two leaders can commit different voter sets.
   { name: 'voters: the new majority counts alone', ...NEW_MAJORITY },
   { name: 'voters: a leader begins with no entry of its own', ...NOTHING_FIRST },
   {

@@ -1,7 +1,7 @@
 /** A planted bug: one small change of the core's source, made while it is loaded. */
 
 interface Also {
-  /** Null: the same file as in the first patch. */
+  /** Defaults to the file of the first patch. */
   readonly file?: string
   readonly from: string
   readonly to: string
@@ -9,11 +9,11 @@ interface Also {
 
 export interface Mutant {
   readonly name: string
-  /** Only seeds of this kind reach the changed code, one in a dozen. Others are not played. */
-  readonly plays?:
+  /** Only seeds of this kind reach the changed code, so other seeds are skipped. */
+  readonly seedKind?:
     | 'slots'
-    | 'errands'
-    | 'ruins'
+    | 'guarded-commands'
+    | 'quorum-losses'
     | 'address'
     | 'failover'
     | 'mixed'
@@ -22,10 +22,10 @@ export interface Mutant {
     | 'disks'
   /** The path, relative to src/core. */
   readonly file: string
-  /** Text that stands in exactly one place of the file. */
+  /** The text to replace, which must occur exactly once in the file. */
   readonly from: string
   readonly to: string
-  /** Further changes, where another check of the core catches one bug alone. */
+  /** Further changes, which disable other checks that would mask the bug. */
   readonly also?: Also | readonly Also[]
 }
 

@@ -1,4 +1,4 @@
-/** Planted bugs in what a person reads: only the oracle of statuses sees them. */
+/** The planted bugs of the status report, which only the status oracle detects. */
 import type { Mutant } from './mutant.ts'
 
 export const statusMutants: readonly Mutant[] = [
@@ -33,7 +33,7 @@ export const statusMutants: readonly Mutant[] = [
     to: 'now - leaderlessSince >= LEADERLESS_MS * 1e6\n',
   },
   {
-    name: 'status: a missing leader is nobody’s fault',
+    name: 'status: a missing leader is reported without a cause',
     file: 'status/problems.ts',
     from: '  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)',
     to: '  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now) && id === leader).map(nameOf)',
@@ -45,7 +45,7 @@ export const statusMutants: readonly Mutant[] = [
     to: '',
   },
   {
-    name: 'status: why the mesh does not come up is nobody’s business',
+    name: 'status: the cause of a mesh failure is not reported',
     file: 'status/problems.ts',
     from: '[...mesh.problems, ...distribution.problems]',
     to: '[...distribution.problems]',
@@ -57,7 +57,7 @@ export const statusMutants: readonly Mutant[] = [
     to: 'encode(a[key])',
   },
   {
-    name: 'status: who was heard once is alive for ever',
+    name: 'status: a node that was heard once is alive for ever',
     file: 'consensus/heartbeats.ts',
     from: 'return now - heard < peerTimeoutMs(state, id) ||',
     to: 'return heard >= 0 ||',

@@ -55,7 +55,7 @@ describe('the simulator’s determinism check', () => {
     const digest = () =>
       spawnSync(process.execPath, ['--import', hook, fileOf('sim/run.ts'), '--seed', '17'], {
         encoding: 'utf8',
-        env: { ...process.env, MUSTER_MUTANT: 'determinism: the canary sings' },
+        env: { ...process.env, MUSTER_MUTANT: 'determinism: the core uses unseeded randomness' },
         maxBuffer: 1 << 26,
       }).stdout.match(/digest \S+/)?.[0]
     const [one, two] = [digest(), digest()]

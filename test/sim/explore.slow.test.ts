@@ -36,10 +36,10 @@ test('model checking of a voter removal or addition is exhaustive, and reaches t
 
 describe('the model checker', () => {
   test.each([
-    ['founding: the quorum is one too small', 'founding', '1'],
-    ['founding: a candidate ignores what was accepted', 'founding', '2'],
-    ['founding: a promise is not persisted', 'founding', '1'],
-    ['founding: a value is accepted after a higher promise', 'founding', '2'],
+    ['bootstrap: the quorum is one too small', 'founding', '1'],
+    ['bootstrap: a candidate ignores what was accepted', 'founding', '2'],
+    ['bootstrap: a promise is not persisted', 'founding', '1'],
+    ['bootstrap: a value is accepted after a higher promise', 'founding', '2'],
     ['replication: less than a majority', 'plan of 3', '1'],
     ['replication: a new leader issues at an index that it signed', 'plan of 3', '2'],
     ['voters: a change counts by the old majority only', 'goes', '1'],

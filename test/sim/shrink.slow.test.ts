@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { shrink } from '../../sim/campaign/shrink.ts'
 import { drawSchedule, type Schedule } from '../../sim/engine/schedule.ts'
 
-const MUTANT = 'founding: a second candidate is promised the same term'
+const MUTANT = 'bootstrap: a second candidate is promised the same term'
 const directory = mkdtempSync(join(tmpdir(), 'muster-shrink-'))
 const path = join(directory, 'small.json')
 afterAll(() => rmSync(directory, { recursive: true }))
