@@ -1,7 +1,8 @@
 /** Detects user data that needs preprocessing by cloud-init, such as MIME messages and Jinja templates. */
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type ConfigIssue, locationText } from '../config-error.ts'
-import { type ConfigDocument, OWN_FILE } from './document.ts'
+import type { ConfigDocument } from './document.ts'
+import { OWN_FILE } from './user-data-forms.ts'
 
 export function templateWarnings(document: ConfigDocument): HostProblem[] {
   if (!document.isTemplate) return []

@@ -14,6 +14,7 @@ import {
 } from 'yaml'
 import { type ConfigIssue, type ConfigLocation, keyText } from '../config-error.ts'
 import { type ConfigFile, otherEncoding, readConfigFile } from './config-files.ts'
+import { isTemplate, otherForm } from './user-data-forms.ts'
 
 /** Matches the `#cloud-config` header and its Kairos variants at the start of a file, even with text after it. */
 const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
@@ -245,22 +246,4 @@ export function repeated(node: unknown, path: readonly PropertyKey[], depth: num
     seen.add(name)
     return [...(isSecond ? [[...path, name]] : []), ...repeated(pair.value, [...path, name], depth - 1)]
   })
-}
-
-type Cause = readonly [message: string, hint: string]
-
-export const isTemplate = (text: string): boolean => /^## *template: *jinja/i.test(text)
-
-export const OWN_FILE = 'let cloud-init write muster’s part into /etc/muster/muster.yaml, with write_files'
-
-/** Returns an error if a configuration file is a MIME message or a Jinja template, which only cloud-init can read. */
-export function otherForm(text: string): Cause | null {
-  if (/^Content-Type: *multipart\//im.test(text.split('\n\n', 1)[0] ?? ''))
-    return [
-      'is a multipart MIME message, which muster cannot read',
-      `name a file with only the part that begins with #cloud-config, or ${OWN_FILE}`,
-    ]
-  if (isTemplate(text) || /^\s*\{%/m.test(text))
-    return ['is a Jinja template, which muster does not fill in', `specify the rendered file, or ${OWN_FILE}`]
-  return null
 }
