@@ -1,6 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import { term } from '../../../src/core/base/ids.ts'
+import { isProposed } from '../../../src/core/consensus/replication.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { tickMembership } from '../../../src/core/membership/server-replacement.ts'
 import {
   endRemoval,
   keepServer,
@@ -9,7 +11,9 @@ import {
 } from '../../../src/core/plan/changes/membership.ts'
 import type { NextPlan, Plan, RemoveLock } from '../../../src/core/plan/plan.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
+import { copyOf } from '../detached-node.ts'
 import { type Actor, type Cast, formed, isFormed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
+import { running } from '../k3s-harness.ts'
 
 const roleIn = (at: Actor, of: Actor): string | undefined =>
   planIn(at).plan.members.find(({ id }) => id === of.id)?.role
@@ -306,6 +310,28 @@ describe('the voter set', () => {
     stage.pass(10_000)
     expect(givenTo(stage, { verb: 'demote', node: demoted.id }).ok).toBe(true)
     stage.until(() => roleOf(stage, demoted) === 'agent')
+  })
+
+  test('keeps a server whose etcd join was aborted if etcd becomes unhealthy after the removal has begun', async () => {
+    const stage = await running({ count: 3, cluster: { servers: 3 } })
+    const { state, step } = copyOf(leaderOf(stage), stage.now)
+    const certified = planIn(leaderOf(stage))
+    const node = certified.plan.voters.find((id) => id !== state.id) ?? expect.fail()
+    const { datastore, acts } = certified.plan
+    const plan: Plan = {
+      ...certified.plan,
+      act: { kind: 'remove', node, attempt: acts, why: 'demoted', successor: null },
+      datastore: { ...datastore, members: datastore.members.filter((id) => id !== node), aborted: [node] },
+    }
+    state.durable = { ...state.durable, certified: { ...certified, plan } }
+    const losesVote = (healthy: boolean): boolean => {
+      Object.assign(state.heartbeats.view.datastore ?? expect.fail(), { healthy })
+      state.membership.checkAt = stage.now
+      tickMembership(step())
+      return isProposed(state, ({ kind }) => kind === 'left')
+    }
+    expect(losesVote(false)).toBe(false)
+    expect(losesVote(true)).toBe(true)
   })
 
   test('is not reduced by a new leader on the strength of servers that it has not heard from', async () => {

@@ -1,7 +1,9 @@
 import { describe, expect, test } from 'vitest'
+import { commandLockError } from '../../../src/core/guarded-commands/queue.ts'
 import { endRemoval } from '../../../src/core/plan/changes/membership.ts'
 import { type NextPlan, nameOf, type Plan } from '../../../src/core/plan/plan.ts'
 import { isDistributionHeldBack } from '../../../src/core/plan/rollback-restore.ts'
+import { copyOf } from '../detached-node.ts'
 import { type Actor, leaderOf, planIn, statusIn } from '../harness.ts'
 import { orderOf } from '../k3s-harness.ts'
 import { command, go, OLD, type SlotStage, slottedK3s, steered, upgrade } from '../os-harness.ts'
@@ -83,6 +85,30 @@ describe('an OS rollback with a datastore restore', () => {
       expect(statusIn(stage, holder).problems).toEqual([])
     },
   )
+
+  test('lets `muster run` take the lock while paused, and restores only after the lock is released', async () => {
+    const { stage, holder } = await upgraded()
+    const plan = () => planIn(leaderOf(stage)).plan
+    const agent = stage.actors.find((actor) => !serversIn(stage).includes(actor)) ?? expect.fail()
+    const run = { verb: 'act-run', node: agent.id, acceptDowntime: false } as const
+    expect(back(stage)).toBe('ok')
+    go(stage, () => planIn(holder).plan.act?.kind === 'reboot', told(stage))
+    expect(command(stage, leaderOf(stage), { verb: 'rollout', to: 'pause' })).toBe('ok')
+    go(stage, () => plan().os?.moved.includes(holder.id) === true, told(stage))
+
+    // If the rollback were running, the restore would get the lock first.
+    const running: Plan = { ...plan(), os: { ...(plan().os ?? expect.fail()), state: 'running' } }
+    const leader = copyOf(leaderOf(stage), stage.now)
+    expect(commandLockError(leader.step(), running, run, agent.id)?.message).toContain('about to restore')
+
+    expect(command(stage, agent, run)).toBe('ok')
+    expect(command(stage, leaderOf(stage), { verb: 'rollout', to: 'resume' })).toBe('ok')
+    stage.pass(3_000)
+    expect(plan()).toMatchObject({ act: { kind: 'run' }, os: { restore: { isBegun: false } } })
+    stage.tell(agent, { kind: 'errand.cancel', attempt: plan().acts })
+    go(stage, () => isOver(stage), told(stage))
+    expect(plan().os?.restore?.isBegun).toBe(true)
+  })
 
   test('restores only once if the command is repeated', async () => {
     const { stage } = await upgraded()
