@@ -1,11 +1,13 @@
 // @module-tag root
 import { describe, expect, it } from 'vitest'
 import { commonLeader, leaderHost } from '../../lab/machines/view.ts'
-import { expectServes, genesisOf, PATIENCE_MS, untilReady, untilView } from './cluster.ts'
+import { expectFoundedOnce, expectServes, genesisOf, PATIENCE_MS, untilReady, untilView } from './cluster.ts'
 import { formedCluster } from './formed.ts'
 
 describe('a formed cluster', () => {
   const cluster = formedCluster()
+
+  it('has exactly one genesis and one datastore', () => expectFoundedOnce(cluster().hosts, cluster().formed))
 
   it('elects a new leader when the leader loses power, keeps serving, and readmits that machine', {
     timeout: 3 * PATIENCE_MS,
