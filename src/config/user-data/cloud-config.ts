@@ -14,8 +14,8 @@ import {
   visit,
 } from 'yaml'
 import { ConfigError } from '../config-error.ts'
-import { otherForm } from '../reading/cloud-init.ts'
 import { ODD_SPACE, plainYaml, whyInvalid } from '../reading/document.ts'
+import { otherForm } from '../reading/user-data-forms.ts'
 import { hasPlaceholder, masked, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
 
 export interface CloudConfig {

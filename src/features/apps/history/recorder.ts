@@ -3,6 +3,7 @@
  * deletes the image archives that nothing needs, and old versions when space runs out.
  */
 import { readFile } from 'node:fs/promises'
+import { backOffMs } from '../../../core/base/back-off.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -10,7 +11,7 @@ import { ARCHIVES_CHARACTERS_MAX } from '../../../core/kubernetes/app-archives.t
 import { manifestsOf } from '../../../core/kubernetes/settings.ts'
 import { isServer, type Plan } from '../../../core/plan/plan.ts'
 import { fullImageName } from '../../../core/status/apps/images.ts'
-import { backOffMs, ControllerLoop } from '../../../host/base/controller-loop.ts'
+import { ControllerLoop } from '../../../host/base/controller-loop.ts'
 import type { FeatureContext } from '../../../host/daemon/feature.ts'
 import { leadsControlPlane, withOwnApi } from '../../../host/distribution/control-plane.ts'
 import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
