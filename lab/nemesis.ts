@@ -66,7 +66,7 @@ const CALM_MS = 15_000
 /** A generous timeout for an election. */
 const ELECTION_MS = 6_000
 const LOOK_MS = 100
-/** All machines exist from the start. */
+/** A short settle time is enough, because all machines start together. */
 const SETTLE = '2s'
 
 async function main(args: readonly string[]): Promise<number> {
@@ -170,10 +170,7 @@ class Nemesis {
     return `after ${(took / 1_000).toFixed(1)} s`
   }
 
-  /**
-   * Healthy, and still so after all have heard of each other again: right after a fault, nodes report
-   * outdated facts.
-   */
+  /** Waits until the cluster has stayed healthy for a while, because nodes report stale state right after a fault. */
   async #untilWhole(): Promise<number> {
     let since: number | null = null
     const hasLasted = (view: LabView): boolean => {
@@ -272,7 +269,7 @@ class Nemesis {
     }
   }
 
-  /** Of the latest term. Isolated or paused nodes report old ones. */
+  /** Finds the leader of the latest term. Isolated or paused nodes report older terms. */
   async #leader(hosts: readonly LabHost[]): Promise<LabHost | null> {
     const find = (): LabHost | undefined => {
       const newest = [...this.#watch.view.values()]
@@ -283,7 +280,7 @@ class Nemesis {
     return until('a leader', find, { timeoutMs: ELECTION_MS }).catch(notInTime)
   }
 
-  /** Not for ever: a server that stays down does not protect the others. */
+  /** Waits a limited time for healthy servers, so that a server that stays down cannot prevent further faults. */
   async #calm(servers: readonly LabHost[]): Promise<void> {
     const isCalm = (view: LabView): boolean => {
       const theirs = new Map([...view].filter(([index]) => servers.some((host) => host.index === index)))

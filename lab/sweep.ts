@@ -35,7 +35,7 @@ async function main(args: readonly string[]): Promise<number> {
   const onCut = ({ phase }: Cut, where: string): void => say(`cut ${played.push(phase)}, ${phase}: ${where}`)
 
   for (const [index, hosts] of sizes.entries()) {
-    // Each cluster has a seed of its own, so that it can be played alone.
+    // Each cluster has its own seed, so that it can be rerun alone.
     const own = seed + index
     say(`--seed ${own} --nodes ${hosts}, on ${real?.first ?? 'the fake k3s'}`)
     const cuts = drawCuts(randomFrom(own, 'cuts'), hosts, STAGE_MS[real === null ? 'fake' : 'real']).filter(
@@ -65,7 +65,7 @@ async function main(args: readonly string[]): Promise<number> {
   return 0
 }
 
-/** What a person would look at. */
+/** Prints diagnostics for a host. */
 async function show(host: LabHost, logs: string | null): Promise<void> {
   const textOf = (said: Promise<{ stdout: string }>) => said.then(({ stdout }) => stdout, errorText)
   const k3s = await textOf(host.exec(['cat', `${STATE_PATH}/k3s/k3s.log`]))

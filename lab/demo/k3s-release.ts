@@ -1,7 +1,4 @@
-/**
- * Downloads the release of k3s that muster was tested with, as a daemon would. The demo does it for its
- * machines, because they have no way out of the lab.
- */
+/** Downloads muster's default k3s release on behalf of the demo's machines, which have no internet access. */
 import { join } from 'node:path'
 import { ConfigError, type ConfigIssue } from '../../src/config/config-error.ts'
 import { readReleaseSource } from '../../src/config/local/k3s-release.ts'
@@ -15,7 +12,7 @@ import { redactedUrl } from '../../src/host/downloads/origin.ts'
 import type { K3s } from '../machines/distribution.ts'
 import type { Narrator } from './narrator.ts'
 
-/** The next run needs no internet. */
+/** Caches the download, so that later runs need no internet access. */
 const CACHE = join(import.meta.dirname, '../../node_modules/.cache/muster-demo')
 
 /** Falls back to the fake, and says why. */
@@ -53,7 +50,7 @@ async function download(say: (line: string) => void): Promise<string> {
       say(`downloading ${artefact.name} from ${redactedUrl(artefact.url)}`)
     const stored = await content.ensure(artefact, {
       signal: failed.signal,
-      // A daemon would retry for ever, but here a person is waiting.
+      // A daemon would retry forever, but the demo's user is waiting.
       progress: ({ problem }) => problem && failed.abort(problem),
     })
     const binary = join(CACHE, artefact.sha256.slice(0, 16), 'k3s')

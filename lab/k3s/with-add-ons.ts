@@ -1,6 +1,6 @@
 /**
- * Runs the real k3s as people get it: with kubelets, CoreDNS, local-path, its load balancer, and Traefik from its Helm job.
- * The lab has no registry, so the images come from the release's archive.
+ * Runs the real k3s with its defaults: kubelets, CoreDNS, local-path, ServiceLB, and Traefik from its Helm job. The
+ * lab has no registry, so the images come from the release's archive.
  */
 import { copyFileSync, cpSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -22,7 +22,7 @@ export const CONTAINERD_PATH = `${AGENT}/etc/containerd/config-v3.toml.d/lab.tom
 /** Without CAP_SYS_RESOURCE, which the computer may lack, no container can get a better OOM score than k3s has. */
 export const CONTAINERD =
   "version = 3\n[plugins.'io.containerd.cri.v1.runtime']\nrestrict_oom_score_adj = true\n"
-/** It names the machine itself. Otherwise CoreDNS would forward to a name server outside of the lab. */
+/** This file points to the machine itself. Otherwise CoreDNS would forward to a name server outside the lab. */
 const RESOLVER_PATH = '/etc/resolv.lab.conf'
 
 /** muster does nothing with the metrics server. */

@@ -7,7 +7,7 @@ import { NODE_OPTIONS } from '../../src/tools/system/node-options.ts'
 const ROOT = join(import.meta.dirname, '../..')
 
 export interface MusterProgram {
-  /** Command line before the verb. */
+  /** The command line up to the subcommand. */
   readonly argv: readonly string[]
   /** Its main file; null for the sources. */
   readonly bundle: string | null
@@ -28,7 +28,7 @@ export async function findProgram(): Promise<MusterProgram> {
   return { argv: argvOf(bundle), bundle }
 }
 
-/** As the packages start it. */
+/** Returns the command line that the packages use. */
 const argvOf = (bundle: string): string[] => [process.execPath, NODE_OPTIONS, bundle]
 
 /** Built once for all child processes, so that none finds it incomplete. */
@@ -38,8 +38,8 @@ export async function findProgramForAll(): Promise<void> {
 }
 
 /**
- * Copied, so that later builds do not affect the lab, with a command `muster` for people on a host. @param
- * seenAs the directory as the hosts see it
+ * Copies the program, so that later builds do not affect the lab, and adds a `muster` command for interactive use.
+ * @param seenAs the path of the directory on the lab's hosts
  */
 export function installProgram(program: MusterProgram, directory: string, seenAs: string): MusterProgram {
   let installed = program

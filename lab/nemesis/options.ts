@@ -22,7 +22,7 @@ export const USAGE = `usage: npm run lab -- nemesis [--seed N] [--minutes M | --
 
 exit codes: 0 every check passed, 1 one failed or a fault was not played, 2 wrong usage`
 
-/** About what passes before the first fault and after the last. */
+/** The approximate total time before the first fault and after the last. */
 const AROUND_MS = 40_000
 
 /** @param drawn the default seed */

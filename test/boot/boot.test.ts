@@ -75,14 +75,14 @@ itIfLong('three consecutive upgrades each keep the previous image in the passive
     expect(status.trial).toMatchObject({ attempt, isBooted: true })
     const confirmed = await on.order({ verb: 'confirm', attempt })
     expect(confirmed).toMatchObject({ booted: { slot: 'active', digest: image.digest }, trial: null })
-    // The very first image came with the disk: it has no digest that muster knows.
+    // The first image was installed with the disk, so muster does not know its digest.
     if (attempt > 0) expect(confirmed.slots[1]?.version).toBe(before)
     before = version
   }
   expect((await on.reboot()).version).toBe('v2')
 })
 
-it('falls back and reports the reason if init exits', async () => {
+it('an upgrade falls back and reports the reason if the new image’s init exits', async () => {
   await using on = await machine()
   await armed(on, panics)
   const { version, status } = await on.reboot()
@@ -95,7 +95,7 @@ it('falls back and reports the reason if init exits', async () => {
   expect({ version: next.version, slot: next.status.booted.slot }).toEqual({ version: 'v2', slot: 'active' })
 })
 
-it('falls back and reports the reason if GRUB cannot load the image', async () => {
+it('an upgrade falls back and reports the reason if GRUB cannot load the image', async () => {
   await using on = await machine()
   await armed(on, withoutKernel)
   const { version, status } = await on.reboot()
@@ -185,27 +185,30 @@ const STEPS = [
 const PASSIVE = [9, 12] as const
 const RISKIEST_STEP = 12
 
-describe('the power is cut', () => {
+describe('after a power cut in an upgrade', () => {
   const chosen = STEPS.map((step, i) => ({ step, i })).filter(({ i }) => TEST_LONG || i === RISKIEST_STEP)
 
-  it.each(chosen)('before step $i, $step: boots, and the upgrade can be repeated', async ({ i }) => {
-    await using on = await machine()
-    const seen = await upgradeUntil(on, i)
-    expect(seen).toEqual(STEPS.slice(0, i + 1))
-    await on.cutPower()
-    const { version, status } = await on.boot()
-    if (i < STEPS.length - 1) {
-      const slot = i >= PASSIVE[0] && i <= PASSIVE[1] ? 'passive' : 'active'
-      expect({ version, slot: status.booted.slot }).toEqual({ version: 'v1', slot })
-      await armed(on, v2, 2)
-      expect((await on.reboot()).version).toBe('v2')
-    } else {
-      expect(version).toBe('v2')
-      expect(status.trial).toMatchObject({ attempt: 1, isBooted: true })
-    }
-  })
+  it.each(chosen)(
+    'before step $i ($step), the machine boots and the upgrade can be repeated',
+    async ({ i }) => {
+      await using on = await machine()
+      const seen = await upgradeUntil(on, i)
+      expect(seen).toEqual(STEPS.slice(0, i + 1))
+      await on.cutPower()
+      const { version, status } = await on.boot()
+      if (i < STEPS.length - 1) {
+        const slot = i >= PASSIVE[0] && i <= PASSIVE[1] ? 'passive' : 'active'
+        expect({ version, slot: status.booted.slot }).toEqual({ version: 'v1', slot })
+        await armed(on, v2, 2)
+        expect((await on.reboot()).version).toBe('v2')
+      } else {
+        expect(version).toBe('v2')
+        expect(status.trial).toMatchObject({ attempt: 1, isBooted: true })
+      }
+    },
+  )
 
-  itIfLong('while an image is written: boots, and the upgrade can be repeated', async () => {
+  itIfLong('while the image is written, the machine boots and the upgrade can be repeated', async () => {
     await using on = await machine()
     await upgradeUntil(on, 5)
     await on.limitWrites(Math.round(v2.size / 40))

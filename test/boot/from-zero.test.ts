@@ -33,7 +33,7 @@ const DISK_GIB = 12
 const MEMORY_MIB = 1_024
 const SLOW_MS = 4 * 3_600_000
 const PAUSE_MS = 20_000
-/** Where the system has the certificate of the registry's authority. */
+/** The path of the registry's CA certificate in the guest. */
 const AUTHORITY = '/etc/ssl/registry.pem'
 
 let directory: string

@@ -9,11 +9,11 @@ import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/
 import { makeNodes, sha256 } from '../host/downloads/nodes.ts'
 import { directoryOf, MODES, play, start, startWith } from './demo.ts'
 
-it.for(MODES)('$mode', { timeout: 900_000 }, async ({ mode, shows }) => {
+it.for(MODES)('the demo passes its checks with $mode', { timeout: 900_000 }, async ({ mode, shows }) => {
   expect(await play(...mode)).toContain(shows)
 })
 
-it('downloads k3s and checks it, and says why a fake takes its place if that fails', async ({
+it('the demo downloads and verifies k3s, and explains why it uses the fake k3s if that fails', async ({
   onTestFinished,
 }) => {
   const nodes = makeNodes()
@@ -36,7 +36,7 @@ it('downloads k3s and checks it, and says why a fake takes its place if that fai
   expect(await said('0'.repeat(64))).toMatch(/a fake takes the place of k3s: .* has the SHA-256/)
 })
 
-it('--keep leaves machines that answer, until they are taken away', async () => {
+it('the demo with --keep leaves the machines running until they are cleaned up', async () => {
   const demo = start('--json', '--nodes', '1', '--keep')
   const directory = await until('its lab', () => directoryOf(demo.process.pid))
   try {
@@ -45,13 +45,13 @@ it('--keep leaves machines that answer, until they are taken away', async () => 
     const socket = `/proc/${processes[0].pid}/root/run/muster.sock`
     expect(await ask(socket, '/v1/status')).toMatchObject({ self: { stage: 'ready' } })
   } finally {
-    // As --clean does with all that were kept.
+    // Clean up as --clean does.
     const own = basename(directory).replace('muster-lab-', '')
     expect(cleanStale(own, { alsoKept: true })).toEqual([directory])
   }
 })
 
-it('are all that the page on it names', () => {
+it('the tests cover every demo flag that the manual mentions', () => {
   const page = readFileSync(join(import.meta.dirname, '../../docs/compose.md'), 'utf8')
   const rows = page.split('\n').filter((line) => line.startsWith('| `--'))
   const named = new Set(rows.join('\n').match(/--[a-z][a-z0-9-]*/g))

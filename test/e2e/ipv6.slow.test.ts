@@ -3,7 +3,7 @@ import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
 import { createCluster, genesisOf, PATIENCE_MS, startAll, untilReady, untilView } from './cluster.ts'
 
-it('homes whose routers hide the ports of IPv4 are direct neighbours by IPv6; who lacks it is relayed', {
+it('sites behind symmetric IPv4 NATs connect directly over IPv6, and a site without IPv6 is relayed', {
   timeout: 4 * PATIENCE_MS,
 }, async ({ onTestFinished }) => {
   const [SERVER, ONE, OTHER, SIX_ALONE, FOUR_ALONE] = [1, 2, 3, 4, 5] as const

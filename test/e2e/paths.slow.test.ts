@@ -16,7 +16,7 @@ import {
 /** Each site's last machine. */
 const [FULL_CONE, DOUBLE, SYMMETRIC, TCP_ONLY] = [3, 4, 5, 6] as const
 
-describe('machines behind routers', { timeout: 4 * PATIENCE_MS }, () => {
+describe('machines behind NAT routers', { timeout: 4 * PATIENCE_MS }, () => {
   let sites: LabSites
   let cluster: Cluster
   beforeAll(async () => {
@@ -54,7 +54,7 @@ describe('machines behind routers', { timeout: 4 * PATIENCE_MS }, () => {
     expect(pathBetween(view, 1, 2)?.rttMs).toBeGreaterThan(0)
   })
 
-  it('go on with their connections when routers forget, a site gets another address and the relay dies', async () => {
+  it('keep their connections through a NAT table flush, a public address change and a relay failure', async () => {
     const { host, lab } = cluster
     const direct = await converse(host(FULL_CONE), host(DOUBLE))
     const relayed = await converse(host(SYMMETRIC), host(DOUBLE))
@@ -71,7 +71,7 @@ describe('machines behind routers', { timeout: 4 * PATIENCE_MS }, () => {
     await relay.startDaemon()
   })
 
-  it('go on over TCP while no member takes UDP to pass on, and then by UDP again', async () => {
+  it('fall back to TCP while no member can relay UDP, then return to UDP', async () => {
     const { host, lab } = cluster
     const relayed = await converse(host(SYMMETRIC), host(DOUBLE))
     const isByUdp = (view: LabView): boolean | undefined => pathBetween(view, DOUBLE, SYMMETRIC)?.relay?.udp
@@ -86,7 +86,7 @@ describe('machines behind routers', { timeout: 4 * PATIENCE_MS }, () => {
     await goesOn(relayed, 'the conversation goes on by UDP')
   })
 
-  it('go on with them when a machine is carried to another site', async () => {
+  it('keep their connections when a machine moves to another site', async () => {
     const { host } = cluster
     const talk = await converse(host(FULL_CONE), host(DOUBLE))
     await sites.move(DOUBLE, 1)
@@ -98,7 +98,7 @@ describe('machines behind routers', { timeout: 4 * PATIENCE_MS }, () => {
     )
   })
 
-  /** Numbers through the mesh, over one TCP connection, that come back in order. */
+  /** A TCP connection through the mesh that counts the numbers echoed in order. */
   interface Talk {
     count(): Promise<number>
   }

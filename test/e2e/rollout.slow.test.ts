@@ -29,7 +29,7 @@ describe('a rollout of the operating system', () => {
   const make = (version: string, diesOn: string[] = []): SystemImage =>
     makeSystem(join(cluster.lab.directory, `${version}.img`), { version, diesOn })
 
-  /** As a person at a server. */
+  /** Runs the upgrade command on a server. */
   const upgrade = async (image: SystemImage, ...options: string[]): Promise<void> => {
     const { url } = await origin.publish(image.path, `${image.version}.img`)
     const words = [
@@ -89,7 +89,8 @@ describe('a rollout of the operating system', () => {
   }, async () => {
     const writer = new DatastoreWriter(servers, keys, 'rollout')
     await upgrade(make('v2'))
-    // Before the first goes down. What the majority saw when it gave the permit is no longer so.
+    // Cut the leader's power before the first server reboots, so that the state in which the lock was granted no
+    // longer holds.
     const holder = await until('a server has its turn', () => holderIn(watch.view), { timeoutMs: ROLLOUT_MS })
     const leader = hosts.find(({ index }) => index === leaderHost(watch.view))
     if (leader === undefined) throw new Error('there is no leader')
@@ -101,7 +102,7 @@ describe('a rollout of the operating system', () => {
     const written = await writer.stop()
 
     expect(versions()).toEqual(hosts.map(() => 'v2'))
-    // Beside the leader, whom a person took down.
+    // This does not count the leader, which the test powered off.
     expect(downs.most.servers).toBe(1)
     expect(downs.most.agents).toBeGreaterThan(0)
     expect(written.acknowledged).toBeGreaterThan(50)
@@ -111,7 +112,7 @@ describe('a rollout of the operating system', () => {
     expect(causes).not.toContain('fell-back')
   })
 
-  it('goes back to what somebody installed, of which no slot knows a digest', {
+  it('rolls back to the originally installed image, whose digest is unknown', {
     timeout: ROLLOUT_MS,
   }, async () => {
     await untilReady(hosts)
@@ -128,12 +129,12 @@ describe('a rollout of the operating system', () => {
     expect(problems.filter(({ code }) => code.startsWith('os.'))).toEqual([])
   })
 
-  it('halts at the first machine on which the image does not start, touches no other, and goes back', {
+  it('halts at the first machine that cannot boot the image, spares the rest, and can be rolled back', {
     timeout: 2 * ROLLOUT_MS,
   }, async () => {
     await untilReady(hosts)
     const leader = leaderHost(watch.view)
-    // Not the last one, so that others are left to be touched.
+    // Choose a machine that is not last, so that some machines remain after it.
     const victim = servers.find(({ host }) => host.index !== leader)?.host
     if (victim === undefined) throw new Error('every server leads')
     const writer = new DatastoreWriter(servers, keys, 'halted')
@@ -161,7 +162,7 @@ describe('a rollout of the operating system', () => {
     expect(await writer.lost(first())).toEqual([])
   })
 
-  /** Until the rollout has ended, or is halted. @returns how */
+  /** Waits until the rollout is done or halted, and returns its state. */
   async function ended(number: number): Promise<string> {
     return await until(
       'the rollout ends',

@@ -104,7 +104,7 @@ it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, na
   },
 )
 
-it.each(SEEDS)('a move that copies ahead delivers the same tree with seed %i', async (seed) => {
+it.each(SEEDS)('a volume move with pre-copying delivers an identical tree (seed %i)', async (seed) => {
   await using rig = await createRig({ clock: { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 } })
   const { receive, send, seal, swap } = rig.machine.handlers
   const target = { path: `${rig.scratch}/server/till`, order: randomUUID(), host: '127.0.0.1' }

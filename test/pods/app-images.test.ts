@@ -25,7 +25,7 @@ spec:
     spec: {terminationGracePeriodSeconds: 1, containers: [{name: shop, image: "shop:${tag}", imagePullPolicy: Never}]}
 `
 
-describeNeeds(['containerd', 'images'], 'an image from a file', () => {
+describeNeeds(['containerd', 'images'], 'an uploaded app image', () => {
   let cluster: Cluster
   let server: LabHost
   let later: LabHost
@@ -74,7 +74,7 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('an uploaded app image runs on all machines, including one that joins later and then loses power', async () => {
+  it('runs on all machines, including one that joins later and then loses power', async () => {
     await save('1')
     await succeeds(apply('1'))
     // Pin the token. With `expect: 1`, a machine that is slow to find the server would otherwise form its own cluster.
@@ -88,7 +88,7 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
     await expect.poll(running, SOON).toEqual(['shop:1', 'shop:1'])
   })
 
-  it('an app image that containerd rejects is reported, and the previous version keeps running', async () => {
+  it('is reported if containerd rejects it, and the previous version keeps running', async () => {
     await save('2')
     await execa('tar', ['--delete', '--file', archive(), 'layer-0.tar'])
     expect((await apply('2', '10s')).stderr).toContain('the manifest was not applied')
@@ -100,7 +100,7 @@ describeNeeds(['containerd', 'images'], 'an image from a file', () => {
     expect(await running()).toEqual(['shop:1', 'shop:1'])
   })
 
-  it('an uploaded app image is updated without restarting k3s', async () => {
+  it('is updated without restarting k3s', async () => {
     await save('2')
     await succeeds(apply('2'))
     await expect.poll(running, SOON).toEqual(['shop:2', 'shop:2'])

@@ -187,7 +187,7 @@ else
       expect(seen.join()).not.toContain(LICENCE)
     })
 
-    it('lets readers list all pods and read the app’s log, but not the log of the Helm job', async () => {
+    it('readers can list all pods and read the app’s log, but not the log of the Helm job', async () => {
       const reader = (line: string) => muster(`--cluster reader kubectl ${line}`, laptop)
       const log = '-n kube-system logs job/helm-install-till'
       await expect.poll(() => kubectl(log), SOON).toContain(LICENCE)
@@ -232,7 +232,7 @@ else
       expect(gunzipSync(Buffer.from(archive, 'base64')).includes('private.yaml')).toBe(false)
     })
 
-    it('installs a chart that the cluster downloads, and recreates a deleted object', async () => {
+    it('the cluster can download a chart itself, and reapplying recreates a deleted object', async () => {
       const line = `app apply menu ${repository()} --version 1.0.0 --pull-in-cluster --name lunch -n shop ${values('dish: pie')} --yes`
       await outputOf(muster(line))
       await kubectl('delete configmap lunch')
@@ -289,7 +289,7 @@ else
       await expectVersion('1.4.0')
     })
 
-    it('does not count a retry that skipped a failed installation hook as a success', async () => {
+    it('a retry that skipped a failed installation hook does not count as a success', async () => {
       await publish('seed', '1.0.0', { 'templates/seed.yaml': hook('seed', 'post-install,pre-delete') })
       expect(
         (await muster(`app apply ${SHARED_PATH}/seed-1.0.0.tgz ${values('migration: exit 1')}`)).exitCode,

@@ -10,11 +10,14 @@ const GOOD_UPGRADES = TEST_LONG ? [1, 2, 3, 4, 5] : [1]
 describeNeeds(['containerd', 'images'], 'three servers', () => {
   useSite(3, 0)
 
-  it.each(GOOD_UPGRADES)('keep good image %i, although one app was broken before', async (number) => {
-    await site.upgrade(`good-${number}`)
-    expect(await site.outcome(`good-${number}`)).toMatchObject({ state: 'done' })
-    console.log(`the checks added ${site.hosts.map(secondsAddedByChecks).join(', ')} s`)
-    expect(lastPasses()).toMatchObject(site.hosts.map(() => ({ skipped: null })))
-    expect(failures()).toEqual([])
-  })
+  it.each(GOOD_UPGRADES)(
+    'pass the serving checks with working OS image %i, although one app was already broken',
+    async (number) => {
+      await site.upgrade(`good-${number}`)
+      expect(await site.outcome(`good-${number}`)).toMatchObject({ state: 'done' })
+      console.log(`the checks added ${site.hosts.map(secondsAddedByChecks).join(', ')} s`)
+      expect(lastPasses()).toMatchObject(site.hosts.map(() => ({ skipped: null })))
+      expect(failures()).toEqual([])
+    },
+  )
 })

@@ -30,7 +30,7 @@ it('a kernel module counts as missing only if the module lists exist and omit it
 
 it.each([
   ['built in', 'kernel/drivers/net/vxlan/vxlan.ko\n', ''],
-  ['to be loaded', '', 'kernel/drivers/net/vxlan/vxlan.ko.zst: kernel/net/ipv4/udp_tunnel.ko.zst\n'],
+  ['loadable', '', 'kernel/drivers/net/vxlan/vxlan.ko.zst: kernel/net/ipv4/udp_tunnel.ko.zst\n'],
 ])('a kernel module counts as available if it is %s', async (_how, builtIn, loadable) => {
   kernelWith(builtIn, loadable)
   expect(await lacksKernelModule('vxlan', root)).toBe(false)

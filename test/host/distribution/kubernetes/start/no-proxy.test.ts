@@ -8,9 +8,17 @@ const HTTPS_PROXY = 'http://proxy.example:3128'
 
 it.each([
   ['without a proxy', { A: 'b' }, { A: 'b' }],
-  ['with one', { HTTPS_PROXY }, { HTTPS_PROXY, NO_PROXY: '10.86.0.0/16' }],
-  ['with exceptions', { HTTPS_PROXY, NO_PROXY: 'a.b' }, { HTTPS_PROXY, NO_PROXY: 'a.b,10.86.0.0/16' }],
-  ['in small letters', { https_proxy: 'x', no_proxy: 'a' }, { https_proxy: 'x', no_proxy: 'a,10.86.0.0/16' }],
+  ['with a proxy', { HTTPS_PROXY }, { HTTPS_PROXY, NO_PROXY: '10.86.0.0/16' }],
+  [
+    'with existing exceptions',
+    { HTTPS_PROXY, NO_PROXY: 'a.b' },
+    { HTTPS_PROXY, NO_PROXY: 'a.b,10.86.0.0/16' },
+  ],
+  [
+    'with lower-case variables',
+    { https_proxy: 'x', no_proxy: 'a' },
+    { https_proxy: 'x', no_proxy: 'a,10.86.0.0/16' },
+  ],
 ])('NO_PROXY keeps mesh traffic off any HTTP proxy: %s', (_, given, told) => {
   expect(withNoProxy(given, k3sOrder(), machine)).toEqual(told)
 })
