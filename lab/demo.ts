@@ -7,8 +7,8 @@ import { runCommand } from '../sim/campaign/flags.ts'
 import { errorText } from '../src/core/base/error-text.ts'
 import type { StatusDocument } from '../src/core/status/status.ts'
 import { chaos } from './demo/chaos.ts'
-import { type Check, finalChecks, spokesman } from './demo/checks.ts'
-import { type Ground, loopback, namespaces } from './demo/environment.ts'
+import { type Check, finalChecks, leaderStatus } from './demo/checks.ts'
+import { type DemoEnvironment, loopback, namespaces } from './demo/environment.ts'
 import { withBinary } from './demo/k3s-release.ts'
 import { Narrator } from './demo/narrator.ts'
 import { type DemoOptions, parseOptions, USAGE } from './demo/options.ts'
@@ -49,19 +49,19 @@ async function main(args: readonly string[]): Promise<number> {
   if (removed.length > 0) narrator.say(`took away what was left of ${removed.length} earlier run(s)`)
   if (options.clean) return 0
 
-  const ground = await prepare(options, narrator)
+  const environment = await prepare(options, narrator)
   try {
-    const report = await play(ground, options, narrator)
+    const report = await runScenario(environment, options, narrator)
     if (options.json) process.stdout.write(`${JSON.stringify(report, null, 2)}\n`)
-    if (options.keep) keep(ground, narrator)
+    if (options.keep) keep(environment, narrator)
     return report.checks.every((item) => item.ok) ? 0 : 1
   } finally {
-    await ground.destroy()
+    await environment.destroy()
   }
 }
 
 /** Falls back to loopback addresses, and says why. */
-async function prepare(options: DemoOptions, narrator: Narrator): Promise<Ground> {
+async function prepare(options: DemoOptions, narrator: Narrator): Promise<DemoEnvironment> {
   const { nodes, rollout } = options
   let reason = options.loopback ? 'asked for' : whyNoNamespaces()
   const k3s = reason === null && options.k3s !== null ? await withBinary(options.k3s, narrator) : options.k3s
@@ -76,9 +76,9 @@ async function prepare(options: DemoOptions, narrator: Narrator): Promise<Ground
   const program = await findProgram()
   try {
     if (reason === null) {
-      const ground = await namespaces(program, nodes, k3s, rollout !== null)
+      const environment = await namespaces(program, nodes, k3s, rollout !== null)
       narrator.say(`${nodes} machines in namespaces, on one switch, with the same configuration`)
-      return ground
+      return environment
     }
   } catch (error) {
     narrator.say(narrator.warn(errorText(error)))
@@ -90,58 +90,68 @@ async function prepare(options: DemoOptions, narrator: Narrator): Promise<Ground
   return loopback(program, nodes)
 }
 
-async function play(ground: Ground, options: DemoOptions, narrator: Narrator): Promise<Report> {
+async function runScenario(
+  environment: DemoEnvironment,
+  options: DemoOptions,
+  narrator: Narrator,
+): Promise<Report> {
   const { nodes } = options
   const timings: Timings = { firstContactMs: null, foundedMs: null, meshMs: null, distributionMs: null }
-  const watch = new StatusWatch(() => ground.hosts, nodes > 5 ? 400 : 100)
+  const watch = new StatusWatch(() => environment.hosts, nodes > 5 ? 400 : 100)
   const checks: Check[] = []
   watch.onChange((change) => narrator.tell(change))
   watch.onChange(({ atMs }) => {
     const { view } = watch
     if (hasContact(view)) timings.firstContactMs ??= atMs
     if (isFounded(view, nodes)) timings.foundedMs ??= atMs
-    if (ground.kind === 'namespaces' && isMeshed(view, nodes)) timings.meshMs ??= atMs
-    if (ground.distribution !== 'none' && isDistributed(view, nodes)) timings.distributionMs ??= atMs
+    if (environment.kind === 'namespaces' && isMeshed(view, nodes)) timings.meshMs ??= atMs
+    if (environment.distribution !== 'none' && isDistributed(view, nodes)) timings.distributionMs ??= atMs
   })
   narrator.heading('Formation')
   watch.start()
   try {
-    for (const host of ground.hosts) await ground.start(host)
+    for (const host of environment.hosts) await environment.start(host)
     await watch
       .until(
         'a ready cluster',
         (view) => isReady(view, nodes) && isDistributed(view, nodes),
-        ground.patienceMs,
+        environment.patienceMs,
       )
       .catch((error: unknown) => {
         narrator.say(narrator.bad(errorText(error)))
-        for (const host of ground.hosts)
+        for (const host of environment.hosts)
           narrator.say(`${host.name}: ${host.log().split('\n').slice(-8).join('\n  ')}`)
       })
-    const { keys } = ground
-    const formed = await finalChecks(ground, watch.view, keys)
+    const { keys } = environment
+    const formed = await finalChecks(environment, watch.view, keys)
     narrator.heading('The cluster')
-    narrator.say(clusterTable(ground.hosts, watch.view))
+    narrator.say(clusterTable(environment.hosts, watch.view))
     checks.push(...formed)
     if (options.chaos && formed.every((item) => item.ok)) {
-      checks.push(...(await chaos(ground, watch, keys, narrator)))
+      checks.push(...(await chaos(environment, watch, keys, narrator)))
       narrator.heading('The cluster afterwards')
-      narrator.say(clusterTable(ground.hosts, watch.view))
+      narrator.say(clusterTable(environment.hosts, watch.view))
     } else if (options.chaos) {
       checks.push({ name: 'chaos', ok: false, seen: 'not begun: the cluster was not whole' })
     }
-    if (options.rollout !== null && ground.slots !== null) {
+    if (options.rollout !== null && environment.slots !== null) {
       const isWhole = checks.every((item) => item.ok)
       checks.push(
         ...(isWhole
-          ? await rollout(ground, ground.slots, watch, options.rollout === 'bad', narrator)
+          ? await rollout(environment, environment.slots, watch, options.rollout === 'bad', narrator)
           : [{ name: 'rollout', ok: false, seen: 'not begun: the cluster was not whole' }]),
       )
     }
   } finally {
     watch.stop()
   }
-  const report = { nodes, status: spokesman(watch.view), timings, checks, notChecked: ground.notChecked }
+  const report = {
+    nodes,
+    status: leaderStatus(watch.view),
+    timings,
+    checks,
+    notChecked: environment.notChecked,
+  }
   summarise(report, narrator)
   return report
 }
@@ -167,10 +177,10 @@ function summarise({ timings, checks, notChecked }: Report, narrator: Narrator):
   }
 }
 
-function keep(ground: Ground, narrator: Narrator): void {
-  ground.keep()
+function keep(environment: DemoEnvironment, narrator: Narrator): void {
+  environment.keep()
   narrator.heading('Left running')
-  for (const host of ground.hosts) narrator.say(`${host.name}: ${ground.enter(host)}`)
+  for (const host of environment.hosts) narrator.say(`${host.name}: ${environment.enter(host)}`)
   narrator.say('to end it: npm run demo -- --clean')
 }
 

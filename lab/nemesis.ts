@@ -30,7 +30,7 @@ import { Clients } from './nemesis/clients.ts'
 import { Clock } from './nemesis/clock.ts'
 import { type Baseline, baselineOf, countsOf, unmoved } from './nemesis/counts.ts'
 import { type NemesisStage, play } from './nemesis/faults.ts'
-import { Crew } from './nemesis/hosts.ts'
+import { NemesisHosts } from './nemesis/hosts.ts'
 import { Ledger } from './nemesis/ledger.ts'
 import { LogTail } from './nemesis/logs.ts'
 import { type NemesisOptions, parseOptions, USAGE } from './nemesis/options.ts'
@@ -62,10 +62,10 @@ const PATIENCE_MS = 180_000
 /** Slightly longer than it takes to detect an unreachable node. */
 const LASTING_MS = UNREACHABLE_AFTER_MS + 1_000
 /** A generous timeout for a server to return. */
-const CALM_MS = 15_000
+const RECOVERY_MS = 15_000
 /** A generous timeout for an election. */
 const ELECTION_MS = 6_000
-const LOOK_MS = 100
+const POLL_MS = 100
 /** A short settle time is enough, because all machines start together. */
 const SETTLE = '2s'
 
@@ -85,7 +85,7 @@ async function main(args: readonly string[]): Promise<number> {
   )
   const report = await run(options, narrator)
   if (options.json) console.log(JSON.stringify(report, null, 2))
-  tell(report, narrator)
+  printReport(report, narrator)
   return report.checks.every(({ ok }) => ok) ? 0 : 1
 }
 
@@ -105,11 +105,11 @@ async function run(options: NemesisOptions, narrator: Narrator): Promise<Report>
 class Nemesis {
   readonly #options: NemesisOptions
   readonly #narrator: Narrator
-  readonly #crew: Crew
+  readonly #crew: NemesisHosts
   readonly #watch: StatusWatch
   readonly #witness = new Witness()
   readonly #ledger = new Ledger()
-  readonly #played = new Map<NemesisFault, number>()
+  readonly #injected = new Map<NemesisFault, number>()
   readonly #leftOut = new Map<NemesisFault, string>()
   readonly #checks: Check[] = []
   readonly #tails: readonly { readonly host: LabHost; readonly tail: LogTail }[]
@@ -124,7 +124,7 @@ class Nemesis {
     if (smallDisk === undefined || jumping === undefined) throw new Error('two hosts are needed')
     const clock = Clock.of(lab, jumping)
     if (clock === null) this.#leftOut.set('clock', 'libfaketime is not installed')
-    this.#crew = new Crew({ lab, smallDisk, clock })
+    this.#crew = new NemesisHosts({ lab, smallDisk, clock })
     this.#watch = new StatusWatch(() => lab.hosts, 200)
     this.#watch.onChange(({ host, after }) => {
       if (after !== null) this.#witness.status(host.name, after)
@@ -134,7 +134,7 @@ class Nemesis {
 
   async run(): Promise<Report> {
     this.#watch.start()
-    this.#looking = this.#look()
+    this.#looking = this.#poll()
     try {
       await this.#check('a cluster is formed', () => this.#form())
       if (this.#isFine()) await this.#disturb()
@@ -144,7 +144,7 @@ class Nemesis {
       await this.#looking
     }
     const counts = countsOf(
-      { faults: this.#played, leftOut: this.#leftOut },
+      { faults: this.#injected, leftOut: this.#leftOut },
       this.#witness,
       this.#baseline,
       this.#ledger,
@@ -152,7 +152,7 @@ class Nemesis {
     await this.#check('every fault was injected, and had an effect', () => {
       const still = unmoved(counts)
       if (still.length > 0) throw new Error(`zero: ${still.join(', ')}`)
-      return `${[...this.#played.values()].reduce((sum, count) => sum + count, 0)} faults`
+      return `${[...this.#injected.values()].reduce((sum, count) => sum + count, 0)} faults`
     })
     return {
       seed: this.#options.seed,
@@ -166,12 +166,12 @@ class Nemesis {
 
   async #form(): Promise<string> {
     for (const host of this.#crew.hosts) await this.#crew.start(host)
-    const took = await this.#untilWhole()
+    const took = await this.#untilRecovered()
     return `after ${(took / 1_000).toFixed(1)} s`
   }
 
   /** Waits until the cluster has stayed healthy for a while, because nodes report stale state right after a fault. */
-  async #untilWhole(): Promise<number> {
+  async #untilRecovered(): Promise<number> {
     let since: number | null = null
     const hasLasted = (view: LabView): boolean => {
       const now = this.#watch.elapsedMs()
@@ -204,15 +204,15 @@ class Nemesis {
     try {
       await this.#check('every fault could be injected and ended', async () => {
         await Promise.all([
-          this.#playLane(lanes, 'servers', schedule),
-          this.#playLane(lanes, 'agents', schedule),
+          this.#runLane(lanes, 'servers', schedule),
+          this.#runLane(lanes, 'agents', schedule),
         ])
         await this.#heal()
         return `after ${Math.round(this.#watch.elapsedMs() / 1_000)} s`
       })
       await this.#check('everyone is ready again', async () => {
         const before = this.#watch.elapsedMs()
-        const took = Math.max(0, (await this.#untilWhole()) - before)
+        const took = Math.max(0, (await this.#untilRecovered()) - before)
         return `${(took / 1_000).toFixed(1)} s after the last fault`
       })
     } finally {
@@ -242,7 +242,7 @@ class Nemesis {
     return drawSchedule(this.#options.seed, options)
   }
 
-  async #playLane(
+  async #runLane(
     lanes: Readonly<Record<Lane, readonly LabHost[]>>,
     lane: Lane,
     schedule: Schedule,
@@ -256,15 +256,15 @@ class Nemesis {
         await sleep(ms)
       },
     }
-    const unplayed = new Set(schedule[lane].map(({ kind }) => kind))
+    const remaining = new Set(schedule[lane].map(({ kind }) => kind))
     const endsAt = this.#watch.elapsedMs() + this.#options.pace.lengthMs
     for (const step of schedule[lane]) {
       // Waits take time that the seed does not determine.
-      if (unplayed.size === 0 && this.#watch.elapsedMs() >= endsAt) return
-      unplayed.delete(step.kind)
-      if (step.afterCalm && lane === 'servers') await this.#calm(lanes.servers)
+      if (remaining.size === 0 && this.#watch.elapsedMs() >= endsAt) return
+      remaining.delete(step.kind)
+      if (step.waitsUntilHealthy && lane === 'servers') await this.#untilServersHealthy(lanes.servers)
       await play(stage, lane, step)
-      this.#played.set(step.kind, (this.#played.get(step.kind) ?? 0) + 1)
+      this.#injected.set(step.kind, (this.#injected.get(step.kind) ?? 0) + 1)
       await stage.pass(step.restMs)
     }
   }
@@ -281,12 +281,12 @@ class Nemesis {
   }
 
   /** Waits a limited time for healthy servers, so that a server that stays down cannot prevent further faults. */
-  async #calm(servers: readonly LabHost[]): Promise<void> {
-    const isCalm = (view: LabView): boolean => {
+  async #untilServersHealthy(servers: readonly LabHost[]): Promise<void> {
+    const isHealthy = (view: LabView): boolean => {
       const theirs = new Map([...view].filter(([index]) => servers.some((host) => host.index === index)))
       return isReady(theirs, servers.length) && isDistributed(theirs, servers.length)
     }
-    await this.#watch.until('calm', isCalm, CALM_MS).catch(notInTime)
+    await this.#watch.until('calm', isHealthy, RECOVERY_MS).catch(notInTime)
   }
 
   async #heal(): Promise<void> {
@@ -304,20 +304,20 @@ class Nemesis {
   }
 
   /** Watches the logs and daemons until the run ends. */
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     for (;;) {
       const isLast = this.#isOver
       this.#witness.lines(
         this.#tails.flatMap(({ host, tail }) => tail.news().map((line) => ({ host: host.name, line }))),
       )
-      await this.#crew.lookAfter()
+      await this.#crew.restartExited()
       if (isLast) return
-      await sleep(LOOK_MS)
+      await sleep(POLL_MS)
     }
   }
 
-  async #check(name: string, look: () => string | Promise<string>): Promise<void> {
-    const result = await check(name, look)
+  async #check(name: string, poll: () => string | Promise<string>): Promise<void> {
+    const result = await check(name, poll)
     this.#checks.push(result)
     if (!result.ok) {
       this.#narrator.say(this.#narrator.bad(`${name}: ${result.seen ?? 'no'}`))
@@ -330,7 +330,7 @@ class Nemesis {
   }
 }
 
-function tell({ counts, leftOut, checks, seed, seconds }: Report, narrator: Narrator): void {
+function printReport({ counts, leftOut, checks, seed, seconds }: Report, narrator: Narrator): void {
   narrator.heading('What happened')
   for (const [name, count] of Object.entries(counts)) narrator.say(`${String(count).padStart(6)}  ${name}`)
   for (const [name, why] of Object.entries(leftOut))
@@ -349,8 +349,8 @@ async function keepLogs(lab: Lab, directory: string): Promise<void> {
   for (const host of lab.hosts) {
     writeFileSync(join(directory, `${host.name}.log`), host.log())
     const find = ['find', STATE_PATH, '-name', 'etcd.log', '-exec', 'cat', '{}', ';']
-    const said = await host.exec(find).catch(() => null)
-    writeFileSync(join(directory, `${host.name}.etcd.log`), said?.stdout ?? '')
+    const output = await host.exec(find).catch(() => null)
+    writeFileSync(join(directory, `${host.name}.etcd.log`), output?.stdout ?? '')
   }
 }
 

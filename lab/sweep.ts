@@ -11,7 +11,7 @@ import { createLab, STATE_PATH } from './machines/lab.ts'
 import { installMissing } from './machines/packages.ts'
 import { findProgram } from './machines/program.ts'
 import { cleanStale } from './machines/registry.ts'
-import { Life } from './sweep/lifecycle.ts'
+import { Lifecycle } from './sweep/lifecycle.ts'
 import { parseOptions, USAGE } from './sweep/options.ts'
 import { type Cut, drawCuts, type Phase } from './sweep/plan.ts'
 import { Site } from './sweep/site.ts'
@@ -51,7 +51,7 @@ async function main(args: readonly string[]): Promise<number> {
     })
     try {
       if (!lab.losesUnsynced) throw new Error('a true power cut needs loop devices')
-      await new Life(await Site.prepare(lab, program, real), { cuts, patienceMs, onCut, say }).play()
+      await new Lifecycle(await Site.prepare(lab, program, real), { cuts, patienceMs, onCut, say }).play()
     } catch (error) {
       for (const host of lab.hosts.slice(0, hosts)) await show(host, logs)
       say(`FAILED after cut ${played.length} (--seed ${own} --nodes ${hosts}): ${errorText(error)}`)
@@ -67,7 +67,7 @@ async function main(args: readonly string[]): Promise<number> {
 
 /** Prints diagnostics for a host. */
 async function show(host: LabHost, logs: string | null): Promise<void> {
-  const textOf = (said: Promise<{ stdout: string }>) => said.then(({ stdout }) => stdout, errorText)
+  const textOf = (output: Promise<{ stdout: string }>) => output.then(({ stdout }) => stdout, errorText)
   const k3s = await textOf(host.exec(['cat', `${STATE_PATH}/k3s/k3s.log`]))
   console.log(
     [`--- ${host.name}`, await textOf(host.muster(['status'])), ...k3s.split('\n').slice(-5)].join('\n'),

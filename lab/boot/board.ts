@@ -12,7 +12,7 @@ export interface Board {
   /** A monitor and a keyboard. */
   readonly hasScreen?: boolean
   /** An x64 without SSSE3 and AVX. Emulating those makes SHA-256 three times slower, and ChaCha20 nine times. */
-  readonly hasPlainProcessor?: boolean
+  readonly hasBasicCpu?: boolean
 }
 
 const ARCHITECTURES = {
@@ -42,7 +42,7 @@ export function boardArguments(board: Board, directory: string, disk: string): r
   const { machine, screen } = ARCHITECTURES[board.arch ?? 'x64']
   const drive = `file=${disk},format=qcow2`
   return [
-    ...(board.hasPlainProcessor === true ? ['-cpu', 'qemu64,+rdrand'] : machine),
+    ...(board.hasBasicCpu === true ? ['-cpu', 'qemu64,+rdrand'] : machine),
     ...firmwareArguments(board, directory),
     ...(board.nvmeSerial === undefined
       ? ['-drive', `${drive},if=virtio`]

@@ -21,12 +21,12 @@ export interface BuiltDisk {
 
 /** Writes a cloud-config for a cluster of one, which names no operator. @returns its path */
 export async function writeCloudConfig(
-  person: RemoteOperator,
+  operator: RemoteOperator,
   directory: string,
   top: object,
   muster: object = { distribution: { kind: 'none' } },
 ): Promise<string> {
-  const token = await person.muster('token', 'new', '--expect', '1', '--network', 'lab')
+  const token = await operator.muster('token', 'new', '--expect', '1', '--network', 'lab')
   const path = join(directory, 'lab.yaml')
   writeFileSync(path, `#cloud-config\n${stringify({ ...top, muster: { token, ...muster } })}`, {
     mode: 0o600,
@@ -35,12 +35,12 @@ export async function writeCloudConfig(
 }
 
 export async function buildDisk(
-  person: RemoteOperator,
+  operator: RemoteOperator,
   cloudConfig: string,
   ...more: readonly string[]
 ): Promise<BuiltDisk> {
   const output = ['--output', cloudConfig.replace(/yaml$/, 'img'), '--one-machine', '--json']
-  return JSON.parse(await person.muster('image', 'build', cloudConfig, ...output, ...more)) as BuiltDisk
+  return JSON.parse(await operator.muster('image', 'build', cloudConfig, ...output, ...more)) as BuiltDisk
 }
 
 /** @returns the path of the slot's file system, beside the disk image */

@@ -14,7 +14,7 @@ const SSH_PORT = 22
 const PATIENCE_MS = 1_800_000
 
 /** Each number is the last octet of the machine's LAN address. The DHCP server assigns 192.0.2.1 first. */
-const CARDS = {
+const NICS = {
   /** A static address on the LAN. The second switch has a bond with a VLAN, and an unconfigured interface. */
   named: { lan: 3, bare: ['01:01', '01:02', '01:03'] },
   /** No network entry in the cloud-config matches this interface. */
@@ -67,7 +67,7 @@ export interface CloudConfigSite extends AsyncDisposable {
   readonly machine: QemuMachine
   readonly token: string
   /** Cuts the power, and boots the machine with these network interfaces. */
-  bootWith(cards: keyof typeof CARDS): Promise<void>
+  bootWith(cards: keyof typeof NICS): Promise<void>
   /** Runs a script there, and returns its output. It fails if the machine's host key has changed. */
   ssh(script: string, user?: string): Promise<string>
   /** Retries the script over SSH as root until it succeeds. */
@@ -99,7 +99,7 @@ export async function makeSite(
     at('disk.img'),
   )
 
-  const lan = await startLan(CARDS.named.lan, null, SSH_PORT)
+  const lan = await startLan(NICS.named.lan, null, SSH_PORT)
   const bare = await startSwitch()
   const hardware = { memoryMiB: 1_024, diskGiB: 20, hasScreen: true, devices: [] }
   const machine = await QemuMachine.on(directory, at('disk.img'), hardware)
@@ -128,18 +128,18 @@ export async function makeSite(
     token,
     ssh,
     async bootWith(cards) {
-      door = CARDS[cards].lan
+      door = NICS[cards].lan
       await machine.cutPower()
       await machine.powerOn([
         ...lan.card(door),
         ...capture('lan'),
-        ...CARDS[cards].bare.flatMap(bareInterface),
+        ...NICS[cards].bare.flatMap(bareInterface),
       ])
     },
     async waitFor(script) {
       const describe = () => machine.console.slice(-3_000)
-      const patience = { timeoutMs: PATIENCE_MS, everyMs: 10_000, describe }
-      return (await until(script, async () => ({ said: await ssh(script) }), patience)).said
+      const waitOptions = { timeoutMs: PATIENCE_MS, everyMs: 10_000, describe }
+      return (await until(script, async () => ({ said: await ssh(script) }), waitOptions)).said
     },
     async captured(filter) {
       const files = readdirSync(directory).filter((name) => name.endsWith('.pcap'))

@@ -26,7 +26,7 @@ export class ConsoleListener {
    * Waits for the log event that ends a machine's rollout step. The problem code `os.halted` is not sufficient,
    * because the previous rollout's problem is logged again when it clears.
    */
-  endOfTurn(): Promise<void> {
+  endOfRolloutStep(): Promise<void> {
     return this.hear(/"event":"os\.(landed|halted)"/)
   }
 }

@@ -10,7 +10,7 @@ import { RemoteOperator } from './remote-operator.ts'
 import { addSerialShell, SerialShell } from './serial-shell.ts'
 
 export const TANG = 'http://tang.shop.test:9090'
-const PATIENTLY = { timeoutMs: 1_800_000, everyMs: 3_000 }
+const LONG_WAIT = { timeoutMs: 1_800_000, everyMs: 3_000 }
 const NAMES = ['a', 'b', 'c']
 const LAN = `ip link set lo up; ip link add lan type bridge mcast_snooping 0; ip address add 192.0.2.1/24 dev lan; ip link set lan up
 for name in ${NAMES.join(' ')}; do ip tuntap add cable-$name mode tap; ip link set cable-$name master lan up; done
@@ -38,7 +38,7 @@ export class Box {
   async shows(text: string): Promise<void> {
     const describe = (): string => this.qemu.console.slice(-3_000)
     await until(text, () => this.qemu.console.includes(text, this.#from), {
-      ...PATIENTLY,
+      ...LONG_WAIT,
       everyMs: 500,
       describe,
     })
@@ -114,7 +114,7 @@ export class EncryptedSite implements AsyncDisposable {
 
   async install(name: string, image: string, hardware: Partial<Hardware> = {}): Promise<Box> {
     const shell = new SerialShell(this.path(`${name}.shell`))
-    const card = [
+    const nic = [
       ...['-netdev', `tap,id=lan,ifname=cable-${name},script=no,downscript=no`],
       ...['-device', `virtio-net-pci,netdev=lan,mac=${interfaceOf(name)}`],
     ]
@@ -122,12 +122,12 @@ export class EncryptedSite implements AsyncDisposable {
       ...{
         memoryMiB: 1_536,
         diskGiB: 16,
-        hasPlainProcessor: true,
+        hasBasicCpu: true,
         hasScreen: true,
         rebootsCold: true,
         ...hardware,
       },
-      devices: [...card, ...shell.port],
+      devices: [...nic, ...shell.port],
       networkOf: this.#lan.pid ?? 0,
     })
     return new Box(this.#ending.use(qemu), shell)
@@ -191,7 +191,7 @@ export class EncryptedSite implements AsyncDisposable {
       if (exitCode === 255) throw new Error(all)
       return all
     }
-    return await until('SSH', answered, PATIENTLY)
+    return await until('SSH', answered, LONG_WAIT)
   }
 
   #serve(...command: readonly string[]): () => Promise<void> {

@@ -1,5 +1,5 @@
 #!/bin/sh
-# The first process of a root image: the guest's program, and nothing else.
+# The init process of a root image. It runs only the guest program.
 mount -t proc proc /proc
 mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
@@ -9,7 +9,7 @@ mkdir -p /dev/disk/by-label
 ln -s "$(busybox findfs LABEL=COS_STATE)" /dev/disk/by-label/COS_STATE
 mkdir -p /run/cos/recovery
 mount -t ext4 -o ro "$(busybox findfs LABEL=COS_RECOVERY)" /run/cos/recovery
-# A test can make the system of a slot one that panics.
+# A test can make the system in a slot panic.
 for slot in active passive; do
   if [ -e /oem/panics-$slot ] && busybox grep -q /$slot.img /proc/cmdline; then exit 1; fi
 done

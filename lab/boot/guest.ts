@@ -66,7 +66,7 @@ async function carryOut(order: GuestOrder): Promise<void> {
     case 'rollback':
       return engine.rollback(order.attempt, order.reason)
     case 'spoil':
-      return spoil(order)
+      return corrupt(order)
     case 'reboot':
       return reboot()
     case 'go':
@@ -75,7 +75,7 @@ async function carryOut(order: GuestOrder): Promise<void> {
 }
 
 /** Damages a slot, as a user error or a failing disk would. */
-function spoil({ slot, how }: Extract<GuestOrder, { verb: 'spoil' }>): void {
+function corrupt({ slot, how }: Extract<GuestOrder, { verb: 'spoil' }>): void {
   if (how === 'panics') {
     writeFileSync(`/oem/panics-${slot}`, '')
     execFileSync('sync')

@@ -1,6 +1,6 @@
 #!/bin/busybox sh
-# What immucore does on Kairos, as far as slots need it: finds the image that GRUB took the kernel from, mounts it by
-# the label that the command line names, and goes on there. Where that cannot be, reboots (rd.emergency=reboot).
+# A minimal substitute for the immucore of Kairos: finds the image that GRUB took the kernel from, mounts it by
+# the label that the command line names, and switches to it. Reboots on failure (rd.emergency=reboot).
 /bin/busybox --install -s /bin
 export PATH=/bin
 mount -t proc proc /proc
@@ -41,7 +41,7 @@ mkdir -p /root/run/initramfs/cos-state
 # Recovery needs this too: there the partition of the slots is mounted nowhere else.
 mount --move /state /root/run/initramfs/cos-state
 mount -t ext4 $(findfs LABEL=COS_OEM) /root/oem
-# A real recovery does not mount this. The guest's program lies there.
+# A real recovery does not mount this. It contains the guest program.
 mount -t ext4 $(findfs LABEL=COS_PERSISTENT) /root/usr/local
 umount /sys
 exec switch_root /root /init

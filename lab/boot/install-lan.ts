@@ -7,7 +7,7 @@ import { beginSession, type Session } from './session.ts'
 
 const MAIN = join(import.meta.dirname, '../../src/main.ts')
 /** The laptop uses the switch's own interface. */
-const CARD = 'br0'
+const NIC = 'br0'
 const OVMF = '/usr/share/OVMF'
 
 /** QEMU's arguments for a machine with UEFI. @param directory where its variables go */
@@ -33,9 +33,9 @@ export class InstallLan implements AsyncDisposable {
 
   static async of(directory: string, machines: number): Promise<InstallLan> {
     const [lan, site] = [await createSwitch(), await createSwitch()]
-    const batch = [`addr add 192.0.2.1/24 dev ${CARD}`, 'link set lo up']
+    const batch = [`addr add 192.0.2.1/24 dev ${NIC}`, 'link set lo up']
     for (let i = 1; i <= machines; i++)
-      batch.push(`tuntap add tap${i} mode tap`, `link set tap${i} master ${CARD} up`)
+      batch.push(`tuntap add tap${i} mode tap`, `link set tap${i} master ${NIC} up`)
     await inNetworkOf(lan.pid, ['ip', '-batch', '-'], `${batch.join('\n')}\n`)
     await lan.plug(machines + 1, site.pid, { address: '192.0.2.254', prefix: 24, gateway: null })
     const usual = [
@@ -83,12 +83,12 @@ export class InstallLan implements AsyncDisposable {
 
   /** Runs `muster image serve` on the laptop as a script does, until machines can be switched on. */
   serve(image: string, ...more: readonly string[]): Promise<Session> {
-    return this.#ready(beginToServe(this.pid, image, '--interface', CARD, ...more))
+    return this.#ready(beginToServe(this.pid, image, '--interface', NIC, ...more))
   }
 
   /** Runs `muster image serve` on a pseudo-terminal. */
   serveAtTerminal(image: string): Promise<Session> {
-    return this.#ready(beginSession(serving(this.pid, image, '--interface', CARD), 'terminal'))
+    return this.#ready(beginSession(serving(this.pid, image, '--interface', NIC), 'terminal'))
   }
 
   async #ready(session: Session): Promise<Session> {

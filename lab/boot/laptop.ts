@@ -43,27 +43,27 @@ export class Laptop implements Disposable {
       cwd: directory,
       stdio: ['pipe', 'pipe', 'inherit'],
     })
-    const [said] = await Promise.race([once(owner.stdout, 'data'), once(owner, 'exit')])
-    if (String(said) !== 'ready\n') throw new Error('the laptop cannot be set up')
+    const [output] = await Promise.race([once(owner.stdout, 'data'), once(owner, 'exit')])
+    if (String(output) !== 'ready\n') throw new Error('the laptop cannot be set up')
     return new Laptop(owner, transcript)
   }
 
-  #asPerson(line: string): readonly [string, ...string[]] {
+  #asUser(line: string): readonly [string, ...string[]] {
     const network = this.pluggedInto === null ? [] : [`--net=/proc/${this.pluggedInto}/ns/net`]
-    const person = ['setpriv', `--reuid=${PERSON}`, `--regid=${PERSON}`, '--init-groups', '--reset-env']
+    const asUserPrefix = ['setpriv', `--reuid=${PERSON}`, `--regid=${PERSON}`, '--init-groups', '--reset-env']
     const shell = ['bash', '-c', `cd && ${line}`]
-    return ['nsenter', `--mount=/proc/${this.#owner.pid}/ns/mnt`, ...network, '--', ...person, ...shell]
+    return ['nsenter', `--mount=/proc/${this.#owner.pid}/ns/mnt`, ...network, '--', ...asUserPrefix, ...shell]
   }
 
   /** Runs a script without a terminal. @returns its output @throws if it fails */
   async shell(script: string, input = ''): Promise<string> {
-    const [program, ...args] = this.#asPerson(script)
+    const [program, ...args] = this.#asUser(script)
     return (await execa(program, args, { input })).stdout
   }
 
   /** Starts a command on a terminal, in the user's home directory. */
   begin(line: string): Session {
-    const session = beginSession(this.#asPerson(line), 'terminal')
+    const session = beginSession(this.#asUser(line), 'terminal')
     void session.ended.then(() => appendFileSync(this.#transcript, `$ ${line}\n${session.text}\n`))
     return session
   }

@@ -19,20 +19,20 @@ interface Members {
 export class Rack implements AsyncDisposable {
   readonly #lan: Lan
   readonly #machines: readonly QemuMachine[]
-  readonly #person: RemoteOperator
+  readonly #operator: RemoteOperator
   #isMet = false
 
-  private constructor(lan: Lan, machines: readonly QemuMachine[], person: RemoteOperator) {
+  private constructor(lan: Lan, machines: readonly QemuMachine[], operator: RemoteOperator) {
     this.#lan = lan
     this.#machines = machines
-    this.#person = person
+    this.#operator = operator
   }
 
   /** @param disk a raw disk image, which is only read */
   static async of(
     directory: string,
     disk: string,
-    person: RemoteOperator,
+    operator: RemoteOperator,
     options: RackOptions,
   ): Promise<Rack> {
     const { machines: count, registryPort, ...hardware } = options
@@ -42,7 +42,7 @@ export class Rack implements AsyncDisposable {
         QemuMachine.on(directory, disk, { ...hardware, devices: lan.card(i + 1) }),
       ),
     )
-    return new Rack(lan, machines, person)
+    return new Rack(lan, machines, operator)
   }
 
   /** Does not wait for the guests. */
@@ -52,9 +52,9 @@ export class Rack implements AsyncDisposable {
 
   /** Waits until all machines form one ready cluster. */
   async ready(): Promise<StatusDocument> {
-    if (!this.#isMet) await this.#person.meet(this.#lan.doors)
+    if (!this.#isMet) await this.#operator.meet(this.#lan.doors)
     this.#isMet = true
-    return this.#person.until(
+    return this.#operator.until(
       'one cluster of all machines',
       ({ nodes }) =>
         nodes.length === this.#machines.length &&

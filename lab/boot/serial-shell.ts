@@ -46,11 +46,11 @@ export class SerialShell {
     holds: (status: StatusDocument) => boolean,
     timeoutMs: number,
   ): Promise<StatusDocument> {
-    const look = async () => {
+    const poll = async () => {
       const status = JSON.parse(await this.run('muster status --json || true')) as StatusDocument
       return holds(status) && status
     }
-    return until(what, look, { timeoutMs, everyMs: 20_000 })
+    return until(what, poll, { timeoutMs, everyMs: 20_000 })
   }
 
   /** @param command one line; the machine must have booted @returns its output @throws if it fails */

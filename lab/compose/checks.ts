@@ -6,20 +6,20 @@ export class Checks {
   #failed = 0
 
   /** A check fails if it throws or returns false. A returned string is printed. @returns whether it passed */
-  async check(name: string, look: () => Promise<unknown>): Promise<boolean> {
+  async check(name: string, probe: () => Promise<unknown>): Promise<boolean> {
     const start = performance.now()
     try {
-      const seen = await look()
+      const seen = await probe()
       const holds = seen !== false
-      this.#tell(holds ? 'ok' : 'FAILED', name, typeof seen === 'string' ? seen : null, start)
+      this.#print(holds ? 'ok' : 'FAILED', name, typeof seen === 'string' ? seen : null, start)
       return holds
     } catch (error) {
-      this.#tell('FAILED', name, errorText(error), start)
+      this.#print('FAILED', name, errorText(error), start)
       return false
     }
   }
 
-  #tell(verdict: 'ok' | 'FAILED', name: string, seen: string | null, start: number): void {
+  #print(verdict: 'ok' | 'FAILED', name: string, seen: string | null, start: number): void {
     if (verdict === 'ok') this.#passed += 1
     else this.#failed += 1
     const time = ((performance.now() - start) / 1_000).toFixed(1)

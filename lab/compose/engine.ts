@@ -59,12 +59,12 @@ export async function startEngine(directory: string): Promise<Engine> {
     // Only this process gets Ctrl-C, so that it controls the clean-up.
     detached: true,
   })
-  const said: string[] = []
-  parent.stderr.on('data', (chunk: Buffer) => said.push(chunk.toString()))
+  const stderrChunks: string[] = []
+  parent.stderr.on('data', (chunk: Buffer) => stderrChunks.push(chunk.toString()))
   parent.stdin.on('error', () => undefined)
   const gone = new Promise<void>((resolve) => {
     parent.once('error', (error) => {
-      said.push(error.message)
+      stderrChunks.push(error.message)
       resolve()
     })
     parent.once('exit', () => resolve())
@@ -77,7 +77,7 @@ export async function startEngine(directory: string): Promise<Engine> {
   try {
     await until('the Docker engine', () => answers(address), {
       timeoutMs: 30_000,
-      describe: () => `${said.join('')}${lastLines(join(directory, 'engine.log'), 10)}`,
+      describe: () => `${stderrChunks.join('')}${lastLines(join(directory, 'engine.log'), 10)}`,
     })
   } catch (error) {
     await stop()

@@ -19,7 +19,7 @@ import { type Engine, startEngine } from './engine.ts'
 import { type ComposeOptions, parseOptions, USAGE } from './options.ts'
 import { formsAndResumes, formsOfFive } from './scenarios.ts'
 import { installTools } from './tools.ts'
-import { playPage } from './walkthrough.ts'
+import { runWalkthrough } from './walkthrough.ts'
 import { doWithoutInternet, NODE_IN_IMAGE } from './without-internet.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
@@ -37,15 +37,15 @@ async function main(options: ComposeOptions): Promise<boolean> {
       await clone.checkOut()
       // `up` would take the image of an earlier run.
       await clone.compose('build')
-      await playPage(checks, clone, { isShort: options.isShort, hasPods: true })
+      await runWalkthrough(checks, clone, { isShort: options.isShort, hasPods: true })
     } else {
       await withEngine(directory, async (engine) => {
-        if (options.kind === 'lab') return await playLab(checks, engine, directory, options.k3s)
+        if (options.kind === 'lab') return await runLab(checks, engine, directory, options.k3s)
         const clone = new Clone(join(directory, 'clone'), engine)
         await clone.checkOut()
         const hasPods = await doWithoutInternet(clone.directory, process.env)
         console.log(`with ${hasPods ? 'the real k3s' : 'the fake k3s, without pods'}`)
-        await playPage(checks, clone, { isShort: options.isShort, hasPods })
+        await runWalkthrough(checks, clone, { isShort: options.isShort, hasPods })
       })
     }
   } finally {
@@ -69,12 +69,7 @@ async function withEngine(directory: string, use: (engine: Engine) => Promise<vo
   }
 }
 
-async function playLab(
-  checks: Checks,
-  { env }: Engine,
-  directory: string,
-  wanted: K3s | null,
-): Promise<void> {
+async function runLab(checks: Checks, { env }: Engine, directory: string, wanted: K3s | null): Promise<void> {
   if (!(await checks.check('the image builds', () => buildImage(env)))) return
   const scratch = join(directory, 'private')
   mkdirSync(scratch, { mode: 0o700 })

@@ -65,14 +65,14 @@ async function allReady(project: Project, nodes: number): Promise<LabView> {
   return until(
     `${nodes} nodes are ready`,
     async () => {
-      const view = await look(project)
+      const view = await poll(project)
       return isReady(view, nodes) && isDistributed(view, nodes) ? view : false
     },
-    { timeoutMs: READY_MS, everyMs: 300, describe: async () => describe(await look(project)) },
+    { timeoutMs: READY_MS, everyMs: 300, describe: async () => describe(await poll(project)) },
   )
 }
 
-async function look(project: Project): Promise<LabView> {
+async function poll(project: Project): Promise<LabView> {
   const containers = await project.containers()
   const answers = await Promise.allSettled(containers.map((id) => project.status(id)))
   return new Map(
@@ -89,7 +89,7 @@ const describe = (view: LabView): string =>
     .join('\n')
 
 async function oneCluster(project: Project, nodes: number): Promise<string | false> {
-  const view = await look(project)
+  const view = await poll(project)
   const addresses = new Set([...view.values()].map(({ self }) => self.address))
   const servers = [...view.values()].filter(({ self }) => self.role === 'server').length
   const [genesis, ...others] = geneses(view)
@@ -103,12 +103,12 @@ async function writeAndRead(project: Project, through: Through): Promise<boolean
 }
 
 /** What identifies a node, and never changes. */
-const likeness = ({ self, cluster }: StatusDocument): string =>
+const identityOf = ({ self, cluster }: StatusDocument): string =>
   [self.id, self.name, self.address, self.role, cluster.id].join(' ')
 
 async function killAndStart(project: Project): Promise<string | false> {
   const containers = await project.containers()
-  const before = await look(project)
+  const before = await poll(project)
   const leader = commonLeader(before)
   const index = [...before].find(([, { self }]) => self.id === leader)?.[0]
   const victim = containers[(index ?? 0) - 1]
@@ -116,7 +116,7 @@ async function killAndStart(project: Project): Promise<string | false> {
   if (victim === undefined || was === undefined) return false
   await project.docker('kill', victim)
   await until('the others have another leader and miss the killed', async () => {
-    const others = await look(project)
+    const others = await poll(project)
     const successor = commonLeader(others)
     const isMissed = ({ nodes }: StatusDocument): boolean =>
       nodes.some((node) => node.id === was.self.id && !node.alive)
@@ -129,29 +129,29 @@ async function killAndStart(project: Project): Promise<string | false> {
   })
   await project.docker('start', victim)
   const after = (await allReady(project, containers.length)).get(index ?? 0)
-  return after !== undefined && likeness(after) === likeness(was) && was.self.name
+  return after !== undefined && identityOf(after) === identityOf(was) && was.self.name
 }
 
 async function oneMore(project: Project): Promise<string | false> {
-  const before = await look(project)
+  const before = await poll(project)
   await project.compose('up', '--detach', '--no-recreate', '--scale', `node=${before.size + 1}`)
   const view = await allReady(project, before.size + 1)
   const isUntouched = [...before].every(([index, status]) => {
     const now = view.get(index)
-    return now !== undefined && likeness(now) === likeness(status)
+    return now !== undefined && identityOf(now) === identityOf(status)
   })
   const self = view.get(before.size + 1)?.self
   return isUntouched && self?.role === 'agent' && `${self.name} is ${self.address}`
 }
 
 async function offAndOn(project: Project): Promise<boolean> {
-  const before = await look(project)
+  const before = await poll(project)
   await project.compose('stop', '--timeout', '10')
   await project.compose('start')
   const after = await allReady(project, before.size)
   return [...before].every(([index, status]) => {
     const now = after.get(index)
-    return now !== undefined && likeness(now) === likeness(status)
+    return now !== undefined && identityOf(now) === identityOf(status)
   })
 }
 

@@ -9,7 +9,7 @@ export interface Needle {
   readonly forms: readonly string[]
 }
 
-const LOOK_EVERY_MS = 50
+const POLL_INTERVAL_MS = 50
 
 /** Builds search patterns for hex, both base64 alphabets, and base64 at any offset in a longer value. */
 export function needleOfBytes(what: string, bytes: Uint8Array): Needle {
@@ -47,7 +47,7 @@ export class ProcessWatch {
         if (!/^[0-9]+$/.test(pid)) continue
         for (const file of ['cmdline', 'environ']) this.#seen.add(textOf(`/proc/${pid}/${file}`))
       }
-      await sleep(LOOK_EVERY_MS, undefined, { signal: this.#stop.signal }).catch(() => undefined)
+      await sleep(POLL_INTERVAL_MS, undefined, { signal: this.#stop.signal }).catch(() => undefined)
     }
   }
 

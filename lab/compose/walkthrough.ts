@@ -22,7 +22,7 @@ const AGENTS = ['node-4', 'node-5']
 const OUTAGE_MAX_MS = 15_000
 const WAITING = { timeoutMs: 300_000, everyMs: 2_000 }
 
-export async function playPage(checks: Checks, clone: Clone, options: ScenarioOptions): Promise<void> {
+export async function runWalkthrough(checks: Checks, clone: Clone, options: ScenarioOptions): Promise<void> {
   const scenario = new Scenario(clone, options)
   const more: Claim[] = [
     ['k3s was downloaded once', () => scenario.downloadedOnce()],
@@ -32,7 +32,7 @@ export async function playPage(checks: Checks, clone: Clone, options: ScenarioOp
   ]
   const claims: Claim[] = [
     ['one command builds the image, and ends when the shop answers', () => scenario.up()],
-    ['three servers have the names of their services, and no problems', () => scenario.hasNoRemark()],
+    ['three servers have the names of their services, and no problems', () => scenario.hasNoWarning()],
     ['kubectl works from the host', () => scenario.useKubectl()],
     ['the dashboard opens from the host, in one browser only', () => scenario.openPage()],
     [
@@ -47,7 +47,7 @@ export async function playPage(checks: Checks, clone: Clone, options: ScenarioOp
   ]
   let holds = true
   // Each step builds on the one before.
-  for (const [name, play] of claims) holds &&= await checks.check(name, play)
+  for (const [name, runScenario] of claims) holds &&= await checks.check(name, runScenario)
   if (!holds) console.log(await scenario.describe())
   await checks.check('down --volumes leaves nothing', () => scenario.leavesNothing())
   if (holds && !options.isShort)
@@ -110,8 +110,8 @@ class Scenario {
     ].join(', ')
   }
 
-  async hasNoRemark(): Promise<void> {
-    await this.#untilWell()
+  async hasNoWarning(): Promise<void> {
+    await this.#untilHealthy()
     for (const name of SERVERS)
       await until(
         `${name} has no remark`,
@@ -151,7 +151,7 @@ class Scenario {
   async openPage(): Promise<void> {
     const clone = this.#clone
     // The dashboard uses the machine that answered last. Select the leader, which the next step kills.
-    const { nodes, cluster } = await this.#untilWell()
+    const { nodes, cluster } = await this.#untilHealthy()
     const toLeader = `s/reached: node-./reached: ${nodes.find(({ id }) => id === cluster.leader)?.name}/`
     await clone.run(
       'docker',
@@ -183,13 +183,13 @@ class Scenario {
 
   async killLeader(): Promise<string> {
     const clone = this.#clone
-    const before = await this.#untilWell()
+    const before = await this.#untilHealthy()
     const leader = before.nodes.find(({ id }) => id === before.cluster.leader)?.name ?? ''
     await clone.type('docker compose kill', { 'node-1': leader })
     this.#outageMs = await this.#outage()
-    await this.#goesOnWithout(leader)
+    await this.#survivesLossOf(leader)
     await clone.type('docker compose start', { 'node-1': leader })
-    assert.deepEqual(identities(await this.#untilWell()), identities(before))
+    assert.deepEqual(identities(await this.#untilHealthy()), identities(before))
     return `${leader}, the shop's last failure after ${seconds(this.#outageMs)}`
   }
 
@@ -199,31 +199,31 @@ class Scenario {
 
   async pullCable(): Promise<string> {
     const clone = this.#clone
-    const before = await this.#untilWell()
+    const before = await this.#untilHealthy()
     await clone.type('docker network disconnect')
     const outage = await this.#outage()
-    await this.#goesOnWithout('node-2')
+    await this.#survivesLossOf('node-2')
     await until(
       'node-2 has no leader',
       async () => /no leader/.test((await clone.type('docker compose exec node-2')).stdout),
       WAITING,
     )
     await clone.type('docker network connect')
-    assert.deepEqual(identities(await this.#untilWell()), identities(before))
+    assert.deepEqual(identities(await this.#untilHealthy()), identities(before))
     return `the shop's last failure after ${seconds(outage)}`
   }
 
   async replace(): Promise<void> {
-    const before = identities(await this.#untilWell())
+    const before = identities(await this.#untilHealthy())
     for (const { text } of block(PAGE, 'docker compose rm')) await this.#clone.type(text)
-    const after = identities(await this.#untilWell())
+    const after = identities(await this.#untilHealthy())
     assert.equal(after.filter((each) => !before.includes(each)).length, 1)
   }
 
   async addTwo(): Promise<void> {
     await this.#clone.type('docker compose up --wait --scale')
     this.#agents = AGENTS
-    await this.#untilWell()
+    await this.#untilHealthy()
     assert.deepEqual((await this.#clone.kubectl('get', 'nodes')).match(/^node-\d/gm), [...SERVERS, ...AGENTS])
   }
 
@@ -259,7 +259,7 @@ class Scenario {
     await clone.type(
       this.#agents.length === 0 ? 'docker compose up --wait' : 'docker compose up --wait --scale',
     )
-    assert.deepEqual(identities(await this.#untilWell()), identities(before))
+    assert.deepEqual(identities(await this.#untilHealthy()), identities(before))
     assert.match(await clone.kubectl('get', 'configmaps', 'kept', '--output', 'json'), /three apples/)
   }
 
@@ -330,7 +330,7 @@ class Scenario {
     return failedAt - start
   }
 
-  async #goesOnWithout(name: string): Promise<void> {
+  async #survivesLossOf(name: string): Promise<void> {
     await until(
       `the others have a leader, and miss ${name}`,
       async () => {
@@ -352,7 +352,7 @@ class Scenario {
     )
   }
 
-  #untilWell(): Promise<StatusDocument> {
+  #untilHealthy(): Promise<StatusDocument> {
     const wanted = [
       ...SERVERS.map((name) => `${name} server ready`),
       ...this.#agents.map((name) => `${name} agent ready`),

@@ -16,20 +16,20 @@ import {
 } from '../machines/view.ts'
 import type { StatusWatch } from '../machines/watch.ts'
 import { type Check, check, servers } from './checks.ts'
-import type { Ground } from './environment.ts'
+import type { DemoEnvironment } from './environment.ts'
 import type { Narrator } from './narrator.ts'
 
 export async function chaos(
-  ground: Ground,
+  environment: DemoEnvironment,
   watch: StatusWatch,
   keys: KeyValueClient,
   narrator: Narrator,
 ): Promise<Check[]> {
   const checks: Check[] = []
   const genesis = geneses(watch.view).join()
-  const isReal = ground.kind === 'namespaces'
-  const run = async (name: string, look: () => Promise<string>): Promise<void> => {
-    const result = await check(`chaos: ${name}`, look)
+  const isReal = environment.kind === 'namespaces'
+  const run = async (name: string, poll: () => Promise<string>): Promise<void> => {
+    const result = await check(`chaos: ${name}`, poll)
     const mark = result.ok ? narrator.good('ok') : narrator.bad('FAILED')
     narrator.event(
       watch.elapsedMs(),
@@ -39,14 +39,14 @@ export async function chaos(
     checks.push(result)
   }
 
-  const leader = hostAt(ground, leaderHost(watch.view))
+  const leader = hostAt(environment, leaderHost(watch.view))
   const before = watch.view.get(leader.index)?.self
-  const others = ground.hosts.filter((host) => host !== leader)
+  const others = environment.hosts.filter((host) => host !== leader)
   narrator.heading(
     `Chaos: ${leader.name}, the leader, ${isReal ? 'loses power' : 'is killed with all that it started'}`,
   )
   const killedAt = performance.now()
-  await ground.kill(leader)
+  await environment.kill(leader)
   await run('another leader, known to every survivor', async () => {
     await watch.until(
       'another leader',
@@ -54,30 +54,33 @@ export async function chaos(
         const now = commonLeader(only(view, others))
         return now !== null && now !== before?.id && only(view, others).size === others.length
       },
-      ground.patienceMs,
+      environment.patienceMs,
     )
     return `after ${secondsSince(killedAt)}`
   })
-  if (ground.distribution !== 'none') {
-    await run(`${ground.distribution} serves without it`, () =>
-      serves(ground, others, watch.view, keys, 'without-leader'),
+  if (environment.distribution !== 'none') {
+    await run(`${environment.distribution} serves without it`, () =>
+      serves(environment, others, watch.view, keys, 'without-leader'),
     )
   }
   narrator.heading(`${leader.name} ${isReal ? 'gets power' : 'is started'} again`)
-  await ground.revive(leader)
+  await environment.revive(leader)
   await leader.startDaemon()
   await run('it comes back as itself', async () => {
-    await waitForAll(ground, watch)
+    await waitForAll(environment, watch)
     const after = watch.view.get(leader.index)?.self
     if (after?.id !== before?.id || after?.address !== before?.address) throw new Error('as someone else')
     return `${leader.name}, ${after?.address ?? 'no address'}`
   })
 
-  const alone = hostAt(ground, others.find((host) => host.index !== leaderHost(watch.view))?.index ?? null)
-  const rest = ground.hosts.filter((host) => host !== alone)
+  const alone = hostAt(
+    environment,
+    others.find((host) => host.index !== leaderHost(watch.view))?.index ?? null,
+  )
+  const rest = environment.hosts.filter((host) => host !== alone)
   narrator.heading(`${alone.name} is ${isReal ? 'cut off' : 'frozen (loopback cannot be cut)'}`)
   const id = watch.view.get(alone.index)?.self.id
-  await ground.cutOff(alone)
+  await environment.cutOff(alone)
   await run('every other host sees it as silent', async () => {
     const at = performance.now()
     await watch.until(
@@ -86,47 +89,47 @@ export async function chaos(
         [...only(view, rest).values()].every(
           (status) => status.nodes.find((node) => node.id === id)?.alive === false,
         ),
-      ground.patienceMs,
+      environment.patienceMs,
     )
     return `after ${secondsSince(at)}`
   })
-  if (ground.distribution !== 'none') {
-    await run(`${ground.distribution} serves without it, too`, () =>
-      serves(ground, rest, watch.view, keys, 'without-host'),
+  if (environment.distribution !== 'none') {
+    await run(`${environment.distribution} serves without it, too`, () =>
+      serves(environment, rest, watch.view, keys, 'without-host'),
     )
   }
   narrator.heading(`${alone.name} ${isReal ? 'is connected' : 'goes on'} again`)
-  await ground.heal(alone)
+  await environment.heal(alone)
   await run('everyone is ready, the cluster is the same', async () => {
-    await waitForAll(ground, watch)
+    await waitForAll(environment, watch)
     if (geneses(watch.view).join() !== genesis) throw new Error('another genesis')
     return genesis.slice(0, 12)
   })
   return checks
 }
 
-async function waitForAll(ground: Ground, watch: StatusWatch): Promise<void> {
-  const count = ground.hosts.length
+async function waitForAll(environment: DemoEnvironment, watch: StatusWatch): Promise<void> {
+  const count = environment.hosts.length
   await watch.until(
     'everyone ready again',
     (view) =>
       isReady(view, count) &&
-      (ground.kind === 'loopback' || isMeshed(view, count)) &&
+      (environment.kind === 'loopback' || isMeshed(view, count)) &&
       isDistributed(view, count) &&
       [...view.values()].every((status) => status.nodes.every((node) => node.alive)),
-    ground.patienceMs,
+    environment.patienceMs,
   )
 }
 
 /** Retries failed requests as a client would, because requests are lost during an etcd election. */
 async function serves(
-  ground: Ground,
+  environment: DemoEnvironment,
   among: readonly LabHost[],
   view: LabView,
   keys: KeyValueClient,
   value: string,
 ): Promise<string> {
-  const left = servers(ground, view).filter(({ host }) => among.includes(host))
+  const left = servers(environment, view).filter(({ host }) => among.includes(host))
   const [first] = left
   const last = left.at(-1)
   if (first === undefined || last === undefined) throw new Error('no server is left')
@@ -137,7 +140,7 @@ async function serves(
       await keys.put(first.host, [first.address], 'muster/chaos', value)
       return true
     },
-    { timeoutMs: ground.patienceMs },
+    { timeoutMs: environment.patienceMs },
   )
   const served = secondsSince(at)
   const read = await keys.get(last.host, [last.address], 'muster/chaos')
@@ -150,8 +153,8 @@ const secondsSince = (at: number): string => `${((performance.now() - at) / 1_00
 const only = (view: LabView, hosts: readonly LabHost[]): LabView =>
   new Map([...view].filter(([index]) => hosts.some((host) => host.index === index)))
 
-function hostAt(ground: Ground, index: number | null): LabHost {
-  const host = ground.hosts.find((item) => item.index === index)
+function hostAt(environment: DemoEnvironment, index: number | null): LabHost {
+  const host = environment.hosts.find((item) => item.index === index)
   if (host === undefined) throw new Error('no such host in the lab')
   return host
 }

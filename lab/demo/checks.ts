@@ -5,7 +5,7 @@ import type { LabHost } from '../machines/host.ts'
 import type { KeyValueClient } from '../machines/key-value.ts'
 import { CONFIG_PATH } from '../machines/lab.ts'
 import { commonLeader, geneses, isDistributed, isReady, type LabView } from '../machines/view.ts'
-import type { Ground } from './environment.ts'
+import type { DemoEnvironment } from './environment.ts'
 
 export interface Check {
   readonly name: string
@@ -16,18 +16,22 @@ export interface Check {
 /** Runs a check. An exception counts as a failure, with its message as the reason. */
 export async function check(
   name: string,
-  look: () => boolean | string | Promise<boolean | string>,
+  probe: () => boolean | string | Promise<boolean | string>,
 ): Promise<Check> {
   try {
-    const seen = await look()
+    const seen = await probe()
     return typeof seen === 'boolean' ? { name, ok: seen } : { name, ok: true, seen }
   } catch (error) {
     return { name, ok: false, seen: errorText(error) }
   }
 }
 
-export async function finalChecks(ground: Ground, view: LabView, keys: KeyValueClient): Promise<Check[]> {
-  const count = ground.hosts.length
+export async function finalChecks(
+  environment: DemoEnvironment,
+  view: LabView,
+  keys: KeyValueClient,
+): Promise<Check[]> {
+  const count = environment.hosts.length
   const addresses = [...view.values()].flatMap(({ self }) => self.address ?? [])
   const checks = [
     await check('every host answers', () => view.size === count),
@@ -36,27 +40,31 @@ export async function finalChecks(ground: Ground, view: LabView, keys: KeyValueC
     await check('one leader, known to every host', () => commonLeader(view) !== null),
     await check('every host is ready', () => isReady(view, count)),
   ]
-  if (ground.kind === 'namespaces') {
+  if (environment.kind === 'namespaces') {
     checks.push(
-      await check('configuration is byte-identical on every host', () => sameConfiguration(ground.hosts)),
+      await check('configuration is byte-identical on every host', () =>
+        sameConfiguration(environment.hosts),
+      ),
     )
     if (count > 1) {
       checks.push(
-        await check('every host reaches every other through the mesh', () => pingAll(ground.hosts, view)),
+        await check('every host reaches every other through the mesh', () =>
+          pingAll(environment.hosts, view),
+        ),
       )
     }
   }
-  if (ground.distribution !== 'none') {
+  if (environment.distribution !== 'none') {
     checks.push(
-      await check(`every server is a healthy voter of ${ground.distribution}`, () =>
+      await check(`every server is a healthy voter of ${environment.distribution}`, () =>
         isDistributed(view, count),
       ),
       // One or two machines have one server, and no second one to read from.
       await check(
-        servers(ground, view).length > 1
+        servers(environment, view).length > 1
           ? 'a key written on one node is read on another'
           : 'a key is written and read',
-        () => writeAndRead(ground, view, keys),
+        () => writeAndRead(environment, view, keys),
       ),
     )
   }
@@ -64,8 +72,8 @@ export async function finalChecks(ground: Ground, view: LabView, keys: KeyValueC
 }
 
 /** Hosts with a datastore member. */
-export function servers(ground: Ground, view: LabView): { host: LabHost; address: string }[] {
-  return ground.hosts.flatMap((host) => {
+export function servers(environment: DemoEnvironment, view: LabView): { host: LabHost; address: string }[] {
+  return environment.hosts.flatMap((host) => {
     const self = view.get(host.index)?.self
     return self?.role === 'server' && self.address !== null ? [{ host, address: self.address }] : []
   })
@@ -75,8 +83,12 @@ export function servers(ground: Ground, view: LabView): { host: LabHost; address
  * Writes on the first server through its own member, reads on the last through the next one's. So both the
  * request and etcd's replication cross the mesh.
  */
-async function writeAndRead(ground: Ground, view: LabView, keys: KeyValueClient): Promise<string> {
-  const all = servers(ground, view)
+async function writeAndRead(
+  environment: DemoEnvironment,
+  view: LabView,
+  keys: KeyValueClient,
+): Promise<string> {
+  const all = servers(environment, view)
   const [first, second = first] = all
   const last = all.at(-1)
   if (first === undefined || second === undefined || last === undefined) throw new Error('no servers')
@@ -120,7 +132,7 @@ function only(values: readonly string[], what: string): string {
 }
 
 /** Returns the leader's status, or else the first node's. */
-export function spokesman(view: LabView): StatusDocument | null {
+export function leaderStatus(view: LabView): StatusDocument | null {
   const documents = [...view.entries()].sort(([a], [b]) => a - b).map(([, status]) => status)
   return documents.find((status) => status.cluster.leader === status.self.id) ?? documents[0] ?? null
 }

@@ -16,7 +16,7 @@ import { SLOTS_SETTINGS } from '../slots/slot-machines.ts'
 import { configMaps } from './config-maps.ts'
 import { type Slotted, slotted } from './rollout.ts'
 
-export interface Ground {
+export interface DemoEnvironment {
   readonly kind: 'namespaces' | 'loopback'
   readonly distribution: 'k3s' | 'etcd' | 'none'
   readonly hosts: readonly LabHost[]
@@ -45,7 +45,7 @@ export async function namespaces(
   nodes: number,
   k3s: K3s | null,
   hasSlots: boolean,
-): Promise<Ground> {
+): Promise<DemoEnvironment> {
   const token = await newToken(program, nodes, 'demo')
   const config =
     k3s === null
@@ -102,7 +102,7 @@ function k3sNotChecked({ binary, hasKubelets }: K3s): string[] {
 }
 
 /** Loopback has no multicast, so the hosts name each other. Only root can make mesh interfaces. */
-export async function loopback(program: MusterProgram, nodes: number): Promise<Ground> {
+export async function loopback(program: MusterProgram, nodes: number): Promise<DemoEnvironment> {
   const distribution = hasTool('etcd') && hasTool('etcdctl') ? 'etcd' : 'none'
   const token = await newToken(program, nodes, 'demo')
   const peers = Array.from({ length: nodes }, (_, i) => loopbackAddress(i + 1))

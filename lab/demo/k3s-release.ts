@@ -28,9 +28,9 @@ export async function withBinary(k3s: K3s, narrator: Narrator): Promise<K3s> {
 }
 
 async function download(say: (line: string) => void): Promise<string> {
-  const faults: ConfigIssue[] = []
-  const source = readReleaseSource(process.env, faults)
-  if (faults.length > 0) throw new ConfigError(faults)
+  const errors: ConfigIssue[] = []
+  const source = readReleaseSource(process.env, errors)
+  if (errors.length > 0) throw new ConfigError(errors)
   const arch = ownArchitecture()
   if (arch === null) throw new Error(`there is none for ${process.arch}`)
   const file = { version: source.tested.version, arch }

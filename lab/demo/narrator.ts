@@ -69,38 +69,39 @@ export class Narrator {
     this.#names.set(after.self.id, host.name)
     const last = this.#last.get(host.index) ?? null
     this.#last.set(host.index, after)
-    const news = this.#ownNews(last, after)
-    if (before === null) news.unshift(last === null ? `is up as ${shortId(after.self.id)}` : 'answers again')
+    const changes = this.#ownChanges(last, after)
+    if (before === null)
+      changes.unshift(last === null ? `is up as ${shortId(after.self.id)}` : 'answers again')
     const stage = last?.self.stage === after.self.stage ? null : after.self.stage
-    const arrow = stage === null ? '' : `${news.length === 0 ? '' : ' '}→ ${this.#stageText(stage)}`
-    if (news.length > 0 || arrow !== '') this.event(atMs, host, `${news.join(', ')}${arrow}`)
-    this.#tellLeader(after, atMs)
-    this.#tellProblems(host, after, atMs)
-    this.#tellWaiting(host, after, atMs)
+    const arrow = stage === null ? '' : `${changes.length === 0 ? '' : ' '}→ ${this.#stageText(stage)}`
+    if (changes.length > 0 || arrow !== '') this.event(atMs, host, `${changes.join(', ')}${arrow}`)
+    this.#printLeader(after, atMs)
+    this.#printProblems(host, after, atMs)
+    this.#printWaiting(host, after, atMs)
   }
 
-  #ownNews(before: StatusDocument | null, after: StatusDocument): string[] {
-    const news: string[] = []
+  #ownChanges(before: StatusDocument | null, after: StatusDocument): string[] {
+    const changes: string[] = []
     const { self, cluster, nodes } = after
     const known = new Set(before?.nodes.map((node) => node.id))
     const found = nodes
       .filter((node) => node.id !== self.id && !known.has(node.id))
       .map((node) => this.#nameOf(node))
     if (found.length > 0) {
-      news.push(`finds ${found.length > NAMES_MAX ? `${found.length} others` : found.join(', ')}`)
+      changes.push(`finds ${found.length > NAMES_MAX ? `${found.length} others` : found.join(', ')}`)
     }
     if (cluster.id !== null && cluster.id !== before?.cluster.id) {
-      news.push(`holds genesis ${cluster.id.slice(0, 12)}`)
+      changes.push(`holds genesis ${cluster.id.slice(0, 12)}`)
     }
     if (self.address !== null && self.address !== before?.self.address) {
-      news.push(`is ${self.role} ${self.address}`)
+      changes.push(`is ${self.role} ${self.address}`)
     }
     const describe = [describePaths, describeMember]
     for (const text of describe) {
       const now = text(after)
-      if (now !== null && now !== (before === null ? null : text(before))) news.push(now)
+      if (now !== null && now !== (before === null ? null : text(before))) changes.push(now)
     }
-    return news
+    return changes
   }
 
   /** Replaces nodes' names by hosts' names. */
@@ -119,7 +120,7 @@ export class Narrator {
   }
 
   /** What the first host waits for, once that has lasted. */
-  #tellWaiting(host: LabHost, { waitingFor: [waits], nodes }: StatusDocument, atMs: number): void {
+  #printWaiting(host: LabHost, { waitingFor: [waits], nodes }: StatusDocument, atMs: number): void {
     const text = this.#withHosts(waits?.replace(/ \(since [^)]*\)$/, '') ?? '', nodes)
     if (!this.#lasts(`${host.index} waits`, text, atMs) || text === '' || text === this.#waits) return
     this.#waits = text
@@ -127,7 +128,7 @@ export class Narrator {
   }
 
   /** Prints a new leader when the first host reports it. */
-  #tellLeader({ cluster, nodes }: StatusDocument, atMs: number): void {
+  #printLeader({ cluster, nodes }: StatusDocument, atMs: number): void {
     const leader = nodes.find((node) => node.id === cluster.leader)
     const key = `${cluster.term} ${leader?.id}`
     if (leader === undefined || this.#leader === key) return
@@ -136,25 +137,25 @@ export class Narrator {
   }
 
   /** Prints a problem once it has lasted on any host, and again when it has cleared on all hosts. */
-  #tellProblems(host: LabHost, { problems }: StatusDocument, atMs: number): void {
+  #printProblems(host: LabHost, { problems }: StatusDocument, atMs: number): void {
     const now = new Map(problems.map((problem) => [problem.code, problem]))
     for (const { code, severity, message } of now.values()) {
       if (severity === 'info' || !this.#lasts(`${host.index} problem ${code}`, code, atMs)) continue
-      const sayers = this.#problems.get(code) ?? new Set()
-      this.#problems.set(code, sayers.add(host.index))
-      if (sayers.size === 1) this.event(atMs, host, this.warn(`${code}: ${message}`))
+      const reporters = this.#problems.get(code) ?? new Set()
+      this.#problems.set(code, reporters.add(host.index))
+      if (reporters.size === 1) this.event(atMs, host, this.warn(`${code}: ${message}`))
     }
-    const said = `${host.index} problem `
+    const keyPrefix = `${host.index} problem `
     for (const key of this.#lasting.keys()) {
-      if (!key.startsWith(said) || now.has(key.slice(said.length))) continue
+      if (!key.startsWith(keyPrefix) || now.has(key.slice(keyPrefix.length))) continue
       this.#lasting.delete(key)
-      this.#problemGone(key.slice(said.length), host.index, atMs)
+      this.#problemGone(key.slice(keyPrefix.length), host.index, atMs)
     }
   }
 
   #problemGone(code: string, index: number, atMs: number): void {
-    const sayers = this.#problems.get(code)
-    if (sayers?.delete(index) !== true || sayers.size > 0) return
+    const reporters = this.#problems.get(code)
+    if (reporters?.delete(index) !== true || reporters.size > 0) return
     this.#problems.delete(code)
     this.event(atMs, null, `${code} is over`)
   }
@@ -173,7 +174,7 @@ export class Narrator {
 
   #forget(index: number): void {
     for (const key of this.#lasting.keys()) if (key.startsWith(`${index} `)) this.#lasting.delete(key)
-    for (const sayers of this.#problems.values()) sayers.delete(index)
+    for (const reporters of this.#problems.values()) reporters.delete(index)
   }
 
   #style(style: Style, text: string): string {

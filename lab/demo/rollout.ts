@@ -13,8 +13,8 @@ import { DatastoreWriter, type Written } from '../machines/writer.ts'
 import { Downs } from '../slots/downtime.ts'
 import { type SlotMachines, slotMachines } from '../slots/slot-machines.ts'
 import { makeSystem, type SystemImage } from '../slots/system-image.ts'
-import { type Check, check, servers, spokesman } from './checks.ts'
-import type { Ground } from './environment.ts'
+import { type Check, check, leaderStatus, servers } from './checks.ts'
+import type { DemoEnvironment } from './environment.ts'
 import type { Narrator } from './narrator.ts'
 
 /** The additional parts of a demo whose machines boot from slots. */
@@ -47,16 +47,16 @@ export async function slotted(lab: Lab): Promise<Slotted> {
 }
 
 export async function rollout(
-  ground: Ground,
+  environment: DemoEnvironment,
   slots: Slotted,
   watch: StatusWatch,
   isBad: boolean,
   narrator: Narrator,
 ): Promise<Check[]> {
-  const { hosts } = ground
+  const { hosts } = environment
   const { machines } = slots
   const keys: EtcdKeys = keyValue(() => '/run/muster.run/etcd')
-  const serving = servers(ground, watch.view)
+  const serving = servers(environment, watch.view)
   const [first] = serving
   const leader = leaderHost(watch.view)
   const victim = isBad ? serving.find(({ host }) => host.index !== leader)?.host : undefined
@@ -85,7 +85,7 @@ export async function rollout(
     },
   }
   watch.onChange((change) => downs.saw(change))
-  watch.onChange(teller(watch, hosts, narrator))
+  watch.onChange(progressPrinter(watch, hosts, narrator))
 
   const words = [
     'upgrade',
@@ -101,9 +101,9 @@ export async function rollout(
   const checks: Check[] = []
   const run = async (
     name: string,
-    look: () => boolean | string | Promise<boolean | string>,
+    poll: () => boolean | string | Promise<boolean | string>,
   ): Promise<void> => {
-    checks.push(await check(`rollout: ${name}`, look))
+    checks.push(await check(`rollout: ${name}`, poll))
   }
 
   const wanted = isBad ? 'halted' : 'done'
@@ -123,7 +123,7 @@ export async function rollout(
     await run('every machine boots v2', () => versions.every((version) => version === 'v2'))
     await run('servers go first, the leader last of them', () => inOrder(order, serving.length, leader))
   } else {
-    const reason = spokesman(watch.view)?.rollout?.reason ?? ''
+    const reason = leaderStatus(watch.view)?.rollout?.reason ?? ''
     await run(`it says why ${victim.name} fell back`, () => {
       if (!reason.includes(`${victim.name}: died`)) throw new Error(reason)
       return reason
@@ -149,7 +149,7 @@ const isWhole = (view: StatusWatch['view'], count: number): boolean =>
   isReady(view, count) && isDistributed(view, count)
 
 const stateOf = (watch: StatusWatch): string | undefined => {
-  const rollout = spokesman(watch.view)?.rollout
+  const rollout = leaderStatus(watch.view)?.rollout
   return rollout?.kind === 'os' ? rollout.state : undefined
 }
 
@@ -164,20 +164,20 @@ const writtenText = ({ acknowledged, failed, longestPauseMs }: Written): string 
   `${acknowledged} written, ${failed} without an answer, the longest pause ${(longestPauseMs / 1_000).toFixed(1)} s`
 
 /** A line for each change of a machine's part in the rollout, as the leader sees it. */
-function teller(
+function progressPrinter(
   watch: StatusWatch,
   hosts: readonly LabHost[],
   narrator: Narrator,
 ): (change: StatusChange) => void {
-  const told = new Map<string, string>()
+  const printed = new Map<string, string>()
   return ({ after, atMs }) => {
     const rollout = after?.rollout
     if (rollout?.kind !== 'os' || after?.cluster.leader !== after?.self.id) return
     for (const { name, state, detail } of rollout.nodes) {
       const text = detail === null ? state : `${state}: ${detail}`
-      const news = withoutFractions(text)
-      if (told.get(name) === news) continue
-      told.set(name, news)
+      const summary = withoutFractions(text)
+      if (printed.get(name) === summary) continue
+      printed.set(name, summary)
       const host = hosts.find((one) => watch.view.get(one.index)?.self.name === name) ?? null
       const painted = state === 'done' ? narrator.good(text) : state === 'failed' ? narrator.bad(text) : text
       narrator.event(atMs, host ?? { name, index: 1 }, painted)

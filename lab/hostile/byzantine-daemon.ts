@@ -15,7 +15,7 @@ import { startNetwork } from '../../src/host/net/p2p/network.ts'
 import type { Network } from '../../src/host/net/p2p/types.ts'
 import { createCrypto } from '../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
-import { answerTo, createLies, type Knowledge, learn } from './forgeries.ts'
+import { answerTo, createForgeries, type Knowledge, learn } from './forgeries.ts'
 import { breakFrames } from './frames.ts'
 
 /** The interval between messages to each peer, far below the flood limit. */
@@ -79,16 +79,16 @@ const network: Network = await startNetwork({
   count: () => undefined,
 })
 
-const lies = createLies(keys, random, known)
+const forgeries = createForgeries(keys, random, known)
 let turn = 0
 setInterval(() => {
-  const lie = lies[turn++ % lies.length]
+  const lie = forgeries[turn++ % forgeries.length]
   for (const peer of network.connected()) {
     if (lie !== undefined) send(peer, lie(peer))
     // Also send bytes that are not a valid message.
-    if (turn % lies.length === 0) network.send(peer, Buffer.from(`${random.word()} is no message`))
+    if (turn % forgeries.length === 0) network.send(peer, Buffer.from(`${random.word()} is no message`))
   }
-  if (turn % lies.length === 1) publishLeadership()
+  if (turn % forgeries.length === 1) publishLeadership()
 }, EVERY_MS)
 
 /** A term that the liar never won, with all votes signed by itself. */

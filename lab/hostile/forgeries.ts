@@ -86,7 +86,7 @@ function inventedGenesis(keys: Keys, random: Random, known: Knowledge): Message 
 }
 
 /** Returns the forged messages, which are sent to every peer in a loop. */
-export function createLies(
+export function createForgeries(
   keys: Keys,
   random: Random,
   known: Knowledge,

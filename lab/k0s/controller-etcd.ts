@@ -60,13 +60,13 @@ export class ControllerEtcd {
 
   /** Waits until the member is promoted, because a learner cannot answer the k0s readiness check. */
   async untilReady(): Promise<void> {
-    const patience = performance.now() + scaled(5 * 60_000)
+    const deadline = performance.now() + scaled(5 * 60_000)
     for (;;) {
       try {
         await this.client.get('/registry/health')
         return
       } catch (error) {
-        if (performance.now() > patience)
+        if (performance.now() > deadline)
           throw new Fatal(`failed to start node components: etcd: ${wordsOf(error)}`)
       }
       await sleep(scaled(1_000))

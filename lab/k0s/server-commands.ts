@@ -8,7 +8,7 @@ import type { K0sFlags } from './command-line.ts'
 import { localEtcd } from './controller-etcd.ts'
 import { kubeconfig, readPair } from './pki.ts'
 import { configIn, configPath, nodeConfig, varsOf } from './settings.ts'
-import { insistOnRunning } from './status.ts'
+import { requireRunning } from './status.ts'
 
 const SNAPSHOT = 'etcd-snapshot.db'
 
@@ -20,7 +20,7 @@ export async function backup(flags: K0sFlags): Promise<void> {
   const directory = flags.text('save-path')
   if (directory === '' || !existsSync(directory))
     throw new Fatal(`the save-path directory (${directory}) does not exist`)
-  await insistOnRunning(vars.socket)
+  await requireRunning(vars.socket)
   const etcd = localEtcd(vars, readPair(join(vars.etcdPki, 'ca')).crt)
   const temporary = mkdtempSync(join(tmpdir(), 'k0s-backup'))
   try {
@@ -43,7 +43,7 @@ export async function backup(flags: K0sFlags): Promise<void> {
 export async function restore(flags: K0sFlags): Promise<void> {
   const vars = varsOf(flags)
   const [archive = ''] = flags.rest
-  const isRunning = await insistOnRunning(vars.socket).then(
+  const isRunning = await requireRunning(vars.socket).then(
     () => true,
     () => false,
   )
@@ -91,7 +91,7 @@ export async function kubeconfigAdmin(flags: K0sFlags): Promise<void> {
 
 export async function reset(flags: K0sFlags): Promise<void> {
   const { data, socket } = varsOf(flags)
-  const isRunning = await insistOnRunning(socket).then(
+  const isRunning = await requireRunning(socket).then(
     () => true,
     () => false,
   )

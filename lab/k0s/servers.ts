@@ -14,7 +14,7 @@ import { sign } from '../kubernetes/pki.ts'
 import { failed, type HttpAnswer, json, respond, text } from '../kubernetes/response.ts'
 import type { K0sControllerState } from './cluster-state.ts'
 import { readPair } from './pki.ts'
-import { isInvited } from './tokens.ts'
+import { isValidJoinToken } from './tokens.ts'
 
 /** Kubernetes' own version: v1.36.1+k0s.0 reports v1.36.1+k0s. */
 export const KUBERNETES = baked.version.replace(/(\+k0s).*/, '$1')
@@ -74,7 +74,7 @@ async function kubernetes(
 ): Promise<HttpAnswer> {
   if (path !== BOOTSTRAP) return serveKubernetes(apiOf(state), certified(request), request, path, body)
   if (!state.isApiUp) return failed(503, 'ServiceUnavailable', 'apiserver not ready')
-  if (!(await isInvited(state.objects, bearer(request), 'worker')))
+  if (!(await isValidJoinToken(state.objects, bearer(request), 'worker')))
     return failed(401, 'Unauthorized', 'Unauthorized')
   const { node } = Request.parse(JSON.parse(body))
   const pair = await sign(readPair(join(state.vars.pki, 'ca')), {
@@ -97,7 +97,8 @@ async function joining(
   body: string,
 ): Promise<HttpAnswer> {
   if (path !== '/v1beta1/ca' && path !== '/v1beta1/etcd/members') return text('404 page not found\n', 404)
-  if (!(await isInvited(state.objects, bearer(request), 'controller'))) return json({ error: 'go away' }, 401)
+  if (!(await isValidJoinToken(state.objects, bearer(request), 'controller')))
+    return json({ error: 'go away' }, 401)
   const { pki, etcdPki } = state.vars
   const base64 = (value: string): string => Buffer.from(value).toString('base64')
   if (path === '/v1beta1/ca') {

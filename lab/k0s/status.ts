@@ -29,7 +29,7 @@ function askStatus(socketPath: string): Promise<string> {
 }
 
 /** Fails if no k0s runs here. */
-export const insistOnRunning = async (socket: string): Promise<void> => void (await askStatus(socket))
+export const requireRunning = async (socket: string): Promise<void> => void (await askStatus(socket))
 
 export async function showStatus(flags: K0sFlags): Promise<void> {
   const text = await askStatus(varsOf(flags).socket)

@@ -6,7 +6,7 @@ import type { K0sFlags } from './command-line.ts'
 import { localEtcd } from './controller-etcd.ts'
 import { readPair } from './pki.ts'
 import { nodeConfig, varsOf } from './settings.ts'
-import { insistOnRunning } from './status.ts'
+import { requireRunning } from './status.ts'
 import { randomSecret, writeToken } from './tokens.ts'
 
 export async function createToken(flags: K0sFlags): Promise<void> {
@@ -15,7 +15,7 @@ export async function createToken(flags: K0sFlags): Promise<void> {
   const role = flags.text('role', 'worker')
   if (role !== 'worker' && role !== 'controller')
     throw new Fatal(`unsupported role "${role}"; supported roles are "controller" and "worker"`)
-  await insistOnRunning(vars.socket)
+  await requireRunning(vars.socket)
   const etcd = localEtcd(vars, readPair(join(vars.etcdPki, 'ca')).crt)
   try {
     const { token, secret } = randomSecret(role)

@@ -78,7 +78,7 @@ export function randomSecret(role: JoinRole): { readonly token: string; readonly
 const Data = z.record(z.string(), z.string()).default({})
 
 /** As in cmd/api, isValidToken. */
-export async function isInvited(objects: Objects, given: string, role: JoinRole): Promise<boolean> {
+export async function isValidJoinToken(objects: Objects, given: string, role: JoinRole): Promise<boolean> {
   const [, id, secret] = /^([a-z0-9]{6})\.([a-z0-9]{16})$/.exec(given) ?? []
   if (id === undefined) return false
   try {

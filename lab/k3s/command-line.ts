@@ -20,8 +20,8 @@ export class K3sFlags {
   /** All arguments, as k3s records them in the Node's annotation. */
   readonly told: readonly string[]
 
-  constructor(told: readonly string[]) {
-    this.told = told
+  constructor(reported: readonly string[]) {
+    this.told = reported
   }
 
   add(name: string, value: string, isList: boolean): void {

@@ -142,7 +142,7 @@ export class K3sControllers {
       if (node.metadata.deletionTimestamp === undefined) {
         await this.#finalize(node)
         await this.#watch.look(node)
-      } else if (stages.orders.finishes) await this.#bury(node)
+      } else if (stages.orders.finishes) await this.#cleanUpDeletedNode(node)
     }
   }
 
@@ -156,7 +156,7 @@ export class K3sControllers {
   }
 
   /** Removes a deleted Node's etcd member, found through its annotations, and then its node password. */
-  async #bury(node: Kube): Promise<void> {
+  async #cleanUpDeletedNode(node: Kube): Promise<void> {
     const { etcd, objects, member } = this.#state
     const { name: nodeName, annotations = {} } = node.metadata
     const address = annotations[ADDRESS]

@@ -285,7 +285,7 @@ export const isInitialised = (settings: ServerSettings): boolean =>
   existsSync(join(settings.directory, 'db/etcd/member/wal'))
 
 /** A removed member finds a tombstone at its next start, moves its data aside, and joins again. */
-export function heedTombstone(settings: ServerSettings): void {
+export function handleTombstone(settings: ServerSettings): void {
   const directory = databaseDirectory(settings)
   if (!existsSync(join(directory, 'tombstone'))) return
   log('info', 'tombstone file has been detected, removing data dir to rejoin the cluster')

@@ -38,12 +38,12 @@ export async function askAs(
   const reply = await call(`${url}${path}`, { ca, basic: { user, password } })
   if (reply.status === 200) return reply
   throw new Error(
-    saidBy(reply) ?? `${url}${path}: ${reply.status} ${STATUS_TEXT[reply.status] ?? ''}`.trimEnd(),
+    errorMessageOf(reply) ?? `${url}${path}: ${reply.status} ${STATUS_TEXT[reply.status] ?? ''}`.trimEnd(),
   )
 }
 
 const Status = z.object({ kind: z.literal('Status'), message: z.string() })
 
 /** The server's message, which old releases leave out. */
-const saidBy = ({ text }: HttpsReply): string | null =>
+const errorMessageOf = ({ text }: HttpsReply): string | null =>
   isBefore(30) || !text.startsWith('{') ? null : (Status.safeParse(JSON.parse(text)).data?.message ?? null)

@@ -40,7 +40,13 @@ import {
 } from './cluster-state.ts'
 import { K3sControllers } from './controllers.ts'
 import { compareCritical } from './critical.ts'
-import { EmbeddedEtcd, heedTombstone, type Introduction, isInitialised, resetFlag } from './embedded-etcd.ts'
+import {
+  EmbeddedEtcd,
+  handleTombstone,
+  type Introduction,
+  isInitialised,
+  resetFlag,
+} from './embedded-etcd.ts'
 import { askAs, authorityAt } from './introduction.ts'
 import { K3sKubelet } from './kubelet.ts'
 import { startNetworkPolicies } from './network-policy.ts'
@@ -56,7 +62,7 @@ export async function runServer(settings: ServerSettings): Promise<void> {
   mkdirSync(settings.directory, { recursive: true, mode: 0o700 })
   await stages.pass('start')
   checkVersion(settings)
-  heedTombstone(settings)
+  handleTombstone(settings)
   const { authorities, password, introduction } = await prepared(settings)
   saveAuthorities(settings.directory, authorities)
   const etcdClient = await writeCertificates(settings, authorities)

@@ -53,12 +53,12 @@ export const KUBECONFIG = '/etc/rancher/k3s/k3s.yaml'
 
 export function nodeSettings(flags: K3sFlags): K3sNodeSettings {
   const flannelInterface = flags.text('flannel-iface')
-  const told = flags.list('node-ip')[0] ?? ''
+  const configured = flags.list('node-ip')[0] ?? ''
   return {
     told: flags.told,
     dataDirectory: flags.text('data-dir') || DATA_DIRECTORY,
     name: (flags.text('node-name') || hostname()).toLowerCase(),
-    address: told || (flannelInterface === '' ? ownAddress() : addressOf(flannelInterface)),
+    address: configured || (flannelInterface === '' ? ownAddress() : addressOf(flannelInterface)),
     externalAddresses: flags.list('node-external-ip'),
     labels: flags.list('node-label'),
     taints: flags.list('node-taint'),

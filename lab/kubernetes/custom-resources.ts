@@ -206,10 +206,10 @@ function admitted({ kind, version, apiVersion }: Found, given: unknown, isStrict
   if (!read.success) {
     const [group] = apiVersion.split('/')
     const about = `${kind.kind}.${group} "${metadata.name}" is invalid`
-    const faults = read.error.issues.map(
+    const errors = read.error.issues.map(
       ({ path, message }) => `${path.join('.')}: Invalid value: ${message}`,
     )
-    throw new KubeError(422, 'Invalid', `${about}: ${faults.join(', ')}`)
+    throw new KubeError(422, 'Invalid', `${about}: ${errors.join(', ')}`)
   }
   return Kube.parse({ apiVersion, kind: kind.kind, metadata, ...Object(read.data) })
 }

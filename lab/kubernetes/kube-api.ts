@@ -60,11 +60,11 @@ export async function serveKubernetes(
 
 async function readiness(state: ApiState, path: string): Promise<HttpAnswer> {
   const isTold = state.stages.orders.api.refuse.includes(path)
-  const isEtcdWell = await state.etcd.get('/registry/health').then(
+  const isEtcdHealthy = await state.etcd.get('/registry/health').then(
     () => true,
     () => false,
   )
-  if (isEtcdWell && !isTold) return { status: 200, body: 'ok', type: 'text/plain' }
+  if (isEtcdHealthy && !isTold) return { status: 200, body: 'ok', type: 'text/plain' }
   const line = `[-]${isTold ? 'poststarthook/told' : 'etcd'} failed: reason withheld`
   return { status: 500, body: `[+]ping ok\n${line}\n${path.slice(1)} check failed\n`, type: 'text/plain' }
 }

@@ -59,10 +59,10 @@ export class Pods {
     return server.exec([...kubectl, 'logs', name], { timeoutMs })
   }
 
-  looks<T>(what: string, look: () => Promise<T>) {
+  looks<T>(what: string, poll: () => Promise<T>) {
     const { server, timeoutMs } = this.#of
     const describe = () => server.log().split('\n').slice(-25).join('\n')
-    return until(what, look, { timeoutMs, everyMs: 500, describe })
+    return until(what, poll, { timeoutMs, everyMs: 500, describe })
   }
 
   /** Retried: a new namespace briefly lacks what pods need. */

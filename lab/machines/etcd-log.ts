@@ -23,7 +23,7 @@ export function blankLog(etcdDirectory: string): void {
 }
 
 /** Corrupts a record so that its checksum fails. A corrupt length would look like a torn write, which etcd repairs. */
-export function spoilLog(etcdDirectory: string): void {
+export function corruptLog(etcdDirectory: string): void {
   const path = join(etcdDirectory, SEGMENT)
   const log = readFileSync(path)
   const start = endOfHead(log)

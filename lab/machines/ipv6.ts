@@ -10,17 +10,17 @@ const networkOf = (site: number): string => `2a0e:77:${site + 1}::`
 const routerOf = (site: number): string => `${INTERNET}f${site}`
 
 /** @param site null for a machine that is directly on the lab's internet */
-export const sixOf = (machine: number, site: number | null): string =>
+export const ipv6Of = (machine: number, site: number | null): string =>
   `${site === null ? INTERNET : networkOf(site)}${machine}`
 
-const tell = (pid: number, lines: readonly string[]): Promise<void> =>
+const runIpBatch = (pid: number, lines: readonly string[]): Promise<void> =>
   inNetworkOf(pid, ['ip', '-6', '-batch', '-'], `${lines.join('\n')}\n`)
 
 const waysTo = (sites: readonly number[]): string[] =>
   sites.map((site) => `route replace ${networkOf(site)}/64 via ${routerOf(site)}`)
 
 /** @param sites the sites that have a router and IPv6 */
-export async function plugSix(
+export async function plugIpv6(
   pid: number,
   machine: number,
   site: number | null,
@@ -29,13 +29,13 @@ export async function plugSix(
 ): Promise<void> {
   if (isAlone) await inNetworkOf(pid, ['ip', '-4', 'addr', 'flush', 'dev', 'eth0'])
   const ways = site === null ? waysTo(sites) : [`route replace default via ${networkOf(site)}f`]
-  await tell(pid, [`addr add ${sixOf(machine, site)}/64 dev eth0 nodad`, ...ways])
+  await runIpBatch(pid, [`addr add ${ipv6Of(machine, site)}/64 dev eth0 nodad`, ...ways])
 }
 
 /** The router must be connected. */
-export async function routeSix(pid: number, site: number, sites: readonly number[]): Promise<void> {
+export async function routeIpv6(pid: number, site: number, sites: readonly number[]): Promise<void> {
   await inNetworkOf(pid, ['sh', '-ec', 'echo 1 > /proc/sys/net/ipv6/conf/all/forwarding'])
-  await tell(pid, [
+  await runIpBatch(pid, [
     `addr replace ${networkOf(site)}f/64 dev br0 nodad`,
     `addr replace ${routerOf(site)}/64 dev eth0 nodad`,
     ...waysTo(sites.filter((other) => other !== site)),

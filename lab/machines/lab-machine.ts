@@ -124,16 +124,16 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
     // Only the lab process gets Ctrl-C, so that it controls the clean-up.
     detached: true,
   })
-  const said: string[] = []
+  const output: string[] = []
   const gone = new Promise<void>((resolve) => {
     parent.once('error', (error) => {
-      said.push(error.message)
+      output.push(error.message)
       resolve()
     })
     parent.once('exit', () => resolve())
   })
   parent.stdin.on('error', () => undefined)
-  parent.stderr.on('data', (chunk: Buffer) => said.push(chunk.toString()))
+  parent.stderr.on('data', (chunk: Buffer) => output.push(chunk.toString()))
   const ready = new Promise<boolean>((resolve) => {
     parent.stdout.on('data', (chunk: Buffer) => {
       if (chunk.toString().includes('ready')) resolve(true)
@@ -141,7 +141,7 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
     void gone.then(() => resolve(false))
   })
   if (!(await ready) || parent.pid === undefined) {
-    throw new Error(`cannot make the machine ${hostName}: ${said.join('').trim()}`)
+    throw new Error(`cannot make the machine ${hostName}: ${output.join('').trim()}`)
   }
   const pid = await until(
     'the first process of a machine',

@@ -11,13 +11,13 @@ const LOOP = `while :; do
 done`
 
 /** In seconds. */
-interface AskerPace {
+interface PollingPace {
   readonly timeoutS: number
   readonly pauseS: number
 }
-const QUICK: AskerPace = { timeoutS: 2, pauseS: 0.1 }
+const QUICK: PollingPace = { timeoutS: 2, pauseS: 0.1 }
 /** For emulated machines, which respond slowly. */
-export const SLOW: AskerPace = { timeoutS: 10, pauseS: 5 }
+export const SLOW: PollingPace = { timeoutS: 10, pauseS: 5 }
 
 export interface Answers {
   readonly asked: number
@@ -26,7 +26,7 @@ export interface Answers {
   readonly longestGapMs: number
 }
 
-export class Asker implements AsyncDisposable {
+export class PollingClient implements AsyncDisposable {
   readonly #process: ChildProcess
   #since: { at: number; isAnswered: boolean }[] = []
 
@@ -41,13 +41,13 @@ export class Asker implements AsyncDisposable {
     const { stdout } = this.#process
     if (stdout === null) throw new Error('it has no output')
     createInterface({ input: stdout }).on('line', (line) => {
-      const [at, said] = line.split(' ')
-      this.#since.push({ at: Number(at), isAnswered: said === 'yes' })
+      const [at, output] = line.split(' ')
+      this.#since.push({ at: Number(at), isAnswered: output === 'yes' })
     })
   }
 
   /** The number of consecutive successes up to now. */
-  get answeredLately(): number {
+  get consecutiveSuccesses(): number {
     const failed = this.#since.findLastIndex(({ isAnswered }) => !isAnswered)
     return this.#since.length - 1 - failed
   }

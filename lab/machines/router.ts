@@ -86,7 +86,7 @@ table ip router {
 }
 
 /** No NAT, but a firewall that only lets answers in, as on most home routers. */
-const rulesOfSix = ({ outward, lossPercent }: RouterOptions): string => `
+const ipv6Rules = ({ outward, lossPercent }: RouterOptions): string => `
 table ip6 router {
   chain through {
     type filter hook forward priority filter; policy drop
@@ -109,7 +109,7 @@ export async function createRouter(site: Switch, options: RouterOptions): Promis
   const run = (argv: readonly string[], input?: string) => inNetworkOf(site.pid, argv, input)
   await run(['ip', 'addr', 'add', `${options.address}/24`, 'broadcast', '+', 'dev', 'br0'])
   await run(['sh', '-e'], SETTINGS)
-  await run(['nft', '-f', '-'], `${rulesOf(options)}${rulesOfSix(options)}`)
+  await run(['nft', '-f', '-'], `${rulesOf(options)}${ipv6Rules(options)}`)
   let uplink: { readonly before: Switch; readonly port: number } | null = null
   return {
     connect: async (before, port, lease) => {

@@ -3,7 +3,7 @@
  * networks, and multicast does not leave a site.
  */
 
-import { plugSix, routeSix, sixOf } from './ipv6.ts'
+import { ipv6Of, plugIpv6, routeIpv6 } from './ipv6.ts'
 import type { Wires } from './network.ts'
 import { createRouter, type NatKind, type Outward, type Router } from './router.ts'
 import { createSwitch, inNetworkOf, type Switch } from './switch.ts'
@@ -28,7 +28,7 @@ export interface SiteOptions {
 /** Sites are numbered from 0. */
 export interface LabSites extends Wires {
   publicAddressOf(site: number): string
-  sixOf(machine: number): string
+  ipv6Of(machine: number): string
   /** Flushes the router's connection tracking table, as a power cut would. */
   forget(site: number): Promise<void>
   /** Gives the site a new public address, as many ISPs do every night. */
@@ -84,7 +84,7 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     return made
   }
 
-  const withSix = options.flatMap(({ nat, six }, number) =>
+  const withIpv6 = options.flatMap(({ nat, six }, number) =>
     nat === null || six === undefined ? [] : [number],
   )
   let lastPort = ROUTERS
@@ -94,7 +94,7 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     const lease = { address: `${INTERNET}.${site.port}`, prefix: 24, gateway: null }
     await site.routers.at(-1)?.connect(internet, site.port, lease)
     if (site.delayMs > 0) await internet.delay(site.port, site.delayMs)
-    if (site.six !== undefined) await routeSix(site.lan.pid, site.number, withSix)
+    if (site.six !== undefined) await routeIpv6(site.lan.pid, site.number, withIpv6)
   }
   const makeSite = async (options: SiteOptions, number: number): Promise<Site> => {
     const { nat, carrier, outward = 'all', forwards = [], delayMs = 0, lossPercent = 0, six } = options
@@ -144,7 +144,7 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     const gateway = site.lan === internet ? null : `${HOME}.1`
     await site.lan.plug(machine, pid, { address, prefix: 24, gateway })
     if (site.lan === internet && site.delayMs > 0) await internet.delay(machine, site.delayMs)
-    if (site.six !== undefined) await plugSix(pid, machine, sixPlace(site), withSix, site.six === 'alone')
+    if (site.six !== undefined) await plugIpv6(pid, machine, sixPlace(site), withIpv6, site.six === 'alone')
     machines.set(machine, { site, address, pid })
   }
 
@@ -191,7 +191,7 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
       for (const each of switches) each.unplugNow()
     },
     publicAddressOf: (site) => `${INTERNET}.${siteNumber(site).port}`,
-    sixOf: (machine) => sixOf(machine, sixPlace(whereIs(machine).site)),
+    ipv6Of: (machine) => ipv6Of(machine, sixPlace(whereIs(machine).site)),
     forget: async (site) => {
       for (const router of siteNumber(site).routers) await router.forget()
     },

@@ -152,19 +152,19 @@ function hex(byte: number): string {
 }
 
 async function readyPid(owner: ChildProcess): Promise<number> {
-  const said: string[] = []
-  owner.stderr?.on('data', (chunk: Buffer) => said.push(chunk.toString()))
+  const output: string[] = []
+  owner.stderr?.on('data', (chunk: Buffer) => output.push(chunk.toString()))
   owner.stdin?.on('error', () => undefined)
   const ready = await new Promise<boolean>((resolve) => {
     owner.once('error', (error) => {
-      said.push(error.message)
+      output.push(error.message)
       resolve(false)
     })
     owner.once('exit', () => resolve(false))
     owner.stdout?.once('data', () => resolve(true))
   })
   if (!ready || owner.pid === undefined)
-    throw new Error(`cannot make the lab's switch: ${said.join('').trim()}`)
+    throw new Error(`cannot make the lab's switch: ${output.join('').trim()}`)
   owner.unref()
   for (const pipe of [owner.stdin, owner.stdout, owner.stderr]) {
     if (pipe !== null && 'unref' in pipe && typeof pipe.unref === 'function') pipe.unref()

@@ -22,7 +22,7 @@ export class NotInTime extends Error {
  */
 export async function until<T>(
   what: string,
-  look: () => T | Promise<T>,
+  poll: () => T | Promise<T>,
   options: UntilOptions = {},
 ): Promise<Exclude<T, null | undefined | false>> {
   const { timeoutMs = 120_000, everyMs = 100, backOffToMs = everyMs, signal } = options
@@ -31,7 +31,7 @@ export async function until<T>(
   for (;;) {
     signal?.throwIfAborted()
     try {
-      const seen = await look()
+      const seen = await poll()
       if (seen !== null && seen !== undefined && seen !== false) {
         return seen as Exclude<T, null | undefined | false>
       }

@@ -62,7 +62,7 @@ export class StatusWatch {
 
   /** Polls each host separately, so that a hung host does not delay the others. */
   async #follow(host: LabHost): Promise<void> {
-    await this.#look(host)
+    await this.#poll(host)
     if (this.#stopped) return
     const timer = setTimeout(() => {
       this.#timers.delete(timer)
@@ -71,7 +71,7 @@ export class StatusWatch {
     this.#timers.add(timer)
   }
 
-  async #look(host: LabHost): Promise<void> {
+  async #poll(host: LabHost): Promise<void> {
     // A machine that just lost its power has no socket.
     const after = await host.status().catch(() => null)
     if (this.#stopped) return

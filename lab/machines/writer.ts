@@ -27,7 +27,7 @@ export class DatastoreWriter {
   readonly #prefix: string
   readonly #stop = new AbortController()
   readonly #acknowledged = new Set<number>()
-  readonly #life: Promise<void>
+  readonly #loop: Promise<void>
   #tried = 0
   #lastAt = performance.now()
   #longestPauseMs = 0
@@ -36,7 +36,7 @@ export class DatastoreWriter {
     this.#servers = servers
     this.#keys = keys
     this.#prefix = prefix
-    this.#life = this.#live()
+    this.#loop = this.#live()
   }
 
   get acknowledged(): number {
@@ -45,7 +45,7 @@ export class DatastoreWriter {
 
   async stop(): Promise<Written> {
     this.#stop.abort()
-    await this.#life
+    await this.#loop
     return {
       acknowledged: this.acknowledged,
       failed: this.#tried - this.acknowledged,

@@ -9,12 +9,12 @@ import { etcdctl } from '../machines/key-value.ts'
 import { until } from '../machines/until.ts'
 import type { LabView } from '../machines/view.ts'
 import type { DatastoreServer } from '../machines/writer.ts'
-import type { Crew } from './hosts.ts'
+import type { NemesisHosts } from './hosts.ts'
 import type { Ledger } from './ledger.ts'
 import { RULES, type Rule, type Witness } from './witness.ts'
 
 export interface Evidence {
-  readonly crew: Crew
+  readonly crew: NemesisHosts
   readonly view: LabView
   readonly servers: readonly DatastoreServer[]
   /** The datastore's ID at bootstrap. */
@@ -27,7 +27,7 @@ export interface Evidence {
 export const CREDENTIALS = '/run/muster.run/etcd'
 /** A member may have just lost its leader. */
 const PATIENCE_MS = 60_000
-const TOLD = 5
+const ERRORS_SHOWN = 5
 
 /** JSON.parse would round etcd's 64-bit numbers. */
 const bigNumbers = (json: string): unknown =>
@@ -67,10 +67,10 @@ export async function finalChecks(evidence: Evidence): Promise<Check[]> {
 }
 
 /** Throws with the first few errors, or returns `seen` if there are none. */
-function none(faults: readonly string[], seen: string): string {
-  if (faults.length === 0) return seen
-  const more = faults.length > TOLD ? ` and ${faults.length - TOLD} more` : ''
-  throw new Error(`${faults.slice(0, TOLD).join('; ')}${more}`)
+function none(errors: readonly string[], seen: string): string {
+  if (errors.length === 0) return seen
+  const more = errors.length > ERRORS_SHOWN ? ` and ${errors.length - ERRORS_SHOWN} more` : ''
+  throw new Error(`${errors.slice(0, ERRORS_SHOWN).join('; ')}${more}`)
 }
 
 function seenOf(rule: Rule, witness: Witness): string {
@@ -91,15 +91,15 @@ function seenOf(rule: Rule, witness: Witness): string {
 }
 
 async function contents({ servers, ledger }: Evidence): Promise<string> {
-  const faults: string[] = []
+  const errors: string[] = []
   let keys = 0
   for (const server of servers) {
     const content = await contentOf(server)
     keys = Math.max(keys, content.size)
-    faults.push(...ledger.judge(content).map((fault) => `${server.host.name}: ${fault}`))
+    errors.push(...ledger.judge(content).map((fault) => `${server.host.name}: ${fault}`))
   }
   const { acknowledged } = ledger.counts
-  return none(faults, `${acknowledged} acknowledged writes, ${keys} keys, ${servers.length} servers`)
+  return none(errors, `${acknowledged} acknowledged writes, ${keys} keys, ${servers.length} servers`)
 }
 
 async function contentOf({ host, address }: DatastoreServer): Promise<Map<string, string>> {
@@ -118,17 +118,17 @@ export async function membersOf({ host, address }: DatastoreServer) {
 }
 
 async function membership({ view, servers, datastoreId }: Evidence): Promise<string> {
-  const faults: string[] = []
+  const errors: string[] = []
   const [status] = view.values()
   const wanted = planned(status)
   for (const server of servers) {
     const { header, members } = await membersOf(server)
-    if (header.cluster_id !== datastoreId) faults.push(`${server.host.name} is in another datastore`)
+    if (header.cluster_id !== datastoreId) errors.push(`${server.host.name} is in another datastore`)
     const found = members.map(({ clientURLs }) => clientURLs.join()).sort()
-    if (found.join() !== wanted.join()) faults.push(`${server.host.name}: ${found} instead of ${wanted}`)
-    for (const { name, isLearner } of members) if (isLearner) faults.push(`${name} is a learner`)
+    if (found.join() !== wanted.join()) errors.push(`${server.host.name}: ${found} instead of ${wanted}`)
+    for (const { name, isLearner } of members) if (isLearner) errors.push(`${name} is a learner`)
   }
-  return none(faults, wanted.join(', '))
+  return none(errors, wanted.join(', '))
 }
 
 const planned = (status: StatusDocument | undefined): string[] =>
@@ -138,7 +138,7 @@ const planned = (status: StatusDocument | undefined): string[] =>
     .sort()
 
 async function history({ servers }: Evidence): Promise<string> {
-  const faults: string[] = []
+  const errors: string[] = []
   let lines = 0
   for (const { host } of servers) {
     const { stdout, stderr, exitCode } = await host.muster(['history', '--json'])
@@ -149,14 +149,14 @@ async function history({ servers }: Evidence): Promise<string> {
     for (const { cause, index } of history) {
       const where = `${host.name}, index ${index}: ${cause}`
       if (cause === 'initialise' || cause === 'join') {
-        if (open !== null && !(open === 'initialise' && cause === open)) faults.push(`${where} while ${open}`)
+        if (open !== null && !(open === 'initialise' && cause === open)) errors.push(`${where} while ${open}`)
         open = cause
       } else if (cause === 'initialised' || cause === 'joined' || cause === 'abort') open = null
     }
     if (history.filter(({ cause }) => cause === 'initialised').length > 1)
-      faults.push(`${host.name}: initialised more than once`)
+      errors.push(`${host.name}: initialised more than once`)
   }
-  return none(faults, `${lines} changes`)
+  return none(errors, `${lines} changes`)
 }
 
 function asked(what: string, ask: () => Promise<string>): Promise<string> {

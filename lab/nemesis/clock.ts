@@ -65,8 +65,8 @@ export class Clock {
     await until(
       `the clock of ${this.#host.name} at ${offset} s`,
       async () => {
-        const said = await dateOf(this.#host)
-        return Math.abs(said - Date.now() - offset * 1_000) < NEAR_MS
+        const reported = await dateOf(this.#host)
+        return Math.abs(reported - Date.now() - offset * 1_000) < NEAR_MS
       },
       { timeoutMs: PATIENCE_MS },
     )

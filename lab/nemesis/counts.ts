@@ -4,7 +4,7 @@ import type { Ledger } from './ledger.ts'
 import { FAULTS, type NemesisFault } from './schedule.ts'
 import type { Witness } from './witness.ts'
 
-export interface PlayedFaults {
+export interface InjectedFaults {
   readonly faults: ReadonlyMap<NemesisFault, number>
   /** The skipped faults, each with the reason. */
   readonly leftOut: ReadonlyMap<NemesisFault, string>
@@ -31,7 +31,7 @@ export const baselineOf = (witness: Witness): Baseline =>
 
 /** Returns the counts in the order in which they are printed. */
 export function countsOf(
-  { faults, leftOut }: PlayedFaults,
+  { faults, leftOut }: InjectedFaults,
   witness: Witness,
   baseline: Baseline,
   ledger: Ledger,

@@ -7,11 +7,11 @@ import { STATE_PATH } from '../machines/lab.ts'
 import { signal } from '../machines/lab-machine.ts'
 import { until } from '../machines/until.ts'
 import { OFFSETS } from './clock.ts'
-import { type Crew, run } from './hosts.ts'
+import { type NemesisHosts, run } from './hosts.ts'
 import type { Lane, NemesisStep } from './schedule.ts'
 
 export interface NemesisStage {
-  readonly crew: Crew
+  readonly crew: NemesisHosts
   readonly lanes: Readonly<Record<Lane, readonly LabHost[]>>
   /** Waits briefly for a leader, and returns it if it is one of this lane's hosts. */
   leader(): Promise<LabHost | null>

@@ -11,7 +11,7 @@ const SMALL_DISK_BYTES = 384 * 1024 * 1024
 const IMAGE = 'state.img'
 const NO_ROOM_TO_BEGIN = /cannot (create|use) the state directory [^:]*: ENOSPC/
 
-export interface CrewOptions {
+export interface NemesisHostsOptions {
   readonly lab: Lab
   /** The host whose state is on a separate file system, which can be filled without affecting other disks. */
   readonly smallDisk: LabHost
@@ -19,14 +19,14 @@ export interface CrewOptions {
   readonly clock: Clock | null
 }
 
-export class Crew {
+export class NemesisHosts {
   readonly lab: Lab
   readonly smallDisk: LabHost
   readonly clock: Clock | null
   readonly #shouldRun = new Set<LabHost>()
   readonly #ended: string[] = []
 
-  constructor({ lab, smallDisk, clock }: CrewOptions) {
+  constructor({ lab, smallDisk, clock }: NemesisHostsOptions) {
     this.lab = lab
     this.smallDisk = smallDisk
     this.clock = clock
@@ -72,7 +72,7 @@ export class Crew {
    * Restarts daemons that exited by themselves, which fails the run. One exit is allowed: a new node cannot
    * start on a full disk, and its service manager retries until there is space.
    */
-  async lookAfter(): Promise<void> {
+  async restartExited(): Promise<void> {
     for (const host of [...this.#shouldRun]) {
       if (host.running) continue
       const words = host.log().trimEnd().split('\n').slice(-3).join(' ⏎ ')

@@ -63,14 +63,14 @@ export class Ledger {
 
   /** Compares one member's data with the ledger, and returns the errors. */
   judge(content: ReadonlyMap<string, string>): string[] {
-    const faults: string[] = []
+    const errors: string[] = []
     for (const [key, { acknowledged, open }] of this.#entries) {
       const right = new Set([acknowledged, ...(open === null ? [] : [open])])
       const value = content.get(key)
       if (!right.has(Number(value ?? 0)))
-        faults.push(`${key} is ${value ?? 'not there'}, right is ${[...right].join(' or ')}`)
+        errors.push(`${key} is ${value ?? 'not there'}, right is ${[...right].join(' or ')}`)
     }
-    for (const key of content.keys()) if (!this.#entries.has(key)) faults.push(`${key}: nobody wrote that`)
-    return faults
+    for (const key of content.keys()) if (!this.#entries.has(key)) errors.push(`${key}: nobody wrote that`)
+    return errors
   }
 }

@@ -21,7 +21,7 @@ export interface NemesisStep {
   readonly kind: NemesisFault
   /** Whether the fault targets the leader instead of a random host. */
   readonly atLeader: boolean
-  readonly afterCalm: boolean
+  readonly waitsUntilHealthy: boolean
   readonly holdMs: number
   readonly restMs: number
   /** Seed for the rest: which host, which groups, which direction. */
@@ -45,7 +45,7 @@ export type Schedule = Readonly<Record<Lane, readonly NemesisStep[]>>
 /** The share of faults that target the leader, per mille. */
 const AT_LEADER = 400
 /** The share of steps that first wait for a healthy cluster, per mille. */
-const AFTER_CALM = 500
+const WAITS_UNTIL_HEALTHY = 500
 /** The length of an outage of all servers but one, regardless of the length of other faults. */
 const BLACKOUT_MS = 500
 
@@ -77,7 +77,7 @@ function drawLane(seed: number, lane: Lane, options: ScheduleOptions): NemesisSt
   while (spentMs < options.lengthMs) add(random.pick(kinds), false)
   // The killed daemon needs time to find its etcd: a power cut 0.4 s after its restart would end both.
   const afterKill = steps.findIndex(({ kind }) => kind === 'kill') + 1
-  return steps.map((step, i) => (i === afterKill ? { ...step, afterCalm: true } : step))
+  return steps.map((step, i) => (i === afterKill ? { ...step, waitsUntilHealthy: true } : step))
 }
 
 function drawStep(
@@ -90,11 +90,11 @@ function drawStep(
   // Every run needs two steps to prove anything: the leader loses power, so that another is elected, and a
   // daemon is killed in a healthy cluster, so that it finds its etcd running.
   const atLeader = random.perMille(AT_LEADER) || (isFirst && kind === 'power')
-  const afterCalm = random.perMille(AFTER_CALM) || (isFirst && kind === 'kill')
+  const waitsUntilHealthy = random.perMille(WAITS_UNTIL_HEALTHY) || (isFirst && kind === 'kill')
   return {
     kind,
     atLeader: lane === 'servers' && atLeader,
-    afterCalm,
+    waitsUntilHealthy,
     holdMs: kind === 'blackout' ? BLACKOUT_MS : random.between(...holdMs),
     restMs: random.between(...restMs),
     dice: random.word(),

@@ -43,8 +43,8 @@ export async function outputOf(running: Promise<ExecResult>): Promise<string> {
   return stdout
 }
 
-export const eventually = <T>(what: string, look: () => T | Promise<T>) =>
-  until(what, look, { timeoutMs: TIMEOUT_MS, everyMs: 2_000 })
+export const eventually = <T>(what: string, poll: () => T | Promise<T>) =>
+  until(what, poll, { timeoutMs: TIMEOUT_MS, everyMs: 2_000 })
 
 export async function createRecoverySite(
   program: MusterProgram,

@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import { signatureFault } from './signature.ts'
+import { signatureError } from './signature.ts'
 
 export { S3_CREDENTIALS, S3_REGION } from './signature.ts'
 
@@ -66,8 +66,8 @@ export class S3Fake {
 
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const body = Buffer.concat(await request.toArray())
-    const fault = signatureFault(request, body)
-    if (fault !== null) return refuse(response, 403, ...fault)
+    const signatureProblem = signatureError(request, body)
+    if (signatureProblem !== null) return refuse(response, 403, ...signatureProblem)
     const { pathname, searchParams: query } = new URL(request.url ?? '', 'http://s3')
     const path = pathname.slice(1).split('/').map(decodeURIComponent)
     const isByHost = request.headers.host?.startsWith(`${this.name}.`) ?? false

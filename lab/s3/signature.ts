@@ -16,7 +16,7 @@ const SCHEME =
 const SKEW_MS = 15 * 60_000
 
 /** S3's error code and message; null if the signature is valid. */
-export function signatureFault(request: IncomingMessage, body: Buffer): [string, string] | null {
+export function signatureError(request: IncomingMessage, body: Buffer): [string, string] | null {
   const { headers, method, url = '' } = request
   const parts = SCHEME.exec(headers.authorization ?? '')
   if (parts === null) return ['AccessDenied', 'Access Denied']

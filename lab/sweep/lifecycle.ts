@@ -9,10 +9,10 @@ import { Power } from './power.ts'
 import { api, DEFAULT, type Site } from './site.ts'
 import { PREPARE, type Step, type } from './steps.ts'
 
-const LOOK_MS = 1_000
+const POLL_MS = 1_000
 const WRITE_MS = 500
 
-export interface LifeOptions {
+export interface LifecycleOptions {
   readonly cuts: readonly Cut[]
   /** The timeout of each check, counted from the last power cut. */
   readonly patienceMs: number
@@ -20,14 +20,14 @@ export interface LifeOptions {
   say(line: string): void
 }
 
-export class Life {
+export class Lifecycle {
   readonly #site: Site
-  readonly #options: LifeOptions
+  readonly #options: LifecycleOptions
   readonly #power: Power
   readonly #ended = new AbortController()
   readonly #steps = new Map<StepName, Step>()
 
-  constructor(site: Site, options: LifeOptions) {
+  constructor(site: Site, options: LifecycleOptions) {
     this.#site = site
     this.#options = options
     this.#power = new Power(site.lab, site.hosts, options.onCut)
@@ -39,7 +39,7 @@ export class Life {
     try {
       for (const name of STEPS) {
         const cuts = this.#options.cuts.filter(({ step }) => step === name)
-        if (name === 'form' || cuts.length > 0) await this.#playStep(name, cuts)
+        if (name === 'form' || cuts.length > 0) await this.#runStep(name, cuts)
       }
     } catch (error) {
       throw this.#ended.signal.reason ?? error
@@ -49,7 +49,7 @@ export class Life {
     }
   }
 
-  async #playStep(name: StepName, cuts: readonly Cut[]): Promise<void> {
+  async #runStep(name: StepName, cuts: readonly Cut[]): Promise<void> {
     const site = this.#site
     const step = await PREPARE[name](site)
     this.#steps.set(name, step)
@@ -115,7 +115,7 @@ export class Life {
   }
 
   readonly #wait: Wait = async (what, check) => {
-    const options = { timeoutMs: this.#options.patienceMs, everyMs: LOOK_MS, signal: this.#ended.signal }
+    const options = { timeoutMs: this.#options.patienceMs, everyMs: POLL_MS, signal: this.#ended.signal }
     const { pending } = this.#power
     const wasCut = () => this.#power.pending < pending
     await until(what, () => wasCut() || check().then(() => true), options)

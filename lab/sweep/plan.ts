@@ -36,7 +36,7 @@ export interface Cut {
   readonly isAll: boolean
   /** The file system has just committed its journal, so unsynced files come back empty instead of missing. */
   readonly isCommitted: boolean
-  readonly darkMs: number
+  readonly outageMs: number
 }
 
 const UNPACK: Landmark[] = ['k3s:data/*/bin', 'k3s:data/*[0-9a-f]/bin/k3s']
@@ -65,7 +65,7 @@ const SHUTDOWN: Landmark[] = ['log:shutdown.begun', 'log:shutdown.stage apps', '
 /** The maximum delay for phases that take less than a second. */
 const BRIEF_MS = 200
 /** An outage that is long enough for the other machines to notice. */
-const DARK_MS = 8_000
+const OUTAGE_MS = 8_000
 
 export const serversAmong = (machines: number): number => (machines < 3 ? 1 : 3)
 
@@ -86,7 +86,7 @@ export function drawCuts(random: Random, machines: number, startMs: number): Cut
     delayMs: random.below(random.pick([0, BRIEF_MS, withinMs])),
     isAll: random.perMille(400),
     isCommitted: random.perMille(750),
-    darkMs: random.pick([0, 0, DARK_MS]),
+    outageMs: random.pick([0, 0, OUTAGE_MS]),
   })
   const joiners = Array.from({ length: machines - 1 }, (_, i) => i + 1)
   return [

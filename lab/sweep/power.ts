@@ -8,7 +8,7 @@ import { DISK_PATH } from '../machines/lab-machine.ts'
 import { LogTail } from '../nemesis/logs.ts'
 import type { Cut, Landmark } from './plan.ts'
 
-const LOOK_MS = { armed: 20, idle: 200 } as const
+const POLL_MS = { armed: 20, idle: 200 } as const
 const WANTS_OFF = '/run/poweroff'
 
 interface Machine {
@@ -17,7 +17,7 @@ interface Machine {
   /** Logged since the cuts were armed. */
   readonly events: Set<string>
   /** When its power returns; null while it is on. */
-  darkUntil: number | null
+  offUntil: number | null
   isShuttingDown: boolean
 }
 
@@ -43,7 +43,7 @@ export class Power {
       host,
       tail: new LogTail(host),
       events: new Set(),
-      darkUntil: null,
+      offUntil: null,
       isShuttingDown: false,
     }))
     this.#env = { MUSTER_POWEROFF: lab.share('poweroff', `#!/bin/sh\n: >${WANTS_OFF}\n`) }
@@ -56,7 +56,7 @@ export class Power {
   }
 
   get isAllOn(): boolean {
-    return this.#machines.every(({ darkUntil, isShuttingDown }) => darkUntil === null && !isShuttingDown)
+    return this.#machines.every(({ offUntil, isShuttingDown }) => offUntil === null && !isShuttingDown)
   }
 
   arm(cuts: readonly Cut[]): void {
@@ -79,7 +79,7 @@ export class Power {
   /** Starts the daemons, and runs until the signal. @throws if a daemon ends by itself */
   async run(signal: AbortSignal): Promise<void> {
     await Promise.all(this.#machines.map(({ host }) => host.startDaemon({ env: this.#env })))
-    for (; !signal.aborted; await sleep(this.pending > 0 ? LOOK_MS.armed : LOOK_MS.idle)) {
+    for (; !signal.aborted; await sleep(this.pending > 0 ? POLL_MS.armed : POLL_MS.idle)) {
       for (const machine of this.#on()) this.#observe(machine)
       for (const armed of this.#armed) await this.#cutIfDue(armed)
       for (const machine of this.#on()) await this.#haltIfAsked(machine)
@@ -90,7 +90,7 @@ export class Power {
   }
 
   #on(): Machine[] {
-    return this.#machines.filter(({ darkUntil }) => darkUntil === null)
+    return this.#machines.filter(({ offUntil }) => offUntil === null)
   }
 
   #observe(machine: Machine): void {
@@ -112,10 +112,10 @@ export class Power {
     const [machine = this.#machines[cut.rank], at] = [...reached][cut.rank] ?? []
     const sinceMs = at === undefined ? null : Math.round(performance.now() - at)
     const isDue = sinceMs === null ? this.#isOverdue : sinceMs >= cut.delayMs
-    if (!isDue || machine?.darkUntil !== null) return
+    if (!isDue || machine?.offUntil !== null) return
     await Promise.all(
       (cut.isAll ? this.#on() : [machine]).map((victim) => {
-        victim.darkUntil = performance.now() + cut.darkMs
+        victim.offUntil = performance.now() + cut.outageMs
         // Syncing any file commits the journal, as ext4 does by itself every five seconds.
         if (cut.isCommitted) writeFileSync(pathOn(victim.host, `${DISK_PATH}/commit`), 'now', { flush: true })
         return this.#lab.powerOff(victim.host)
@@ -134,7 +134,7 @@ export class Power {
   #postponeOthers(): void {
     for (const armed of this.#armed) {
       const machine = [...armed.reached.keys()][armed.cut.rank]
-      if (machine === undefined || machine.darkUntil === null) continue
+      if (machine === undefined || machine.offUntil === null) continue
       machine.events.clear()
       // Treat the other machines as having reached the landmark first.
       const others = this.#machines.filter((other) => other !== machine)
@@ -146,18 +146,18 @@ export class Power {
 
   async #haltIfAsked(machine: Machine): Promise<void> {
     if (!existsSync(pathOn(machine.host, WANTS_OFF))) return
-    machine.darkUntil = 0
+    machine.offUntil = 0
     await this.#lab.halt(machine.host)
   }
 
   async #switchOnIfDue(machine: Machine): Promise<void> {
-    if (machine.darkUntil === null || performance.now() < machine.darkUntil) return
+    if (machine.offUntil === null || performance.now() < machine.offUntil) return
     // Discard the log lines of the previous boot.
     machine.tail.news()
     await this.#lab.powerOn(machine.host)
     await machine.host.startDaemon({ env: this.#env })
     machine.isShuttingDown = false
-    machine.darkUntil = null
+    machine.offUntil = null
   }
 }
 

@@ -65,8 +65,8 @@ export const PREPARE: Readonly<Record<StepName, (site: Site) => Promise<Step>>> 
     return {
       command: configSet({ args: [WITHOUT_PARTS, `--kube-apiserver-arg=${value}`] }),
       async hasEffect() {
-        const told = (await nodesOf(site)).map(({ metadata }) => metadata.annotations['k3s.io/node-args'])
-        return told.filter((args) => args?.includes(value)).length === site.servers.size
+        const nodeArgs = (await nodesOf(site)).map(({ metadata }) => metadata.annotations['k3s.io/node-args'])
+        return nodeArgs.filter((args) => args?.includes(value)).length === site.servers.size
       },
     }
   },

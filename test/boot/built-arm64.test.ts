@@ -23,9 +23,9 @@ it(
     const cloudConfig = await writeCloudConfig(builder, directory, { image: { virtual: true } })
     const { file, system } = await buildDisk(builder, cloudConfig, '--arch', 'arm64')
 
-    const person = new RemoteOperator(BUNDLED, directory)
+    const operator = new RemoteOperator(BUNDLED, directory)
     const hardware = { memoryMiB: 1_024, diskGiB: 12, arch: 'arm64' } as const
-    rack = await Rack.of(directory, file, person, { ...hardware, machines: 1, registryPort: null })
+    rack = await Rack.of(directory, file, operator, { ...hardware, machines: 1, registryPort: null })
     onTestFailed(() => void process.stderr.write(rack.screens))
     await rack.powerOn()
     const { nodes } = await rack.ready()

@@ -18,7 +18,7 @@ import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { judge } from '../../src/config/machine/judges.ts'
 import { debugfs, findInode, hasName } from '../../src/host/os/images/debugfs.ts'
 import { HEAD } from '../config/machine/examples.ts'
-import { JUDGED } from './validated-files.ts'
+import { VALIDATED_FILES } from './validated-files.ts'
 
 const K3S = '#!/bin/sh\necho "k3s version v1.36.3+k3s1"\n'
 const NOBODY = 65_534
@@ -26,7 +26,7 @@ const SLOW_MS = 3_600_000
 
 let directory: string
 let mirror: Server
-let person: RemoteOperator
+let operator: RemoteOperator
 let cloudConfig: string
 let built: BuiltDisk
 let system: string
@@ -43,12 +43,12 @@ beforeAll(async () => {
     `MUSTER_K3S_MIRROR=http://127.0.0.1:${(mirror.address() as AddressInfo).port}`,
     `MUSTER_K3S_TESTED=v1.36.3+k3s1 amd64=${createHash('sha256').update(K3S).digest('hex')}`,
   ]
-  person = new RemoteOperator(['env', ...variables, join(directory, 'installed/usr/bin/muster')], directory)
+  operator = new RemoteOperator(['env', ...variables, join(directory, 'installed/usr/bin/muster')], directory)
   mkdirSync(join(directory, 'our files/etc'), { recursive: true, mode: 0o700 })
   writeFileSync(join(directory, 'our files/etc/password'), 'secret', { mode: 0o600 })
   const ours = { packages: ['jq'], image: { files: 'our files' } }
-  cloudConfig = await writeCloudConfig(person, directory, ours, { address: '192.0.2.10' })
-  built = await buildDisk(person, cloudConfig)
+  cloudConfig = await writeCloudConfig(operator, directory, ours, { address: '192.0.2.10' })
+  built = await buildDisk(operator, cloudConfig)
   system = await systemOf(built)
 }, SLOW_MS)
 afterAll(() => {
@@ -98,7 +98,7 @@ describe('netplan and cloud-init in the built OS image', () => {
     return () => execa('umount', ['--lazy', root()])
   }, SLOW_MS)
 
-  it.each(JUDGED)('validate %j', async (text, fault) => {
+  it.each(VALIDATED_FILES)('validate %j', async (text, fault) => {
     const file = join(directory, 'judged.yaml')
     writeFileSync(file, HEAD + text)
     const { review, machineErrors } = readDiskConfig(file, true, {})
@@ -115,11 +115,11 @@ it(
     const [text, key] = [cloudConfig, join(directory, 'lab.pem')].map((path) => readFileSync(path, 'utf8'))
     const { ino } = statSync(built.file)
     writeFileSync(cloudConfig, text?.replace('jq', 'jqq') ?? '')
-    await expect(buildDisk(person, cloudConfig)).rejects.toThrow('Debian 13 has no package jqq')
+    await expect(buildDisk(operator, cloudConfig)).rejects.toThrow('Debian 13 has no package jqq')
     expect(statSync(built.file).ino).toBe(ino)
 
     writeFileSync(cloudConfig, text ?? '')
-    const next = await buildDisk(person, cloudConfig)
+    const next = await buildDisk(operator, cloudConfig)
     expect(next.system.version > built.system.version).toBe(true)
     expect(statSync(built.file).ino).not.toBe(ino)
     expect(readFileSync(join(directory, 'lab.pem'), 'utf8')).toBe(key)

@@ -24,9 +24,9 @@ const SPARED = ['traefik', 'servicelb', 'coredns'].map((name) => `--disable=${na
 const k3s = fileIn(process.env, 'K3S_BIN')
 const images = fileIn(process.env, 'K3S_IMAGES', constants.R_OK)
 if (k3s === null || images === null) leaveOut('k3s on an encrypted disk', 'K3S_BIN and K3S_IMAGES')
-else describe('k3s on an encrypted disk', () => play(k3s, images))
+else describe('k3s on an encrypted disk', () => runScenario(k3s, images))
 
-function play(program: string, archives: string): void {
+function runScenario(program: string, archives: string): void {
   const step = stepsOf(SLOW_MS)
   let site: EncryptedSite
   let a: Box

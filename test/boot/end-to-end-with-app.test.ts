@@ -26,13 +26,13 @@ const RECORDS = join(import.meta.dirname, '../../dist/end-to-end-with-app')
 /** The shared address in the documented machines.yaml. */
 const ADDRESS = '192.0.2.10'
 const STEP_MS = 2 * 3_600_000
-const PATIENTLY = { timeoutMs: STEP_MS, everyMs: 15_000 }
+const LONG_WAIT = { timeoutMs: STEP_MS, everyMs: 15_000 }
 const SLOWER = 6
 
 const k3s = fileIn(process.env, 'K3S_BIN')
 const images = fileIn(process.env, 'K3S_IMAGES', constants.R_OK)
 if (k3s === null || images === null) leaveOut('from a blank machine to an app', 'K3S_BIN and K3S_IMAGES')
-else describe('from a blank machine to an app', () => play(k3s, images))
+else describe('from a blank machine to an app', () => runScenario(k3s, images))
 
 /** Returns the documented machines.yaml with the tested k3s, its images, and an SSH key for debugging. */
 function machinesFile(token: string, release: object, sshKey: string): string {
@@ -42,16 +42,16 @@ function machinesFile(token: string, release: object, sshKey: string): string {
   file.set('image', { virtual: true, files: 'files' })
   file.set('ssh_authorized_keys', [sshKey])
   // The lab's DHCP names no name server, and k3s would then take Google's.
-  const card = {
+  const nic = {
     match: { macaddress: InstallLan.interfaceOf(1) },
     dhcp4: true,
     nameservers: { addresses: ['192.0.2.254'] },
   }
-  file.set('network', { version: 2, ethernets: { one: card } })
+  file.set('network', { version: 2, ethernets: { one: nic } })
   return file.toString({ defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' })
 }
 
-function play(program: string, archives: string): void {
+function runScenario(program: string, archives: string): void {
   const step = stepsOf(STEP_MS)
   let directory: string
   let lan: InstallLan
@@ -80,11 +80,11 @@ function play(program: string, archives: string): void {
     until(
       `${path} answers`,
       () => laptop.shell(`curl -fsS --max-time 60 http://${ADDRESS}${path}`),
-      PATIENTLY,
+      LONG_WAIT,
     )
   /** Runs a command with the guest's slowed clock, so that it does not time out early. */
   const typeSlowly = (line: string): Promise<string> =>
-    until(line, () => laptop.type(`${time.inside([]).map(shellWord).join(' ')} ${line}`), PATIENTLY)
+    until(line, () => laptop.type(`${time.inside([]).map(shellWord).join(' ')} ${line}`), LONG_WAIT)
 
   step('the image is built, with k3s and the app', async () => {
     const shown = await laptop.type(filled(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))

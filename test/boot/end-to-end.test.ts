@@ -24,7 +24,7 @@ const ADDRESS = '192.0.2.11'
 const SERIAL = 'S5GXNF0R'
 const STEP_MS = 3_600_000
 /** Polls rarely, because each poll competes with QEMU for the CPU. */
-const PATIENTLY = { timeoutMs: STEP_MS, everyMs: 30_000 }
+const LONG_WAIT = { timeoutMs: STEP_MS, everyMs: 30_000 }
 const SSH = `ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new ${ADDRESS}`
 
 let directory: string
@@ -63,7 +63,7 @@ const whenReady = (): Promise<StatusDocument> =>
       const seen = await status()
       return seen.nodes.every(({ stage }) => stage === 'ready') && seen
     },
-    PATIENTLY,
+    LONG_WAIT,
   )
 
 /** Returns the documented machines.yaml with an account and a static address. */
@@ -72,8 +72,8 @@ function shopFile(token: string, sshKey: string): string {
   file.setIn(['muster', 'distribution'], { kind: 'none' })
   file.set('image', { virtual: true })
   file.set('users', [{ name: PERSON, sudo: 'ALL=(ALL) NOPASSWD:ALL', ssh_authorized_keys: [sshKey] }])
-  const card = { match: { macaddress: InstallLan.interfaceOf(1) }, addresses: [`${ADDRESS}/24`] }
-  file.set('network', { version: 2, ethernets: { one: card } })
+  const nic = { match: { macaddress: InstallLan.interfaceOf(1) }, addresses: [`${ADDRESS}/24`] }
+  file.set('network', { version: 2, ethernets: { one: nic } })
   return file.toString({ defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' })
 }
 
@@ -119,7 +119,7 @@ step('the user reaches the cluster without further setup', async () => {
 
 step('the machine accepts an SSH login, and Secure Boot is on', async () => {
   const login = `${SSH} 'id -un && cat /sys/kernel/security/lockdown && sudo dmesg | grep -i "secure boot"'`
-  const shown = await until('a login', () => laptop.type(login), PATIENTLY)
+  const shown = await until('a login', () => laptop.type(login), LONG_WAIT)
   expect(shown).toMatch(new RegExp(`^${PERSON}$[\\s\\S]*Secure boot enabled`, 'm'))
   expect(machine.console).not.toMatch(/FAILED|ordering cycle/)
   await machine.screenshot(join(RECORDS, 'installed.png'))
@@ -135,11 +135,11 @@ step('a rebuilt image upgrades the machine, which keeps its name, keys and files
     const { rollout } = await status()
     return ['done', 'halted'].includes(rollout?.state ?? '') && rollout
   }
-  expect(await until('the end of the rollout', isOver, PATIENTLY)).toMatchObject({ state: 'done' })
+  expect(await until('the end of the rollout', isOver, LONG_WAIT)).toMatchObject({ state: 'done' })
   const [after] = (await whenReady()).nodes
   expect(after).toMatchObject({ id: before?.id, name: before?.name, os: { slot: 'active' } })
   expect(after?.os?.version).not.toBe(before?.os?.version)
-  expect(await until('a login', () => laptop.shell(`${SSH} cat note`), PATIENTLY)).toBe('kept')
+  expect(await until('a login', () => laptop.shell(`${SSH} cat note`), LONG_WAIT)).toBe('kept')
   await laptop.type('muster --cluster shop-12 status')
   await machine.screenshot(join(RECORDS, 'upgraded.png'))
 })

@@ -18,7 +18,7 @@ import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
 import { SlowTime } from '../../lab/boot/slow-time.ts'
-import { Asker, SLOW } from '../../lab/machines/polling-client.ts'
+import { PollingClient, SLOW } from '../../lab/machines/polling-client.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
@@ -35,7 +35,7 @@ const time = new SlowTime(3)
 
 let directory: string
 let lan: InstallLan
-let person: RemoteOperator
+let operator: RemoteOperator
 let image: string
 /** The URL of the upgrade image. */
 let next: string
@@ -49,15 +49,15 @@ beforeAll(async () => {
   directory = mkdtempSync('/var/tmp/muster-from-blank-')
   const { muster, tarball } = await buildMuster()
   lan = await InstallLan.of(directory, FIRMWARE.length)
-  person = new RemoteOperator(inLan(time.inside(muster)), directory)
+  operator = new RemoteOperator(inLan(time.inside(muster)), directory)
   const config = join(directory, 'shop.yaml')
   const distribution = { kind: 'etcd' }
-  const settings = await person.settings(FIRMWARE.length, {}, { address: ADDRESS, distribution })
+  const settings = await operator.settings(FIRMWARE.length, {}, { address: ADDRESS, distribution })
   writeFileSync(config, `#cloud-config\nmuster: ${settings}\n`, { mode: 0o600 })
   const root = await makeBootableRoot(await gatherParts(directory), tarball)
   await addServices(root)
   image = join(directory, 'shop.img')
-  await person.muster('image', 'make', root, config, '--output', image)
+  await operator.muster('image', 'make', root, config, '--output', image)
   await growDisk(image, DISK_GIB)
   await execa('truncate', ['-s', `${DISK_GIB}G`, join(directory, 'blank.img')])
   next = await publish(root)
@@ -86,7 +86,7 @@ it(
     await using running = new AsyncDisposableStack()
     const machines = new Map<string, QemuMachine>()
     onTestFailed(() => {
-      const screens = [...machines.values()].map(({ console: said }) => said.slice(-2_000))
+      const screens = [...machines.values()].map(({ console: output }) => output.slice(-2_000))
       process.stderr.write(`${laptop.text}\n${screens.join('\n\n')}\n`)
     })
     for (const [i, firmware] of FIRMWARE.entries()) {
@@ -98,49 +98,53 @@ it(
       await machine.powerOn()
     }
     const begun = performance.now()
-    const asker = running.use(new Asker(`http://${ADDRESS}/`, inLan, SLOW))
-    const patient = { timeoutMs: SLOW_MS, everyMs: 1_000, describe: () => laptop.text }
-    const answered = () => until('the address answers', () => asker.answeredLately >= STEADY, patient)
+    const poller = running.use(new PollingClient(`http://${ADDRESS}/`, inLan, SLOW))
+    const waitOptions = { timeoutMs: SLOW_MS, everyMs: 1_000, describe: () => laptop.text }
+    const answered = () =>
+      until('the address answers', () => poller.consecutiveSuccesses >= STEADY, waitOptions)
     const expectShortGaps = (what: string): void => {
-      const { asked, failed, longestGapMs } = asker.answers
+      const { asked, failed, longestGapMs } = poller.answers
       const gapMs = time.of(longestGapMs)
       console.log(`${what}: ${failed} of ${asked} requests failed, ${gapMs} ms without an answer`)
-      expect.soft(gapMs, `${what}\n${asker.failures.join('\n')}`).toBeLessThan(GAP_MAX_MS)
+      expect.soft(gapMs, `${what}\n${poller.failures.join('\n')}`).toBeLessThan(GAP_MAX_MS)
     }
 
     await answered()
     console.log(`${time.of(performance.now() - begun)} ms from power-on to the address`)
     for (const name of machines.keys()) await laptop.until(`is in the cluster: ${name}, server`)
-    await person.meet(FIRMWARE.map((_, i) => `192.0.2.${11 + i}`))
+    await operator.meet(FIRMWARE.map((_, i) => `192.0.2.${11 + i}`))
     const isWhole = ({ nodes }: StatusDocument): boolean =>
       nodes.length === FIRMWARE.length && nodes.every(({ alive, stage }) => alive && stage === 'ready')
     const holderIn = ({ cluster }: StatusDocument) => machines.get(cluster.address?.holder ?? '')
-    const formed = await person.until(
+    const formed = await operator.until(
       'one cluster of all machines, one of which has the address',
       (status) => isWhole(status) && holderIn(status) !== undefined,
     )
 
     const holder = holderIn(formed)
-    asker.begin()
+    poller.begin()
     await holder?.cutPower()
-    await until('the client notices', () => asker.answers.failed > 0, patient)
+    await until('the client notices', () => poller.answers.failed > 0, waitOptions)
     await answered()
     expectShortGaps('power cut of its holder')
-    await person.until('another machine has it', (status) => ![holder, undefined].includes(holderIn(status)))
+    await operator.until(
+      'another machine has it',
+      (status) => ![holder, undefined].includes(holderIn(status)),
+    )
     await holder?.powerOn()
-    await person.until('all are back', isWhole)
+    await operator.until('all are back', isWhole)
     await answered()
 
-    asker.begin()
-    await person.order('upgrade', next, '--named', 'v2', '--yes')
-    const { rollout } = await person.until('the end of the rollout', ({ rollout }) =>
+    poller.begin()
+    await operator.order('upgrade', next, '--named', 'v2', '--yes')
+    const { rollout } = await operator.until('the end of the rollout', ({ rollout }) =>
       ['done', 'halted'].includes(rollout?.state ?? ''),
     )
     expect(rollout).toMatchObject({ state: 'done', reason: null })
-    const { nodes } = await person.until('all are ready', isWhole)
+    const { nodes } = await operator.until('all are ready', isWhole)
     await answered()
     expectShortGaps('upgrade of all three')
-    expect(asker.answers.failed / asker.answers.asked).toBeLessThan(0.1)
+    expect(poller.answers.failed / poller.answers.asked).toBeLessThan(0.1)
     expect(nodes.map(({ os }) => os?.version)).toEqual(FIRMWARE.map(() => 'v2'))
   },
   SLOW_MS,

@@ -24,7 +24,7 @@ const FILES = ['/var/lib/longhorn/replica', '/home/notes', '/usr/local/orders']
 const HAS_ITS_DATA = FILES.map((path) => `grep -qxF "$(cat /proc/sys/kernel/hostname)" ${path}`).join(' && ')
 
 const ending = new AsyncDisposableStack()
-let person: RemoteOperator
+let operator: RemoteOperator
 let rack: Rack
 let system: string
 
@@ -32,8 +32,8 @@ beforeAll(async () => {
   const directory = mkdtempSync('/var/tmp/muster-from-release-')
   ending.defer(() => rmSync(directory, { recursive: true, force: true }))
   const at = (name: string): string => join(directory, name)
-  person = new RemoteOperator((await buildMuster()).muster, directory)
-  const cloudConfig = `#cloud-config\nmuster: ${await person.settings(1, { health: [HAS_ITS_DATA] })}\n`
+  operator = new RemoteOperator((await buildMuster()).muster, directory)
+  const cloudConfig = `#cloud-config\nmuster: ${await operator.settings(1, { health: [HAS_ITS_DATA] })}\n`
 
   const released = await release(DEBIAN_12_RELEASE)
   ending.defer(() => rmSync(released.directory, { recursive: true }))
@@ -41,9 +41,9 @@ beforeAll(async () => {
   await makeReleasedDisk(released, at('shop.yaml'), at('installed.img'))
 
   writeFileSync(at('shop.yaml'), `${cloudConfig}image: {virtual: true}\n`)
-  await person.muster('image', 'build', at('shop.yaml'), '--one-machine', '--output', at('shop.img'))
+  await operator.muster('image', 'build', at('shop.yaml'), '--one-machine', '--output', at('shop.img'))
   system = at('system.img')
-  await person.muster('image', 'extract', at('shop.img'), system)
+  await operator.muster('image', 'extract', at('shop.img'), system)
 
   const registryPort = await freePort()
   const server = createServer((_, response) => {
@@ -52,7 +52,7 @@ beforeAll(async () => {
   await once(ending.use(server).listen(registryPort, '127.0.0.1'), 'listening')
   const hardware = { firmware: 'UEFI', memoryMiB: 1_024, diskGiB: 16 } as const
   rack = ending.use(
-    await Rack.of(directory, at('installed.img'), person, { ...hardware, machines: 1, registryPort }),
+    await Rack.of(directory, at('installed.img'), operator, { ...hardware, machines: 1, registryPort }),
   )
 }, SLOW_MS)
 afterAll(() => ending.disposeAsync())
@@ -60,7 +60,7 @@ afterAll(() => ending.disposeAsync())
 /** Starts a rollout. @returns the status after it has finished */
 async function rolledOut(...command: readonly string[]): Promise<StatusDocument> {
   await rack.ready()
-  expect(await person.rollOut(...command)).toMatchObject({ state: 'done', reason: null })
+  expect(await operator.rollOut(...command)).toMatchObject({ state: 'done', reason: null })
   return rack.ready()
 }
 

@@ -38,7 +38,7 @@ const AUTHORITY = '/etc/ssl/registry.pem'
 
 let directory: string
 let registry: Registry
-let person: RemoteOperator
+let operator: RemoteOperator
 let rack: Rack
 
 beforeAll(async () => {
@@ -50,20 +50,20 @@ beforeAll(async () => {
   const first = system('v1')
   publish(registry, system('v2'), 'v2')
 
-  person = new RemoteOperator(built.muster, directory)
+  operator = new RemoteOperator(built.muster, directory)
   const registries = [{ host: REGISTRY, ca_file: AUTHORITY }]
   const cloudConfig = join(directory, 'cloud-config.yaml')
-  const settings = await person.settings(MACHINES, { registries })
+  const settings = await operator.settings(MACHINES, { registries })
   writeFileSync(cloudConfig, `#cloud-config\nmuster: ${settings}\n`, { mode: 0o600 })
   const image = writeLayout(join(directory, 'v1'), first, indexOf([{ built: first, architecture: 'amd64' }]))
   const disk = join(directory, 'disk.img')
   const alone = IS_ALONE ? ['--one-machine'] : []
-  await person.muster('image', 'make', image, cloudConfig, '--output', disk, ...alone)
+  await operator.muster('image', 'make', image, cloudConfig, '--output', disk, ...alone)
   await growDisk(disk, DISK_GIB)
 
   const registryPort = Number(registry.host.split(':')[1])
   const hardware = { memoryMiB: MEMORY_MIB, diskGiB: null }
-  rack = await Rack.of(directory, disk, person, { ...hardware, machines: MACHINES, registryPort })
+  rack = await Rack.of(directory, disk, operator, { ...hardware, machines: MACHINES, registryPort })
 }, SLOW_MS)
 afterAll(async () => {
   await rack?.[Symbol.asyncDispose]()
@@ -101,11 +101,11 @@ it(
     const upgrade = ['upgrade', `docker://${REGISTRY}/os/test:v2`, '--named', 'v2', '--health-deadline', '2h']
     if (IS_ALONE) upgrade.push('--accept-downtime')
     // A busy machine may time out. Repeating a command that it did not accept is safe.
-    await until('the order', () => person.order(...upgrade, '--yes'), {
+    await until('the order', () => operator.order(...upgrade, '--yes'), {
       timeoutMs: SLOW_MS,
       everyMs: PAUSE_MS,
     })
-    const { rollout } = await person.until('the end of the rollout', ({ rollout }) =>
+    const { rollout } = await operator.until('the end of the rollout', ({ rollout }) =>
       ['done', 'halted'].includes(rollout?.state ?? ''),
     )
     expect(rollout).toMatchObject({ state: 'done', reason: null })

@@ -18,7 +18,7 @@ import { type CommandResult, run } from '../cli/run.ts'
 const PARENT = '/var/tmp'
 const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
 const IS_UP = 'the system of the disk is up'
-const CARD = '52:54:00:00:00:07'
+const NIC = '52:54:00:00:00:07'
 const MIB = 1024 * 1024
 
 let directory: string
@@ -68,7 +68,7 @@ const machineWith = (disk: string, stick: string, more: readonly string[] = []):
     devices: [
       ...['-drive', `if=none,id=stick,file=${stick},format=raw,readonly=on`],
       ...['-device', 'virtio-blk-pci,drive=stick,bootindex=0'],
-      ...['-netdev', 'hubport,id=nothing,hubid=0', '-device', `virtio-net-pci,netdev=nothing,mac=${CARD}`],
+      ...['-netdev', 'hubport,id=nothing,hubid=0', '-device', `virtio-net-pci,netdev=nothing,mac=${NIC}`],
       ...more,
     ],
   })
@@ -97,12 +97,12 @@ it('the installer reports existing data on a disk, and overwrites it only with -
   {
     await using machine = await machineWith(photos, await stickFor('usual'))
     await machine.powerOn()
-    await onScreen(machine, `--wipe ${CARD}`)
+    await onScreen(machine, `--wipe ${NIC}`)
     expect(machine.console).toMatch(/vd. has ext4 photos\./)
     await machine.cutPower()
     expect(await machine.isUntouched(photos)).toBe(true)
   }
-  await using machine = await machineWith(photos, await stickFor('named', '--wipe', CARD))
+  await using machine = await machineWith(photos, await stickFor('named', '--wipe', NIC))
   await machine.powerOn()
   await onScreen(machine, IS_UP)
 })
@@ -127,7 +127,7 @@ it('the installer prompts on the machine’s screen, and erases Windows only aft
 })
 
 it('reinstalls only once with --wipe, although the USB stick remains first in the boot order', async () => {
-  await using machine = await machineWith(image, await stickFor('anew', '--wipe', CARD))
+  await using machine = await machineWith(image, await stickFor('anew', '--wipe', NIC))
   await machine.powerOn()
   await onScreen(machine, IS_UP)
   expect(machine.console.match(/Installed\./g)).toHaveLength(1)
@@ -143,7 +143,7 @@ it('the installer reports a disk that is too small, and does not write to it', a
 })
 
 /** Changes a byte of the first program on the disk, or changes it back. */
-async function spoil(): Promise<void> {
+async function corrupt(): Promise<void> {
   const file = await open(image, 'r+')
   const { buffer } = await file.read(Buffer.alloc(1), 0, 1, MIB)
   await file.write(
@@ -166,19 +166,19 @@ it('BIOS and UEFI machines install over the network, alongside an existing DHCP 
   await using lan = await InstallLan.of(directory, 3)
   await using laptop = await lan.serve(image)
   const disk = await zeros('empty', '2G')
-  const saidOf = (number: number): string =>
+  const outputFor = (number: number): string =>
     laptop.text
       .split('\n')
       .filter((line) => line.startsWith(InstallLan.interfaceOf(number)))
       .join('\n')
 
-  await spoil()
+  await corrupt()
   await using old = await switchedOn(lan, disk, [...lan.machine(3, 'BIOS'), '-cpu', 'qemu32'])
   await using bios = await switchedOn(lan, disk, lan.machine(1, 'BIOS'))
   const broken = 'The image does not arrive intact'
   await laptop.until(broken)
   expect(bios.console).toContain(broken)
-  await spoil()
+  await corrupt()
   await using uefi = await switchedOn(lan, disk, lan.machine(2, 'UEFI'))
   // BIOS boots from the network again, and the disk from there.
   await Promise.all([bios, uefi].map((machine) => onScreen(machine, IS_UP)))
@@ -188,10 +188,10 @@ it('BIOS and UEFI machines install over the network, alongside an existing DHCP 
   expect(await old.isUntouched(disk)).toBe(true)
   expect(await laptop.end()).toBe(0)
   for (const number of [1, 2])
-    expect(saidOf(number)).toMatch(
+    expect(outputFor(number)).toMatch(
       /is requesting a network boot[\s\S]*Installing on vda[\s\S]* 9\d %[\s\S]*Installed\./,
     )
-  expect(saidOf(3)).toContain('has a CPU or firmware type that the image does not support')
+  expect(outputFor(3)).toContain('has a CPU or firmware type that the image does not support')
 })
 
 it('the terminal prompts for each machine, and only the confirmed disk is erased', async () => {

@@ -111,7 +111,7 @@ export function useKairosMachine(base: string) {
 
   async function upgradeTo(version: string): Promise<StatusDocument> {
     await shell.run(`muster upgrade file:${STICK}/${version} --accept-downtime --yes`)
-    await listener.endOfTurn()
+    await listener.endOfRolloutStep()
     return statusWhen('the end of the rollout', ({ rollout }) => rollout?.state !== 'running')
   }
 

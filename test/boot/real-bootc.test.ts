@@ -40,7 +40,7 @@ const ORDER = '--accept-downtime --yes'
 
 const base = fileIn(process.env, 'BOOTC_ROOT', constants.R_OK)
 if (base === null) leaveOut('the real bootc', 'BOOTC_ROOT')
-else describe('the real bootc', { timeout: SLOW_MS }, () => play(base))
+else describe('the real bootc', { timeout: SLOW_MS }, () => runScenario(base))
 
 function put(tree: string, path: string, text: string, mode = 0o644): void {
   mkdirSync(dirname(join(tree, path)), { recursive: true })
@@ -68,13 +68,13 @@ function ownLayer(tree: string, version: string): Buffer {
   return tarOf(tree)
 }
 
-function play(base: string): void {
+function runScenario(base: string): void {
   let directory: string
   let registry: Registry
   let shell: SerialShell
   let lan: Lan
   let machine: QemuMachine
-  let founded: StatusDocument
+  let formed: StatusDocument
   /** Reads the console output since the start of the current test. */
   let listener: ConsoleListener
 
@@ -127,35 +127,35 @@ function play(base: string): void {
     const status = await ended()
     expect(status.rollout).toMatchObject({ state: 'done', reason: null })
     expect(status.nodes).toMatchObject([{ os: { version } }])
-    expect(membersIn(status)).toEqual(membersIn(founded))
+    expect(membersIn(status)).toEqual(membersIn(formed))
     expect(await shell.run('cat /usr/share/shop/version')).toBe(version)
   }
 
   it('forms a single-node cluster, and reports the running image', async () => {
     await machine.powerOn()
     await listener.hear(/slots\.found/)
-    founded = await statusWhen(
+    formed = await statusWhen(
       'a ready cluster',
       ({ nodes }) => nodes[0]?.stage === 'ready' && nodes[0].os.slot !== null,
     )
-    expect(founded.nodes).toMatchObject([{ role: 'server', os: { version: 'v1' } }])
+    expect(formed.nodes).toMatchObject([{ role: 'server', os: { version: 'v1' } }])
   })
 
   it('upgrades to an image of a registry', async () => {
     await shell.run(`muster upgrade docker://${REGISTRY}/os/test:v2 ${ORDER}`)
-    await listener.endOfTurn()
+    await listener.endOfRolloutStep()
     await expectToRun('v2')
   })
 
   it('rolls back to the previous image', async () => {
     await shell.run(`muster rollout rollback ${ORDER}`)
-    await listener.endOfTurn()
+    await listener.endOfRolloutStep()
     await expectToRun('v1')
   })
 
   it('refuses an image in which nothing starts muster, and leaves nothing staged', async () => {
     await shell.run(`muster upgrade docker://${REGISTRY}/os/test:idle ${ORDER}`)
-    await listener.endOfTurn()
+    await listener.endOfRolloutStep()
     const { rollout } = await ended()
     expect(rollout).toMatchObject({
       state: 'halted',
@@ -174,7 +174,7 @@ function play(base: string): void {
   it('upgrades from an archive despite a manually queued rollback', async () => {
     await shell.run('bootc rollback')
     await shell.run(`muster upgrade /var/data/v3.tar --named v3 ${ORDER}`)
-    await listener.endOfTurn()
+    await listener.endOfRolloutStep()
     await expectToRun('v3')
   })
 }

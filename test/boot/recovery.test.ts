@@ -27,7 +27,7 @@ const DEVICES = ['-device', 'i6300esb', '-rtc', 'base=2010-01-01']
 
 let directory: string
 let machine: QemuMachine
-let person: SerialLogin
+let login: SerialLogin
 let begins: ReadonlyMap<string, number>
 
 async function built(): Promise<string> {
@@ -52,13 +52,13 @@ beforeAll(async () => {
     (await execa('sfdisk', ['--json', disk])).stdout,
   )
   begins = new Map(table.partitiontable.partitions.map(({ name, start }) => [name, start * 512]))
-  person = await SerialLogin.at(join(directory, 'login'))
-  const devices = [...DEVICES, ...person.devices]
+  login = await SerialLogin.at(join(directory, 'login'))
+  const devices = [...DEVICES, ...login.devices]
   machine = await QemuMachine.on(directory, disk, { memoryMiB: 1_024, diskGiB: 12, devices })
 })
 afterAll(async () => {
   await machine?.[Symbol.asyncDispose]()
-  person?.[Symbol.dispose]()
+  login?.[Symbol.dispose]()
   rmSync(directory, { recursive: true, force: true })
 })
 
@@ -79,7 +79,7 @@ const slotsIn = (shown: string): string =>
   [...shown.matchAll(/\] Command line: .*?\/cOS\/(\w+)\.img/g)].map(([, slot]) => slot).join(' ')
 
 const recoveryScreen = async (): Promise<string> =>
-  (await person.logIn('anna', PASSWORD, /RECOVERY:/)).replace(/\s+/g, ' ')
+  (await login.logIn('anna', PASSWORD, /RECOVERY:/)).replace(/\s+/g, ' ')
 
 const COUNTS = 'grep -a muster_ /run/initramfs/cos-state/boot_assessment'
 const STATUS = 'systemctl start muster; muster status'
@@ -88,16 +88,16 @@ let identity: string
 it('the OS image boots without a network and enables the watchdog', async () => {
   watchConsole()
   await machine.powerOn()
-  await person.logIn('anna', PASSWORD)
-  expect(await person.run(`systemctl start muster; ${COUNTS}`)).toBe('')
-  expect(await person.run('muster doctor')).toContain('watchdog: i6300ESB timer')
-  identity = await person.run('md5sum </usr/local/muster/identity')
+  await login.logIn('anna', PASSWORD)
+  expect(await login.run(`systemctl start muster; ${COUNTS}`)).toBe('')
+  expect(await login.run('muster doctor')).toContain('watchdog: i6300ESB timer')
+  identity = await login.run('md5sum </usr/local/muster/identity')
 })
 
 it('the watchdog resets the machine when its kernel hangs', async () => {
   const shown = watchConsole()
-  await person.run('date -s 2031-05-05T12:00Z; systemctl stop muster-boot; sync')
-  person.type('echo 0 >/proc/sys/kernel/panic; echo c >/proc/sysrq-trigger')
+  await login.run('date -s 2031-05-05T12:00Z; systemctl stop muster-boot; sync')
+  login.type('echo 0 >/proc/sys/kernel/panic; echo c >/proc/sysrq-trigger')
   await expect.poll(() => slotsIn(shown()), { timeout: 1_800_000 }).toBe('active')
   expect(shown()).toContain('end Kernel panic')
   await machine.cutPower()
@@ -110,35 +110,35 @@ it('recovery repairs a lost superblock, and the system restarts with its data an
   await expect.poll(() => slotsIn(shown()), { timeout: 3_000_000 }).toBe('active active recovery active')
   expect(shown()).toContain('slots: there is no partition COS_PERSISTENT')
   expect(shown()).toContain('recovery: COS_PERSISTENT is repaired')
-  person.forget()
-  await person.logIn('anna', PASSWORD)
-  expect(await person.run('md5sum </usr/local/muster/identity')).toBe(identity)
-  expect(await person.run('date -u +%F')).toBe('2031-05-05')
-  expect(await person.run(`systemctl start muster; ${COUNTS}`)).toBe('')
+  login.forget()
+  await login.logIn('anna', PASSWORD)
+  expect(await login.run('md5sum </usr/local/muster/identity')).toBe(identity)
+  expect(await login.run('date -u +%F')).toBe('2031-05-05')
+  expect(await login.run(`systemctl start muster; ${COUNTS}`)).toBe('')
 })
 
 it('a hanging boot times out into recovery, which keeps the machine’s identity', async () => {
   const shown = watchConsole()
   // Simulate two hung boots, of which the recovery system requested the last.
   const counts = '# GRUB Environment Block\\nmuster_active=2\\nmuster_stood_in=recovery\\n'
-  await person.run('cd /run/initramfs/cos-state; mount -o remount,rw .; echo 3 >/oem/boot-deadline')
-  await person.run(`printf '${counts}' | dd of=boot_assessment conv=notrunc; mount -o remount,ro .; sync`)
+  await login.run('cd /run/initramfs/cos-state; mount -o remount,rw .; echo 3 >/oem/boot-deadline')
+  await login.run(`printf '${counts}' | dd of=boot_assessment conv=notrunc; mount -o remount,ro .; sync`)
   await machine.cutPower()
   await machine.powerOn()
   const screen = await recoveryScreen()
   expect(shown()).toContain('this system did not come up in time')
   expect(slotsIn(shown())).toBe('active recovery')
   expect(screen).toMatch(/this machine is in recovery.*muster boot restore/)
-  expect(await person.run('md5sum </usr/local/muster/identity')).toBe(identity)
-  expect(await person.run(STATUS)).toContain('this machine is in recovery')
-  expect(await person.run('muster boot restore --yes')).toContain('the active system was reinstalled')
+  expect(await login.run('md5sum </usr/local/muster/identity')).toBe(identity)
+  expect(await login.run(STATUS)).toContain('this machine is in recovery')
+  expect(await login.run('muster boot restore --yes')).toContain('the active system was reinstalled')
 })
 
 it('recovery reports two destroyed partitions, and the cloud-config’s account can log in', async () => {
   const shown = watchConsole()
   const counts = '# GRUB Environment Block\\nmuster_active=3\\nmuster_stood_in=recovery\\n'
-  await person.run('mount /dev/disk/by-label/COS_STATE /mnt')
-  await person.run(`printf '${counts}' | dd of=/mnt/boot_assessment conv=notrunc; umount /mnt`)
+  await login.run('mount /dev/disk/by-label/COS_STATE /mnt')
+  await login.run(`printf '${counts}' | dd of=/mnt/boot_assessment conv=notrunc; umount /mnt`)
   await machine.cutPower()
   await destroy('oem', 64 * 1024 ** 2)
   await destroy('persistent', 200 * 1024 ** 2)

@@ -36,18 +36,18 @@ let cluster: Cluster
 let server: LabHost
 let machine: QemuMachine
 /** The machine's node identities, oldest first. Each reset adds one. */
-const lives: StatusNode[] = []
+const identities: StatusNode[] = []
 
 async function diskWith(token: string): Promise<string> {
   const root = process.env.MUSTER_BOOT_ROOT
   const more = root === undefined ? 'image: {virtual: true}\n' : ''
   writeFileSync(join(directory, 'shop.yaml'), `${configWith(token)}${more}`, { mode: 0o600 })
   const [node = '', ...muster] = root === undefined ? (await buildMuster()).muster : (await theProgram()).argv
-  const verb = root === undefined ? ['build'] : ['make', root]
+  const subcommand = root === undefined ? ['build'] : ['make', root]
   const options = { cwd: directory, env: { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') } }
   await execa(
     node,
-    [...muster, 'image', ...verb, 'shop.yaml', '--output', 'disk.img', '--one-machine'],
+    [...muster, 'image', ...subcommand, 'shop.yaml', '--output', 'disk.img', '--one-machine'],
     options,
   )
   return join(directory, 'disk.img')
@@ -67,7 +67,7 @@ beforeAll(async () => {
   await untilReady([server])
   // With `--expect 1` a slow machine would form its own cluster.
   const { stdout: pinned } = await server.muster(['token', 'pin', '--config', CONFIG_PATH])
-  const card = [
+  const nic = [
     '-netdev',
     'tap,id=lan,ifname=cable,script=no,downscript=no',
     '-device',
@@ -76,7 +76,7 @@ beforeAll(async () => {
   machine = await QemuMachine.on(directory, await diskWith(pinned.trim()), {
     memoryMiB: 1_024,
     diskGiB: 12,
-    devices: card,
+    devices: nic,
     hasScreen: true,
     networkOf: server.daemonPid ?? 0,
   })
@@ -101,12 +101,12 @@ const untilShown = (shown: () => string, text: string) =>
 
 async function joinsAsNew(): Promise<StatusNode> {
   const isNew = ({ id, role, stage }: StatusNode): boolean =>
-    role === 'agent' && stage === 'ready' && lives.every((life) => life.id !== id)
+    role === 'agent' && stage === 'ready' && identities.every((life) => life.id !== id)
   const node = await until('a new machine', async () => (await server.status())?.nodes.find(isNew), {
     timeoutMs: SLOW_MS,
     everyMs: 2_000,
   })
-  lives.push(node)
+  identities.push(node)
   return node
 }
 
@@ -145,7 +145,7 @@ async function chooseReset(): Promise<() => string> {
 
 it('the status shows a machine in recovery, with the result of its file system check', async () => {
   await choose('recovery', 'up')
-  const code = `node.recovery.${lives[0]?.name}`
+  const code = `node.recovery.${identities[0]?.name}`
   const { message } = await until(
     code,
     async () => (await server.status())?.problems.find((problem) => problem.code === code),
@@ -154,7 +154,7 @@ it('the status shows a machine in recovery, with the result of its file system c
   // After a power cut, e2fsck may have to correct counters.
   expect(message).toMatch(/is in recovery; (its file systems are intact|COS_\w+ was repaired)/)
   expect((await server.muster(['status'])).stdout).toMatch(
-    new RegExp(`^${lives[0]?.name} .* in recovery`, 'm'),
+    new RegExp(`^${identities[0]?.name} .* in recovery`, 'm'),
   )
   await machine.cutPower()
 })
@@ -162,7 +162,7 @@ it('the status shows a machine in recovery, with the result of its file system c
 it('`muster node reset` erases a machine despite a power cut, and it rejoins after a token rotation', async () => {
   const shown = watchConsole()
   await machine.powerOn()
-  const [old = expect.fail('it has joined')] = lives
+  const [old = expect.fail('it has joined')] = identities
   const isBack = async () =>
     (await server.status())?.nodes.some(({ id, alive, stage }) => id === old.id && alive && stage === 'ready')
   await until('its own system', isBack, { timeoutMs: SLOW_MS, everyMs: 2_000 })
@@ -179,17 +179,17 @@ it('`muster node reset` erases a machine despite a power cut, and it rejoins aft
 
 it('the factory reset in the boot menu lists the volumes, and erases nothing without confirmation', async () => {
   const shown = await chooseReset()
-  expect(shown().match(/shop\/\S+/g)).toEqual([`shop/${lives[1]?.name}`])
-  expect(shown()).toContain(`muster node remove ${lives[1]?.name}`)
+  expect(shown().match(/shop\/\S+/g)).toEqual([`shop/${identities[1]?.name}`])
+  expect(shown()).toContain(`muster node remove ${identities[1]?.name}`)
   await machine.type('yes\n')
   await untilShown(shown, 'Nothing was erased')
 })
 
 it('a confirmed factory reset erases the machine, which rejoins as a new node', async () => {
   const shown = await chooseReset()
-  expect(shown()).toContain(`shop/${lives[1]?.name}`)
+  expect(shown()).toContain(`shop/${identities[1]?.name}`)
   await machine.type('erase\n')
   await untilShown(shown, 'The data is erased')
   const { name } = await joinsAsNew()
-  await onServer('node', 'replace', lives[1]?.name ?? '', name, '--yes')
+  await onServer('node', 'replace', identities[1]?.name ?? '', name, '--yes')
 })

@@ -59,10 +59,10 @@ async function stickOf(from: string): Promise<readonly string[]> {
   ]
 }
 
-async function expectInstalled(machine: QemuMachine, said = IS_SECURE): Promise<void> {
+async function expectInstalled(machine: QemuMachine, output = IS_SECURE): Promise<void> {
   await machine.shows('Installed.')
   await machine.shows(IS_UP)
-  await machine.shows(said)
+  await machine.shows(output)
   expect(machine.console).not.toMatch(/error: /)
   expect(machine.console.match(/Loading muster's installer/g)).toHaveLength(1)
 }

@@ -4,13 +4,13 @@
  */
 import { expect, it } from 'vitest'
 
-export function stepsOf(timeout: number): (claim: string, play: () => Promise<void>) => void {
+export function stepsOf(timeout: number): (claim: string, runScenario: () => Promise<void>) => void {
   let hasFailed = false
-  return (claim, play) =>
+  return (claim, runScenario) =>
     it(claim, { timeout }, async () => {
       expect(hasFailed, 'an earlier step has failed').toBe(false)
       hasFailed = true
-      await play()
+      await runScenario()
       hasFailed = false
     })
 }

@@ -1,11 +1,11 @@
 /** Cloud-config fragments that start at line 3, each with the expected netplan or cloud-init error, or null. */
 import { BOND_AND_WIFI, HEAD, SSH_KEY } from '../config/machine/examples.ts'
 
-const card = (...lines: string[]): string => ['network:\n  ethernets:\n    a:', ...lines].join('\n      ')
+const nic = (...lines: string[]): string => ['network:\n  ethernets:\n    a:', ...lines].join('\n      ')
 
-export const JUDGED: readonly (readonly [string, RegExp | null])[] = [
+export const VALIDATED_FILES: readonly (readonly [string, RegExp | null])[] = [
   [BOND_AND_WIFI.replace(HEAD, ''), null],
-  [card('dhcp4: y', 'match: {driver: [e1000e, igb]}', 'auth: {key-management: 802.1x, method: peap}'), null],
+  [nic('dhcp4: y', 'match: {driver: [e1000e, igb]}', 'auth: {key-management: 802.1x, method: peap}'), null],
   [
     'network: {renderer: NetworkManager, bridges: {br0: {}}, bonds: {b: {parameters: {gratuitious-arp: 5}}}}',
     null,
@@ -18,9 +18,9 @@ export const JUDGED: readonly (readonly [string, RegExp | null])[] = [
     'groups: [till]\nusers: [admin, {name: till, no_create_home: yes, sudo: False}]\nchpasswd: {list: ["till:s3cret"]}',
     null,
   ],
-  [card('dhcp4: true', 'adresses: []'), /:7: network.ethernets.a.adresses: netplan: unknown key/],
-  [card('gateway6: 192.0.2.1'), /:6: network.ethernets.a.gateway6: netplan: /],
-  [card('dhcp4: true', 'dhcp6: true', 'dhcp4-overrides: {route-metric: 1}'), /:5: .*same value in both/],
+  [nic('dhcp4: true', 'adresses: []'), /:7: network.ethernets.a.adresses: netplan: unknown key/],
+  [nic('gateway6: 192.0.2.1'), /:6: network.ethernets.a.gateway6: netplan: /],
+  [nic('dhcp4: true', 'dhcp6: true', 'dhcp4-overrides: {route-metric: 1}'), /:5: .*same value in both/],
   [
     BOND_AND_WIFI.replace(HEAD, '').replace('correct horse', 's3cret'),
     /:12: network.wifis.two: netplan: .*passphrase/,

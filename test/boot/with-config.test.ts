@@ -26,7 +26,7 @@ const UPGRADE = ['--with-config', '--accept-downtime', '--yes']
 
 const ending = new AsyncDisposableStack()
 let directory: string
-let person: RemoteOperator
+let operator: RemoteOperator
 let rack: Rack
 let pair: Site
 
@@ -60,16 +60,16 @@ async function build(
 
 /** @returns a function that stops the machines */
 async function start({ folder, machines }: Site, name: string): Promise<() => Promise<void>> {
-  person = new RemoteOperator(BUNDLED, folder)
-  const hardware = { firmware: 'UEFI', memoryMiB: 1_024, diskGiB: 16, hasPlainProcessor: true } as const
-  rack = await Rack.of(folder, disk(name), person, { ...hardware, machines, registryPort: null })
+  operator = new RemoteOperator(BUNDLED, folder)
+  const hardware = { firmware: 'UEFI', memoryMiB: 1_024, diskGiB: 16, hasBasicCpu: true } as const
+  rack = await Rack.of(folder, disk(name), operator, { ...hardware, machines, registryPort: null })
   await rack.powerOn()
   return () => rack[Symbol.asyncDispose]()
 }
 
 async function done(...command: readonly string[]): Promise<void> {
   await rack.ready()
-  expect(await person.rollOut(...command)).toMatchObject({ state: 'done', reason: null })
+  expect(await operator.rollOut(...command)).toMatchObject({ state: 'done', reason: null })
 }
 const ON_ALL = ['act', 'run', '--all', '--accept-downtime', '--', 'sh', '-xc']
 const holdsOnAll = (script: string) => done(...ON_ALL, script)
@@ -120,7 +120,7 @@ describe('with `upgrade --with-config`, a server and an agent', { timeout: SLOW_
 
   it('receive only the delta of a rebuild, and the command lists the changes', async () => {
     await rack.ready()
-    const { stdout, stderr } = await person.run([
+    const { stdout, stderr } = await operator.run([
       '--cluster',
       'lab',
       'upgrade',
@@ -137,16 +137,16 @@ describe('with `upgrade --with-config`, a server and an agent', { timeout: SLOW_
   })
 
   it('fall back from a network configuration that disconnects them', async () => {
-    const rollout = await person.rollOut('upgrade', disk('offline'), ...UPGRADE, '--health-deadline', '5m')
+    const rollout = await operator.rollOut('upgrade', disk('offline'), ...UPGRADE, '--health-deadline', '5m')
     expect(rollout).toMatchObject({
       state: 'halted',
       reason: expect.stringContaining('reaches no other machine'),
     })
-    await person.order('rollout', 'abort')
-    await person.order(...ON_ALL, IS_NEXT)
+    await operator.order('rollout', 'abort')
+    await operator.order(...ON_ALL, IS_NEXT)
     // The status goes on showing the aborted rollout.
     await expect
-      .poll(() => person.order('history'), { timeout: 600_000, interval: 20_000 })
+      .poll(() => operator.order('history'), { timeout: 600_000, interval: 20_000 })
       .toContain('has run the command on every machine')
   })
 })

@@ -146,16 +146,16 @@ describe('muster rollout status --watch', () => {
     ['agent', { turns: [act] }],
   ])('exits with 1 after an abort, once no reachable %s is mid-step', async (_, way) => {
     await lab().start()
-    const silentFor = (lastSeenMs: number, reason: string | null): StatusDocument => ({
+    const failingRequests = (lastSeenMs: number, reason: string | null): StatusDocument => ({
       ...withRollout({ state: 'aborted', reason }),
       ...way,
       nodes: readyStatus().nodes.map((node) => ({ ...node, name: 'rack-2', lastSeenMs })),
     })
-    lab().daemon.current = silentFor(60_000, null)
+    lab().daemon.current = failingRequests(60_000, null)
     const stdout = new Screen()
     const watching = run(status('--watch'), { stdout })
     await expect.poll(() => stdout.text).toContain('aborted, 1 of 4 done')
-    lab().daemon.become(silentFor(OS_ROLLOUT_STEP_MS + 1, 'rack-2 is lost'))
+    lab().daemon.become(failingRequests(OS_ROLLOUT_STEP_MS + 1, 'rack-2 is lost'))
     const { code, stderr } = await watching
     expect(code).toBe(1)
     expect(stdout.text).toContain('rack-2 is lost')

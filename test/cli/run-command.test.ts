@@ -31,7 +31,7 @@ async function giving(): Promise<void> {
   daemon.onOrder = () => {
     daemon.current = holding(readyStatus().self.name)
   }
-  daemon.onErrand = (said) => {
+  daemon.onGuardedCommand = (said) => {
     if ('code' in said || 'cancelled' in said) daemon.current = readyStatus()
   }
 }
@@ -84,9 +84,9 @@ describe('muster run', () => {
   it('does not start the command before the daemon permits it', async () => {
     await giving()
     const { daemon } = lab()
-    daemon.errandAnswers.push(LATER('a majority of the servers must permit it'))
+    daemon.guardedCommandAnswers.push(LATER('a majority of the servers must permit it'))
     let seen = ''
-    daemon.onErrand = (said) => {
+    daemon.onGuardedCommand = (said) => {
       if ('reboots' in said && daemon.errands.length === 2) seen = `${daemon.errands.length}`
       if ('code' in said) daemon.current = readyStatus()
     }
@@ -108,9 +108,9 @@ describe('muster run', () => {
       await giving()
       const { daemon } = lab()
       // The reboot commands never run, because the fake daemon never permits the start.
-      daemon.errandAnswers = Array(60).fill(LATER('not yet'))
+      daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
       const timeout = new AbortController()
-      daemon.onErrand = () => timeout.abort()
+      daemon.onGuardedCommand = () => timeout.abort()
       await lockRun(words, { timeout: timeout.signal }, ...options)
       expect(daemon.errands[0]).toMatchObject({ reboots })
       daemon.errands = []
@@ -146,11 +146,11 @@ describe('muster run', () => {
   it('releases the disruption lock if it times out before the command starts', async () => {
     await giving()
     const { daemon } = lab()
-    daemon.errandAnswers = Array(60).fill(LATER('not yet'))
+    daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
     const timeout = new AbortController()
-    const { onErrand } = daemon
-    daemon.onErrand = (said) => {
-      onErrand(said)
+    const { onGuardedCommand } = daemon
+    daemon.onGuardedCommand = (said) => {
+      onGuardedCommand(said)
       if ('reboots' in said) timeout.abort()
     }
     const ran = await lockRun(script(`echo began > ${directory}/note`), { timeout: timeout.signal }, '--json')
@@ -163,11 +163,11 @@ describe('muster run', () => {
   it('releases the disruption lock and exits with 130 if it is interrupted while waiting', async () => {
     await giving()
     const { daemon } = lab()
-    daemon.errandAnswers = Array(60).fill(LATER('not yet'))
+    daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
     let interrupt = (): void => undefined
-    const { onErrand } = daemon
-    daemon.onErrand = (said) => {
-      onErrand(said)
+    const { onGuardedCommand } = daemon
+    daemon.onGuardedCommand = (said) => {
+      onGuardedCommand(said)
       if ('reboots' in said) interrupt()
     }
     const ran = await lockRun(script(`echo began > ${directory}/note`), {
@@ -185,8 +185,8 @@ describe('muster run', () => {
     await giving()
     const { daemon } = lab()
     let end = (): void => undefined
-    const { onErrand } = daemon
-    daemon.onErrand = onErrand
+    const { onGuardedCommand } = daemon
+    daemon.onGuardedCommand = onGuardedCommand
     const ended = lockRun(script(`echo began > ${directory}/note; exec sleep 60`), {
       onSignal: (heard) => {
         end = () => heard('SIGTERM')
@@ -225,7 +225,7 @@ describe('muster run', () => {
     const { daemon } = lab()
     const failed = 'the dns check fails: timeout'
     const nodes = readyStatus().nodes.map((node) => ({ ...node, serving: { failed } }))
-    daemon.onErrand = (said) => {
+    daemon.onGuardedCommand = (said) => {
       if ('code' in said) daemon.current = { ...readyStatus(), nodes }
     }
     const ran = await lockRun(script(`exit ${exitCode}`), {}, '--json')
@@ -237,7 +237,7 @@ describe('muster run', () => {
     await giving()
     const { daemon } = lab()
     const timeout = new AbortController()
-    daemon.onErrand = (said) => {
+    daemon.onGuardedCommand = (said) => {
       if ('code' in said) timeout.abort()
     }
     const ran = await lockRun(script('exit 0'), { timeout: timeout.signal }, '--json')

@@ -143,8 +143,8 @@ export function untilReady(hosts: readonly LabHost[], timeoutMs = PATIENCE_MS): 
 }
 
 /** Waits for a condition outside the status. The timeout error shows every machine. */
-export function untilSeen<T>(hosts: readonly LabHost[], what: string, look: () => T | Promise<T>) {
-  return until(what, look, {
+export function untilSeen<T>(hosts: readonly LabHost[], what: string, poll: () => T | Promise<T>) {
+  return until(what, poll, {
     timeoutMs: PATIENCE_MS,
     backOffToMs: SLOWEST_POLL_MS,
     describe: async () => `${describeView(await viewOf(hosts))}${lastLines(hosts)}`,
@@ -222,10 +222,10 @@ export async function expectServes(hosts: readonly LabHost[], view: LabView, val
 }
 
 /** Checks that exactly one genesis and one datastore were created. */
-export async function expectFoundedOnce(hosts: readonly LabHost[], view: LabView): Promise<void> {
+export async function expectBootstrappedOnce(hosts: readonly LabHost[], view: LabView): Promise<void> {
   const genesis = genesisOf(view)
-  const founded = hosts.flatMap((host) => logged(host, 'cluster.founded'))
-  expect(founded.map((line) => line.genesis)).toEqual([genesis])
+  const formed = hosts.flatMap((host) => logged(host, 'cluster.founded'))
+  expect(formed.map((line) => line.genesis)).toEqual([genesis])
   const joined = hosts.flatMap((host) => logged(host, 'cluster.joined'))
   expect(new Set(joined.map((line) => line.genesis))).toEqual(new Set([genesis]))
   for (const host of hosts) {

@@ -57,8 +57,8 @@ describe('shell completion', () => {
 
   it('completes commands, options, files and machine names in fish', async () => {
     for (const [line, words] of CASES) {
-      const said = await run('fish', ['--no-config', '-c', `source fish; complete -C ${quoted(line)}`])
-      const found = said.split('\n').filter(Boolean)
+      const output = await run('fish', ['--no-config', '-c', `source fish; complete -C ${quoted(line)}`])
+      const found = output.split('\n').filter(Boolean)
       expect([line, found.map((each) => each.split('\t')[0]).sort()]).toEqual([line, words])
     }
   })

@@ -1,6 +1,6 @@
 /** A server whose etcd log is damaged, which no restart repairs. */
 import { afterEach, expect, it } from 'vitest'
-import { spoilLog } from '../../lab/machines/etcd-log.ts'
+import { corruptLog } from '../../lab/machines/etcd-log.ts'
 import { type LabHost, pathOn } from '../../lab/machines/host.ts'
 import { STATE_PATH } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
@@ -28,7 +28,7 @@ async function sh(host: LabHost, script: string): Promise<string> {
 async function damage(host: LabHost): Promise<void> {
   await cluster.lab.powerOff(host)
   await cluster.lab.powerOn(host)
-  spoilLog(pathOn(host, `${STATE_PATH}/etcd/data/etcd`))
+  corruptLog(pathOn(host, `${STATE_PATH}/etcd/data/etcd`))
   await host.startDaemon()
 }
 

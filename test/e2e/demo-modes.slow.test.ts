@@ -21,7 +21,7 @@ it('the demo downloads and verifies k3s, and explains why it uses the fake k3s i
   const version = 'v1.33.10+k3s1'
   const bytes = readFileSync(await installK3s(join(await nodes.directory(), 'k3s'), { version }))
   const mirror = await nodes.origin(bytes)
-  const said = async (checksum: string): Promise<string> => {
+  const outputWith = async (checksum: string): Promise<string> => {
     const MUSTER_K3S_TESTED = `${version} ${ownArchitecture()}=${checksum}`
     const demo = startWith(
       { MUSTER_K3S_MIRROR: mirror.url, MUSTER_K3S_TESTED },
@@ -30,10 +30,10 @@ it('the demo downloads and verifies k3s, and explains why it uses the fake k3s i
     expect(await demo.ended, demo.said()).toBe(0)
     return demo.said()
   }
-  const right = await said(sha256(bytes))
+  const right = await outputWith(sha256(bytes))
   expect(right).toContain(`k3s ${version} has the expected checksum`)
   expect(right).not.toContain('fake')
-  expect(await said('0'.repeat(64))).toMatch(/a fake takes the place of k3s: .* has the SHA-256/)
+  expect(await outputWith('0'.repeat(64))).toMatch(/a fake takes the place of k3s: .* has the SHA-256/)
 })
 
 it('the demo with --keep leaves the machines running until they are cleaned up', async () => {
@@ -55,7 +55,7 @@ it('the tests cover every demo flag that the manual mentions', () => {
   const page = readFileSync(join(import.meta.dirname, '../../docs/compose.md'), 'utf8')
   const rows = page.split('\n').filter((line) => line.startsWith('| `--'))
   const named = new Set(rows.join('\n').match(/--[a-z][a-z0-9-]*/g))
-  const played = MODES.flatMap(({ mode }) => mode.filter((word) => word.startsWith('--')))
+  const tested = MODES.flatMap(({ mode }) => mode.filter((word) => word.startsWith('--')))
   // --k3s-bin takes a real program: test/k3s/demo.test.ts.
-  expect([...named].sort()).toEqual([...played, '--json', '--keep', '--k3s-bin'].sort())
+  expect([...named].sort()).toEqual([...tested, '--json', '--keep', '--k3s-bin'].sort())
 })

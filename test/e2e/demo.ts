@@ -29,12 +29,12 @@ export const start = (...args: string[]): Running => startWith({}, ...args)
 export function startWith(variables: Readonly<Record<string, string>>, ...args: string[]): Running {
   const env = { ...process.env, MUSTER_K3S_MIRROR: 'off', ...variables }
   const child = spawn(process.execPath, [DEMO, ...args], { stdio: ['ignore', 'pipe', 'pipe'], env })
-  let said = ''
+  let output = ''
   child.stderr.on('data', (chunk: Buffer) => {
-    said += chunk.toString()
+    output += chunk.toString()
   })
   const ended = new Promise<number | null>((resolve) => child.once('close', resolve))
-  return { process: child, stdout: text(child.stdout), ended, said: () => said }
+  return { process: child, stdout: text(child.stdout), ended, said: () => output }
 }
 
 interface Check {

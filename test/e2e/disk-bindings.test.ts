@@ -65,7 +65,7 @@ const binderFor = (tang: UnlockServer[] | null) =>
     askOffer: () => Promise.reject(new Error('there are no machines')),
   })
 const opens = () => unlockWithServers(places, null, AbortSignal.timeout(25_000))
-const faults = async () => (await checkDisk(places, signal)).keepers.map(({ fault }) => fault)
+const errors = async () => (await checkDisk(places, signal)).keepers.map(({ fault }) => fault)
 const slots = async () =>
   (await execa('cryptsetup', ['luksDump', places.device])).stdout.match(/: luks2/g)?.length
 
@@ -117,12 +117,12 @@ it('a disk binding verifies the Tang thumbprint and follows key rotation, which 
   await binder.reconcile()
   const stolen = readFileSync(places.device)
   await execa('/usr/libexec/tangd-rotate-keys', ['-d', server.keys])
-  expect(await faults()).toEqual([expect.stringContaining('retired')])
+  expect(await errors()).toEqual([expect.stringContaining('retired')])
   await binder.reconcile()
   for (const name of readdirSync(server.keys)) if (name.startsWith('.')) rmSync(join(server.keys, name))
-  expect(await faults()).toEqual([null])
+  expect(await errors()).toEqual([null])
   writeFileSync(places.device, stolen)
-  expect(await faults()).toEqual([expect.stringContaining('Error communicating')])
+  expect(await errors()).toEqual([expect.stringContaining('Error communicating')])
 })
 
 it('a damaged LUKS key slot is detected within a day and rebound, and the userâ€™s passphrase is kept', async () => {
@@ -131,10 +131,10 @@ it('a damaged LUKS key slot is detected within a day and rebound, and the userâ€
   const binder = binderFor([await startTang()])
   await binder.reconcile()
   await damage(9)
-  expect(await faults()).toEqual([expect.stringContaining('No key available')])
+  expect(await errors()).toEqual([expect.stringContaining('No key available')])
   vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 24 * 3_600_000)
   await binder.reconcile()
-  expect(await faults()).toEqual([null])
+  expect(await errors()).toEqual([null])
   await new Luks(places.device).open(1, 'mine', null)
 })
 

@@ -12,7 +12,7 @@ import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout
 import { type Cluster, createCluster, PATIENCE_MS, statusOf, untilReady } from './cluster.ts'
 import { makeImmutable } from './immutable.ts'
 
-const KEEPER = join(import.meta.dirname, '../../config/debian/files/usr/lib/muster/keeper')
+const UNLOCK_SERVER = join(import.meta.dirname, '../../config/debian/files/usr/lib/muster/keeper')
 const KEYS = '/run/muster-disk/clear/encrypted/tang'
 const INSTALL = `mkdir -p ${KEYS} /run/muster-cloud-config; truncate --size=17M ${DISK_PATH}/luks
 ln -s ${DISK_PATH}/luks /run/muster-disk/device; echo 'disk_encryption: true' >>/oem/90_custom.yaml`
@@ -23,7 +23,7 @@ let b: LabHost
 let c: LabHost
 
 const onDisk = (host: LabHost, path: string): string => join(host.place.stateDirectory, '..', path)
-const soon = <T>(look: () => Promise<T>) => expect.poll(look, { timeout: PATIENCE_MS, interval: 500 })
+const soon = <T>(poll: () => Promise<T>) => expect.poll(poll, { timeout: PATIENCE_MS, interval: 500 })
 const problemsOn = (host: LabHost) =>
   soon(async () =>
     (await statusOf(host)).problems.flatMap(({ code }) => (/^disk\.(?!small)/.test(code) ? code : [])),
@@ -55,7 +55,7 @@ beforeAll(async () => {
       recoveryPair(newRecoveryKey()).publicHalf,
       onDisk(host, 'local/.disk-passphrase'),
     )
-    host.spawn(['python3', cluster.lab.share('keeper', readFileSync(KEEPER, 'utf8')), KEYS])
+    host.spawn(['python3', cluster.lab.share('keeper', readFileSync(UNLOCK_SERVER, 'utf8')), KEYS])
     host.spawn(['systemd-socket-activate', '-l', '7945', '-a', '--inetd', '/usr/libexec/tangd', KEYS])
   }
 })

@@ -34,7 +34,7 @@ beforeAll(async () => {
 }, 600_000)
 afterAll(() => cluster.lab.destroy())
 
-interface Told {
+interface WebhookEvent {
   readonly at: string
   readonly severity: string
   readonly id: string
@@ -42,13 +42,13 @@ interface Told {
   readonly message: string
 }
 
-function told(): Told[] {
+function receivedEvents(): WebhookEvent[] {
   try {
     const text = readFileSync(join(cluster.host(5).place.stateDirectory, '../told'), 'utf8')
     return text
       .trimEnd()
       .split('\n')
-      .map((line) => JSON.parse(line) as Told)
+      .map((line) => JSON.parse(line) as WebhookEvent)
   } catch {
     return []
   }
@@ -67,16 +67,20 @@ it('the webhook is notified within two minutes when a server and an agent go dow
   })
   const at = Date.now()
   for (const host of off) await host.stop()
-  const lost = await untilSeen(hosts, 'somebody tells of both', () => (told().length < 2 ? null : told()))
+  const lost = await untilSeen(hosts, 'somebody tells of both', () =>
+    receivedEvents().length < 2 ? null : receivedEvents(),
+  )
   expect(lost.map(({ event, severity }) => `${event} ${severity}`).sort()).toEqual([
     'problem.appeared warning',
     'server.lost error',
   ])
   expect(Date.now() - at).toBeLessThan(IN_TIME_MS)
   for (const host of off) await host.startDaemon()
-  await untilSeen(hosts, 'somebody tells that they are back', () => (told().length < 4 ? null : true))
+  await untilSeen(hosts, 'somebody tells that they are back', () =>
+    receivedEvents().length < 4 ? null : true,
+  )
   expect(
-    told()
+    receivedEvents()
       .slice(2)
       .map(({ event }) => event)
       .sort(),
@@ -85,17 +89,17 @@ it('the webhook is notified within two minutes when a server and an agent go dow
 
 it('the webhook is notified when quorum is lost and regained', { timeout: 900_000 }, async () => {
   const [one, two, three, four] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)]
-  const before = told().length
+  const before = receivedEvents().length
   await cluster.lab.cut([one, cluster.host(5)], [two], [three], [four])
-  const lost = await untilSeen([one], 'somebody tells of the loss', () => told()[before])
+  const lost = await untilSeen([one], 'somebody tells of the loss', () => receivedEvents()[before])
   expect(lost).toMatchObject({ event: 'quorum.lost', message: expect.stringContaining('no leader') })
   await cluster.lab.heal()
   await untilSeen(hosts, 'somebody tells that it is back', () =>
-    told().find(({ event }) => event === 'quorum.regained'),
+    receivedEvents().find(({ event }) => event === 'quorum.regained'),
   )
   // An event is sent again if its delivery is not acknowledged in time.
   const events = new Set(
-    told()
+    receivedEvents()
       .slice(before)
       .map(({ event }) => event),
   )

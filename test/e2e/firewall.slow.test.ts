@@ -20,7 +20,7 @@ it('a firewall is reported on both sides, before bootstrap and later on the mesh
   })
   test.onTestFinished(() => lab.destroy(), PATIENCE_MS)
   const [first, second, third] = [host(1), host(2), host(3)]
-  const untilTold = (what: string, hosts: readonly [LabHost, string][]) =>
+  const untilReported = (what: string, hosts: readonly [LabHost, string][]) =>
     untilView(
       hosts.map(([each]) => each),
       what,
@@ -32,7 +32,7 @@ it('a firewall is reported on both sides, before bootstrap and later on the mesh
 
   await drop(second, 'udp dport 51871')
   await startAll([first, second])
-  await untilTold('the closed UDP port', [
+  await untilReported('the closed UDP port', [
     [first, 'firewall.udp'],
     [second, 'firewall.udp-here'],
   ])
@@ -40,7 +40,7 @@ it('a firewall is reported on both sides, before bootstrap and later on the mesh
   await open(second)
   await drop(second, 'iifname "muster0"')
   await startAll([third])
-  await untilTold('the closed mesh', [
+  await untilReported('the closed mesh', [
     [third, 'firewall.mesh'],
     [second, 'firewall.mesh-here'],
   ])

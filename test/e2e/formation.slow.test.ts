@@ -7,7 +7,7 @@ import {
   type ClusterOptions,
   counted,
   createCluster,
-  expectFoundedOnce,
+  expectBootstrappedOnce,
   genesisOf,
   logged,
   PATIENCE_MS,
@@ -53,7 +53,7 @@ describe('three machines', () => {
       [1, 3].every((i) => isOlder(waitingSince(view.get(i), '1 more machine: 2 of 3 are here'), 3_000)),
     )
     await host(2).startDaemon()
-    await expectFoundedOnce(lab.hosts, await untilReady(lab.hosts))
+    await expectBootstrappedOnce(lab.hosts, await untilReady(lab.hosts))
   })
 
   it('with one host name join under unique names', { timeout: 2 * PATIENCE_MS }, async (test) => {

@@ -21,7 +21,7 @@ import {
   untilView,
 } from './cluster.ts'
 
-const LIAR = join(import.meta.dirname, '../../lab/hostile/byzantine-daemon.ts')
+const BYZANTINE_DAEMON = join(import.meta.dirname, '../../lab/hostile/byzantine-daemon.ts')
 
 /** The rejected message parts, as named in the log. Each must occur. */
 const BEFORE_GENESIS = ['promise', 'propose', 'genesis']
@@ -54,7 +54,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     const peers = founders.map((host) => host.address)
     cluster.lab.share('token', cluster.token)
     const command = [
-      `exec ${process.execPath} ${LIAR} --token ${SHARED_PATH}/token --directory ${DISK_PATH}/liar`,
+      `exec ${process.execPath} ${BYZANTINE_DAEMON} --token ${SHARED_PATH}/token --directory ${DISK_PATH}/liar`,
       `--peers ${peers.join()} > ${DISK_PATH}/liar.log 2>&1`,
     ]
     liar.spawn(['sh', '-c', command.join(' ')])

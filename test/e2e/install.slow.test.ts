@@ -13,7 +13,7 @@ import { machineTree } from '../host/os/images/containers.ts'
 import { type Cluster, createCluster, PATIENCE_MS, startAll, untilReady } from './cluster.ts'
 
 /** The laptop's network interface, which is the lab's bridge. */
-const CARD = 'br0'
+const NIC = 'br0'
 const LAPTOP = '10.77.9.1'
 
 let directory: string
@@ -26,7 +26,7 @@ beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'muster-install-'))
   wires = await createLan()
   laptop = wires.pids()[0] ?? 0
-  await inNetworkOf(laptop, ['ip', 'address', 'add', `${LAPTOP}/16`, 'dev', CARD])
+  await inNetworkOf(laptop, ['ip', 'address', 'add', `${LAPTOP}/16`, 'dev', NIC])
   cluster = await createCluster({ name: 'install', hosts: 3, wires })
   const config = join(directory, 'shop.yaml')
   const text = `#cloud-config\nmuster: {token: ${cluster.token}, distribution: {kind: none}}\n`
@@ -63,7 +63,7 @@ async function askAsFirmware(
 const interfaceOf = async (host: LabHost): Promise<string> =>
   (await host.exec(['cat', '/sys/class/net/eth0/address'])).stdout
 
-const serve = (...more: readonly string[]) => beginToServe(laptop, image, '--interface', CARD, ...more)
+const serve = (...more: readonly string[]) => beginToServe(laptop, image, '--interface', NIC, ...more)
 const IS_SERVING = 'switch the machines on'
 
 it(
@@ -82,11 +82,11 @@ it(
     const view = await untilReady(hosts)
     for (const host of hosts) {
       const self = view.get(host.index)?.self
-      const card = await interfaceOf(host)
+      const nic = await interfaceOf(host)
       await serving.until(`is in the cluster: ${self?.name}, ${self?.role} ${self?.address}`)
-      const said = serving.text.split('\n').filter((line) => line.startsWith(card))
-      expect(said[0]).toContain(`is requesting a network boot (${host.index === 1 ? 'UEFI' : 'BIOS'})`)
-      expect(said.at(-1)).toContain(`is in the cluster: ${self?.name}`)
+      const output = serving.text.split('\n').filter((line) => line.startsWith(nic))
+      expect(output[0]).toContain(`is requesting a network boot (${host.index === 1 ? 'UEFI' : 'BIOS'})`)
+      expect(output.at(-1)).toContain(`is in the cluster: ${self?.name}`)
     }
     expect(serving.text).toContain('lab is a cluster of 3 machines')
 

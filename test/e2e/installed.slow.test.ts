@@ -31,7 +31,7 @@ import { PATIENCE_MS } from './cluster.ts'
 const ROOT = join(import.meta.dirname, '../..')
 const SLOW_MS = 900_000
 /** A typical PATH, without the project's Node. */
-const PEOPLES_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
+const SYSTEM_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 /** Mounts overlays, so that installing packages does not modify the test host. */
 const OWN_SYSTEM = `
@@ -110,7 +110,7 @@ describe('packaging:', () => {
     const bin = join(directory, 'old-node')
     mkdirSync(bin)
     writeFileSync(join(bin, 'node'), '#!/bin/sh\necho v20.19.0\n', { mode: 0o755 })
-    const ran = execaSyncOf(join(bare, 'package/scripts/muster'), `${bin}:${PEOPLES_PATH}`)
+    const ran = execaSyncOf(join(bare, 'package/scripts/muster'), `${bin}:${SYSTEM_PATH}`)
     expect(ran).toEqual({
       exitCode: 1,
       stderr: expect.stringMatching(/^muster: needs Node 24 or newer, and there is v20\.19\.0: [^\n]+$/),
@@ -218,7 +218,7 @@ describe('the unpacked tarball', () => {
     mkdirSync(own)
     const chosen = (node: string): string[] =>
       execFileSync('sh', ['-c', `. ${home}/carried/choose; echo $node; command -v tar`], {
-        env: { home, node, PATH: `${own}:${PEOPLES_PATH}` },
+        env: { home, node, PATH: `${own}:${SYSTEM_PATH}` },
         encoding: 'utf8',
       })
         .trim()
@@ -242,11 +242,11 @@ describe('the unpacked tarball', () => {
 
   it('contains a provider that answers kairos-agent', () => {
     const asked = JSON.stringify({ name: 'init.provider.install', data: '{"provider":"muster"}', file: '' })
-    const said = execFileSync(join(prefix, 'bin/agent-provider-muster'), ['init.provider.install'], {
+    const output = execFileSync(join(prefix, 'bin/agent-provider-muster'), ['init.provider.install'], {
       input: asked,
       encoding: 'utf8',
     })
-    const { data, error } = JSON.parse(said) as { data: string; error: string }
+    const { data, error } = JSON.parse(output) as { data: string; error: string }
     const info = { provider: 'muster', version: packageJson.version }
     expect({ error, ...JSON.parse(data) }).toEqual({ error: '', ...info })
   })
@@ -263,7 +263,7 @@ describe('the unpacked tarball', () => {
 
 describe('on three machines with different installation methods,', () => {
   let lab: Lab
-  let keeper: LabServiceManager
+  let systemd: LabServiceManager
   const host = (index: number): LabHost => {
     const found = lab.hosts[index - 1]
     if (found === undefined) throw new Error(`no machine ${index}`)
@@ -271,7 +271,7 @@ describe('on three machines with different installation methods,', () => {
   }
   /** Runs a command under the systemd of the first machine. */
   const run = (...argv: string[]): Promise<ExecResult> =>
-    host(1).exec([...keeper.within(), ...argv], { timeoutMs: PATIENCE_MS })
+    host(1).exec([...systemd.within(), ...argv], { timeoutMs: PATIENCE_MS })
   const must = async (...argv: string[]): Promise<string> => {
     const { exitCode, stdout, stderr } = await run(...argv)
     expect(exitCode, `${argv.join(' ')}: ${stdout}${stderr}`).toBe(0)
@@ -317,15 +317,15 @@ describe('on three machines with different installation methods,', () => {
     }
     const configure = ['install', '-D', '-m', '600', `${SHARED_PATH}/muster.yaml`, '/etc/muster/muster.yaml']
     for (const each of lab.hosts) await each.exec(configure)
-    keeper = systemdManager(lab)
-    await keeper.boot({
+    systemd = systemdManager(lab)
+    await systemd.boot({
       host: host(1),
-      until: (what, look) => until(what, look, { timeoutMs: PATIENCE_MS }),
+      until: (what, poll) => until(what, poll, { timeoutMs: PATIENCE_MS }),
     })
   }, SLOW_MS)
   afterAll(async () => {
     await lab?.destroy()
-    await keeper?.end()
+    await systemd?.end()
   }, SLOW_MS)
 
   it('the Debian package starts no service until it is enabled', async () => {
@@ -340,7 +340,7 @@ describe('on three machines with different installation methods,', () => {
     const project = join(lab.directory, 'host-2/disk/project')
     mkdirSync(project)
     writeFileSync(join(project, 'package.json'), '{"private": true}')
-    const env = { PATH: PEOPLES_PATH, HOME: directory }
+    const env = { PATH: SYSTEM_PATH, HOME: directory }
     await execa('npm', ['install', '--prefer-offline', made.npm], { cwd: project, env, extendEnv: false })
     host(2).spawn(['sh', '-c', `cd ${DISK_PATH}/project && HOME=/tmp exec npx muster up 2>up.log`])
 
@@ -351,8 +351,8 @@ describe('on three machines with different installation methods,', () => {
   })
 
   it('the etcdctl commands from the hint and the manual work', async () => {
-    const said = (await run('muster', 'kubeconfig')).stderr
-    const line = /`(ETCDCTL_API=3 [^`]+)`/.exec(said)?.[1] ?? ''
+    const output = (await run('muster', 'kubeconfig')).stderr
+    const line = /`(ETCDCTL_API=3 [^`]+)`/.exec(output)?.[1] ?? ''
     expect(await must('sh', '-c', line)).toContain('is healthy')
     const page = readFileSync(join(ROOT, 'docs/kubernetes.md'), 'utf8')
     const example = /```sh\n\s*(cd \/run\/muster\.run[^`]+)```/.exec(page)?.[1] ?? ''
@@ -372,8 +372,8 @@ describe('on three machines with different installation methods,', () => {
     const bundle = join(lab.directory, 'host-3/disk/site.tar')
     execFileSync('sh', ['-c', `tar -xOf ${bundle} muster/${name} >${unpacked}`])
     expect(listed(unpacked)).toEqual(listed(made.tarball).toSorted())
-    const said = await third('muster', 'bundle', 'load', carried)
-    const [, word = '', file = ''] = /muster bundle fetch ((\S+)@sha256:\S+) && tar/.exec(said) ?? []
+    const output = await third('muster', 'bundle', 'load', carried)
+    const [, word = '', file = ''] = /muster bundle fetch ((\S+)@sha256:\S+) && tar/.exec(output) ?? []
     await must('sh', '-c', `cd ${DISK_PATH} && muster bundle fetch ${word}`)
     expect(await must('sha256sum', `${DISK_PATH}/${file}`)).toContain(word.slice(-64))
   })

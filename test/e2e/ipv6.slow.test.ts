@@ -14,7 +14,7 @@ it('sites behind symmetric IPv4 NATs connect directly over IPv6, and a site with
     { nat: 'symmetric', six: 'alone', machines: [SIX_ALONE] },
     { nat: 'port-restricted', machines: [FOUR_ALONE] },
   ])
-  const discovery = { peers: [sites.addressOf(SERVER), `[${sites.sixOf(SERVER)}]`] }
+  const discovery = { peers: [sites.addressOf(SERVER), `[${sites.ipv6Of(SERVER)}]`] }
   const cluster = await createCluster({ name: 'six', hosts: 5, wires: sites, discovery })
   onTestFinished(() => cluster.lab.destroy(), PATIENCE_MS)
   await startAll(cluster.lab.hosts)
@@ -32,5 +32,5 @@ it('sites behind symmetric IPv4 NATs connect directly over IPv6, and a site with
       pathBetween(view, SIX_ALONE, FOUR_ALONE)?.relay?.udp === true,
   )
   const { stdout } = await cluster.host(ONE).exec(['wg', 'show', 'muster0', 'endpoints'])
-  for (const machine of [OTHER, SIX_ALONE]) expect(stdout).toContain(`[${sites.sixOf(machine)}]:`)
+  for (const machine of [OTHER, SIX_ALONE]) expect(stdout).toContain(`[${sites.ipv6Of(machine)}]:`)
 })

@@ -17,7 +17,7 @@ import {
 } from './cluster.ts'
 
 /** Fakes a terabyte of memory in the file that libuv reads. */
-const BOAST = [
+const FAKE_MEMORY = [
   'sed "s/^MemTotal:.*/MemTotal: 1073741824 kB/" /proc/meminfo > "$1/meminfo"',
   'mount --bind "$1/meminfo" /proc/meminfo',
 ].join(' && ')
@@ -57,7 +57,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
     timeout: 2 * PATIENCE_MS,
   }, async () => {
     const late = await cluster.lab.addHost()
-    const { exitCode, stderr } = await late.exec(['sh', '-c', BOAST, 'sh', DISK_PATH])
+    const { exitCode, stderr } = await late.exec(['sh', '-c', FAKE_MEMORY, 'sh', DISK_PATH])
     expect(exitCode, stderr).toBe(0)
     const upArguments = cluster.upWith('late', {
       discovery: discovery(agent),

@@ -68,8 +68,8 @@ async function bootAll(): Promise<unknown> {
   await until(
     'one cluster',
     async () => {
-      const said = await Promise.all(lab.hosts.map(statusOf))
-      view = new Map(said.flatMap((status, i) => (status === null ? [] : [[i, status] as const])))
+      const statuses = await Promise.all(lab.hosts.map(statusOf))
+      view = new Map(statuses.flatMap((status, i) => (status === null ? [] : [[i, status] as const])))
       return isFounded(view, 3) && isMeshed(view, 3) && isReady(view, 3)
     },
     { timeoutMs: PATIENCE_MS },

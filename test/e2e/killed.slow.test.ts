@@ -16,7 +16,7 @@ import {
 } from './cluster.ts'
 
 /** The events of cluster formation, in order. The first daemon to log each event is killed. */
-const DEADLY = [
+const KILL_EVENTS = [
   'node.started',
   'node.found',
   'founding.candidate',
@@ -75,8 +75,8 @@ describe('a cluster whose daemons are killed at each step of formation', () => {
     await startAll(hosts)
     watch.start()
     const kills: Kill[] = []
-    for (const event of DEADLY) kills.push(await killFor(event, hosts))
-    expect(kills).toHaveLength(DEADLY.length)
+    for (const event of KILL_EVENTS) kills.push(await killFor(event, hosts))
+    expect(kills).toHaveLength(KILL_EVENTS.length)
     const view = await untilReady(hosts, 2 * PATIENCE_MS)
     await watch.until('the watch to see it, too', (seen) => seen.size === hosts.length, PATIENCE_MS)
     watch.stop()

@@ -3,11 +3,11 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { type Cluster, createCluster, PATIENCE_MS, startAll, untilReady, untilSeen } from './cluster.ts'
 
 /** The lab has no DNS server, so unknown names would otherwise take 30 seconds to fail. */
-const IMPATIENT = { env: { RES_OPTIONS: 'timeout:1 attempts:1' } }
+const SHORT_DNS_TIMEOUT = { env: { RES_OPTIONS: 'timeout:1 attempts:1' } }
 
 /** Resolves a name through the C library. */
 const lookUp = async (host: LabHost, name: string): Promise<string> =>
-  (await host.exec(['getent', 'ahosts', name], IMPATIENT)).stdout.split(' ')[0] ?? ''
+  (await host.exec(['getent', 'ahosts', name], SHORT_DNS_TIMEOUT)).stdout.split(' ')[0] ?? ''
 const hostsOf = async (host: LabHost): Promise<string> => (await host.exec(['cat', '/etc/hosts'])).stdout
 
 describe.each([

@@ -19,8 +19,8 @@ it('one public site and two sites behind NAT form a cluster from one configured 
   test.onTestFinished(() => lab.destroy(), PATIENCE_MS)
   expect(host(2).address).toBe(host(3).address)
   await startAll(lab.hosts)
-  const founded = await untilView(lab.hosts, 'one cluster', (view) => isFounded(view, 3))
-  genesisOf(founded)
+  const formed = await untilView(lab.hosts, 'one cluster', (view) => isFounded(view, 3))
+  genesisOf(formed)
   await untilReady(lab.hosts)
   await untilView(lab.hosts, 'direct paths in the mesh, also between the two homes', (view) =>
     [...view.values()].every(({ nodes }) => nodes.every(({ path }) => path === 'direct' || path === 'self')),

@@ -56,8 +56,8 @@ describe('machines behind NAT routers', { timeout: 4 * PATIENCE_MS }, () => {
 
   it('keep their connections through a NAT table flush, a public address change and a relay failure', async () => {
     const { host, lab } = cluster
-    const direct = await converse(host(FULL_CONE), host(DOUBLE))
-    const relayed = await converse(host(SYMMETRIC), host(DOUBLE))
+    const direct = await startEchoSession(host(FULL_CONE), host(DOUBLE))
+    const relayed = await startEchoSession(host(SYMMETRIC), host(DOUBLE))
     const relayIn = (view: LabView) =>
       lab.hosts.find(({ name }) => name === pathBetween(view, DOUBLE, SYMMETRIC)?.relay?.via)
     const relay = relayIn(
@@ -65,32 +65,32 @@ describe('machines behind NAT routers', { timeout: 4 * PATIENCE_MS }, () => {
     )
     if (relay === undefined) throw new Error('no machine relays')
     await Promise.all([sites.forget(1), sites.readdress(2), lab.powerOff(relay)])
-    await goesOn(direct, 'the direct conversation goes on')
-    await goesOn(relayed, 'the relayed conversation goes on')
+    await expectProgress(direct, 'the direct conversation goes on')
+    await expectProgress(relayed, 'the relayed conversation goes on')
     await lab.powerOn(relay)
     await relay.startDaemon()
   })
 
   it('fall back to TCP while no member can relay UDP, then return to UDP', async () => {
     const { host, lab } = cluster
-    const relayed = await converse(host(SYMMETRIC), host(DOUBLE))
+    const relayed = await startEchoSession(host(SYMMETRIC), host(DOUBLE))
     const isByUdp = (view: LabView): boolean | undefined => pathBetween(view, DOUBLE, SYMMETRIC)?.relay?.udp
     await untilView(lab.hosts, 'the two have a lane', (view) => isByUdp(view) === true)
     const input = 'table inet wall { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }'
     for (const each of [host(1), host(2)])
       expect(await each.exec(['nft', '-f', '-'], { input })).toMatchObject({ exitCode: 0 })
     await untilView(lab.hosts, 'the lane is lost', (view) => isByUdp(view) === false)
-    await goesOn(relayed, 'the conversation goes on over TCP')
+    await expectProgress(relayed, 'the conversation goes on over TCP')
     for (const each of [host(1), host(2)]) await each.exec(['nft', 'delete', 'table', 'inet', 'wall'])
     await untilView(lab.hosts, 'the two have a lane again', (view) => isByUdp(view) === true)
-    await goesOn(relayed, 'the conversation goes on by UDP')
+    await expectProgress(relayed, 'the conversation goes on by UDP')
   })
 
   it('keep their connections when a machine moves to another site', async () => {
     const { host } = cluster
-    const talk = await converse(host(FULL_CONE), host(DOUBLE))
+    const session = await startEchoSession(host(FULL_CONE), host(DOUBLE))
     await sites.move(DOUBLE, 1)
-    await goesOn(talk, 'the conversation goes on')
+    await expectProgress(session, 'the conversation goes on')
     await untilView(
       cluster.lab.hosts,
       'the two are direct neighbours',
@@ -99,12 +99,12 @@ describe('machines behind NAT routers', { timeout: 4 * PATIENCE_MS }, () => {
   })
 
   /** A TCP connection through the mesh that counts the numbers echoed in order. */
-  interface Talk {
+  interface EchoSession {
     count(): Promise<number>
   }
 
   let lastPort = 7_000
-  const converse = async (from: LabHost, to: LabHost): Promise<Talk> => {
+  const startEchoSession = async (from: LabHost, to: LabHost): Promise<EchoSession> => {
     const port = ++lastPort
     const { self } = await statusOf(to)
     const address = nodeOf(await statusOf(from), self.id)?.address
@@ -127,8 +127,8 @@ describe('machines behind NAT routers', { timeout: 4 * PATIENCE_MS }, () => {
     await untilSeen([from, to], 'they talk', async () => (await count()) > 0)
     return { count }
   }
-  const goesOn = async (talk: Talk, what: string): Promise<void> => {
-    const before = await talk.count()
-    await untilSeen(cluster.lab.hosts, what, async () => (await talk.count()) > before + 20)
+  const expectProgress = async (session: EchoSession, what: string): Promise<void> => {
+    const before = await session.count()
+    await untilSeen(cluster.lab.hosts, what, async () => (await session.count()) > before + 20)
   }
 })

@@ -30,7 +30,7 @@ interface Panel {
 const { panels } = JSON.parse(readFileSync(join(CONFIG, 'board.json'), 'utf8')) as { panels: Panel[] }
 
 /** A daemon with every kind of problem, so that every metric is present. */
-class Unwell extends FakeDaemon {
+class UnhealthyDaemon extends FakeDaemon {
   override metrics(): Promise<string> {
     const traffic = this.status().nodes.map(({ id }) => ({
       id: nodeId(id),
@@ -64,7 +64,7 @@ describe('a real Prometheus', () => {
   beforeAll(async () => {
     const port = await freePort()
     const page = startDashboardServer({
-      view: new Unwell(busyStatus()),
+      view: new UnhealthyDaemon(busyStatus()),
       port,
       listen: ['127.0.0.1'],
       log: () => undefined,
@@ -103,7 +103,7 @@ describe('a real Prometheus', () => {
   })
 
   it('accepts the metrics in `promtool check metrics`', async () => {
-    const metrics = await new Unwell(busyStatus()).metrics()
+    const metrics = await new UnhealthyDaemon(busyStatus()).metrics()
     const { exitCode, stdout, stderr } = await execa('promtool', ['check', 'metrics'], {
       input: metrics,
       reject: false,

@@ -121,11 +121,11 @@ it('a tag in a real registry is resolved for each architecture and converted int
   const options = { directory: place('resolve'), registries: new Map([[host, access]]), env: {}, signal }
   const { images, digest } = await resolveContainer(reference(), options)
   expect(images.map(({ architecture }) => architecture)).toEqual(['amd64', 'arm64'])
-  const said = skopeo(
+  const output = skopeo(
     ...['inspect', '--raw', '--creds', 'robot:sesame', '--cert-dir', place('trusted')],
     `docker://${host}/os/test:v1`,
   )
-  expect(createHash('sha256').update(said).digest('hex')).toBe(digest)
+  expect(createHash('sha256').update(output).digest('hex')).toBe(digest)
   expect(await prepared(`oci:${host}/os/test:v1`)).toMatchObject({ version: 'v1.2-container' })
 })
 

@@ -20,7 +20,7 @@ const done = async (ran: Promise<ExecResult>): Promise<string> => {
   return stdout.trim()
 }
 const newKey = (name: string): Promise<string> => done(type('operator', 'new', join(directory, name)))
-const meet = (name: string, key: string, more: string[]): Promise<ExecResult> =>
+const addContext = (name: string, key: string, more: string[]): Promise<ExecResult> =>
   type(
     'context',
     'add',
@@ -54,18 +54,18 @@ it('remote access works through the life of an operator key, from creation to re
 }, async () => {
   const [first, second] = members
   if (first === undefined || second === undefined) throw new Error('there are three')
-  const [boss, guest] = [await newKey('boss.pem'), await newKey('guest.pem')]
+  const [operator, guest] = [await newKey('boss.pem'), await newKey('guest.pem')]
 
-  const stranger = await meet('shop', 'boss.pem', ['--yes'])
+  const stranger = await addContext('shop', 'boss.pem', ['--yes'])
   expect([stranger.exitCode, stranger.stderr]).toEqual([
     1,
     expect.stringContaining('is not authorized for the cluster'),
   ])
 
-  await done(first.muster(['operator', 'add', boss, '--yes']))
+  await done(first.muster(['operator', 'add', operator, '--yes']))
   const ids = (await Promise.all(members.map((host) => host.status()))).map((status) => status?.self.id ?? '')
   await done(
-    meet(
+    addContext(
       'shop',
       'boss.pem',
       ids.flatMap((id) => ['--member', id]),
@@ -79,7 +79,7 @@ it('remote access works through the life of an operator key, from creation to re
   expect(await done(type('--cluster', 'shop', 'history'))).toContain(`…${guest.slice(-8)} added`)
   await done(type('--cluster', 'shop', 'support', join(directory, 'all.tar.gz')))
 
-  await done(meet('looks', 'guest.pem', ['--yes']))
+  await done(addContext('looks', 'guest.pem', ['--yes']))
   expect(await done(type('--cluster', 'looks', 'logs', second.name, '--lines', '3'))).not.toBe('')
   expect((await type('--cluster', 'looks', 'node', 'remove', second.name, '--yes')).exitCode).toBe(1)
 
@@ -89,7 +89,7 @@ it('remote access works through the life of an operator key, from creation to re
   )
   expect(await done(type('sites'))).toMatch(/shop .*2 of 3/)
 
-  await done(second.muster(['operator', 'remove', boss, '--yes']))
+  await done(second.muster(['operator', 'remove', operator, '--yes']))
   await untilSeen(members.slice(1), 'no member heeds the key any more', async () => {
     const { stderr } = await type('--cluster', 'shop', 'status')
     return stderr.includes('was removed') ? true : undefined

@@ -63,7 +63,7 @@ async function served(host: LabHost, argv: readonly string[]): Promise<string> {
   return lines.find((line) => line.includes(host.address)) ?? lines[0] ?? ''
 }
 
-const meetingPoint = async (): Promise<readonly string[]> => [
+const rendezvousServer = async (): Promise<readonly string[]> => [
   ...(await theProgram()).argv,
   'rendezvous',
   '--state',
@@ -72,7 +72,7 @@ const meetingPoint = async (): Promise<readonly string[]> => [
 const otherDht = process.env.MUSTER_GO_DHT
 if (otherDht === undefined) leaveOut('three machines meet at another program’s DHT', 'MUSTER_GO_DHT')
 const PLACES: Readonly<Record<string, () => Promise<readonly string[]>>> = {
-  'muster’s own meeting point': meetingPoint,
+  'muster’s own meeting point': rendezvousServer,
   ...(otherDht === undefined
     ? {}
     : { 'another program’s DHT': () => Promise.resolve([otherDht, '/ip4/0.0.0.0/tcp/4001']) }),
@@ -116,7 +116,7 @@ it('three sites behind NAT form one cluster through a rendezvous', {
   const cluster = await createCluster({ name: 'homes', hosts: 4, expect: 3, wires: sites })
   onTestFinished(() => cluster.lab.destroy(), PATIENCE_MS)
   const homes = [ONE, OTHER, SYMMETRIC].map(cluster.host)
-  const address = await served(cluster.host(POINT), await meetingPoint())
+  const address = await served(cluster.host(POINT), await rendezvousServer())
   const upArguments = cluster.upWith('homes', { discovery: { mdns: true, rendezvous: [address] } })
   await Promise.all(homes.map((host) => host.startDaemon({ upArguments })))
   genesisOf(await untilReady(homes))
@@ -143,7 +143,7 @@ it('two sites behind port-changing NATs connect directly using the ports that th
   const cluster = await createCluster({ name: 'ports', hosts: 3, expect: 2, wires: sites })
   onTestFinished(() => cluster.lab.destroy(), PATIENCE_MS)
   const homes = [ONE, OTHER].map(cluster.host)
-  const address = await served(cluster.host(POINT), await meetingPoint())
+  const address = await served(cluster.host(POINT), await rendezvousServer())
   const upArguments = cluster.upWith('ports', { discovery: { mdns: true, rendezvous: [address] } })
   await Promise.all(homes.map((host) => host.startDaemon({ upArguments })))
   await untilReady(homes)

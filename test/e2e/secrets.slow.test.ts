@@ -130,14 +130,14 @@ describe('secrets', () => {
     const [host] = lab.hosts
     if (host === undefined) throw new Error('the lab has three hosts')
     const config = '/run/lab/shared/muster.yaml'
-    for (const verb of [
+    for (const command of [
       ['status'],
       ['status', '--json'],
       ['history'],
       ['config', 'print', '--config', config],
     ]) {
-      const { stdout, stderr } = await host.muster(verb)
-      expectNothingIn(`muster ${verb.join(' ')}`, stdout + stderr)
+      const { stdout, stderr } = await host.muster(command)
+      expectNothingIn(`muster ${command.join(' ')}`, stdout + stderr)
     }
   })
 

@@ -1,13 +1,21 @@
 // @module-tag root
 import { describe, expect, it } from 'vitest'
 import { commonLeader, leaderHost } from '../../lab/machines/view.ts'
-import { expectFoundedOnce, expectServes, genesisOf, PATIENCE_MS, untilReady, untilView } from './cluster.ts'
+import {
+  expectBootstrappedOnce,
+  expectServes,
+  genesisOf,
+  PATIENCE_MS,
+  untilReady,
+  untilView,
+} from './cluster.ts'
 import { formedCluster } from './formed.ts'
 
 describe('a formed cluster', () => {
   const cluster = formedCluster()
 
-  it('has exactly one genesis and one datastore', () => expectFoundedOnce(cluster().hosts, cluster().formed))
+  it('has exactly one genesis and one datastore', () =>
+    expectBootstrappedOnce(cluster().hosts, cluster().formed))
 
   it('elects a new leader when the leader loses power, keeps serving, and readmits that machine', {
     timeout: 3 * PATIENCE_MS,
@@ -26,10 +34,10 @@ describe('a formed cluster', () => {
         leader !== null &&
         leader !== deadId &&
         [...seen.values()].every(({ cluster: { state }, nodes, problems }) => {
-          const silent = nodes.filter((node) => !node.alive).map((node) => node.id)
+          const unresponsive = nodes.filter((node) => !node.alive).map((node) => node.id)
           return (
             state === 'degraded' &&
-            silent.join() === deadId &&
+            unresponsive.join() === deadId &&
             problems.some((problem) => problem.code === `node.silent.${dead.name}`)
           )
         })

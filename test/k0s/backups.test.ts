@@ -24,36 +24,36 @@ import { itNeeds } from './tested-program.ts'
 const FILE = `${SHARED_PATH}/last.backup`
 
 describe('three controllers with k0s and a worker', () => {
-  let whole: K0sCluster
+  let k0sCluster: K0sCluster
   let authority: string
   /** The mesh address of the machine that saved the backup. */
   let address: string | null
 
   beforeAll(async () => {
-    whole = await createK0sCluster({ name: 'k0s-backups', hosts: 4 })
-    await startAll(whole.hosts)
+    k0sCluster = await createK0sCluster({ name: 'k0s-backups', hosts: 4 })
+    await startAll(k0sCluster.hosts)
   })
-  afterAll(() => whole.cluster.lab.destroy())
+  afterAll(() => k0sCluster.cluster.lab.destroy())
 
   const authorityOf = async (host: LabHost): Promise<string> =>
     (await host.exec(['sha256sum', '/var/lib/k0s/pki/ca.crt'])).stdout
 
   /** Restores the backup on a controller whose address differs from that of the controller that saved it. */
   async function restore(backup: string): Promise<readonly LabHost[]> {
-    const { hosts } = whole
+    const { hosts } = k0sCluster
     const found = await Promise.all(
-      (await expectControllers(whole, 3)).map(async (host) => ({ host, status: await statusOf(host) })),
+      (await expectControllers(k0sCluster, 3)).map(async (host) => ({ host, status: await statusOf(host) })),
     )
     const by = found.find(({ status }) => status.self.address !== address)?.host
     if (by === undefined) throw new Error('there are three controllers')
     await runMuster(by, 'snapshot', 'restore', backup, '--yes', '--why', 'fire')
     const restored = async () => (await historyOf(by)).filter(({ cause }) => cause === 'restored').length
     await untilSeen(hosts, 'the datastore was restored', async () => (await restored()) > 0)
-    return expectControllers(whole, 3)
+    return expectControllers(k0sCluster, 3)
   }
 
   itNeeds([], 'restore a backup that another controller saved', async () => {
-    const [by] = await expectControllers(whole, 3)
+    const [by] = await expectControllers(k0sCluster, 3)
     if (by === undefined) throw new Error('there are three controllers')
     address = (await statusOf(by)).self.address
     authority = await authorityOf(by)
@@ -61,7 +61,7 @@ describe('three controllers with k0s and a worker', () => {
     await runMuster(by, 'snapshot', 'save', 'last')
     copyFileSync(
       join(by.place.stateDirectory, 'backups/last.backup'),
-      join(whole.cluster.lab.directory, 'shared/last.backup'),
+      join(k0sCluster.cluster.lab.directory, 'shared/last.backup'),
     )
     await createConfigMap(by, 'too-late')
     const after = await restore('last')
@@ -71,14 +71,15 @@ describe('three controllers with k0s and a worker', () => {
   })
 
   itNeeds([], 'restore that backup on new machines after the loss of all machines', async () => {
-    const { hosts, cluster } = whole
+    const { hosts, cluster } = k0sCluster
     await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
     for (const host of hosts) {
       cluster.lab.wipe(host)
       await cluster.lab.powerOn(host)
     }
     await startAll(hosts)
-    for (const host of await expectControllers(whole, 3)) expect(await authorityOf(host)).not.toBe(authority)
+    for (const host of await expectControllers(k0sCluster, 3))
+      expect(await authorityOf(host)).not.toBe(authority)
     const after = await restore(FILE)
     for (const host of after) expect(await authorityOf(host)).toBe(authority)
     await expectConfigMaps(after, 'kept')

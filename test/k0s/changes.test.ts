@@ -22,14 +22,14 @@ const OTHER = '--api-server-stop-timeout=15s'
 
 describe('four machines that fetch k0s', () => {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-k0s-'))
-  let whole: K0sCluster
+  let k0sCluster: K0sCluster
   let first: Release
   let next: Release
 
   const settings = (release: Release, ...more: string[]) => {
     const args = [...testedK0s.settings.args, ...more]
     return {
-      ...whole.settings,
+      ...k0sCluster.settings,
       bin: undefined,
       ...downloadSettings(release),
       ...(args.length > 0 ? { args } : {}),
@@ -37,9 +37,9 @@ describe('four machines that fetch k0s', () => {
   }
 
   beforeAll(async () => {
-    whole = await createK0sCluster({ name: 'k0s-life', hosts: 4 })
-    const { cluster, hosts } = whole
-    const here = { cluster, origin: whole.origin ?? (await OriginServer.start(cluster.lab)), scratch }
+    k0sCluster = await createK0sCluster({ name: 'k0s-life', hosts: 4 })
+    const { cluster, hosts } = k0sCluster
+    const here = { cluster, origin: k0sCluster.origin ?? (await OriginServer.start(cluster.lab)), scratch }
     first = await publishRelease({ program: K0S, given: testedK0s.binary, version: VERSION }, here)
     next = await publishRelease(
       { program: K0S, given: testedK0s.next ?? testedK0s.binary, version: NEXT_VERSION },
@@ -51,15 +51,15 @@ describe('four machines that fetch k0s', () => {
   })
   afterAll(async () => {
     rmSync(scratch, { recursive: true })
-    await whole.cluster.lab.destroy()
+    await k0sCluster.cluster.lab.destroy()
   })
 
   const controllersAre = (count: number, isSo?: (view: LabView) => boolean) =>
-    expectControllers(whole, count, isSo)
+    expectControllers(k0sCluster, count, isSo)
 
   itNeeds([], 'become three controllers and a worker, and initialise the datastore once', async () => {
     const [controller] = await controllersAre(3)
-    for (const host of whole.hosts) {
+    for (const host of k0sCluster.hosts) {
       const initialised = (await historyOf(host)).filter(({ cause }) => cause === 'initialised')
       expect(initialised).toHaveLength(1)
     }
@@ -78,7 +78,7 @@ describe('four machines that fetch k0s', () => {
       const writer = K3sWriter.start(by, 'life', servers, '/var/lib/k0s/pki/admin.conf')
       await writer.untilWritten(20)
       const since = new Date().toISOString()
-      const [, path = ''] = whole.cluster.upWith('next', { settings: settings(next, OTHER) })
+      const [, path = ''] = k0sCluster.cluster.upWith('next', { settings: settings(next, OTHER) })
       await runMuster(by, 'config', 'apply', path, '--yes', '--why', 'the next version')
       await controllersAre(3, (seen) =>
         [...seen.values()].every(
@@ -101,7 +101,7 @@ describe('four machines that fetch k0s', () => {
   itNeeds(['node'], 'promote a worker, and demote a controller', async () => {
     const controllers = await controllersAre(3)
     const [by, , last] = controllers
-    const worker = whole.hosts.find((host) => !controllers.includes(host))
+    const worker = k0sCluster.hosts.find((host) => !controllers.includes(host))
     if (worker === undefined || last === undefined)
       throw new Error('there are three controllers and a worker')
     // A worker is promoted only once it reports the newest plan.

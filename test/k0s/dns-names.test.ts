@@ -10,11 +10,11 @@ itNeeds(
   ['fake'],
   'muster adds the machine names to the k0s Corefile and keeps its other content',
   async (test) => {
-    const whole = await createK0sCluster({ name: 'k0s-names', hosts: 1 })
-    test.onTestFinished(() => whole.cluster.lab.destroy())
-    await startAll(whole.hosts)
-    await expectControllers(whole, 1)
-    const host = whole.cluster.host(1)
+    const k0sCluster = await createK0sCluster({ name: 'k0s-names', hosts: 1 })
+    test.onTestFinished(() => k0sCluster.cluster.lab.destroy())
+    await startAll(k0sCluster.hosts)
+    await expectControllers(k0sCluster, 1)
+    const host = k0sCluster.cluster.host(1)
     const read = async (): Promise<string> => (await callAs(host, ADMINS.k0s, 'GET', COREDNS)).text
     await untilSeen([host], 'its name', async () =>
       (await read()).includes(`10.86.0.1 ${host.name}.lab.muster`),

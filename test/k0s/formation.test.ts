@@ -32,8 +32,8 @@ describe('k0s controllers managed by muster', () => {
     for (const server of servers) server.apply('run', known(server, servers, more))
     for (const server of servers) await server.untilReady()
   }
-  const looks = <T>(what: string, look: () => Promise<T>): Promise<T> =>
-    until(what, look, { timeoutMs: PATIENCE_MS, describe: () => a.programLog() })
+  const waitFor = <T>(what: string, poll: () => Promise<T>): Promise<T> =>
+    until(what, poll, { timeoutMs: PATIENCE_MS, describe: () => a.programLog() })
 
   beforeAll(async () => {
     const machines = await createMachines('k0s-node', 4)
@@ -180,7 +180,7 @@ describe('k0s controllers managed by muster', () => {
     const prepare = { revision: 2, settings: a.order('run').settings }
     await runAll(servers, { ...rotated, revision: 2, prepare })
     const wanted = [bootstrapToken('server', secret, 1), bootstrapToken('agent', agentSecret, 1)]
-    await looks('the new tokens alone', async () => {
+    await waitFor('the new tokens alone', async () => {
       const names = await a.machine.names(SECRETS)
       const has = ({ id }: { readonly id: string }): boolean => names.includes(`bootstrap-token-${id}`)
       return wanted.every(has) && !Object.values(TOKENS).some(has)
@@ -197,7 +197,7 @@ describe('k0s controllers managed by muster', () => {
     await c.stop()
     const two = { revision: 3, prepare: { revision: 3, settings: a.order('run').settings } }
     for (const server of [a, b]) server.apply('run', known(server, [a, b], { ...two, gone: ['node-3'] }))
-    await looks('its node and its member are gone', async () => {
+    await waitFor('its node and its member are gone', async () => {
       const [nodes, members] = await Promise.all([
         a.machine.names('/api/v1/nodes'),
         a.machine.run('etcd', 'member-list'),

@@ -16,26 +16,26 @@ import { K0sMachine } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
 describe('four machines with k0s, three of them controllers', () => {
-  let whole: K0sCluster
+  let k0sCluster: K0sCluster
   let hosts: readonly LabHost[]
 
   beforeAll(async () => {
-    whole = await createK0sCluster({
+    k0sCluster = await createK0sCluster({
       name: 'k0s-loss',
       hosts: 4,
       more: { promote: 'any', replace_after: '15s' },
     })
-    hosts = whole.hosts
+    hosts = k0sCluster.hosts
     await startAll(hosts)
   })
-  afterAll(() => whole.cluster.lab.destroy())
+  afterAll(() => k0sCluster.cluster.lab.destroy())
 
-  const controllers = () => expectControllers({ ...whole, hosts }, 3)
+  const controllers = () => expectControllers({ ...k0sCluster, hosts }, 3)
 
   itNeeds([], 'keep their roles and data after a power cut of all machines', async () => {
     const before = await controllers()
     await createConfigMap(before[0], 'before-the-cut')
-    const { lab } = whole.cluster
+    const { lab } = k0sCluster.cluster
     await Promise.all(hosts.map((host) => lab.powerOff(host)))
     await Promise.all(hosts.map((host) => lab.powerOn(host)))
     await startAll(hosts)
@@ -47,7 +47,7 @@ describe('four machines with k0s, three of them controllers', () => {
   itNeeds([], 'replace a permanently lost controller', async () => {
     const [by, dead] = await controllers()
     if (dead === undefined) throw new Error('there are three controllers')
-    await whole.cluster.lab.powerOff(dead)
+    await k0sCluster.cluster.lab.powerOff(dead)
     hosts = hosts.filter((host) => host !== dead)
     const now = await controllers()
     expect(now).toContain(by)
@@ -58,12 +58,12 @@ describe('four machines with k0s, three of them controllers', () => {
     const [by, , last] = await controllers()
     const { stdout } = await runMuster(by, 'token', 'rotate', '--yes', '--json')
     const { token } = z.object({ token: z.string() }).parse(JSON.parse(stdout))
-    await expectControllers({ ...whole, hosts }, 3, (view) =>
+    await expectControllers({ ...k0sCluster, hosts }, 3, (view) =>
       [...view.values()].every(({ rollout }) => rollout?.state === 'done'),
     )
-    const newcomer = await whole.cluster.lab.addHost()
-    const { settings } = whole
-    const upArguments = whole.cluster.upWith('newcomer', {
+    const newcomer = await k0sCluster.cluster.lab.addHost()
+    const { settings } = k0sCluster
+    const upArguments = k0sCluster.cluster.upWith('newcomer', {
       token,
       settings,
       more: { promote: 'any', replace_after: '15s' },
@@ -83,7 +83,7 @@ describe('four machines with k0s, three of them controllers', () => {
     await untilSeen(
       hosts,
       'its k0s has ended',
-      async () => (await new K0sMachine(whole.cluster.lab, last).pids()).length === 0,
+      async () => (await new K0sMachine(k0sCluster.cluster.lab, last).pids()).length === 0,
     )
   })
 })

@@ -11,13 +11,13 @@ import { itNeeds } from './tested-program.ts'
 
 describe('three controllers with k0s, two of which are lost', () => {
   itNeeds([], 'are recovered on the remaining controller', async ({ onTestFinished }) => {
-    const whole = await createK0sCluster({ name: 'k0s-recover', hosts: 3, more: { promote: 'any' } })
-    const { lab } = whole.cluster
+    const k0sCluster = await createK0sCluster({ name: 'k0s-recover', hosts: 3, more: { promote: 'any' } })
+    const { lab } = k0sCluster.cluster
     onTestFinished(() => lab.destroy())
-    const [left, ...lost] = whole.hosts
+    const [left, ...lost] = k0sCluster.hosts
     if (left === undefined) throw new Error('there are three machines')
-    await startAll(whole.hosts)
-    await expectControllers(whole, 3)
+    await startAll(k0sCluster.hosts)
+    await expectControllers(k0sCluster, 3)
     await createConfigMap(left, 'kept')
 
     await Promise.all(lost.map((host) => lab.powerOff(host)))
@@ -30,7 +30,7 @@ describe('three controllers with k0s, two of which are lost', () => {
     await untilSeen([left], 'a copy is made', () => logged(left, 'datastore.kept').length > 0)
     await left.kill9()
     await left.startDaemon()
-    await expectConfigMaps(await expectControllers({ ...whole, hosts: [left] }, 1), 'kept')
+    await expectConfigMaps(await expectControllers({ ...k0sCluster, hosts: [left] }, 1), 'kept')
     const causes = (await historyOf(left)).map(({ cause }) => cause)
     expect(causes).toEqual(expect.arrayContaining(['recovered', 'restored']))
 
@@ -39,6 +39,6 @@ describe('three controllers with k0s, two of which are lost', () => {
       await lab.powerOn(host)
     }
     await startAll(lost)
-    await expectConfigMaps(await expectControllers(whole, 3), 'kept')
+    await expectConfigMaps(await expectControllers(k0sCluster, 3), 'kept')
   })
 })

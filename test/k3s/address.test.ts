@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { describe, expect } from 'vitest'
 import { OriginServer } from '../../lab/machines/origin.ts'
-import { type Answers, Asker } from '../../lab/machines/polling-client.ts'
+import { type Answers, PollingClient } from '../../lab/machines/polling-client.ts'
 import { until } from '../../lab/machines/until.ts'
 import { SLOTS_SETTINGS, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
@@ -35,7 +35,7 @@ describe('three servers with a shared address', () => {
       for (const host of hosts) await machines.start(host)
       await serversOf(cluster, hosts)
       const client = await lab.addHost()
-      await using asker = new Asker(URL, (argv) => client.place.inside(argv))
+      await using poller = new PollingClient(URL, (argv) => client.place.inside(argv))
       /** Returns the servers' log lines about the address, and the client's failed requests. */
       const diagnostics = (): string => {
         const lines = hosts.flatMap((host) =>
@@ -45,23 +45,23 @@ describe('three servers with a shared address', () => {
             .filter((line) => /"(address|act|daemon)\./.test(line))
             .map((line) => `${line.slice(22, 45)} ${host.name} ${line.slice(48, 240)}`),
         )
-        return [...lines, ...asker.failures].sort().join('\n')
+        return [...lines, ...poller.failures].sort().join('\n')
       }
       const answered = (): Promise<unknown> =>
-        until('the address answers', () => asker.answeredLately >= STEADY, { timeoutMs: PATIENCE_MS })
-      const tell = (what: string, { asked, failed, longestGapMs }: Answers): void =>
+        until('the address answers', () => poller.consecutiveSuccesses >= STEADY, { timeoutMs: PATIENCE_MS })
+      const printResult = (what: string, { asked, failed, longestGapMs }: Answers): void =>
         console.log(`${what}: ${failed} of ${asked} requests failed, ${longestGapMs} ms without an answer`)
 
       await answered()
       const named = [...(await viewOf(hosts)).values()][0]?.cluster.address?.holder
       const holder = hosts.find(({ name }) => name === named)
       if (holder === undefined) throw new Error(`${named} is none of the servers`)
-      asker.begin()
+      poller.begin()
       await machines.cutPower(holder)
-      await until('a request fails', () => asker.answers.failed > 0)
+      await until('a request fails', () => poller.answers.failed > 0)
       await answered()
-      tell('power cut', asker.answers)
-      expect(asker.answers.longestGapMs, diagnostics()).toBeLessThan(30_000)
+      printResult('power cut', poller.answers)
+      expect(poller.answers.longestGapMs, diagnostics()).toBeLessThan(30_000)
       await machines.restorePower(holder)
       const [server = expect.fail('there is no server')] = await serversOf(cluster, hosts)
       for (const { name } of hosts) await createPod(server, name, 'ReplicaSet', { name: `web-${name}` })
@@ -69,7 +69,7 @@ describe('three servers with a shared address', () => {
       const image = make('v2')
       const origin = await OriginServer.start(lab)
       const { url } = await origin.publish(image.path, 'v2.img')
-      asker.begin()
+      poller.begin()
       const words = ['upgrade', `${url}@sha256:${image.digest}`, '--named', 'v2', '--yes']
       const ordered = await server.host.muster(words, { timeoutMs: PATIENCE_MS })
       expect(ordered.exitCode, ordered.stderr).toBe(0)
@@ -86,12 +86,12 @@ describe('three servers with a shared address', () => {
         },
       )
       expect(state).toBe('done')
-      tell('upgrade of all three', asker.answers)
+      printResult('upgrade of all three', poller.answers)
       expect(hosts.map((host) => machines.running(host))).toEqual(hosts.map(() => 'v2'))
       // Each machine was drained before its reboot.
       expect(JSON.parse((await server.call('GET', '/api/v1/namespaces/default/pods')).text).items).toEqual([])
-      expect(asker.answers.failed / asker.answers.asked).toBeLessThan(0.1)
-      expect(asker.answers.longestGapMs, diagnostics()).toBeLessThan(30_000)
+      expect(poller.answers.failed / poller.answers.asked).toBeLessThan(0.1)
+      expect(poller.answers.longestGapMs, diagnostics()).toBeLessThan(30_000)
     },
   )
 })

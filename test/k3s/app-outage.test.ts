@@ -33,7 +33,7 @@ describeNeeds(['node'], 'an app whose volume is on the leader', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  const told = (): string[] => {
+  const reported = (): string[] => {
     const path = join(cluster.host(4).place.stateDirectory, '../told')
     const lines = existsSync(path) ? readFileSync(path, 'utf8').trimEnd().split('\n') : []
     return lines
@@ -75,7 +75,7 @@ describeNeeds(['node'], 'an app whose volume is on the leader', () => {
     const why = `its volume is on ${leader.name}, which is unreachable; if it is lost, use \`muster volume restore\``
     await expect.poll(status, soon).toContain(`not up default/till, 0 of 1: ${why}`)
     const down = `app.down: default/till is down: ${why}`
-    await expect.poll(told, soon).toEqual([down])
+    await expect.poll(reported, soon).toEqual([down])
 
     await cluster.lab.powerOn(leader)
     await leader.startDaemon()
@@ -85,9 +85,9 @@ describeNeeds(['node'], 'an app whose volume is on the leader', () => {
       await callApi(other, 'PATCH', `/api/v1/namespaces/default/pods/${metadata.name}/status`, {
         body: { status: ready },
       })
-    await expect.poll(told, soon).toEqual([down, 'app.up: default/till is up again'])
+    await expect.poll(reported, soon).toEqual([down, 'app.up: default/till is up again'])
     const recorded = async () => (await leader.muster(['events', '--json'])).stdout
     await expect.poll(recorded, soon).toContain('"app.up"')
-    expect(told()).toHaveLength(2)
+    expect(reported()).toHaveLength(2)
   })
 })

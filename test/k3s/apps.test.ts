@@ -131,11 +131,13 @@ it('every machine warns if a new app reuses the name of an app whose objects sti
   expect(removed.exitCode, removed.stderr).toBe(0)
   for (const member of apps.members) {
     await addContext(member.name, member)
-    const said = async () => {
+    const output = async () => {
       const words = ['--cluster', member.name, 'app', 'apply', '-', '--name', 'kept', '--dry-run']
       const { stdout, stderr } = await type(words, map('other'))
       return stdout + stderr
     }
-    await expect.poll(said, { timeout: PATIENCE_MS, interval: 1_000 }).toContain('an earlier app named kept')
+    await expect
+      .poll(output, { timeout: PATIENCE_MS, interval: 1_000 })
+      .toContain('an earlier app named kept')
   }
 })

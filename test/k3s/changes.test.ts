@@ -28,7 +28,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
   let next: Release
 
   /** Returns a configuration with this release and additional server arguments. */
-  const told = (release: Release, ...args: string[]) => ({
+  const configWith = (release: Release, ...args: string[]) => ({
     settings: settings({ ...downloadSettings(release), args, bin: undefined }),
   })
 
@@ -37,7 +37,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     problems.filter(({ severity, code }) => severity === 'error' && /^(k3s|datastore)\./.test(code))
 
   /** Runs `muster config apply` on this server. */
-  async function apply(server: K3sMachine, name: string, file: ReturnType<typeof told>): Promise<void> {
+  async function apply(server: K3sMachine, name: string, file: ReturnType<typeof configWith>): Promise<void> {
     const [, path = ''] = cluster.upWith(name, file)
     const { exitCode, stderr } = await server.host.muster(['config', 'apply', path, '--yes', '--why', name])
     expect(exitCode, stderr).toBe(0)
@@ -72,7 +72,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
       here,
     )
     // The configuration of all machines.
-    cluster.upWith('muster', told(first))
+    cluster.upWith('muster', configWith(first))
     await startAll(hosts)
     servers = await expectOneCluster(cluster, hosts, 3)
   })
@@ -160,7 +160,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     })
     const sent = origin.sent()
     const wrong = { ...next, file: { ...next.file, checksum: '0'.repeat(64) } }
-    await apply(server(0), 'wrong-checksum', told(wrong))
+    await apply(server(0), 'wrong-checksum', configWith(wrong))
     const view = await untilView(
       hosts,
       'every machine reports an error',
@@ -182,13 +182,13 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     // The wrong file was sent once, not to every machine.
     const logs = hosts.map((host) => [host.name, ...(host.log().match(/^.*"content\..*$/gm) ?? [])])
     expect(origin.sent() - sent, logs.flat().join('\n')).toBeLessThan(1.5 * statSync(next.path).size)
-    await apply(server(0), 'first-again', told(first))
+    await apply(server(0), 'first-again', configWith(first))
     await untilRun(first)
     expect(await pids()).toEqual(before)
   })
 
   itNeeds([], 'lose no more than one server to a flag that k3s does not know', async () => {
-    await apply(server(0), 'unknown-flag', told(first, '--no-such-flag=1'))
+    await apply(server(0), 'unknown-flag', configWith(first, '--no-such-flag=1'))
     const view = await untilView(hosts, 'a machine reports the unknown flag', (seen) =>
       [...seen.values()].some((status) => errorsOf(status).some(({ code }) => code === 'k3s.unknown-flag')),
     )
@@ -203,7 +203,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     ])
     const untouched = servers.filter(({ host }) => host.name !== faulty[0]?.self.name)
     for (const each of untouched) await each.untilReady()
-    await apply(server(0), 'no-flag', told(first))
+    await apply(server(0), 'no-flag', configWith(first))
     await untilRun(first)
     await expectOneCluster(cluster, hosts, 3)
   })
@@ -220,7 +220,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
       )
       await writer.untilWritten(20)
       const since = new Date().toISOString()
-      await apply(server(0), 'next', told(next))
+      await apply(server(0), 'next', configWith(next))
       await untilRun(next)
       expectRollingStop(
         servers.map(({ host }) => host),
@@ -298,7 +298,7 @@ describe(`${COUNT} machines that fetch k3s`, () => {
       )
       await expectOneCluster(cluster, inside, 3)
       const newcomer = await cluster.lab.addHost()
-      const more = { ...told(testedK3s.has.includes('versions') ? next : first), token }
+      const more = { ...configWith(testedK3s.has.includes('versions') ? next : first), token }
       await newcomer.startDaemon({ upArguments: cluster.upWith('newcomer', more) })
       await expectOneCluster(cluster, [...inside, newcomer], 3)
     },

@@ -139,16 +139,16 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     })
     createInterface({ input: daemon.stdout }).on('line', (line) => {
       this.output += `${line}\n`
-      const told = JSON.parse(line) as {
+      const reported = JSON.parse(line) as {
         facts?: DistributionFacts
         event?: string
         workload?: WorkloadResult
         kubeconfig?: string
       }
-      if (told.facts !== undefined) this.facts = told.facts
-      if (told.event !== undefined) this.events.push(told.event)
-      if (told.workload !== undefined) this.#ended.shift()?.(told.workload)
-      if (told.kubeconfig !== undefined) this.#kubeconfigs.shift()?.(told.kubeconfig)
+      if (reported.facts !== undefined) this.facts = reported.facts
+      if (reported.event !== undefined) this.events.push(reported.event)
+      if (reported.workload !== undefined) this.#ended.shift()?.(reported.workload)
+      if (reported.kubeconfig !== undefined) this.#kubeconfigs.shift()?.(reported.kubeconfig)
     })
     return this
   }
@@ -188,11 +188,11 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
     const order = this.order(action, more)
     const asNumbers = (_key: string, value: unknown): unknown =>
       value instanceof Uint8Array ? [...value] : value
-    this.#tell(JSON.stringify(order, asNumbers))
+    this.#send(JSON.stringify(order, asNumbers))
   }
 
   /** Sends a line to the daemon. Throws if no daemon runs, because the caller would wait forever. */
-  #tell(line: string): void {
+  #send(line: string): void {
     if (this.#daemon === null) throw new Error(`${this.self.name} has no daemon`)
     this.#daemon.stdin?.write(`${line}\n`)
   }
@@ -201,7 +201,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
   changeWorkload(change: WorkloadResult['change']): Promise<WorkloadResult> {
     const { promise, resolve } = Promise.withResolvers<WorkloadResult>()
     this.#ended.push(resolve)
-    this.#tell(JSON.stringify({ workload: change }))
+    this.#send(JSON.stringify({ workload: change }))
     return promise
   }
 
@@ -209,7 +209,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
   kubeconfig(address: string): Promise<string> {
     const { promise, resolve } = Promise.withResolvers<string>()
     this.#kubeconfigs.push(resolve)
-    this.#tell(JSON.stringify({ kubeconfig: address }))
+    this.#send(JSON.stringify({ kubeconfig: address }))
     return promise
   }
 

@@ -16,7 +16,7 @@ import { itNeeds, testedK3s } from './tested-program.ts'
 
 const HOOKS_LOG = `${DISK_PATH}/hooks.log`
 const EIP = '10.77.0.200'
-const said = (when: string): string => `echo "${when} $MUSTER_ROLE $MUSTER_NODE" >>${HOOKS_LOG}`
+const hookCommand = (when: string): string => `echo "${when} $MUSTER_ROLE $MUSTER_NODE" >>${HOOKS_LOG}`
 
 describe('three machines with an external datastore', () => {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-elsewhere-'))
@@ -42,7 +42,7 @@ describe('three machines with an external datastore', () => {
     const file = await origin.publish(archive, 'airgap.tar')
     const more = {
       external_db: url,
-      hooks: { before: [said('before')], after: [said('after'), 'test -e /run/muster.sock'] },
+      hooks: { before: [hookCommand('before')], after: [hookCommand('after'), 'test -e /run/muster.sock'] },
       images: testedK3s.has.includes('node') ? [{ name: 'airgap.tar', ...file }] : [],
       kubevip: { eip: EIP },
     }

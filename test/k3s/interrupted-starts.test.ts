@@ -49,7 +49,7 @@ const ALL_STAGES = [...STAGES, 'voter'] as const
 type Stage = (typeof ALL_STAGES)[number]
 
 /** k3s stops once at each of these stages, so that the test can cut the power there. */
-class Standstills {
+class StageHangs {
   readonly #cluster: Cluster
   readonly #seen = new Map<LabHost, Stage[]>()
 
@@ -57,16 +57,16 @@ class Standstills {
     this.#cluster = cluster
   }
 
-  static async of(cluster: Cluster, stages: readonly Stage[]): Promise<Standstills> {
+  static async of(cluster: Cluster, stages: readonly Stage[]): Promise<StageHangs> {
     const orders = Object.fromEntries(stages.map((stage) => [stage, { do: 'hang', times: 1 }]))
     for (const host of cluster.lab.hosts) await machineOf(cluster, host).injectFailures({ stages: orders })
-    return new Standstills(cluster)
+    return new StageHangs(cluster)
   }
 
   /** Waits until a machine hangs at a stage that it has not reached before. */
   async next(): Promise<{ readonly host: LabHost; readonly stage: Stage }> {
     const { hosts } = this.#cluster.lab
-    const look = (): { host: LabHost; stage: Stage } | null => {
+    const poll = (): { host: LabHost; stage: Stage } | null => {
       for (const host of hosts) {
         const before = this.#seen.get(host) ?? []
         // A power cut loses the end of the log, but the fake syncs this count before it logs.
@@ -79,7 +79,7 @@ class Standstills {
       return null
     }
     const describe = (): string => hosts.map((host) => `\n--- ${host.name}\n${this.#logOf(host)}`).join('')
-    return until('k3s hangs on a machine', look, { timeoutMs: PATIENCE_MS, everyMs: 50, describe })
+    return until('k3s hangs on a machine', poll, { timeoutMs: PATIENCE_MS, everyMs: 50, describe })
   }
 
   async end(): Promise<void> {
@@ -100,13 +100,13 @@ itNeeds(
   async (test) => {
     const cluster = await make(test, { name: 'k3s-blank-log', hosts: 1 })
     const { lab } = cluster
-    const standstills = await Standstills.of(cluster, ['voter'])
+    const hangs = await StageHangs.of(cluster, ['voter'])
     await startAll(lab.hosts)
-    const { host } = await standstills.next()
+    const { host } = await hangs.next()
     await lab.powerOff(host)
     await lab.powerOn(host)
     blankLog(pathOn(host, ETCD))
-    await standstills.end()
+    await hangs.end()
     await host.startDaemon()
     await expectOneCluster(cluster, lab.hosts, 1)
     expect(logged(host, 'datastore.moved-aside')).toHaveLength(1)
@@ -161,7 +161,7 @@ describe('three machines', () => {
     async (test) => {
       const cluster = await make(test, { name: 'k3s-cuts', hosts: 3 })
       const { lab } = cluster
-      const standstills = await Standstills.of(cluster, STAGES)
+      const hangs = await StageHangs.of(cluster, STAGES)
       await startAll(lab.hosts)
       const cuts = new Map<LabHost, Stage[]>()
       const isThrough = (): boolean => {
@@ -171,11 +171,11 @@ describe('three machines', () => {
         return all.includes('start,etcd-started,api-ready') && joiners.length === lab.hosts.length - 1
       }
       while (!isThrough()) {
-        const { host, stage } = await standstills.next()
+        const { host, stage } = await hangs.next()
         await lab.powerOff(host)
         cuts.set(host, [...(cuts.get(host) ?? []), stage])
         await lab.powerOn(host)
-        if (isThrough()) await standstills.end()
+        if (isThrough()) await hangs.end()
         await host.startDaemon()
       }
       await expectOneCluster(cluster, lab.hosts, 3)
@@ -189,12 +189,12 @@ describe('three machines', () => {
       const more = { promote: 'any', replace_after: '5s' }
       const cluster = await make(test, { name: 'k3s-wiped', hosts: 3, more })
       const { lab } = cluster
-      const standstills = await Standstills.of(cluster, ['etcd-started'])
+      const hangs = await StageHangs.of(cluster, ['etcd-started'])
       await startAll(lab.hosts)
-      const { host: initialiser } = await standstills.next()
+      const { host: initialiser } = await hangs.next()
       const before = (await statusOf(initialiser)).self
       expect(before.role).toBe('server')
-      await standstills.end()
+      await hangs.end()
       await lab.powerOff(initialiser)
       lab.wipe(initialiser)
       await lab.powerOn(initialiser)

@@ -38,7 +38,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
     hosts.filter((host) => !without.includes(host))
 
   /** Waits until all the given machines report these problems. */
-  const untilSaid = (by: readonly LabHost[], ...codes: string[]) =>
+  const untilProblems = (by: readonly LabHost[], ...codes: string[]) =>
     untilView(
       by,
       codes.join(' and '),
@@ -65,7 +65,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
     const flapping = server(1)
     for (let time = 1; time <= 2; time++) {
       await cluster.lab.powerOff(flapping)
-      await untilSaid(others(flapping), `node.silent.${flapping.name}`)
+      await untilProblems(others(flapping), `node.silent.${flapping.name}`)
       await on(flapping)
       await untilView(
         hosts,
@@ -188,7 +188,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
       const kept = (host: LabHost): string => `${host.place.stateDirectory}.kept`
       for (const host of hosts) renameSync(host.place.stateDirectory, kept(host))
       await on(...hosts)
-      const view = await untilSaid(hosts, 'datastore.orphan', 'founding.datastore-found')
+      const view = await untilProblems(hosts, 'datastore.orphan', 'founding.datastore-found')
       for (const { cluster: seen, self, problems } of view.values()) {
         expect(seen.id).toBeNull()
         expect(self.role).toBe('pending')

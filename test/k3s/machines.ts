@@ -195,8 +195,8 @@ export class K3sMachine {
     return this.until('ready', () => this.isReady())
   }
 
-  until<T>(what: string, look: () => T | Promise<T>, options: UntilOptions = {}): Promise<unknown> {
-    return until(`${this.host.name}: ${what}`, look, {
+  until<T>(what: string, poll: () => T | Promise<T>, options: UntilOptions = {}): Promise<unknown> {
+    return until(`${this.host.name}: ${what}`, poll, {
       timeoutMs: PATIENCE_MS,
       everyMs: 200,
       describe: () => `\n${this.log().split('\n').slice(-25).join('\n')}`,

@@ -31,8 +31,8 @@ const shop = (version: number): string =>
 export const FIRST_DAY = { manifests: [{ name: 'shop', content: shop(1) }] }
 
 /** Polls only once per second, because each poll starts processes on the machines. */
-const slowly = <T>(what: string, look: () => Promise<T>) =>
-  until(what, look, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
+const slowly = <T>(what: string, poll: () => Promise<T>) =>
+  until(what, poll, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
 
 export function manifestChecks(of: () => ManifestCluster): void {
   const muster = async (host: LabHost, ...words: string[]): Promise<void> => {

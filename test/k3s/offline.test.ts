@@ -31,7 +31,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
   let next: Release
   let images: Published
 
-  const told = (release: Release) => ({
+  const configWith = (release: Release) => ({
     settings: settings({
       ...downloadSettings(release),
       images: [{ name: 'airgap.tar', ...images }],
@@ -65,7 +65,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
     const archive = join(scratch, 'airgap.tar')
     await writeAirgapArchive(archive)
     images = await origin.publish(archive, 'airgap.tar')
-    cluster.upWith('muster', told(first))
+    cluster.upWith('muster', configWith(first))
     await lab.cut(
       hosts,
       lab.hosts.filter((each) => !hosts.includes(each)),
@@ -110,7 +110,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
   )
 
   itNeeds(['versions'], 'upgrade k3s from a second bundle', async () => {
-    const [, config = ''] = cluster.upWith('next', told(next))
+    const [, config = ''] = cluster.upWith('next', configWith(next))
     const path = await carry('next.tar', config)
     const loaded = await load(host(2), path)
     expect(loaded.stdout, loaded.stderr).toContain(`To upgrade to k3s ${next.version}`)

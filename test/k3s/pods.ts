@@ -39,7 +39,7 @@ export interface PodTestSetup {
   readonly dnsAddress: string | null
 }
 
-export function itConnectsPods(ground: PodTestSetup): void {
+export function itConnectsPods(setup: PodTestSetup): void {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-pods-'))
   let cluster: Cluster
   let hosts: readonly LabHost[]
@@ -52,21 +52,21 @@ export function itConnectsPods(ground: PodTestSetup): void {
   }
 
   async function writeOwnImages(path: string, first: LabHost): Promise<void> {
-    const pause = await ground.pause(first)
+    const pause = await setup.pause(first)
     const busybox = {
       names: [BUSYBOX, ...(pause === null ? [] : [pause])],
       files: ['/usr/bin/busybox', ...(await withLibraries('/usr/bin/curl'))],
       command: ['/usr/bin/busybox', 'sleep', '2147483647'],
     }
     const names: ContainerImage[] =
-      ground.dnsAddress === null
+      setup.dnsAddress === null
         ? []
         : [{ names: [NAMES], files: await withLibraries(DNSMASQ), command: [DNSMASQ] }]
     await writeImages(path, [busybox, ...names])
   }
 
   beforeAll(async () => {
-    cluster = await ground.create()
+    cluster = await setup.create()
     hosts = [...cluster.lab.hosts]
     const [first] = hosts
     if (first === undefined) throw new Error('there are two machines')
@@ -74,27 +74,27 @@ export function itConnectsPods(ground: PodTestSetup): void {
     await writeOwnImages(own, first)
     const origin = await OriginServer.start(cluster.lab)
     const images = await Promise.all(
-      [...ground.bundles, own].map(async (path) => {
+      [...setup.bundles, own].map(async (path) => {
         const name = basename(path)
         return { name, ...(await origin.publish(path, name)) }
       }),
     )
-    const common = { settings: { ...ground.settings({ images }) } }
+    const common = { settings: { ...setup.settings({ images }) } }
     cluster.upWith('muster', common)
-    await (ground.start?.(cluster, common) ?? startAll(hosts))
+    await (setup.start?.(cluster, common) ?? startAll(hosts))
     const view = await untilView(hosts, 'all ready', (seen) => isReady(seen, hosts.length), PATIENCE_MS)
     const serving = hosts.find((host) => view.get(host.index)?.self.role === 'server')
     if (serving === undefined) throw new Error('there is no server')
     server = serving
-    pods = new Pods({ server, admin: ground.admin, kubectl: ground.kubectl, timeoutMs: PATIENCE_MS })
+    pods = new Pods({ server, admin: setup.admin, kubectl: setup.kubectl, timeoutMs: PATIENCE_MS })
     const web = 'hostname | tee /tmp/index.html; exec busybox httpd -f -p 80 -h /tmp'
     for (const { name } of hosts)
       await pods.run(`web-${name}`, 'web', name, {
         image: BUSYBOX,
         command: ['busybox', 'sh', '-c', `busybox ${web}`],
       })
-    await pods.serve('web', ground.webAddress, 80, 'TCP')
-    if (ground.dnsAddress !== null) await answerNames(serving.name, ground.dnsAddress)
+    await pods.serve('web', setup.webAddress, 80, 'TCP')
+    if (setup.dnsAddress !== null) await answerNames(serving.name, setup.dnsAddress)
   })
   afterAll(async () => {
     rmSync(scratch, { recursive: true })
@@ -102,7 +102,7 @@ export function itConnectsPods(ground: PodTestSetup): void {
   })
 
   async function answerNames(node: string, address: string): Promise<void> {
-    const answer = `--address=/web.default.svc.cluster.local/${ground.webAddress}`
+    const answer = `--address=/web.default.svc.cluster.local/${setup.webAddress}`
     const alone = ['--keep-in-foreground', '--user=root', '--no-resolv', '--no-hosts', '--pid-file']
     await pods.run('names', 'names', node, { image: NAMES, command: [DNSMASQ, ...alone, answer] })
     await pods.serve('names', address, 53, 'UDP')
@@ -111,7 +111,7 @@ export function itConnectsPods(ground: PodTestSetup): void {
   const webs = () => hosts.map(({ name }) => `web-${name}`)
 
   it('start from images in an archive', async () => {
-    for (const name of [...webs(), ...(ground.dnsAddress === null ? [] : ['names'])])
+    for (const name of [...webs(), ...(setup.dnsAddress === null ? [] : ['names'])])
       await pods.looks(`${name} runs`, () => pods.addressOf(name))
   })
 
@@ -136,7 +136,7 @@ export function itConnectsPods(ground: PodTestSetup): void {
 
   it('reach all endpoints of a Service by its cluster IP and DNS name', async () => {
     for (const from of webs()) {
-      for (const what of [ground.webAddress, 'web', 'web.default.svc.cluster.local']) {
+      for (const what of [setup.webAddress, 'web', 'web.default.svc.cluster.local']) {
         const answers = new Set<string>()
         await until(
           `${from} has an answer of both through ${what}`,

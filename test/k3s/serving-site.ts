@@ -63,8 +63,8 @@ export async function kubectl(line: string, input = ''): Promise<string> {
   return stdout
 }
 
-export const eventually = <T>(what: string, look: () => Promise<T>) =>
-  until(what, look, { timeoutMs: 600_000, everyMs: 2_000, describe: () => kubectl('get pods -A -o wide') })
+export const eventually = <T>(what: string, poll: () => Promise<T>) =>
+  until(what, poll, { timeoutMs: 600_000, everyMs: 2_000, describe: () => kubectl('get pods -A -o wide') })
 
 export async function untilServing(traefiks = 1): Promise<void> {
   requests = []

@@ -12,12 +12,12 @@ interface Asked {
 /** Waits for `count` etcd voters, and expects at most one learner at any time. */
 export async function expectOneByOne(machine: Asked, count: number, log: () => string): Promise<void> {
   const learners: number[] = []
-  const look = async (): Promise<boolean> => {
+  const poll = async (): Promise<boolean> => {
     const members = await machine.members()
     learners.push(members.filter(({ isLearner }) => isLearner).length)
     return members.length === count && learners.at(-1) === 0
   }
-  await until(`${count} voters`, look, { timeoutMs: PATIENCE_MS, everyMs: 200, describe: log })
+  await until(`${count} voters`, poll, { timeoutMs: PATIENCE_MS, everyMs: 200, describe: log })
   expect(Math.max(...learners)).toBeLessThanOrEqual(1)
 }
 

@@ -70,8 +70,8 @@ export function testedProgram(
     }
   const next = fileIn(env, `${name}_BIN_NEXT`)
   const nextMinor = fileIn(env, `${name}_BIN_NEXT_MINOR`)
-  const said = execFileSync(binary, [name === 'K3S' ? '--version' : 'version'], { encoding: 'utf8' })
-  const isOld = releasesWith('token-rotation', /v1\.\S+/.exec(said)?.[0] ?? null) !== null
+  const output = execFileSync(binary, [name === 'K3S' ? '--version' : 'version'], { encoding: 'utf8' })
+  const isOld = releasesWith('token-rotation', /v1\.\S+/.exec(output)?.[0] ?? null) !== null
   const more: Capability[] = [
     'real',
     ...(next === null ? [] : (['versions'] as const)),

@@ -78,11 +78,11 @@ export class UpgradeSite {
 
   /** Waits until the status of every machine meets the condition, and returns the result for the first. */
   until<T>(what: string, condition: (status: StatusDocument) => T) {
-    const look = async () => {
+    const poll = async () => {
       const results = [...(await viewOf(this.hosts)).values()].map(condition)
       return results.length === this.hosts.length && results.every(Boolean) && results[0]
     }
-    return until(what, look, {
+    return until(what, poll, {
       timeoutMs: TIMEOUT_MS,
       everyMs: 1_000,
       describe: () => this.muster('rollout', 'status'),

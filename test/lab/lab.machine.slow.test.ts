@@ -98,18 +98,18 @@ describe('a lab', () => {
     const file = `${DISK_PATH}/heard`
     const server = `require('net').createServer(s => s.pipe(require('fs').createWriteStream('${file}'))).listen(7000)`
     const client = `const s = require('net').connect(7000, '${two.address}'); setInterval(() => s.write('x'), 20)`
-    const heard = async (): Promise<number> =>
+    const received = async (): Promise<number> =>
       Number((await two.exec(['sh', '-c', `wc -c < ${file}`])).stdout || 0)
     two.spawn([process.execPath, '-e', server])
     await until('the server listens', async () => (await text(two, 'ss', '-ltn')).includes(':7000'))
     one.spawn([process.execPath, '-e', client])
-    await until('bytes arrive', async () => (await heard()) > 3)
+    await until('bytes arrive', async () => (await received()) > 3)
     await lab.cut([one], [two, three])
-    const before = await heard()
+    const before = await received()
     expect(await reaches(one, two)).toBe(false)
-    expect(await heard()).toBeLessThan(before + 3)
+    expect(await received()).toBeLessThan(before + 3)
     await lab.heal()
-    await until('bytes arrive again', async () => (await heard()) > before + 10)
+    await until('bytes arrive again', async () => (await received()) > before + 10)
   })
 
   it('supports one-way partitions', async () => {

@@ -16,7 +16,7 @@ const node = (id: string, path: StatusNode['path'], address: string | null): Sta
   os: { slot: null, version: null, digest: null },
 })
 
-const silent: StatusProblem = {
+const unresponsive: StatusProblem = {
   code: 'node.silent.vm',
   severity: 'warning',
   since: '2026-01-01T00:00:00Z',
@@ -52,11 +52,11 @@ const one = { name: 'node-1', index: 1 } as LabHost
 const two = { name: 'node-2', index: 2 } as LabHost
 
 /** Returns the narrator's lines for these polls, which are one second apart. */
-function told(...looks: readonly (readonly [LabHost, StatusDocument | null])[]): string[] {
+function narrate(...polls: readonly (readonly [LabHost, StatusDocument | null])[]): string[] {
   const stream = new PassThrough()
   const narrator = new Narrator(stream)
   const last = new Map<LabHost, StatusDocument | null>()
-  for (const [i, [host, after]] of looks.entries()) {
+  for (const [i, [host, after]] of polls.entries()) {
     narrator.tell({ host, before: last.get(host) ?? null, after, atMs: i * 1_000 })
     last.set(host, after)
   }
@@ -71,7 +71,7 @@ const quiet = [
 ] as const
 
 it('the demo narrator prints each change once, and uses lab host names for nodes with the same name', () => {
-  const lines = told(...quiet, [one, status('id-one')])
+  const lines = narrate(...quiet, [one, status('id-one')])
   expect(lines).toHaveLength(2)
   expect(lines[1]).toBe(
     '   1.00 s  node-1    is up as …id-one, finds node-2, holds genesis cccccccccccc, is server 10.0.0.1,' +
@@ -80,10 +80,17 @@ it('the demo narrator prints each change once, and uses lab host names for nodes
 })
 
 it('the demo narrator hides transient problems, and prints the start and end of lasting ones', () => {
-  const ill = status('id-one', { problems: [silent] })
-  expect(told(...quiet, [one, ill], [one, status('id-one')]).slice(2)).toEqual([])
+  const unhealthy = status('id-one', { problems: [unresponsive] })
+  expect(narrate(...quiet, [one, unhealthy], [one, status('id-one')]).slice(2)).toEqual([])
   expect(
-    told(...quiet, [one, ill], [one, ill], [one, ill], [one, ill], [one, status('id-one')]).slice(2),
+    narrate(
+      ...quiet,
+      [one, unhealthy],
+      [one, unhealthy],
+      [one, unhealthy],
+      [one, unhealthy],
+      [one, status('id-one')],
+    ).slice(2),
   ).toEqual([
     '   5.00 s  node-1    node.silent.vm: vm is silent',
     '   6.00 s  cluster   node.silent.vm is over',
@@ -92,7 +99,7 @@ it('the demo narrator hides transient problems, and prints the start and end of 
 
 it('the demo narrator prints a wait reason only once if several hosts share it', () => {
   const waits = (id: string) => status(id, { waitingFor: ['a third machine (since yesterday)'] })
-  const looks = Array.from(
+  const polls = Array.from(
     { length: 5 },
     () =>
       [
@@ -100,14 +107,14 @@ it('the demo narrator prints a wait reason only once if several hosts share it',
         [one, waits('id-one')],
       ] as const,
   ).flat()
-  expect(told(...looks).filter((line) => line.includes('waits'))).toEqual([
+  expect(narrate(...polls).filter((line) => line.includes('waits'))).toEqual([
     '   4.00 s  cluster   waits for a third machine',
   ])
 })
 
 it('the demo narrator reports that a host responds again, followed only by what changed', () => {
   const moved = status('id-one', { self: { ...status('id-one').self, stage: 'meshing' } })
-  expect(told(...quiet, [one, null], [one, moved]).slice(2)).toEqual([
+  expect(narrate(...quiet, [one, null], [one, moved]).slice(2)).toEqual([
     '   2.00 s  node-1    does not answer',
     '   3.00 s  node-1    answers again → meshing',
   ])

@@ -176,17 +176,17 @@ describe('the multi-site lab', () => {
   it('silently breaks connections when a router flushes its NAT table', async () => {
     const script = `const s = require('net').connect(7001, '${host(1).address}'); setInterval(() => s.write('x'), 20)`
     const count = `require('net').createServer(s => s.pipe(require('fs').createWriteStream('/run/heard'))).listen(7001)`
-    const heard = async (): Promise<number> =>
+    const received = async (): Promise<number> =>
       Number((await host(1).exec(['sh', '-c', 'wc -c < /run/heard'])).stdout || 0)
     host(1).spawn([process.execPath, '-e', count])
     await until('it listens', async () => (await host(1).exec(['ss', '-ltn'])).stdout.includes(':7001'))
     host(3).spawn([process.execPath, '-e', script])
-    await until('bytes arrive', async () => (await heard()) > 3)
+    await until('bytes arrive', async () => (await received()) > 3)
     await sites.forget(1)
-    const before = await heard()
+    const before = await received()
     // A working connection would have delivered more data by now.
     await ask(3)
-    expect(await heard()).toBe(before)
+    expect(await received()).toBe(before)
   })
 
   it('gives a site another public address', async () => {

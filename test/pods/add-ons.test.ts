@@ -44,8 +44,8 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
     outputOf(cluster.host(1).muster([...words, '--yes'], { timeoutMs: PATIENCE_MS }))
   const apply = (name: string, text: string) =>
     muster('app', 'apply', cluster.lab.share(`${name}.yaml`, text))
-  const eventually = <T>(what: string, look: () => Promise<T>) =>
-    until(what, look, {
+  const eventually = <T>(what: string, poll: () => Promise<T>) =>
+    until(what, poll, {
       timeoutMs: PATIENCE_MS,
       everyMs: 5_000,
       describe: () => kubectl('get pods -A -o wide'),

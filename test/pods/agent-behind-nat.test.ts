@@ -40,11 +40,11 @@ describeNeeds(['containerd'], 'pods of a server and of an agent behind NAT', () 
 
   it('do not get the agent’s private address as an external IP, because another LAN may use it', async () => {
     const [server, agent] = hosts
-    const told = await Promise.all(
+    const configs = await Promise.all(
       [server, agent].map(
         async (host) => (await host?.exec(['cat', '/etc/rancher/k3s/config.yaml']))?.stdout,
       ),
     )
-    expect(told.map((text) => text?.includes('node-external-ip'))).toEqual([true, false])
+    expect(configs.map((text) => text?.includes('node-external-ip'))).toEqual([true, false])
   })
 })

@@ -19,7 +19,7 @@ import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { hook, TILL_FILES, writeChart } from '../k3s/till-chart.ts'
 import { leaveOut } from '../left-out.ts'
 
-const NAME = 'a Helm chart with a volume, a generated password and a hook'
+const NAME = 'with the real k3s and Helm,'
 const HELM = fileIn(process.env, 'HELM_BIN') ?? ''
 const BACKUPS = `${DISK_PATH}/backups`
 const LICENCE = 'k7Qz-licence-of-the-shop'

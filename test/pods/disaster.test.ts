@@ -14,7 +14,7 @@ import { theProgram } from '../e2e/cluster.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
 import { leaveOut } from '../left-out.ts'
 
-const NAME = 'a cluster with an uploaded image, a Helm release and a volume'
+const NAME = 'disaster recovery with an uploaded image, a Helm release and a volume:'
 const programs = recoveryPrograms(process.env)
 
 if (programs === null) leaveOut(NAME, 'K3S_BIN, K3S_IMAGES, WEED_BIN and HELM_BIN')

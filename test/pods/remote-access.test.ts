@@ -16,7 +16,7 @@ import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
 import { leaveOut } from '../left-out.ts'
 
-const NAME = 'a site behind a symmetric NAT'
+const NAME = 'with remote access to a site behind a symmetric NAT,'
 const SERVERS = 3
 const HELM = fileIn(process.env, 'HELM_BIN')
 const SOON = { timeout: 60_000, interval: 200 }
@@ -56,25 +56,25 @@ function scenario(): void {
   const keys = { anna: '', reader: '' }
 
   /** Runs a script in the office, with the context and the kubeconfig of one person. */
-  const as = (person: string, script: string, timeoutMs = 120_000): Promise<ExecResult> =>
+  const as = (user: string, script: string, timeoutMs = 120_000): Promise<ExecResult> =>
     site.office.exec(['sh', '-ec', `cd; PATH=$HOME:${SHARED_PATH}:$PATH; ${script}`], {
       env: {
         ...site.env,
         HOME: DISK_PATH,
-        MUSTER_CLUSTER: person,
-        KUBECONFIG: `${DISK_PATH}/${person}.kubeconfig`,
+        MUSTER_CLUSTER: user,
+        KUBECONFIG: `${DISK_PATH}/${user}.kubeconfig`,
       },
       timeoutMs,
     })
 
   let sessions = 0
   /** Starts a long-running command, and waits until it prints `ready`. */
-  async function session(person: string, script: string, ready: string) {
+  async function session(user: string, script: string, ready: string) {
     const name = `session-${sessions++}`
     const file = join(cluster.lab.directory, `host-${site.office.index}/disk`, name)
     const output = (): string => (existsSync(file) ? readFileSync(file, 'utf8') : '')
     let endedAt = Number.POSITIVE_INFINITY
-    void as(person, `exec ${script} >${name} 2>&1`, 900_000).then(() => {
+    void as(user, `exec ${script} >${name} 2>&1`, 900_000).then(() => {
       endedAt = performance.now()
     })
     await expect.poll(output, SOON).toContain(ready)
@@ -101,20 +101,20 @@ function scenario(): void {
     const { self } = await statusOf(cluster.host(1))
     const kubectl = fileIn(process.env, 'KUBECTL_BIN') ?? testedK3s.binary
     await succeeds(as('shop', `ln -s ${kubectl} kubectl; ln -s ${HELM} helm`))
-    for (const person of ['anna', 'reader'] as const) {
-      keys[person] = await succeeds(as('shop', `muster operator new ${person}.pem`))
+    for (const user of ['anna', 'reader'] as const) {
+      keys[user] = await succeeds(as('shop', `muster operator new ${user}.pem`))
       await succeeds(
-        as('shop', `muster operator add ${keys[person]} --yes ${person === 'reader' ? '--read-only' : ''}`),
+        as('shop', `muster operator add ${keys[user]} --yes ${user === 'reader' ? '--read-only' : ''}`),
       )
       await succeeds(
         as(
           'shop',
-          `muster context add ${person} --rendezvous ${RENDEZVOUS} --member ${self.id} --key ${person}.pem`,
+          `muster context add ${user} --rendezvous ${RENDEZVOUS} --member ${self.id} --key ${user}.pem`,
         ),
       )
     }
-    for (const person of ['shop', 'anna', 'reader'])
-      await succeeds(as(person, 'muster kubeconfig --exec >$KUBECONFIG'))
+    for (const user of ['shop', 'anna', 'reader'])
+      await succeeds(as(user, 'muster kubeconfig --exec >$KUBECONFIG'))
   })
   afterAll(() => cluster?.lab.destroy())
 

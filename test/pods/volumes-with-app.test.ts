@@ -95,8 +95,8 @@ const BOOKS = {
 }
 const APPS = [TILL, BOOKS]
 
-const soundRows = (said: string): number =>
-  Number(/^(?:ok 1 |t\|)([1-9]\d*)$/.exec(said)?.[1] ?? expect.fail(said))
+const soundRows = (output: string): number =>
+  Number(/^(?:ok 1 |t\|)([1-9]\d*)$/.exec(output)?.[1] ?? expect.fail(output))
 
 const NAME = 'databases on local volumes'
 if (WEED === null) leaveOut(NAME, 'WEED_BIN')

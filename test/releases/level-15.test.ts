@@ -16,7 +16,7 @@ async function typed(host: LabHost, ...words: string[]): Promise<string> {
   return stdout
 }
 
-const untilTold = (host: LabHost, text: RegExp) =>
+const untilReported = (host: LabHost, text: RegExp) =>
   host.untilStatus(
     `the status reports ${text}`,
     ({ problems }) => problems.some(({ message, hint }) => text.test(`${message}: ${hint}`)),
@@ -87,12 +87,12 @@ it('a 0.2.0 cluster gets a rolling update and format level 16, and then safely r
   expect(fallen.exitCode).not.toBe(0)
   expect(fallen.stderr).toContain('start the newer muster')
   expect(stored()).toEqual(left)
-  await untilTold(server, /is unreachable.*too old for format level 16: boot its newer system/)
+  await untilReported(server, /is unreachable.*too old for format level 16: boot its newer system/)
   await update(agent)
 
   await late.startDaemon()
-  await untilTold(server, /muster on node-3 is too old for this cluster’s format level 16/)
-  await untilTold(late, /the cluster has format level 16/)
+  await untilReported(server, /muster on node-3 is too old for this cluster’s format level 16/)
+  await untilReported(late, /the cluster has format level 16/)
   expect(await statusOf(late)).toMatchObject({ cluster: { id: genesis }, self: { role: 'pending' } })
   hosts.push(late)
   await update(late)

@@ -1,10 +1,10 @@
 #!/bin/sh
-# The first process of an emulated machine: its devices and its network.
+# The init process of an emulated machine. It sets up the devices and the network.
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 mount -t proc proc /proc
 mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
-# Each start of a program is at the same addresses, so that QEMU translates it once.
+# Disable address randomization, so that QEMU translates each program only once.
 echo 0 >/proc/sys/kernel/randomize_va_space
 modprobe overlay
 modprobe virtio_net

@@ -1,5 +1,5 @@
 #!/bin/sh
-# OpenRC as far as services of muster's meet it. `rc-service NAME start` reads the settings and the script, asks start_pre, and
+# A minimal fake of OpenRC. `rc-service NAME start` reads the settings and the script, runs start_pre, and
 # starts the command again whenever it ends, until `rc-service NAME stop`. `status` and `--exists` answer by exit codes.
 set -e
 case $1 in
@@ -14,7 +14,7 @@ status)
   ;;
 stop)
   [ -e "$running" ] || exit 0
-  # The loop first, which leads the group of all that it started.
+  # Stop the loop first. It is the process group leader.
   group=-$(cat "$running")
   kill -TERM "$group" 2>/dev/null || true
   while kill -0 "$group" 2>/dev/null; do sleep 1; done

@@ -1,3 +1,3 @@
 #!/bin/sh
-# As any service manager's: it returns, and a moment later the machine goes down.
+# Like a real `reboot`, this returns shortly before the machine goes down.
 { sleep 1; sync; busybox reboot -f; } >/dev/null 2>&1 </dev/null &

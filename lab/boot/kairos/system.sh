@@ -5,13 +5,13 @@
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 mount -t tmpfs tmp /tmp
 
-# What is written below these is gone after the next boot…
+# Changes in these directories are lost at the next boot.
 for at in etc var root; do
   layer=/run/overlay/$at
   mkdir -p $layer/upper $layer/work
   mount -t overlay -o lowerdir=/$at,upperdir=$layer/upper,workdir=$layer/work overlay /$at
 done
-# …but for some directories, which are on the persistent partition.
+# These subdirectories are on the persistent partition.
 for at in etc/init.d etc/rancher etc/runlevels var/lib/rancher var/log; do
   kept=/usr/local/.state/$(echo $at | tr / -).bind
   mkdir -p $kept /$at
@@ -21,7 +21,7 @@ done
 mkdir -p /run/cos /run/openrc
 touch /run/cos/active_mode
 
-# As logrotate does it: the log of this boot alone is shown below.
+# Rotate the log, so that only this boot's lines are shown.
 log=/var/log/muster.log
 [ ! -e $log ] || mv $log $log.1
 touch $log

@@ -60,7 +60,7 @@ function without(...dead: Actor[]) {
       noteDirectPaths(step(), facts)
       state.mesh = facts
     },
-    silentFor: ({ id }: Actor, ms: number) =>
+    failingRequests: ({ id }: Actor, ms: number) =>
       state.downtime.members.set(id, { since: millis(step().now - ms), seq: 0 }),
   }
 }
@@ -104,7 +104,7 @@ describe('an unreachable machine', () => {
 
   test('is left to Kubernetes’ own eviction after eight minutes', () => {
     const own = without(agent)
-    own.silentFor(agent, FAILOVER_END_MS - 25_000)
+    own.failingRequests(agent, FAILOVER_END_MS - 25_000)
     expect([own.after(24_000), own.after(2_000)]).toEqual([1, 0])
   })
 
@@ -178,7 +178,7 @@ describe('failover requires half of the machines to be reachable', () => {
 
   test('and ignores machines that have been down for a long time', () => {
     const own = without(...agents)
-    own.silentFor(agent, FAILOVER_FORGET_MS)
+    own.failingRequests(agent, FAILOVER_FORGET_MS)
     expect(own.after(21_000)).toBe(3)
   })
 

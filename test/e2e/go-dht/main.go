@@ -1,4 +1,4 @@
-// A DHT of another implementation than muster's, at which machines of a lab meet.
+// A go-libp2p DHT server, through which lab machines discover each other.
 //
 //	go-dht /ip4/0.0.0.0/tcp/4001 [MULTIADDR…]
 //
@@ -32,7 +32,7 @@ func serve(ctx context.Context, listen string, others []string) error {
 	if err != nil {
 		return err
 	}
-	// As on a public server of IPFS: `auto` would wait until somebody says that this one can be reached.
+	// As on a public server of IPFS: `auto` would wait until a peer confirms that this node is reachable.
 	table, err := dht.New(node, dht.Mode(dht.ModeServer))
 	if err != nil {
 		return err

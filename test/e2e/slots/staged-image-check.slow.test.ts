@@ -54,7 +54,7 @@ function put(root: string, file: string, text: string): void {
 }
 
 /** @param here what is wrong with the running system */
-async function look(
+async function check(
   path: string,
   { tool = null as string | null, here = '', level = 15 } = {},
 ): Promise<string | null> {
@@ -81,11 +81,11 @@ async function look(
 
 it('an OS image with a working muster passes the check as a directory or file, and is not modified', async () => {
   const root = rootWith('[ "$*" = version ] && cat /proc/self/status >/written')
-  expect(await look(root)).toBeNull()
+  expect(await check(root)).toBeNull()
   const image = join(directory, 'image')
   execFileSync('mke2fs', ['-q', '-t', 'ext4', '-d', root, image, '12M'])
   const before = readFileSync(image)
-  expect(await look(image)).toBeNull()
+  expect(await check(image)).toBeNull()
   expect(log).toEqual([])
   expect(readFileSync(image).equals(before)).toBe(true)
 })
@@ -100,14 +100,14 @@ it.each<[string, string | null, boolean, RegExp]>([
     /does not start: .*\(no GLIBC_2.38\)/,
   ],
 ])('an OS image that %s is rejected with a hint', async (_, script, isStarted, why) => {
-  expect(await look(rootWith(script, isStarted))).toMatch(why)
+  expect(await check(rootWith(script, isStarted))).toMatch(why)
 })
 
 it('an OS image is rejected if its muster is too old for the cluster’s format level', async () => {
-  const saying = (json: string): string => rootWith(`[ "$1" != version ] || echo '${json}'`)
-  expect(await look(saying('{"version": "0.2.0"}'))).toBeNull()
-  expect(await look(saying('{"version": "0.2.0"}'), { level: 16 })).toMatch(/too old for .* level 16/)
-  expect(await look(saying('{"level": 16}'), { level: 16 })).toBeNull()
+  const printing = (json: string): string => rootWith(`[ "$1" != version ] || echo '${json}'`)
+  expect(await check(printing('{"version": "0.2.0"}'))).toBeNull()
+  expect(await check(printing('{"version": "0.2.0"}'), { level: 16 })).toMatch(/too old for .* level 16/)
+  expect(await check(printing('{"level": 16}'), { level: 16 })).toBeNull()
 })
 
 describe('an OS image whose service could point to the wrong muster path', () => {
@@ -116,33 +116,33 @@ describe('an OS image whose service could point to the wrong muster path', () =>
   it('is rejected under systemd, unless a drop-in corrects the path', async () => {
     const root = rootWith('true')
     put(root, 'usr/lib/systemd/system/muster.service', `[Service]\n${before}`)
-    expect(await look(root)).toMatch(/starts \/usr\/local\/bin\/muster, which does not exist there/)
+    expect(await check(root)).toMatch(/starts \/usr\/local\/bin\/muster, which does not exist there/)
     put(
       root,
       'etc/systemd/system/muster.service.d/own.conf',
       `[Service]\nExecStart=\nExecStart=/${MUSTER} up\n`,
     )
-    expect(await look(root)).toBeNull()
+    expect(await check(root)).toBeNull()
   })
 
   it('is rejected under OpenRC, unless a setting corrects the path', async () => {
     const root = rootWith('true', false)
     put(root, 'etc/runlevels/default/muster', '')
     put(root, 'etc/init.d/muster', `command="\${MUSTER_COMMAND:-/usr/local/bin/muster}"\n`)
-    expect(await look(root)).toMatch(/starts \/usr\/local\/bin\/muster, which does not exist there/)
+    expect(await check(root)).toMatch(/starts \/usr\/local\/bin\/muster, which does not exist there/)
     put(root, 'etc/conf.d/muster', `MUSTER_COMMAND=/${MUSTER}\n`)
-    expect(await look(root)).toBeNull()
+    expect(await check(root)).toBeNull()
   })
 
   it('passes with the service files that muster currently ships', async () => {
     const root = rootWith('true')
     put(root, 'usr/lib/systemd/system/muster.service', readFileSync('config/muster.service', 'utf8'))
     symlinkSync('/bin/env', join(root, 'usr/bin/env'))
-    expect(await look(root)).toBeNull()
+    expect(await check(root)).toBeNull()
     rmSync(join(root, WANTED))
     put(root, 'etc/runlevels/default/muster', '')
     put(root, 'etc/init.d/muster', readFileSync('config/muster.initd', 'utf8'))
-    expect(await look(root)).toBeNull()
+    expect(await check(root)).toBeNull()
   })
 })
 
@@ -151,34 +151,34 @@ const finds = (fault: Readonly<Record<'key' | 'message' | 'hint', string>>): str
   `[ "$1" = version ] || { echo '${JSON.stringify({ faults: [fault] }, null, 2)}'; exit 2; }`
 
 it('an OS image is rejected if its muster finds an unknown configuration key, but not for other configuration errors', async () => {
-  const why = await look(rootWith(finds({ key: 'muster.remote', message: 'unknown key', hint: 'x' })))
+  const why = await check(rootWith(finds({ key: 'muster.remote', message: 'unknown key', hint: 'x' })))
   expect(why).toMatch(/older, and exits because it does not know `muster.remote`/)
-  expect(await look(rootWith(finds({ key: 'muster.ca', message: 'is not there', hint: 'x' })))).toBeNull()
+  expect(await check(rootWith(finds({ key: 'muster.ca', message: 'is not there', hint: 'x' })))).toBeNull()
 })
 
 it('a Kairos image is rejected if its own provider would act on the configuration', async () => {
   const fault = { key: 'p2p', ...otherProviderProblem('system/providers/agent-provider-kairos') }
-  expect(await look(rootWith(finds(fault)))).toMatch(/agent-provider-kairos.*use a \*core\* image/)
+  expect(await check(rootWith(finds(fault)))).toMatch(/agent-provider-kairos.*use a \*core\* image/)
   expect(
-    await look(rootWith(finds(fault)), { here: `config ${JSON.stringify({ faults: [fault] })}\n` }),
+    await check(rootWith(finds(fault)), { here: `config ${JSON.stringify({ faults: [fault] })}\n` }),
   ).toBeNull()
 })
 
 it('an OS image is rejected if it lacks the update tool that muster needs to confirm it', async () => {
   const root = rootWith('true')
-  expect(await look(root, { tool: 'rpm-ostree' })).toMatch(/it has no rpm-ostree/)
-  expect(await look(root, { tool: 'cat' })).toBeNull()
+  expect(await check(root, { tool: 'rpm-ostree' })).toMatch(/it has no rpm-ostree/)
+  expect(await check(root, { tool: 'cat' })).toBeNull()
 })
 
 it('a check that also fails on the running system does not reject the new image', async () => {
   const root = rootWith('exit 1', false)
-  expect(await look(root, { here: 'idle\n' })).toMatch(/does not start/)
-  expect(await look(root, { here: 'idle\nends\n' })).toBeNull()
+  expect(await check(root, { here: 'idle\n' })).toMatch(/does not start/)
+  expect(await check(root, { here: 'idle\nends\n' })).toBeNull()
 })
 
 it('an OS image that cannot be inspected is accepted, with a log message', async () => {
   const path = join(directory, 'packed')
   writeFileSync(path, 'no file system')
-  expect(await look(path)).toBeNull()
+  expect(await check(path)).toBeNull()
   expect(log).toHaveLength(1)
 })

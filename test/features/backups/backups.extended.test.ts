@@ -14,7 +14,7 @@ import { GENESIS, SECRETS, snapshotIn, temporary, token } from './fixtures.ts'
 
 const SELF = { id: nodeId('12D3KooWAlpha'), name: 'rack-1', alive: true }
 
-interface Ground {
+interface DemoEnvironment {
   readonly directory: string
   readonly backups: Backups
   /** The opened backups that the distribution has verified. */
@@ -32,7 +32,7 @@ function ground(
   kind: 'etcd' | 'k3s' = 'k3s',
   directory = temporary(),
   { isNew = false, isOwnDatastore = true, shop = 'the shop', id = GENESIS, images = [] as string[] } = {},
-): Ground {
+): DemoEnvironment {
   const snapshot = snapshotIn(directory)
   const checked: string[] = []
   const adopted: string[] = []

@@ -6,12 +6,12 @@ import { listBackups } from '../../../src/features/backups/list-backups.ts'
 import { backupIn, temporary } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
-interface Ground {
+interface DemoEnvironment {
   readonly place: BackupDestination
   spoil(name: string, offset?: number): void
 }
 
-function folder(): Ground {
+function folder(): DemoEnvironment {
   const directory = join(temporary(), 'usb')
   mkdirSync(directory)
   const spoil = (name: string, offset = 9_000): void => {
@@ -22,7 +22,7 @@ function folder(): Ground {
   return { place: new BackupFolder('usb', directory, false), spoil }
 }
 
-async function s3(): Promise<Ground> {
+async function s3(): Promise<DemoEnvironment> {
   const { bucket, s3: place } = await bucketAt()
   bucket.page = 1
   const spoil = (name: string, offset = 9_000): void => {

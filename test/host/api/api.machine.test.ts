@@ -99,7 +99,7 @@ describe('the local API', () => {
     await start()
     const client = connectTo(socketPath)
     const process = '77 12345'
-    daemon.errandAnswers.push({ ok: false, message: 'not yet', hint: null, later: true })
+    daemon.guardedCommandAnswers.push({ ok: false, message: 'not yet', hint: null, later: true })
     expect(await client.beginGuardedCommand({ attempt: 7, process, reboots: true })).toMatchObject({
       later: true,
     })
@@ -359,8 +359,8 @@ describe('the API client', () => {
     const child = spawn(process.execPath, ['--input-type=module', '--eval', script], {
       stdio: ['ignore', 'pipe', 'inherit'],
     })
-    const [said] = await once(child.stdout, 'data')
-    expect(String(said).trim()).toBe('MUSTER_E_API_DENIED')
+    const [output] = await once(child.stdout, 'data')
+    expect(String(output).trim()).toBe('MUSTER_E_API_DENIED')
   })
 
   it('rejects a response that does not match the schema', async () => {

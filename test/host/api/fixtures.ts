@@ -188,8 +188,8 @@ export class FakeDaemon implements DaemonView {
   filesTaken: string[] = []
   /** The reports received from guarded commands. */
   errands: GuardedCommandReport[] = []
-  onErrand: (said: GuardedCommandReport) => void = () => undefined
-  errandAnswers: CommandAnswer[] = []
+  onGuardedCommand: (report: GuardedCommandReport) => void = () => undefined
+  guardedCommandAnswers: CommandAnswer[] = []
   readonly backupsAsked: (string | null)[] = []
   found: BackupListing = { backups: [], silent: [], unreadable: [] }
   takeover: Takeover | null = null
@@ -395,8 +395,8 @@ export class FakeDaemon implements DaemonView {
   }
 
   beginGuardedCommand(errand: GuardedCommandBegin): Promise<CommandAnswer> {
-    this.#hear(errand)
-    return Promise.resolve(this.errandAnswers.shift() ?? this.answer)
+    this.#record(errand)
+    return Promise.resolve(this.guardedCommandAnswers.shift() ?? this.answer)
   }
 
   drainAnswers: CommandAnswer[] = []
@@ -406,16 +406,16 @@ export class FakeDaemon implements DaemonView {
   }
 
   cancelGuardedCommand(attempt: number): void {
-    this.#hear({ cancelled: attempt })
+    this.#record({ cancelled: attempt })
   }
 
   endGuardedCommand(process: string, code: number): void {
-    this.#hear({ process, code })
+    this.#record({ process, code })
   }
 
-  #hear(said: GuardedCommandReport): void {
-    this.errands.push(said)
-    this.onErrand(said)
+  #record(report: GuardedCommandReport): void {
+    this.errands.push(report)
+    this.onGuardedCommand(report)
   }
 
   survey({ from, ...by }: RequestOf<'survey'>): Promise<RecoverySurvey> {

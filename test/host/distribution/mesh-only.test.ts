@@ -19,7 +19,9 @@ it('a kubeconfig request on a mesh-only cluster explains that there is no Kubern
     await distribution.stop()
     rmSync(directory, { recursive: true })
   })
-  await expect(distribution.kubeconfig('lan')).rejects.toThrow('this cluster is only a mesh')
+  await expect(distribution.kubeconfig('lan')).rejects.toMatchObject({
+    problem: { code: 'datastore.no-kubernetes', message: expect.stringContaining('only a mesh') },
+  })
 })
 
 it('a mesh-only cluster declares that it needs no downloads, so that garbage collection can run', async () => {

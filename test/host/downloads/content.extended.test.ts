@@ -9,7 +9,7 @@ import { artefactOf, type ContentNode, MEBIBYTE, makeNodes, type Nodes, noise, s
 /** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 20 }
 
-const scene = (): Nodes => {
+const setUp = (): Nodes => {
   const nodes = makeNodes()
   onTestFinished(() => nodes.end())
   return nodes
@@ -39,7 +39,7 @@ const fetched = (all: readonly ContentNode[]): Record<string, unknown>[] =>
 describe('an artefact', { timeout: 120_000 }, () => {
   it('is downloaded from its origin once, and reaches all nodes that want it at the same moment', async () => {
     disableOriginFallback()
-    const nodes = scene()
+    const nodes = setUp()
     const bytes = noise(8 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const all: ContentNode[] = []
@@ -53,7 +53,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   })
 
   it('that is a manifest is shared with servers, while an agent must download it from the origin', async () => {
-    const nodes = scene()
+    const nodes = setUp()
     const text = 'kind: Secret'
     const origin = await nodes.origin(Buffer.from(text))
     const [first, second, agent] = [await nodes.start(), await nodes.start(), await nodes.start()]
@@ -66,7 +66,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   })
 
   it('is resumed where a stopped node left off', async () => {
-    const nodes = scene()
+    const nodes = setUp()
     const bytes = noise(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     origin.perSecond = 8 * MEBIBYTE
@@ -86,7 +86,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   })
 
   it('is resumed at the byte where the origin’s connection broke', async () => {
-    const nodes = scene()
+    const nodes = setUp()
     const bytes = noise(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     origin.behaviour = (_, response) => {
@@ -103,7 +103,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   })
 
   it('is downloaded correctly even if a peer sends wrong data', async () => {
-    const nodes = scene()
+    const nodes = setUp()
     const bytes = noise(6 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const artefact = artefactOf(bytes, origin.url)
@@ -117,7 +117,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   it('respects the rate limits for receiving and for sending', async () => {
     const bytes = noise(2 * MEBIBYTE)
     for (const side of ['giver', 'taker'] as const) {
-      const nodes = scene()
+      const nodes = setUp()
       const limit = { bytesPerSecond: MEBIBYTE }
       const giver = await nodes.start(side === 'giver' ? limit : {})
       const taker = await nodes.start(side === 'taker' ? limit : {})
@@ -131,7 +131,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
 
   it('is served to members only', async () => {
     disableOriginFallback()
-    const nodes = scene()
+    const nodes = setUp()
     const bytes = noise(3 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const owner = await nodes.start()
@@ -150,7 +150,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   })
 
   it('is stored only if its checksum matches, and a mismatch at the origin is reported', async () => {
-    const nodes = scene()
+    const nodes = setUp()
     const origin = await nodes.origin(noise(MEBIBYTE))
     const { content, directory } = await nodes.start()
     const artefact = artefactOf(noise(MEBIBYTE), origin.url)
@@ -164,7 +164,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
 
   it('with a wrong checksum at its origin is downloaded by one node, and reported by all', async () => {
     disableOriginFallback()
-    const nodes = scene()
+    const nodes = setUp()
     const wrong = noise(6 * MEBIBYTE)
     const origin = await nodes.origin(wrong)
     const all: ContentNode[] = []
@@ -201,7 +201,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   })
 
   it('is downloaded again if the disk corrupted it', async () => {
-    const nodes = scene()
+    const nodes = setUp()
     const bytes = noise(MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const artefact = artefactOf(bytes, origin.url)
@@ -216,7 +216,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   })
 
   it('can be executed, and is removed when no owner keeps it', async () => {
-    const nodes = scene()
+    const nodes = setUp()
     const bytes = new TextEncoder().encode('#!/bin/sh\necho started\n')
     const origin = await nodes.origin(bytes)
     const { content, directory } = await nodes.start()
@@ -233,7 +233,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   })
 
   it('that one machine has locally reaches the others, without any URL', async () => {
-    const nodes = scene()
+    const nodes = setUp()
     const bytes = noise(3 * MEBIBYTE)
     const artefact = artefactOf(bytes, null)
     const [has, wants] = [await nodes.start(), await nodes.start()]

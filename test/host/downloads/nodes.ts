@@ -141,11 +141,11 @@ export function makeNodes(): Nodes {
       const path = join(await directory(), 'file')
       await writeFile(path, bytes)
       const given = wholeFile(path, bytes.length)
-      const said = { wants: false, asks: false, follows: false, failed: false, wrong: null }
+      const state = { wants: false, asks: false, follows: false, failed: false, wrong: null }
       await serveFiles(peer.network.streams, {
         protocol: FILE_PROTOCOL,
         pace: new ByteRateLimit(null),
-        fileStatus: async ({ file }) => ({ ...said, given: file === artefact ? given : null }),
+        fileStatus: async ({ file }) => ({ ...state, given: file === artefact ? given : null }),
         mayHave: () => true,
         onBreach: () => undefined,
       })

@@ -11,14 +11,14 @@ const ADA: WrongFileReport = { id: nodeId('ada'), found: WRONG }
 const BEA: WrongFileReport = { id: nodeId('bea'), found: WRONG }
 const MINUTE_MS = 60_000
 
-const scene = (...reports: WrongFileReport[]): { record: OriginRecord; reports: WrongFileReport[] } => ({
+const setUp = (...reports: WrongFileReport[]): { record: OriginRecord; reports: WrongFileReport[] } => ({
   record: new OriginRecord(ARTEFACT, () => reports),
   reports,
 })
 
 describe('a peer’s report of a checksum mismatch at the origin', () => {
   it('pauses downloads for a minute, and names the checksum that the origin serves', () => {
-    const { record } = scene(ADA)
+    const { record } = setUp(ADA)
     expect(record.isReported).toBe(true)
     expect(record.hear(0)?.message).toContain(WRONG)
     expect([record.hasFailed(MINUTE_MS - 1), record.hasFailed(MINUTE_MS)]).toEqual([true, false])
@@ -27,7 +27,7 @@ describe('a peer’s report of a checksum mismatch at the origin', () => {
   })
 
   it('is trusted only once per member, so that one member cannot block the download', () => {
-    const { record, reports } = scene(ADA)
+    const { record, reports } = setUp(ADA)
     record.hear(0)
     reports.splice(0, 1, { ...ADA, found: sha256(noise(16)) })
     expect([record.isReported, record.hear(0)]).toEqual([false, null])
@@ -35,7 +35,7 @@ describe('a peer’s report of a checksum mismatch at the origin', () => {
   })
 
   it('doubles the pause if it comes from a second member', () => {
-    const { record, reports } = scene(ADA)
+    const { record, reports } = setUp(ADA)
     record.hear(0)
     reports.push(BEA)
     record.hear(0)
@@ -43,7 +43,7 @@ describe('a peer’s report of a checksum mismatch at the origin', () => {
   })
 
   it('is trusted again after this node has confirmed the member’s earlier report', () => {
-    const { record } = scene(ADA)
+    const { record } = setUp(ADA)
     record.hear(0)
     record.failed(checksumMismatch(ARTEFACT, 'there', WRONG), WRONG, true, 0)
     expect(record.wrong(0)).toBe(WRONG)
@@ -53,11 +53,11 @@ describe('a peer’s report of a checksum mismatch at the origin', () => {
   })
 
   it('is ignored if it names the expected checksum', () => {
-    expect(scene({ ...ADA, found: ARTEFACT.sha256 }).record.isReported).toBe(false)
+    expect(setUp({ ...ADA, found: ARTEFACT.sha256 }).record.isReported).toBe(false)
   })
 
   it('clears peers that relayed the wrong file of blame, even if it arrives slightly later', async () => {
-    const { record, reports } = scene()
+    const { record, reports } = setUp()
     const { signal } = new AbortController()
     const asked = record.gave(WRONG, signal)
     reports.push(ADA)
@@ -66,8 +66,8 @@ describe('a peer’s report of a checksum mismatch at the origin', () => {
 })
 
 it('an origin that returns HTTP 429 is not contacted until its retry delay has passed', () => {
-  const { record } = scene()
-  const fault = new OriginError('HTTP status 429', false, { restMs: 30 * MINUTE_MS })
-  record.failed(originContentError('k3s', ARTEFACT.url ?? '', fault), null, true, 0)
+  const { record } = setUp()
+  const error = new OriginError('HTTP status 429', false, { restMs: 30 * MINUTE_MS })
+  record.failed(originContentError('k3s', ARTEFACT.url ?? '', error), null, true, 0)
   expect([record.hasFailed(29 * MINUTE_MS), record.hasFailed(30 * MINUTE_MS)]).toEqual([true, false])
 })

@@ -45,8 +45,8 @@ const start = (changes: Partial<SlotControllerOptions> = {}): SlotController => 
     },
     health: { failure: () => null, stop: async () => undefined },
     isOpen: () => true,
-    onFacts: (told) => {
-      facts = told
+    onFacts: (expectFacts) => {
+      facts = expectFacts
     },
     log: () => undefined,
     pollMs: 5,
@@ -61,7 +61,7 @@ const restart = async (changes: Partial<SlotControllerOptions> = {}): Promise<Sl
   return start(changes)
 }
 
-const told = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
+const expectFacts = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
 
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), 'slots-'))
@@ -85,19 +85,19 @@ describe('an OS image download', () => {
         await whole.promise
         return { path: '/image', digest: NEW, size: 1_000, version: 'v2', ref: null }
       },
-      onFacts: (told) => {
-        facts = told
-        problems.add(told.problem)
-        if (told.fetched !== null) seen.push(told.fetched)
+      onFacts: (expectFacts) => {
+        facts = expectFacts
+        problems.add(expectFacts.problem)
+        if (expectFacts.fetched !== null) seen.push(expectFacts.fetched)
       },
     })
-    await told({ staged: null, fetched: null })
+    await expectFacts({ staged: null, fetched: null })
     slots.apply(order({ kind: 'stage' }))
-    await told({ fetched: { bytes: 1_000, size: 1_000 } })
+    await expectFacts({ fetched: { bytes: 1_000, size: 1_000 } })
     expect(problems).toContain('the origin does not answer')
     expect(seen.map((fetched) => fetched?.bytes)).toEqual(Array.from({ length: 21 }, (_, i) => i * 50))
     whole.resolve()
-    await told({ staged: 1, fetched: null, problem: null })
+    await expectFacts({ staged: 1, fetched: null, problem: null })
   })
 })
 
@@ -109,11 +109,11 @@ test('unreadable slots are reported with the reason until they become readable',
   const problem = 'its slots cannot be read: slots.json is damaged; remove it'
   machine.status = fail
   start()
-  await told({ engine: 'test', booted: { slot: null, digest: null, version: null }, problem })
+  await expectFacts({ engine: 'test', booted: { slot: null, digest: null, version: null }, problem })
   machine.status = status
-  await told({ booted: { slot: 'active', digest: OLD, version: null }, problem: null })
+  await expectFacts({ booted: { slot: 'active', digest: OLD, version: null }, problem: null })
   machine.status = fail
-  await told({ booted: { slot: 'active', digest: OLD, version: null }, problem })
+  await expectFacts({ booted: { slot: 'active', digest: OLD, version: null }, problem })
 })
 
 test('the slot controller keeps reopening a running trial, in case another program marks the boot as good', async () => {
@@ -139,16 +139,16 @@ test('a recovered cluster that reuses a rollout number does not boot the earlier
     }),
   })
   slots.apply(order({ kind: 'stage' }))
-  await told({ staged: 1 })
+  await expectFacts({ staged: 1 })
 
   slots.apply(order({ kind: 'drain', attempt: 7 }, wanted))
-  await told({ staged: null, armed: null, problem: expect.stringContaining('not staged') })
+  await expectFacts({ staged: null, armed: null, problem: expect.stringContaining('not staged') })
   expect(machine.calls).not.toContain('empty')
 
   slots.apply(order({ kind: 'stage' }, wanted))
-  await told({ staged: 1, problem: null })
+  await expectFacts({ staged: 1, problem: null })
   slots.apply(order({ kind: 'drain', attempt: 7 }, wanted))
-  await told({ drained: 7 })
+  await expectFacts({ drained: 7 })
   expect(machine.armed).toEqual({ attempt: 7, digest: wanted })
 })
 
@@ -156,25 +156,25 @@ describe('a machine’s rollout step', () => {
   test('stages, drains, arms, reboots once, confirms and uncordons, in that order', async () => {
     let slots = start()
     // Its maintenance window is not known yet.
-    await told({ isOpen: false })
+    await expectFacts({ isOpen: false })
     slots.apply(order({ kind: 'stage' }))
-    await told({ isOpen: true, staged: 1, drained: null, trial: null })
+    await expectFacts({ isOpen: true, staged: 1, drained: null, trial: null })
     slots.apply(order({ kind: 'drain', attempt: 7 }))
-    await told({ drained: 7 })
+    await expectFacts({ drained: 7 })
     slots.apply(order({ kind: 'reboot', attempt: 7 }))
     await eventually(() => expect(machine.calls).toContain('reboot'))
     machine.boot()
     slots = await restart()
     // The plan is unchanged, and the reboot that it requests has already happened.
     slots.apply(order({ kind: 'reboot', attempt: 7 }))
-    await told({
+    await expectFacts({
       trial: 7,
       trialForMs: 7_000,
       drained: null,
       booted: { slot: 'active', digest: NEW, version: null },
     })
     slots.apply(order({ kind: 'confirm', attempt: 7 }))
-    await told({ trial: null, trialForMs: 0 })
+    await expectFacts({ trial: null, trialForMs: 0 })
     slots.apply(order({ kind: 'rest' }))
     await eventually(() => expect(machine.calls).toContain('restore'))
     expect(machine.calls).toEqual(['stage b', 'empty', 'arm 7', 'reboot', 'confirm 7', 'restore'])
@@ -182,16 +182,16 @@ describe('a machine’s rollout step', () => {
 
   test('resumes if the daemon restarts after the drain', async () => {
     start().apply(order({ kind: 'stage' }))
-    await told({ staged: 1 })
+    await expectFacts({ staged: 1 })
     running?.apply(order({ kind: 'drain', attempt: 7 }))
-    await told({ drained: 7 })
+    await expectFacts({ drained: 7 })
     await restart()
-    await told({ drained: 7, staged: 1 })
+    await expectFacts({ drained: 7, staged: 1 })
     // After another boot the node is not drained.
     await running?.stop()
     machine.boots += 1
     start()
-    await told({ drained: null, staged: 1 })
+    await expectFacts({ drained: null, staged: 1 })
   })
 
   test('rolls back, reboots and reports the reason when it fails', async () => {
@@ -202,7 +202,7 @@ describe('a machine’s rollout step', () => {
     await eventually(() => expect(machine.calls).toEqual(['rollback 7', 'reboot']))
     machine.boots += 1
     await restart()
-    await told({ fallback: { attempt: 7, reason: 'unhealthy: no mesh' } })
+    await expectFacts({ fallback: { attempt: 7, reason: 'unhealthy: no mesh' } })
     expect(machine.calls).toEqual(['rollback 7', 'reboot'])
   })
 
@@ -211,7 +211,7 @@ describe('a machine’s rollout step', () => {
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
     slots.apply(order({ kind: 'confirm', attempt: 6 }))
-    await told({ trial: 7 })
+    await expectFacts({ trial: 7 })
     slots.apply(order({ kind: 'rollback', attempt: 6, reason: 'x' }))
     slots.apply(order({ kind: 'wait' }))
     await slots.stop()
@@ -223,13 +223,13 @@ test('an image that was never armed gets a second trial even if arming reboots, 
   machine.declares = { ...NO_TRAITS, armReboots: true }
   machine.fallback = { from: NEW, attempt: 7, reason: 'never-armed', evidence: '' }
   const slots = start()
-  await told({ fallback: null })
+  await expectFacts({ fallback: null })
   slots.apply(order({ kind: 'stage' }))
-  await told({ staged: 1 })
+  await expectFacts({ staged: 1 })
   slots.apply(order({ kind: 'drain', attempt: 7 }))
-  await told({ drained: 7, fallback: null })
+  await expectFacts({ drained: 7, fallback: null })
   slots.apply(order({ kind: 'refuse', attempt: 7, reason: 'another image' }))
-  await told({ drained: null, fallback: { attempt: 7, reason: 'another image' } })
+  await expectFacts({ drained: null, fallback: { attempt: 7, reason: 'another image' } })
 })
 
 describe('a requested rollback to the previous image', () => {
@@ -241,18 +241,22 @@ describe('a requested rollback to the previous image', () => {
   test('downloads nothing, drains first, and is not reported as a failed boot', async () => {
     const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
     slots.apply(wayBack({ kind: 'stage' }))
-    await told({ isReversible: true, problem: null, drained: null })
+    await expectFacts({ isReversible: true, problem: null, drained: null })
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
-    await told({ drained: 9 })
+    await expectFacts({ drained: 9 })
     await restart()
-    await told({ drained: 9 })
+    await expectFacts({ drained: 9 })
     running?.apply(wayBack({ kind: 'reboot', attempt: 9 }))
     await eventually(() => expect(machine.calls).toContain('reboot'))
     machine.boot()
     await restart()
     running?.apply(wayBack({ kind: 'rest' }))
     await eventually(() => expect(machine.calls).toContain('restore'))
-    await told({ booted: { slot: 'active', digest: OLD, version: null }, drained: null, fallback: null })
+    await expectFacts({
+      booted: { slot: 'active', digest: OLD, version: null },
+      drained: null,
+      fallback: null,
+    })
     expect(machine.calls).toEqual(['empty', 'rollback 7', 'reboot', 'restore'])
   })
 
@@ -273,14 +277,14 @@ describe('a requested rollback to the previous image', () => {
   ])('%s', async (_, isBroken, Failure, expected) => {
     const drainer = { drain: () => Promise.reject(new Failure('x', 'y')), uncordon: async () => undefined }
     start({ drainer, isBroken: () => isBroken }).apply(wayBack({ kind: 'drain', attempt: 9 }))
-    await told(expected)
+    await expectFacts(expected)
   })
 
   test('leaves the reboot to an engine whose rollback reboots by itself', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
-    await told({ drained: 9 })
+    await expectFacts({ drained: 9 })
     expect(machine.calls).toEqual(['empty'])
     slots.apply(wayBack({ kind: 'reboot', attempt: 9 }))
     await eventually(() => expect(machine.calls).toEqual(['empty', 'rollback 7']))
@@ -290,7 +294,10 @@ describe('a requested rollback to the previous image', () => {
     machine.rollback = () => Promise.reject(new SlotError('MUSTER_E_SLOT_LAYOUT', 'passive is empty', 'x'))
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
-    await told({ fallback: { attempt: 9, reason: 'cannot roll back: passive is empty' }, drained: null })
+    await expectFacts({
+      fallback: { attempt: 9, reason: 'cannot roll back: passive is empty' },
+      drained: null,
+    })
     expect(machine.calls).toEqual(['empty', 'restore'])
   })
 
@@ -298,14 +305,14 @@ describe('a requested rollback to the previous image', () => {
     machine.former = NEW
     const slots = start()
     slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
-    await told({ drained: 9 })
+    await expectFacts({ drained: 9 })
     slots.apply(wayBack({ kind: 'reboot', attempt: 9 }))
     await eventually(() => expect(machine.calls).toContain('reboot'))
     machine.boot()
     await restart()
     running?.apply(wayBack({ kind: 'drain', attempt: 9 }))
     const reason = 'rebooted to roll back, but booted the same system again'
-    await told({ fallback: { attempt: 9, reason } })
+    await expectFacts({ fallback: { attempt: 9, reason } })
     expect(machine.calls).toEqual(['empty', 'rollback 7', 'reboot', 'restore'])
   })
 })
@@ -324,9 +331,9 @@ describe('a reboot that does not happen', () => {
 
   test('is retried and reported until the machine has rebooted', async () => {
     start({ reboot }).apply(order({ kind: 'stage' }))
-    await told({ staged: 1 })
+    await expectFacts({ staged: 1 })
     running?.apply(order({ kind: 'drain', attempt: 7 }))
-    await told({ drained: 7 })
+    await expectFacts({ drained: 7 })
     const problems = new Set<string | null>()
     await restart({
       reboot,
@@ -339,14 +346,14 @@ describe('a reboot that does not happen', () => {
     await eventually(() => expect(reboots()).toBeGreaterThan(3))
     expect(problems).toEqual(new Set([REFUSAL]))
     isRefused = false
-    await told({ problem: null, drained: 7 })
+    await expectFacts({ problem: null, drained: 7 })
     const before = reboots()
     // The fallback is not reported yet, so the plan is unchanged.
     machine.armed = null
     machine.boots += 1
     await restart({ reboot })
     running?.apply(order({ kind: 'reboot', attempt: 7 }))
-    await told({ drained: null, problem: null })
+    await expectFacts({ drained: null, problem: null })
     await running?.stop()
     expect(reboots()).toBe(before)
   })
@@ -354,11 +361,11 @@ describe('a reboot that does not happen', () => {
   test('is retried and reported even if the reboot command succeeded', async () => {
     isRefused = false
     start({ reboot, downMs: 20 }).apply(order({ kind: 'stage' }))
-    await told({ staged: 1 })
+    await expectFacts({ staged: 1 })
     running?.apply(order({ kind: 'drain', attempt: 7 }))
-    await told({ drained: 7 })
+    await expectFacts({ drained: 7 })
     running?.apply(order({ kind: 'reboot', attempt: 7 }))
-    await told({ problem: 'this machine was told to reboot, but is still running' })
+    await expectFacts({ problem: 'this machine was told to reboot, but is still running' })
     expect(reboots()).toBeGreaterThan(1)
   })
 
@@ -367,10 +374,10 @@ describe('a reboot that does not happen', () => {
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
     running?.apply(order({ kind: 'rollback', attempt: 7, reason: 'no mesh' }))
-    await told({ trial: 7, isLeaving: true, fallback: null, problem: REFUSAL })
+    await expectFacts({ trial: 7, isLeaving: true, fallback: null, problem: REFUSAL })
     await restart({ reboot })
     running?.apply(order({ kind: 'confirm', attempt: 7 }))
-    await told({ trial: 7, isLeaving: true, fallback: null, problem: null })
+    await expectFacts({ trial: 7, isLeaving: true, fallback: null, problem: null })
     isRefused = false
     const before = reboots()
     running?.apply(order({ kind: 'rollback', attempt: 7, reason: 'no mesh' }))
@@ -379,7 +386,11 @@ describe('a reboot that does not happen', () => {
     machine.boots += 1
     machine.booted = OLD
     await restart({ reboot })
-    await told({ trial: null, isLeaving: false, fallback: { attempt: 7, reason: 'unhealthy: no mesh' } })
+    await expectFacts({
+      trial: null,
+      isLeaving: false,
+      fallback: { attempt: 7, reason: 'unhealthy: no mesh' },
+    })
   })
 })
 
@@ -392,10 +403,10 @@ describe('if staging also arms the image, the slot controller', () => {
       machine.calls.push('prefetch')
     }
     start().apply(order({ kind: 'stage' }))
-    await told({ staged: 1 })
+    await expectFacts({ staged: 1 })
     expect(machine.calls).toEqual(['prefetch'])
     emptied()
-    await told({ drained: 7 })
+    await expectFacts({ drained: 7 })
     expect(machine.calls).toEqual(['prefetch', 'stage b', 'arm 7', 'empty'])
   })
 
@@ -404,9 +415,9 @@ describe('if staging also arms the image, the slot controller', () => {
     const empty = () =>
       Promise.reject(new DrainError('default/web did not leave', 'let it run elsewhere too'))
     start({ drainer: { drain: empty, uncordon: async () => undefined } }).apply(order({ kind: 'stage' }))
-    await told({ staged: 1 })
+    await expectFacts({ staged: 1 })
     emptied()
-    await told({ fallback: { attempt: 7, reason: 'did not reboot: default/web did not leave' } })
+    await expectFacts({ fallback: { attempt: 7, reason: 'did not reboot: default/web did not leave' } })
     expect(machine.calls).toEqual(['stage b', 'arm 7', 'rollback 7'])
     expect(machine.armed).toBeNull()
   })
@@ -417,9 +428,13 @@ describe('if staging also arms the image, the slot controller', () => {
       machine.booted = digest
     }
     start().apply(order({ kind: 'stage' }))
-    await told({ staged: 1 })
+    await expectFacts({ staged: 1 })
     emptied()
-    await told({ booted: { slot: 'active', digest: NEW, version: null }, drained: null, problem: null })
+    await expectFacts({
+      booted: { slot: 'active', digest: NEW, version: null },
+      drained: null,
+      problem: null,
+    })
     expect(machine.calls).toEqual([])
   })
 
@@ -430,10 +445,10 @@ describe('if staging also arms the image, the slot controller', () => {
       if (machine.armed === null) await arm(trial)
     }
     start().apply(order({ kind: 'stage' }))
-    await told({ staged: 1 })
+    await expectFacts({ staged: 1 })
     expect(machine.calls).toEqual([])
     emptied()
-    await told({ drained: 7 })
+    await expectFacts({ drained: 7 })
     running?.apply(order({ kind: 'reboot', attempt: 7 }))
     await eventually(() => expect(machine.calls).toEqual(['empty', 'stage b', 'arm 7']))
   })
@@ -455,19 +470,19 @@ describe('a drain in a rollout step', () => {
       },
     })
     slots.apply(order({ kind: 'stage' }))
-    await told({ staged: 1 })
+    await expectFacts({ staged: 1 })
     slots.apply(order({ kind: 'drain', attempt: 7 }))
     const fallback = { attempt: 7, reason: 'did not reboot: default/web did not leave' }
-    await told({ fallback, drained: null, problem: null })
+    await expectFacts({ fallback, drained: null, problem: null })
     expect(machine.calls).toEqual(['stage b', 'empty', 'restore'])
     // A restarted daemon remembers the failure and does not drain again.
     await restart()
     running?.apply(order({ kind: 'drain', attempt: 7 }))
-    await told({ fallback })
+    await expectFacts({ fallback })
     expect(machine.calls).toHaveLength(3)
     stays = false
     running?.apply(order({ kind: 'drain', attempt: 8 }))
-    await told({ drained: 8, fallback: null })
+    await expectFacts({ drained: 8, fallback: null })
   })
 
   test('that finds no Node needs no uncordon afterwards', async () => {
@@ -480,9 +495,9 @@ describe('a drain in a rollout step', () => {
       },
     })
     slots.apply(order({ kind: 'stage' }))
-    await told({ staged: 1 })
+    await expectFacts({ staged: 1 })
     slots.apply(order({ kind: 'drain', attempt: 7 }))
-    await told({ drained: 7 })
+    await expectFacts({ drained: 7 })
     slots.apply(order({ kind: 'rest' }))
     await slots.stop()
     expect(machine.calls).toEqual(['stage b', 'arm 7'])
@@ -496,11 +511,11 @@ test('the recovery image is updated once while idle, and a failed update does no
   }
   const slots = start()
   slots.apply(order({ kind: 'wait' }))
-  await told({ problem: null })
+  await expectFacts({ problem: null })
   slots.apply(order({ kind: 'rest' }))
   await eventually(() => expect(machine.calls).toEqual(['renew']))
   slots.apply(order({ kind: 'stage' }))
-  await told({ staged: 1, problem: null })
+  await expectFacts({ staged: 1, problem: null })
   slots.apply(order({ kind: 'rest' }))
   await slots.stop()
   expect(machine.calls).toEqual(['renew', 'stage b'])
@@ -516,9 +531,9 @@ describe('staging an OS image', () => {
       },
     })
     slots.apply(order({ kind: 'stage' }))
-    await told({ problem: 'no room', staged: null })
+    await expectFacts({ problem: 'no room', staged: null })
     isFull = false
-    await told({ problem: null, staged: 1 })
+    await expectFacts({ problem: null, staged: 1 })
     expect(machine.calls).toEqual(['stage b'])
   })
 
@@ -526,7 +541,7 @@ describe('staging an OS image', () => {
     machine.other = NEW
     const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
     slots.apply(order({ kind: 'stage' }))
-    await told({ staged: 1, problem: null })
+    await expectFacts({ staged: 1, problem: null })
     expect(machine.calls).toEqual(['stage b'])
     expect(machine.stagedFrom).toBe('a slot')
   })
@@ -534,7 +549,7 @@ describe('staging an OS image', () => {
   test('does nothing if the target image is already running', async () => {
     const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
     slots.apply(order({ kind: 'stage' }, OLD))
-    await told({ staged: 1, problem: null })
+    await expectFacts({ staged: 1, problem: null })
   })
 
   test('is cancelled when the desired state changes', async () => {
@@ -545,7 +560,7 @@ describe('staging an OS image', () => {
     slots.apply(order({ kind: 'stage' }))
     await eventually(() => expect(running).toBe(slots))
     slots.apply(order({ kind: 'rest' }))
-    await told({ problem: null, staged: null })
+    await expectFacts({ problem: null, staged: null })
   })
 })
 
@@ -553,5 +568,5 @@ test('a corrupt rollout.json is treated as empty', async () => {
   const { writeFile } = await import('node:fs/promises')
   await writeFile(join(directory, 'rollout.json'), '{"staged": 7')
   start()
-  await told({ staged: null, drained: null })
+  await expectFacts({ staged: null, drained: null })
 })

@@ -72,8 +72,8 @@ it.each(['reboot', 'poweroff'])(
     machine.config[`upgrade.${key}`] = 'true\n'
     try {
       const engine = await machine.engine()
-      for (const verb of ['prefetch', 'stage'] as const) {
-        await expect(engine[verb]?.(machine.target('v2'))).rejects.toMatchObject({
+      for (const operation of ['prefetch', 'stage'] as const) {
+        await expect(engine[operation]?.(machine.target('v2'))).rejects.toMatchObject({
           code: 'MUSTER_E_SLOT_LATER',
           message: expect.stringContaining(`upgrade: {${key}: true}`),
         })

@@ -62,8 +62,10 @@ class ExecMachine implements TestMachine {
 
   async boot(): Promise<string> {
     this.#boots += 1
-    const said = JSON.parse(execFileSync(this.program, ['boot'], { encoding: 'utf8' })) as { version: string }
-    return said.version
+    const output = JSON.parse(execFileSync(this.program, ['boot'], { encoding: 'utf8' })) as {
+      version: string
+    }
+    return output.version
   }
 
   async remove(): Promise<void> {

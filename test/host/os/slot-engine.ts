@@ -59,9 +59,9 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
     }
 
     /** Runs the operation twice to check idempotence, unless the machine is already shutting down. */
-    async function twice(machine: TestMachine, verb: () => Promise<void>): Promise<void> {
-      await verb()
-      if (machine.isSilent !== true) await verb()
+    async function twice(machine: TestMachine, operation: () => Promise<void>): Promise<void> {
+      await operation()
+      if (machine.isSilent !== true) await operation()
     }
 
     it('reports no trial and no fallback on a fresh machine', async () => {

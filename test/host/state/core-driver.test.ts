@@ -320,19 +320,19 @@ describe('the core driver', () => {
 
   it('reports an exception in a problem check as a problem, logs it once, and continues', async () => {
     const { settings } = given()
-    let looks = 0
+    let polls = 0
     // Only the comparison of this machine's file with the plan asks whether the file names keys.
     const cluster = { ...CLUSTER }
     const node = run({ settings: { ...settings, expect: 1, settleMs: 0, cluster } })
     await eventually(() => expect(node.status().cluster.leader).toBe(own.id))
     Object.defineProperty(cluster, 'operators', {
       get: () => {
-        looks += 1
+        polls += 1
         throw new Error('planted')
       },
     })
     // Nothing requests the status here, so the core's own periodic check must hit the bug.
-    await eventually(() => expect(looks).toBeGreaterThan(1))
+    await eventually(() => expect(polls).toBeGreaterThan(1))
     const { problems, nodes, cluster: seen } = node.status()
     expect(problems.map(({ code }) => code)).toContain('state.no-fingerprint')
     expect(problems.at(-1)).toMatchObject({

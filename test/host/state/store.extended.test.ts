@@ -286,10 +286,10 @@ describe('the state store', () => {
       process.setuid(65534)
       await openStateStore('${directory}', { version: 1, parse: (value) => value }).catch((error) => console.log(error.code))
     `
-    const said = execFileSync(process.execPath, ['--input-type=module', '--eval', script], {
+    const output = execFileSync(process.execPath, ['--input-type=module', '--eval', script], {
       encoding: 'utf8',
     })
-    expect(said.trim()).toBe('MUSTER_E_STATE_DENIED')
+    expect(output.trim()).toBe('MUSTER_E_STATE_DENIED')
   })
 })
 

@@ -22,8 +22,8 @@ describe('a nemesis fault schedule', () => {
     const kinds = kindsOf(lane, OPTIONS)
     expect(kinds.length).toBeGreaterThan(3)
     for (let seed = 1; seed <= 20; seed++) {
-      const played = drawSchedule(seed, OPTIONS)[lane].map(({ kind }) => kind)
-      expect([...played].sort()).toEqual([...kinds].sort())
+      const drawn = drawSchedule(seed, OPTIONS)[lane].map(({ kind }) => kind)
+      expect([...drawn].sort()).toEqual([...kinds].sort())
     }
   })
 
@@ -38,10 +38,10 @@ describe('a nemesis fault schedule', () => {
     for (let seed = 1; seed <= 20; seed++) {
       const { servers, agents } = drawSchedule(seed, OPTIONS)
       expect(servers.find(({ kind }) => kind === 'power')?.atLeader).toBe(true)
-      expect(servers.find(({ kind }) => kind === 'kill')?.afterCalm).toBe(true)
+      expect(servers.find(({ kind }) => kind === 'kill')?.waitsUntilHealthy).toBe(true)
       // After the last step, the run itself waits until the cluster is healthy.
       const next = servers[servers.findIndex(({ kind }) => kind === 'kill') + 1]
-      expect(next?.afterCalm ?? true).toBe(true)
+      expect(next?.waitsUntilHealthy ?? true).toBe(true)
       expect(agents.filter(({ atLeader }) => atLeader)).toEqual([])
     }
   })

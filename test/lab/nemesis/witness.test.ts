@@ -11,9 +11,9 @@ const on = (host: string, event: string, fields: Readonly<Record<string, unknown
 const started = on('one', 'node.started', { id: 'A' })
 const startedToo = on('two', 'node.started', { id: 'B' })
 
-function broken(looks: readonly News[]): Rule[] {
+function broken(polls: readonly News[]): Rule[] {
   const witness = new Witness()
-  for (const news of looks) witness.lines(news)
+  for (const news of polls) witness.lines(news)
   return (Object.keys(RULES) as Rule[]).filter((rule) => witness.faults(rule).length > 0)
 }
 
@@ -99,8 +99,8 @@ describe('the nemesis log checker', () => {
       [[permitted('one', 'join', 3), done('one', 3)], [permitted('one', 'join', 2)]],
     ],
     ['ownHand', 'two servers down', [[on('one', 'datastore.ending')], [on('two', 'datastore.ending')]]],
-  ])('detects a violation of the rule "%s": %s', ([rule, , looks]) => {
-    expect(broken([[started, startedToo], ...looks])).toEqual([rule])
+  ])('detects a violation of the rule "%s": %s', ([rule, , polls]) => {
+    expect(broken([[started, startedToo], ...polls])).toEqual([rule])
   })
 })
 
@@ -139,8 +139,8 @@ describe('the nemesis log checker', () => {
         ],
       ],
     ],
-  ])('accepts %s', ([, looks]) => {
-    expect(broken([[started, startedToo], ...looks])).toEqual([])
+  ])('accepts %s', ([, polls]) => {
+    expect(broken([[started, startedToo], ...polls])).toEqual([])
   })
 })
 

@@ -10,12 +10,12 @@ import { eventually } from '../../eventually.ts'
 import { bytes, freePort, type TestPeer, text } from '../../host/net/p2p/peers.ts'
 import {
   addressOf,
-  makePoints,
+  makeRendezvousServers,
   PROTOCOL,
   type RendezvousMachine,
 } from '../../host/net/rendezvous/rendezvous-lab.ts'
 
-const points = makePoints()
+const points = makeRendezvousServers()
 afterEach(points.end)
 
 const newToken = (): Token => makeToken(randomBytes(32), 3, 'shop-12', null)

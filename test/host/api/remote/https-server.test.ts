@@ -36,7 +36,7 @@ const secured = async (member: RemoteMember, options: ConnectionOptions): Promis
 }
 
 /** Reads from the socket until the other side closes it. */
-async function heard(socket: Socket): Promise<string> {
+async function readAll(socket: Socket): Promise<string> {
   let text = ''
   socket.on('error', () => undefined)
   socket.on('data', (bytes) => {
@@ -107,14 +107,14 @@ describe('remote API clients', () => {
     const member = await startMember()
     const stranger = await newKey()
     // The client gets a response although it sends nothing.
-    const text = await heard(await secured(member, stranger.credentials))
+    const text = await readAll(await secured(member, stranger.credentials))
     expect(text).toMatch(/^HTTP\/1\.1 401 /)
     expect(text).toContain('is not authorized for the cluster')
   })
 
   it('get 401 without a client certificate', async () => {
     const member = await startMember()
-    expect(await heard(await secured(member, {}))).toMatch(/ 401 /)
+    expect(await readAll(await secured(member, {}))).toMatch(/ 401 /)
   })
 
   it('must use TLS 1.3', async () => {
@@ -122,20 +122,22 @@ describe('remote API clients', () => {
     const plain = connectPlainly(portOf(member), '127.0.0.1')
     sockets.push(plain)
     plain.write('GET /v1/status HTTP/1.1\r\nhost: x\r\n\r\n')
-    expect(await heard(plain)).not.toContain('HTTP')
+    expect(await readAll(plain)).not.toContain('HTTP')
     await expect(secured(member, { maxVersion: 'TLSv1.2' })).rejects.toThrow()
   })
 
   it('get 403 for commands that no operator has signed', async () => {
     const member = await startMember()
-    const boss = await newKey()
-    member.lets({ operators: [boss.id] })
+    const operator = await newKey()
+    member.lets({ operators: [operator.id] })
     const command = { node: 'rack-3', who: 'x', why: null, operator: null, once: null }
-    const answer = await post(await secured(member, boss.credentials), '/v1/commands/revoke', command)
+    const answer = await post(await secured(member, operator.credentials), '/v1/commands/revoke', command)
     expect(answer).toMatchObject({ status: 403, body: { error: { code: 'MUSTER_E_API_UNSIGNED' } } })
-    const era = await post(await secured(member, boss.credentials), '/v1/recover', { era: 'ab'.repeat(32) })
+    const era = await post(await secured(member, operator.credentials), '/v1/recover', {
+      era: 'ab'.repeat(32),
+    })
     expect(era).toMatchObject({ status: 403, body: { error: { code: 'MUSTER_E_API_UNSIGNED' } } })
-    const reset = await post(await secured(member, boss.credentials), '/v1/commands/reset', {})
+    const reset = await post(await secured(member, operator.credentials), '/v1/commands/reset', {})
     expect(reset).toMatchObject({ status: 403, body: { error: { code: 'MUSTER_E_API_RIGHT' } } })
     expect([member.daemon.orders, member.daemon.commands]).toEqual([[], []])
   })
@@ -144,17 +146,17 @@ describe('remote API clients', () => {
     const member = await startMember(undefined, undefined, { handshakeMs: 200 })
     const silent = connectPlainly(portOf(member), '127.0.0.1')
     sockets.push(silent)
-    expect(await heard(silent)).toBe('')
+    expect(await readAll(silent)).toBe('')
   })
 
   it('are disconnected if they send no request or an incomplete request', async () => {
     const member = await startMember(undefined, undefined, { firstRequestMs: 500 })
-    const boss = await newKey()
-    member.lets({ operators: [boss.id] })
-    expect(await heard(await secured(member, boss.credentials))).toBe('')
-    const halting = await secured(member, boss.credentials)
+    const operator = await newKey()
+    member.lets({ operators: [operator.id] })
+    expect(await readAll(await secured(member, operator.credentials))).toBe('')
+    const halting = await secured(member, operator.credentials)
     halting.write('POST /v1/backups HTTP/1.1\r\nhost: x\r\ncontent-length: 9\r\n\r\n{')
-    expect(await heard(halting)).toBe('')
+    expect(await readAll(halting)).toBe('')
     expect(member.daemon.backupsAsked).toEqual([])
   })
 
@@ -172,7 +174,7 @@ describe('remote API clients', () => {
     }
     const socket = await secured(member, me.credentials)
     socket.write('GET /v1/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n')
-    expect(await heard(socket)).toContain('200 OK')
+    expect(await readAll(socket)).toContain('200 OK')
     await eventually(() => expect(sockets[0]?.closed).toBe(true))
   })
 
@@ -187,11 +189,11 @@ describe('remote API clients', () => {
 
   it('get a higher connection limit once authenticated', async () => {
     const member = await startMember()
-    const boss = await newKey()
-    member.lets({ operators: [boss.id] })
+    const operator = await newKey()
+    member.lets({ operators: [operator.id] })
     const opened: TLSSocket[] = []
-    for (let count = 0; count < 80; count += 1) opened.push(await secured(member, boss.credentials))
-    const answer = await post(await secured(member, boss.credentials), '/v1/commands/reset', {})
+    for (let count = 0; count < 80; count += 1) opened.push(await secured(member, operator.credentials))
+    const answer = await post(await secured(member, operator.credentials), '/v1/commands/reset', {})
     expect(answer.status).toBe(403)
     expect(opened.filter(({ closed }) => closed)).toEqual([])
   })

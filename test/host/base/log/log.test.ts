@@ -86,7 +86,7 @@ describe('a secret in the log', () => {
           kind: 'etcd',
         })
       })
-      const said = lines.join('') + JSON.stringify(events)
+      const output = lines.join('') + JSON.stringify(events)
       for (const secret of [
         'wrapped-value',
         'named-value',
@@ -95,10 +95,10 @@ describe('a secret in the log', () => {
         '0123456789abcdef',
         'MHcCAQ',
       ]) {
-        expect(said).not.toContain(secret)
+        expect(output).not.toContain(secret)
       }
-      expect(said).toContain('[secret]')
-      expect(said).toContain('etcd')
+      expect(output).toContain('[secret]')
+      expect(output).toContain('etcd')
     }
   })
 })

@@ -60,14 +60,14 @@ const withTls = (then: (socket: TLSSocket) => void): Server =>
 /** Answers each call with this message or gRPC error. */
 const etcd = (answer: () => Uint8Array | string): Server =>
   createSecureServer({ ...server, requestCert: true }).on('stream', (stream: ServerHttp2Stream) => {
-    const said = answer()
+    const expected = answer()
     const status =
-      typeof said === 'string' ? { 'grpc-status': '9', 'grpc-message': said } : { 'grpc-status': '0' }
+      typeof expected === 'string' ? { 'grpc-status': '9', 'grpc-message': expected } : { 'grpc-status': '0' }
     stream.on('error', () => undefined).on('wantTrailers', () => stream.sendTrailers(status))
     stream.respond({ 'content-type': 'application/grpc' }, { waitForTrailers: true })
     const head = Buffer.alloc(5)
-    head.writeUInt32BE(said.length, 1)
-    stream.end(typeof said === 'string' ? undefined : Buffer.concat([head, said]))
+    head.writeUInt32BE(expected.length, 1)
+    stream.end(typeof expected === 'string' ? undefined : Buffer.concat([head, expected]))
   })
 
 const asking = async <T>(made: Server, ask: (client: EtcdClient, url: string) => Promise<T>): Promise<T> => {
@@ -115,12 +115,12 @@ describe.concurrent('the etcd client reports an unreachable member for', () => {
     ],
     ['a malformed gRPC response', () => etcd(() => Buffer.alloc(50, 255)), ''],
     ['an oversized response', () => etcd(() => Buffer.alloc(2 * 1024 * 1024)), 'larger than'],
-  ])('%s', async (_, made, said) => {
+  ])('%s', async (_, made, expected) => {
     await asking(made(), async (client, url) => {
       const error = await client.status(url).catch((error: unknown) => error)
       expect(error).toMatchObject({
         code: 'MUSTER_E_ETCD_UNREACHABLE',
-        message: expect.stringContaining(said),
+        message: expect.stringContaining(expected),
       })
       expect(error).toMatchObject({ message: expect.stringContaining(new URL(url).host) })
     })
@@ -143,8 +143,8 @@ it('the etcd client reconnects after a request times out', async () => {
   )
   let isStuck = true
   const made = createSecureServer({ ...server, requestCert: true })
-  const well = etcd(() => answer)
-  made.on('stream', (...args) => isStuck || well.emit('stream', ...args))
+  const healthy = etcd(() => answer)
+  made.on('stream', (...args) => isStuck || healthy.emit('stream', ...args))
   await asking(made, async (client, url) => {
     await expect(client.status(url)).rejects.toMatchObject({ message: expect.stringContaining('in time') })
     isStuck = false

@@ -255,11 +255,11 @@ export function formationContract(): void {
     }
     expect(secrets.length).toBeGreaterThanOrEqual(11)
     const logs = [a, b, c].map(({ directory }) => readFileSync(join(directory, 'etcd.log'), 'utf8'))
-    const told = JSON.stringify([a, b, c, d].map(({ reports }) => reports))
+    const reported = JSON.stringify([a, b, c, d].map(({ reports }) => reports))
     const seen = ['cmdline', 'environ'].flatMap((file) =>
       processesWith(lab.root).map((pid) => readFileSync(`/proc/${pid}/${file}`, 'utf8')),
     )
-    const visible = [...logs, told, ...seen].join('\n')
+    const visible = [...logs, reported, ...seen].join('\n')
     for (const expected of ['--data-dir=', 'datastore.started', 'PATH=']) expect(visible).toContain(expected)
     for (const secret of [...secrets, 'PRIVATE KEY']) expect(visible).not.toContain(secret)
   })

@@ -5,45 +5,45 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { OutputLog } from '../../../../src/host/base/log/output-log.ts'
 import { exitReason } from '../../../../src/host/distribution/etcd/exit-problem.ts'
 
-const said = (level: string, msg: string, error?: string): string =>
+const logLine = (level: string, msg: string, error?: string): string =>
   `${JSON.stringify({ level, ts: '2026-11-25T00:00:00Z', caller: 'x.go:1', msg, error })}\n`
 
 describe('the exit reason of etcd', () => {
   it.each([
     [
       'port-taken',
-      said('fatal', 'discovery failed', 'listen tcp 10.86.0.1:2380: bind: address already in use'),
+      logLine('fatal', 'discovery failed', 'listen tcp 10.86.0.1:2380: bind: address already in use'),
     ],
     [
       'interface-missing',
-      said('error', 'x', 'listen tcp 10.86.0.1:2380: bind: cannot assign requested address'),
+      logLine('error', 'x', 'listen tcp 10.86.0.1:2380: bind: cannot assign requested address'),
     ],
-    ['no-space', said('fatal', 'failed to create WAL', 'write 0.tmp: no space left on device')],
-    ['no-space', said('fatal', 'failed to save', 'write 0.tmp: disk quota exceeded')],
-    ['damaged', said('fatal', 'discovery failed', 'walpb: crc mismatch')],
-    ['damaged', said('fatal', 'discovery failed', 'wal: max entry size limit exceeded')],
-    ['damaged', said('fatal', 'discovery failed', 'proto: illegal wireType 6')],
-    ['damaged', said('fatal', 'discovery failed', 'proto: Record: illegal tag -7 (wire type 4)')],
-    ['damaged', said('panic', 'failed to open database', 'invalid database')],
+    ['no-space', logLine('fatal', 'failed to create WAL', 'write 0.tmp: no space left on device')],
+    ['no-space', logLine('fatal', 'failed to save', 'write 0.tmp: disk quota exceeded')],
+    ['damaged', logLine('fatal', 'discovery failed', 'walpb: crc mismatch')],
+    ['damaged', logLine('fatal', 'discovery failed', 'wal: max entry size limit exceeded')],
+    ['damaged', logLine('fatal', 'discovery failed', 'proto: illegal wireType 6')],
+    ['damaged', logLine('fatal', 'discovery failed', 'proto: Record: illegal tag -7 (wire type 4)')],
+    ['damaged', logLine('panic', 'failed to open database', 'invalid database')],
     ['damaged', 'panic: freepages: failed to get all reachable pages (page 0: invalid type: unknown<00>)\n'],
-    ['unwritable', said('fatal', 'failed to open WAL', 'open 0.wal: read-only file system')],
-    ['other', said('error', 'x', 'open /proc/sys/net/core/somaxconn: read-only file system')],
-    ['removed', said('warn', 'server error', 'the member has been permanently removed from the cluster')],
+    ['unwritable', logLine('fatal', 'failed to open WAL', 'open 0.wal: read-only file system')],
+    ['other', logLine('error', 'x', 'open /proc/sys/net/core/somaxconn: read-only file system')],
+    ['removed', logLine('warn', 'server error', 'the member has been permanently removed from the cluster')],
   ])('is recognised as %s from its log', (cause, output) => {
-    expect(exitReason(said('warn', 'before') + output + said('info', 'closing etcd server')).cause).toBe(
-      cause,
-    )
+    expect(
+      exitReason(logLine('warn', 'before') + output + logLine('info', 'closing etcd server')).cause,
+    ).toBe(cause)
   })
 
   it('falls back to the most severe log message, not the last line or a stack trace', () => {
-    const output = `${said('panic', 'failed to open wal', 'file is corrupt')}goroutine 1 [running]:\nmain.go:3\n`
+    const output = `${logLine('panic', 'failed to open wal', 'file is corrupt')}goroutine 1 [running]:\nmain.go:3\n`
     expect(exitReason(output)).toEqual({ cause: 'other', text: 'failed to open wal: file is corrupt' })
     expect(exitReason('panic: runtime error\n\ngoroutine 1:\n').text).toBe('panic: runtime error')
     expect(exitReason('').text).toBe('nothing')
   })
 
   it('ignores errors that describe another member', () => {
-    const output = said(
+    const output = logLine(
       'warn',
       'lost the TCP streaming connection',
       'the member has been permanently removed',
@@ -52,7 +52,7 @@ describe('the exit reason of etcd', () => {
   })
 
   it('is always one line of limited length', () => {
-    const { text } = exitReason(said('fatal', 'x'.repeat(5_000)))
+    const { text } = exitReason(logLine('fatal', 'x'.repeat(5_000)))
     expect(text).toHaveLength(300)
     expect(exitReason('{ no JSON\n'.repeat(3)).text).toBe('nothing')
   })
@@ -91,13 +91,13 @@ describe('the etcd log file', () => {
     const log = new OutputLog(join(directory, 'etcd.log'))
     const lastWords = (since: number): string => exitReason(log.tail(since)).text
     expect(lastWords(0)).toBe('nothing')
-    appendFileSync(log.path, said('fatal', 'the run before'))
+    appendFileSync(log.path, logLine('fatal', 'the run before'))
     const offset = log.size()
     expect(lastWords(offset)).toBe('nothing')
-    appendFileSync(log.path, said('fatal', 'this run'))
+    appendFileSync(log.path, logLine('fatal', 'this run'))
     expect(lastWords(offset)).toBe('this run')
     log.rotate(1)
-    appendFileSync(log.path, said('fatal', 'after'))
+    appendFileSync(log.path, logLine('fatal', 'after'))
     expect(lastWords(offset + 10_000)).toBe('after')
   })
 })

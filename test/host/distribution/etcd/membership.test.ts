@@ -126,7 +126,7 @@ describe('the clean-up of etcd members that are not in the plan', () => {
     name: `node-${n}`,
     address: `10.86.0.${n}`,
   }))
-  const patience = { removalMs: 0, evictMs: 10_000, unstartedMs: 10_000 }
+  const timeouts = { removalMs: 0, evictMs: 10_000, unstartedMs: 10_000 }
   /** A member that never started has no name, and the plan has no name for its address. */
   const unstarted = member(4, { name: '', isLearner: true })
 
@@ -134,7 +134,7 @@ describe('the clean-up of etcd members that are not in the plan', () => {
   async function watch(
     seen: readonly (readonly [now: number, members: readonly EtcdMember[]])[],
     plan: { gone?: string[]; evict?: string[]; known?: DatastoreMember[] },
-    more: Partial<typeof patience> = {},
+    more: Partial<typeof timeouts> = {},
   ): Promise<string[]> {
     const surplus = new OrphanedMembers()
     const removed: string[] = []
@@ -149,7 +149,7 @@ describe('the clean-up of etcd members that are not in the plan', () => {
       const found = await surplus.remove(
         { members: observed },
         { known, gone: [], evict: [], ...plan },
-        { ...patience, ...more },
+        { ...timeouts, ...more },
         { client: api, url: 'https://10.86.0.1:2379' },
         now,
       )

@@ -35,7 +35,7 @@ const orderOf = (more: Partial<KubernetesOrder<'k0s'>> = {}): KubernetesOrder<'k
   kind: 'k0s',
   ...more,
 })
-const saying = (...args: string[]): KubernetesOrder<'k0s'> => {
+const withArgs = (...args: string[]): KubernetesOrder<'k0s'> => {
   const plain = plainKubernetes()
   return orderOf({ settings: { ...plain, server: { ...plain.server, args } } })
 }
@@ -56,7 +56,7 @@ describe('the command line of k0s', () => {
 
   it('merges the user’s and muster’s kubelet arguments into one flag', () => {
     for (const args of [['--kubelet-extra-args=--max-pods=64'], ['--kubelet-extra-args', '--max-pods=64']]) {
-      const line = k0sArguments(saying(...args), paths, false)
+      const line = k0sArguments(withArgs(...args), paths, false)
       expect(line.filter((word) => word.startsWith('--kubelet-extra-args'))).toEqual([
         '--kubelet-extra-args=--hostname-override=ada --node-ip=10.86.0.1 --max-pods=64',
       ])
@@ -67,7 +67,7 @@ describe('the command line of k0s', () => {
     const text = (order: KubernetesOrder): string => restartFingerprint(order, paths, '/bin')
     const more = { secret: new Uint8Array(32).fill(8), servers: [member('bob', '10.86.0.2')] }
     expect(text(orderOf(more))).toBe(text(orderOf()))
-    expect(text(saying('--enable-metrics-scraper'))).not.toBe(text(orderOf()))
+    expect(text(withArgs('--enable-metrics-scraper'))).not.toBe(text(orderOf()))
   })
 
   it.each([
@@ -85,9 +85,9 @@ describe('the command line of k0s', () => {
   })
 
   it('determines through --enable-worker whether a controller has a Node', () => {
-    expect(hasNode(saying())).toBe(true)
-    expect(hasNode(saying('--enable-worker=false'))).toBe(false)
-    expect(hasNode({ ...saying('--enable-worker=false'), role: 'agent' })).toBe(true)
+    expect(hasNode(withArgs())).toBe(true)
+    expect(hasNode(withArgs('--enable-worker=false'))).toBe(false)
+    expect(hasNode({ ...withArgs('--enable-worker=false'), role: 'agent' })).toBe(true)
   })
 })
 
@@ -154,8 +154,8 @@ describe('the k0s network configuration', () => {
   it('omits settings that an old k0s would reject, and warns about the old release', async () => {
     const version = 'v1.28.15+k0s.0'
     expect(network({ isTunnel: true }, version)).not.toHaveProperty('kuberouter')
-    const remarks = await k0sWarnings(orderOf(), paths, { machine: MACHINE, version })
-    expect(remarks).toMatchObject([{ code: 'k0s.old-release', severity: 'warning' }])
+    const warnings = await k0sWarnings(orderOf(), paths, { machine: MACHINE, version })
+    expect(warnings).toMatchObject([{ code: 'k0s.old-release', severity: 'warning' }])
     expect(await k0sWarnings(orderOf(), paths, { machine: MACHINE, version: 'v1.36.1+k0s.0' })).toEqual([])
   })
 
@@ -179,12 +179,12 @@ describe('the k0s network configuration', () => {
     try {
       const config = join(root, 'k0s.yaml')
       const around = { machine: MACHINE, version: 'v1.36.1+k0s.0' }
-      const told = () => k0sWarnings(orderOf(), { ...paths, config }, around)
+      const warningsNow = () => k0sWarnings(orderOf(), { ...paths, config }, around)
       const text = k0sYaml(k0sClusterConfig(orderOf(), { ...around, machine: { ...MACHINE, mtu: 1_280 } }))
       writeFileSync(config, text)
-      expect(await told()).toEqual([])
+      expect(await warningsNow()).toEqual([])
       writeFileSync(config, text.replace('overlay-type: full', 'overlay-type: subnet'))
-      expect(await told()).toMatchObject([
+      expect(await warningsNow()).toMatchObject([
         { code: 'k0s.old-network', hint: expect.stringContaining('systemctl restart k0scontroller') },
       ])
     } finally {

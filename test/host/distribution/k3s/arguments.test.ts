@@ -58,7 +58,7 @@ const surroundings: K3sConfigInput = {
   endpoint: null,
   isRooted: false,
 }
-const told = (
+const configFor = (
   more: Partial<KubernetesOrder<'k3s'>> = {},
   around: Partial<K3sConfigInput> = {},
 ): Record<string, unknown> => parse(configYaml(k3sConfig(orderOf(more), { ...surroundings, ...around })))
@@ -67,10 +67,10 @@ describe('the k3s config.yaml', () => {
   it('sets longer etcd timeouts for high-latency servers, without flags that an old k3s rejects', () => {
     const settings = { ...plainKubernetes(), etcdHeartbeatMs: 1_000 }
     const pace = ['heartbeat-interval=1000', 'election-timeout=10000']
-    expect(told({ settings })['etcd-arg']).toEqual(pace)
-    expect(told({ settings }, { version: 'v1.21.3+k3s1' })).not.toHaveProperty('etcd-arg')
-    expect(told({ settings, role: 'agent' })).not.toHaveProperty('etcd-arg')
-    expect(told()).not.toHaveProperty('etcd-arg')
+    expect(configFor({ settings })['etcd-arg']).toEqual(pace)
+    expect(configFor({ settings }, { version: 'v1.21.3+k3s1' })).not.toHaveProperty('etcd-arg')
+    expect(configFor({ settings, role: 'agent' })).not.toHaveProperty('etcd-arg')
+    expect(configFor()).not.toHaveProperty('etcd-arg')
   })
 
   it('never contains cluster-init, even on the first server', () => {
@@ -85,17 +85,17 @@ describe('the k3s config.yaml', () => {
   })
 
   it('omits node-external-ip if k3s would use it to bypass the mesh', () => {
-    expect(told()).toMatchObject({ 'node-ip': '10.86.0.1', 'node-external-ip': ['192.168.1.11'] })
+    expect(configFor()).toMatchObject({ 'node-ip': '10.86.0.1', 'node-external-ip': ['192.168.1.11'] })
     const plain = plainKubernetes()
     const settings = { ...plain, server: { ...plain.server, args: ['--flannel-external-ip'] } }
     for (const role of ['server', 'agent'] as const)
-      expect(told({ settings, role })).not.toHaveProperty('node-external-ip')
+      expect(configFor({ settings, role })).not.toHaveProperty('node-external-ip')
     const machine = { ...surroundings.machine, isTunnel: false }
-    expect(told({ settings }, { machine })).toHaveProperty('node-external-ip')
+    expect(configFor({ settings }, { machine })).toHaveProperty('node-external-ip')
   })
 
   it('points to another server, and contains token file paths but no tokens', () => {
-    expect(told()).toMatchObject({
+    expect(configFor()).toMatchObject({
       server: 'https://10.86.0.2:6443',
       'token-file': paths.serverToken,
       'agent-token-file': paths.agentToken,
@@ -105,7 +105,7 @@ describe('the k3s config.yaml', () => {
       'flannel-backend': 'vxlan',
       'advertise-address': '10.86.0.1',
     })
-    const text = JSON.stringify(told())
+    const text = JSON.stringify(configFor())
     for (const secret of [orderOf().secret, orderOf().agentSecret]) {
       expect(text).not.toContain(serverPassword(secret ?? new Uint8Array(), 1))
       expect(text).not.toContain(agentPassword(secret ?? new Uint8Array(), 1))
@@ -120,14 +120,14 @@ describe('the k3s config.yaml', () => {
       version: 'v1',
       image: 'i',
     } as const
-    expect(told({ settings: { ...plainKubernetes(), kubevip } })['tls-san']).toEqual([
+    expect(configFor({ settings: { ...plainKubernetes(), kubevip } })['tls-san']).toEqual([
       ...['10.86.0.1', 'node-1', '10.86.0.2', 'node-2', '10.86.0.3', 'node-3'],
       ...['192.168.1.11', '192.168.1.100', '127.0.0.1'],
     ])
   })
 
   it('omits server-only keys on an agent', () => {
-    const keys = Object.keys(told({ role: 'agent' }))
+    const keys = Object.keys(configFor({ role: 'agent' }))
     expect(keys).toEqual(
       expect.arrayContaining(['server', 'token-file', 'node-name', 'node-ip', 'data-dir', 'flannel-iface']),
     )
@@ -142,17 +142,17 @@ describe('the k3s config.yaml', () => {
   })
 
   it('disables flannel and network policies for a custom CNI', () => {
-    const cilium = told({ settings: { ...plainKubernetes(), flannel: 'none' } })
+    const cilium = configFor({ settings: { ...plainKubernetes(), flannel: 'none' } })
     expect(cilium).toMatchObject({ 'flannel-backend': 'none', 'disable-network-policy': true })
     expect(cilium['flannel-iface']).toBeUndefined()
   })
 
   it('lets user arguments override defaults, but not the keys that form the cluster', () => {
     const args = { args: ['--flannel-backend=host-gw'], env: {}, replaceArgs: false, replaceEnv: false }
-    const beside = told({ settings: { ...plainKubernetes(), server: args } })
+    const beside = configFor({ settings: { ...plainKubernetes(), server: args } })
     expect(beside['flannel-backend']).toBeUndefined()
     expect(beside['flannel-iface']).toBe('muster0')
-    const instead = told({ settings: { ...plainKubernetes(), server: { ...args, replaceArgs: true } } })
+    const instead = configFor({ settings: { ...plainKubernetes(), server: { ...args, replaceArgs: true } } })
     expect(instead['flannel-iface']).toBeUndefined()
     expect(instead['node-external-ip']).toBeUndefined()
     expect(instead).toMatchObject({ server: 'https://10.86.0.2:6443', 'node-ip': '10.86.0.1' })
@@ -160,16 +160,16 @@ describe('the k3s config.yaml', () => {
 
   it('sets datastore-endpoint only if an external datastore is enabled', () => {
     const endpoint = 'mysql://user:password@tcp(db:3306)/k3s'
-    expect(told({}, { endpoint })['datastore-endpoint']).toBeUndefined()
+    expect(configFor({}, { endpoint })['datastore-endpoint']).toBeUndefined()
     expect(
-      told({ settings: { ...plainKubernetes(), external: true } }, { endpoint })['datastore-endpoint'],
+      configFor({ settings: { ...plainKubernetes(), external: true } }, { endpoint })['datastore-endpoint'],
     ).toBe(endpoint)
   })
 
   it('round-trips any node name through YAML', () => {
     fc.assert(
       fc.property(fc.stringMatching(/^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$/), (name) => {
-        expect(told({ self: { ...node(1), name } })['node-name']).toBe(name)
+        expect(configFor({ self: { ...node(1), name } })['node-name']).toBe(name)
       }),
     )
   })

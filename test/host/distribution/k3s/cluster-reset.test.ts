@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { wasReset } from '../../../../src/host/distribution/k3s/cluster-reset.ts'
 
-describe('a reset of k3s', () => {
+describe('`k3s --cluster-reset`', () => {
   const line = (level: string, message: string): string =>
     `time="x" level=${level} msg=${JSON.stringify(message)}\n{"level":"info","msg":"closed etcd server"}\n`
   const after = 'restart without --cluster-reset flag now. Backup and delete the data'
@@ -11,8 +11,8 @@ describe('a reset of k3s', () => {
     ['v1.21', line('info', `Etcd is running, ${after}`)],
     ['v1.33', line('info', done)],
     ['v1.35', line('error', `Shutdown request received: ${JSON.stringify(done)}`)],
-  ])('is done when %s says so', (_release, said) => {
-    expect(wasReset(said)).toBe(true)
+  ])('counts as complete after the success message of %s', (_release, output) => {
+    expect(wasReset(output)).toBe(true)
   })
 
   it.each([
@@ -31,7 +31,7 @@ describe('a reset of k3s', () => {
         'Error: start managed database: Managed etcd cluster membership was previously reset, please remove the cluster-reset flag and start k3s normally.',
       ),
     ],
-  ])('is not done where it %s, whatever its exit code is', (_why, said) => {
-    expect(wasReset(said)).toBe(false)
+  ])('counts as failed, regardless of the exit code, if k3s %s', (_why, output) => {
+    expect(wasReset(output)).toBe(false)
   })
 })

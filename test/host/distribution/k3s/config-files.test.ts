@@ -203,8 +203,8 @@ describe('the check before k3s starts', () => {
   it.each([
     ['a flag that is reserved for muster', { args: ['--cluster-init'], env: {} }],
     ['an environment variable that is reserved for muster', { args: [], env: { K3S_TOKEN: 'x' } }],
-  ])('rejects %s', async (_what, said) => {
-    const settings = { ...plain, server: { ...plain.server, ...said } }
+  ])('rejects %s', async (_what, overrides) => {
+    const settings = { ...plain, server: { ...plain.server, ...overrides } }
     await expect(check(k3sOrder({ settings }))).rejects.toMatchObject(code('reserved-argument'))
   })
 
@@ -214,7 +214,10 @@ describe('the check before k3s starts', () => {
     put(join(`${paths.config}.d`, 'old.yaml'), '[nonsense\n')
     await expect(check()).rejects.toMatchObject(code('unreadable-config'))
     put(join(`${paths.config}.d`, 'old.yaml'), '--disable=traefik\n')
-    await expect(check()).rejects.toThrow('the file must be a YAML map with one key for each flag')
+    await expect(check()).rejects.toMatchObject({
+      ...code('unreadable-config'),
+      message: expect.stringContaining('YAML map'),
+    })
   })
 
   it('reports a missing agent secret or datastore endpoint', async () => {
@@ -233,8 +236,8 @@ describe('the check before k3s starts', () => {
     const settings = { ...plain, server }
     await expect(check(k3sOrder({ settings }))).rejects.toMatchObject(hint('muster config apply FILE'))
     // In an existing cluster, changing the CIDR would crash k3s.
-    const founded = k3sOrder({ settings, clusterId: CA_HASH })
-    await expect(check(founded)).rejects.toMatchObject(
+    const formed = k3sOrder({ settings, clusterId: CA_HASH })
+    await expect(check(formed)).rejects.toMatchObject(
       hint('change the address range of the conflicting network'),
     )
   })

@@ -244,8 +244,8 @@ describe('the diagnosis of a k3s exit', () => {
   it('lists the files that are newer than the datastore in its hint', () => {
     const text =
       '/data/server/tls/client-ca.crt, /data/server/cred/encryption-config.json newer than datastore and could cause a cluster outage.'
-    const told = kubernetesExitProblem({ cause: 'newer-files', text }, 'exit 1', 1, null, pathsIn('/'))
-    expect(told?.hint).toContain('/data/server/tls/client-ca.crt /data/server/cred/encryption-config.json')
+    const problem = kubernetesExitProblem({ cause: 'newer-files', text }, 'exit 1', 1, null, pathsIn('/'))
+    expect(problem?.hint).toContain('/data/server/tls/client-ca.crt /data/server/cred/encryption-config.json')
   })
 
   it.each([1, 3, 5])(

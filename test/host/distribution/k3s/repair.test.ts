@@ -47,7 +47,7 @@ async function takenAway(): Promise<string[]> {
   return paths.map((path) => relative(at(''), path)).sort()
 }
 
-describe('credentials', () => {
+describe('when k3s credentials are repaired after a power cut,', () => {
   const ADMIN = 'server/tls/client-admin'
   const KUBECONFIG = 'server/cred/admin.kubeconfig'
   beforeEach(() =>
@@ -64,7 +64,7 @@ describe('credentials', () => {
     }),
   )
 
-  it('that are whole stay, and so do files that are empty on purpose', async () => {
+  it('intact and intentionally empty files are kept', async () => {
     expect(await takenAway()).toEqual([])
   })
 
@@ -76,7 +76,7 @@ describe('credentials', () => {
     ['server/cred/ipsec.psk', ''],
     ['server/cred/passwd', ''],
     ['server/db/etcd/name', ''],
-  ])('a torn %s is taken away, once', async (path, text) => {
+  ])('a truncated %s is moved aside once', async (path, text) => {
     put({ [path]: text })
     expect([await takenAway(), await takenAway()]).toEqual([[path], []])
   })
@@ -91,13 +91,13 @@ describe('credentials', () => {
     expect(readdirSync(at('server/tls')).join()).toContain('client-admin.crt.torn-')
   })
 
-  it('the certificate of the port goes with a torn CA, whose whole half stays', async () => {
+  it('a truncated CA key is moved aside with the cached serving certificate, and the CA certificate is kept', async () => {
     put({ 'server/tls/server-ca.key': '' })
     expect(await takenAway()).toEqual(['server/tls/dynamic-cert.json', 'server/tls/server-ca.key'])
   })
 })
 
-it('a machine gets a node password before k3s starts, and another only if that is empty', async () => {
+it('a machine gets a node password before k3s starts, and a new one only if the file is empty', async () => {
   const { nodePassword } = pathsIn(root)
   const password = (): Promise<string> => takenAway().then(() => readFileSync(nodePassword, 'utf8'))
   expect(await password()).toMatch(/^[0-9a-f]{32}\n$/)
@@ -125,7 +125,7 @@ describe('an unpacked k3s', () => {
     symlinkSync(at(VERSION), at('data/current'))
   })
 
-  it('that is whole stays, and is not read again', async () => {
+  it('is kept if it is intact, and is verified only once', async () => {
     expect(await takenAway()).toEqual([])
     put({ [`${BIN}/k3s`]: 'patched' })
     expect(await takenAway()).toEqual([])
@@ -168,7 +168,7 @@ describe('an unpacked k3s', () => {
   })
 })
 
-it('blank notes of CNI plugins are removed, but not their lock', async () => {
+it('empty CNI state files are removed, but the lock file is kept', async () => {
   const network = 'var/lib/cni/networks/cbr0'
   put({
     [`${network}/lock`]: '',

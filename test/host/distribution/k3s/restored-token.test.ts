@@ -26,18 +26,18 @@ it('restoring a snapshot of the same cluster keeps its token and deletes the sta
   expect([isRestoreUnfinished(paths, order), hasFormerToken(paths, order)]).toEqual([true, false])
 
   const forgotten: string[] = []
-  const told: Record<string, unknown> = {}
+  const reported: Record<string, unknown> = {}
   const api = {
     nodes: async () => [at('ada', '10.86.0.1'), at('bob', '10.86.0.1'), at('cyd', '10.86.0.3')],
     delete: async (path: string) => forgotten.push(path) > 0,
     async request(_: string, path: string, body: { status: { addresses: unknown } }): Promise<string> {
-      told[path] = body.status.addresses
+      reported[path] = body.status.addresses
       return ''
     },
   }
   expect(await finishRestore(order, api as unknown as KubernetesApi, paths)).toBe(true)
   expect(forgotten.map((path) => /secrets\/(\w+)/.exec(path)?.[1])).toEqual(['ada', 'bob', 'cyd'])
-  expect(told).toEqual({
+  expect(reported).toEqual({
     '/api/v1/nodes/bob/status': [{ type: 'InternalIP', address: '10.86.0.2' }],
     '/api/v1/nodes/cyd/status': null,
   })

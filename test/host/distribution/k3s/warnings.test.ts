@@ -130,20 +130,20 @@ it.each([
 describe('the log scan of a running k3s', () => {
   const REFUSED =
     'time="x" level=info msg="Waiting to retrieve agent configuration; server is not ready: https://127.0.0.1:6444/v1-k3s/config: 401 Unauthorized"'
-  const saying = (text: string) => ({ currentReason: async () => k3sExitReason(text) })
+  const logging = (text: string) => ({ currentReason: async () => k3sExitReason(text) })
 
   it('reports a rejected token after a delay, until k3s is healthy or restarts', async () => {
     const errors = new OutputErrors()
-    expect(await errors.read(saying(REFUSED), 1_000)).toBeNull()
+    expect(await errors.read(logging(REFUSED), 1_000)).toBeNull()
     const later = 1_000 + LOG_SCAN_DELAY_MS
-    expect(await errors.read(saying(REFUSED), later)).toMatchObject({ cause: 'token-refused' })
+    expect(await errors.read(logging(REFUSED), later)).toMatchObject({ cause: 'token-refused' })
     errors.forget()
-    expect(await errors.read(saying(REFUSED), later + 1)).toBeNull()
+    expect(await errors.read(logging(REFUSED), later + 1)).toBeNull()
   })
 
   it('ignores connection errors while k3s waits for other servers', async () => {
     const errors = new OutputErrors()
-    const waits = saying('time="x" level=info msg="dial tcp 10.86.0.1:6443: connect: connection refused"')
+    const waits = logging('time="x" level=info msg="dial tcp 10.86.0.1:6443: connect: connection refused"')
     await errors.read(waits, 0)
     expect(await errors.read(waits, LOG_SCAN_DELAY_MS)).toBeNull()
   })

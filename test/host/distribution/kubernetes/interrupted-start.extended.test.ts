@@ -74,7 +74,7 @@ function cutOff(
   }
   const nothing = async (): Promise<void> => undefined
   // Skip the port checks, because other programs may be running on the test host.
-  const silent = {
+  const unresponsive = {
     ...distro,
     check: nothing,
     checkPorts: nothing,
@@ -84,7 +84,7 @@ function cutOff(
   return {
     distribution: new DatastoreReconciler(
       { ...options, directory: distro.paths.state, pollFastMs: 500 },
-      (driving) => new KubernetesBackend(options, silent, driving),
+      (driving) => new KubernetesBackend(options, unresponsive, driving),
     ),
     starts: () => (existsSync(starts) ? readFileSync(starts, 'utf8').trim().split('\n') : []),
     data,

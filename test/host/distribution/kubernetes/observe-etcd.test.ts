@@ -9,7 +9,7 @@ const order = k3sOrder({ action: 'join', members: [bob] })
 const refused = (): Promise<never> =>
   Promise.reject(new EtcdError('MUSTER_E_ETCD_UNREACHABLE', 'connection refused'))
 /** Accepts the connection, but never answers. */
-const silent = (): Promise<never> => new Promise(() => undefined)
+const unresponsive = (): Promise<never> => new Promise(() => undefined)
 
 /**
  * A fake client for a cluster in which only bob's etcd answers.
@@ -35,7 +35,7 @@ function etcdOfBob(isLearner: boolean, own: () => Promise<never>): EtcdClient {
   }
   return client as EtcdClient
 }
-const look = (early: 'voter' | 'learner' | null, own = silent) =>
+const poll = (early: 'voter' | 'learner' | null, own = unresponsive) =>
   observeEtcd(
     order,
     etcdOfBob(early === 'learner', own),
@@ -44,7 +44,7 @@ const look = (early: 'voter' | 'learner' | null, own = silent) =>
   )
 
 it('a new etcd voter that serves no clients yet is recognised from another member’s list', async () => {
-  const seen = await look('voter')
+  const seen = await poll('voter')
   expect(seen).toMatchObject({ memberState: 'voter', isEarly: true, hasQuorum: true, isLeaderless: false })
   expect(seen.members.map(({ node, isHealthy }) => [node, isHealthy])).toEqual([
     ['bob', true],
@@ -53,11 +53,11 @@ it('a new etcd voter that serves no clients yet is recognised from another membe
 })
 
 it('a local etcd learner that serves no clients is recognised, so that it can be promoted', async () => {
-  const seen = await look('learner')
+  const seen = await poll('learner')
   expect(seen).toMatchObject({ memberState: 'learner', hasQuorum: false })
   expect(seen.members.at(-1)).toMatchObject({ node: order.self.name, isLearner: true })
 })
 
 it('the member state is unknown if the local etcd refuses connections', async () => {
-  expect(await look(null, refused)).toMatchObject({ memberState: 'unknown', isEarly: false, members: [] })
+  expect(await poll(null, refused)).toMatchObject({ memberState: 'unknown', isEarly: false, members: [] })
 })

@@ -11,7 +11,7 @@ const K0S = '.:53 {\n    errors\n    forward . /etc/resolv.conf\n    reload\n}\n
 const K3S = `${K0S}import /etc/coredns/custom/*.server\n`
 
 const BLOCK = corefileBlock(RACKS, 'rack-1')
-const tell = (api: KubernetesApi, names = RACKS) => updateCoreDns(api, names, 'rack-1')
+const update = (api: KubernetesApi, names = RACKS) => updateCoreDns(api, names, 'rack-1')
 
 describe('a Corefile', () => {
   it('gets the machine names idempotently, and is restored exactly when they are removed', () => {
@@ -45,28 +45,28 @@ function apiWith(maps: Record<string, Data>): KubernetesApi {
 describe('CoreDNS', () => {
   it('in k3s gets the machine names in a separate coredns-custom key, next to the user’s keys', async () => {
     const maps: Record<string, Data> = { coredns: { Corefile: K3S } }
-    expect(await tell(apiWith(maps))).toBeNull()
+    expect(await update(apiWith(maps))).toBeNull()
     expect(maps).toEqual({
       coredns: { Corefile: K3S },
       'coredns-custom': { 'muster.server': BLOCK },
     })
     maps['coredns-custom'] = { 'own.server': 'example.org {}', ...maps['coredns-custom'] }
-    await tell(apiWith(maps), [])
+    await update(apiWith(maps), [])
     expect(maps['coredns-custom']).toEqual({ 'own.server': 'example.org {}' })
   })
 
   it('in k0s gets the machine names appended to its Corefile', async () => {
     const maps: Record<string, Data> = { coredns: { Corefile: K0S } }
-    await tell(apiWith(maps))
+    await update(apiWith(maps))
     expect(maps).toEqual({ coredns: { Corefile: K0S + BLOCK } })
-    await tell(apiWith(maps), [])
+    await update(apiWith(maps), [])
     expect(maps).toEqual({ coredns: { Corefile: K0S } })
   })
 
   it('is left unchanged, with a warning, if the user has configured the same domain', async () => {
     const maps = { coredns: { Corefile: K3S }, 'coredns-custom': { 'own.server': 'Shop-12.muster {}' } }
     const before = structuredClone(maps)
-    expect(await tell(apiWith(maps))).toContain('does not add the machine names')
+    expect(await update(apiWith(maps))).toContain('does not add the machine names')
     expect(maps).toEqual(before)
   })
 
@@ -77,7 +77,7 @@ describe('CoreDNS', () => {
         coredns: { Corefile: K3S },
         'coredns-custom': { 'own.server': own },
       }
-      await tell(apiWith(maps))
+      await update(apiWith(maps))
       expect(JSON.stringify(maps)).toContain('rack-1.shop-12.muster')
     },
   )
@@ -86,7 +86,7 @@ describe('CoreDNS', () => {
     'loses the machine names only if they belong to the cluster that removes them',
     async (corefile) => {
       const maps: Record<string, Data> = { coredns: { Corefile: corefile } }
-      await tell(apiWith(maps))
+      await update(apiWith(maps))
       const written = structuredClone(maps)
       await clearCoreDns(apiWith(maps), (writer) => writer === 'rack-2')
       expect(maps).toEqual(written)
@@ -98,7 +98,7 @@ describe('CoreDNS', () => {
 
   it('gets no ConfigMap if it is not installed', async () => {
     const maps = {}
-    expect(await tell(apiWith(maps))).toBeNull()
+    expect(await update(apiWith(maps))).toBeNull()
     expect(maps).toEqual({})
   })
 })

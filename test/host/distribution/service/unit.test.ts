@@ -23,13 +23,13 @@ const NASTY = `--kubelet-arg=a b$c%d"e'f\\g\`h`
 let root: string
 let place: UnitSettings
 /** The file in which the fake k3s records its arguments. */
-let told: string
+let argumentsFile: string
 
 beforeEach(() => {
   root = mkdtempSync(join(tmpdir(), 'muster-unit-'))
   const binary = join(root, 'k3s')
-  told = join(root, 'told')
-  writeFileSync(binary, `#!/bin/sh\nprintf '%s\\n' "$@" "$MOTTO" >${told}\n`)
+  argumentsFile = join(root, 'told')
+  writeFileSync(binary, `#!/bin/sh\nprintf '%s\\n' "$@" "$MOTTO" >${argumentsFile}\n`)
   chmodSync(binary, 0o755)
   place = {
     program: K3S,
@@ -111,7 +111,7 @@ describe('the OpenRC script of k3s', () => {
     writeFileSync(startPath(place.run), 'MUSTER_K3S_START="--cluster-init"\n')
     writeFileSync(permitPath(place.run), '')
     await asOpenrc('depend; start_pre; eval "$command $command_args"')
-    expect(readFileSync(told, 'utf8').split('\n')).toEqual([
+    expect(readFileSync(argumentsFile, 'utf8').split('\n')).toEqual([
       ...place.args,
       '--cluster-init',
       `one "token" $and \`all\``,
@@ -124,6 +124,6 @@ describe('the OpenRC script of k3s', () => {
     const waits = `n=0; sleep() { n=$((n+1)); [ $n -lt 2 ] || : >${permitPath(place.run)}; }`
     await asOpenrc(`${waits}; MUSTER_K3S_START=; start_pre; echo $n >${root}/waited`)
     expect(readFileSync(join(root, 'waited'), 'utf8')).toBe('2\n')
-    expect(existsSync(told)).toBe(false)
+    expect(existsSync(argumentsFile)).toBe(false)
   })
 })

@@ -50,11 +50,11 @@ function watch(repeats = false) {
 
 describe('a WireGuard path without a handshake', () => {
   it('tries the first endpoint at once, then the others, quickly in the first round and slowly later', () => {
-    const look = watch()
+    const poll = watch()
     const tries: [number, string][] = []
     let current: string | null = null
     for (let now = 0; now < 3 * CANDIDATE_MS; now += 250) {
-      const { endpoint, path } = look(now, [A, B, C], current === null ? null : seen(current))
+      const { endpoint, path } = poll(now, [A, B, C], current === null ? null : seen(current))
       expect(path).toBe('none')
       if (endpoint !== null) tries.push([now, endpoint])
       current = endpoint ?? current
@@ -69,68 +69,68 @@ describe('a WireGuard path without a handshake', () => {
   })
 
   it('restarts the handshake for each endpoint, unless packets from the peer have arrived', () => {
-    const look = watch()
-    expect(look(0, [A, B], null).isAnew).toBe(false)
-    const heard = { ...seen(A), receivedBytes: 148 }
-    expect(look(CANDIDATE_UNHEARD_MS, [A, B], heard)).toMatchObject({ endpoint: null, isAnew: false })
-    expect(look(CANDIDATE_MS, [A, B], heard)).toMatchObject({ endpoint: B, isAnew: false })
+    const poll = watch()
+    expect(poll(0, [A, B], null).isAnew).toBe(false)
+    const received = { ...seen(A), receivedBytes: 148 }
+    expect(poll(CANDIDATE_UNHEARD_MS, [A, B], received)).toMatchObject({ endpoint: null, isAnew: false })
+    expect(poll(CANDIDATE_MS, [A, B], received)).toMatchObject({ endpoint: B, isAnew: false })
     const other = watch()
     other(0, [A, B], null)
     expect(other(CANDIDATE_UNHEARD_MS, [A, B], seen(A))).toMatchObject({ endpoint: B, isAnew: true })
   })
 
   it('is restarted by only one side after simultaneous handshakes collide', () => {
-    const heard = { ...seen(A), receivedBytes: 148 }
+    const received = { ...seen(A), receivedBytes: 148 }
     const [one, other] = [watch(true), watch(false)]
-    for (const look of [one, other]) {
-      look(0, [A], null)
+    for (const poll of [one, other]) {
+      poll(0, [A], null)
       // The answer may be in flight for a while.
       for (const now of [3_000, 2_750 + CANDIDATE_UNHEARD_MS])
-        expect(look(now, [A], heard).endpoint).toBeNull()
+        expect(poll(now, [A], received).endpoint).toBeNull()
     }
     const late = 3_000 + CANDIDATE_UNHEARD_MS
-    expect(one(late, [A], heard)).toMatchObject({ endpoint: A, isAnew: true })
-    expect(other(late, [A], heard).endpoint).toBeNull()
-    for (let now = late + 250; now < 60_000; now += 250) expect(one(now, [A], heard).isAnew).toBe(false)
+    expect(one(late, [A], received)).toMatchObject({ endpoint: A, isAnew: true })
+    expect(other(late, [A], received).endpoint).toBeNull()
+    for (let now = late + 250; now < 60_000; now += 250) expect(one(now, [A], received).isAnew).toBe(false)
   })
 
   it('soon tries an endpoint that is announced later', () => {
-    const look = watch()
-    look(0, [A], null)
-    expect(look(3 * CANDIDATE_UNHEARD_MS, [A], seen(A)).endpoint).toBeNull()
-    expect(look(3 * CANDIDATE_UNHEARD_MS + 250, [A, B], seen(A)).endpoint).toBe(B)
+    const poll = watch()
+    poll(0, [A], null)
+    expect(poll(3 * CANDIDATE_UNHEARD_MS, [A], seen(A)).endpoint).toBeNull()
+    expect(poll(3 * CANDIDATE_UNHEARD_MS + 250, [A, B], seen(A)).endpoint).toBe(B)
   })
 
   it('does not reset its only endpoint', () => {
-    const look = watch()
-    expect(look(0, [A], null).endpoint).toBe(A)
-    for (let now = 250; now < 60_000; now += 250) expect(look(now, [A], seen(A)).endpoint).toBeNull()
+    const poll = watch()
+    expect(poll(0, [A], null).endpoint).toBe(A)
+    for (let now = 250; now < 60_000; now += 250) expect(poll(now, [A], seen(A)).endpoint).toBeNull()
   })
 
   it('starts connecting once an endpoint is announced', () => {
-    const look = watch()
-    expect(look(0, [], null).endpoint).toBeNull()
-    expect(look(250, [], seen(null)).endpoint).toBeNull()
-    expect(look(500, [A], seen(null)).endpoint).toBe(A)
+    const poll = watch()
+    expect(poll(0, [], null).endpoint).toBeNull()
+    expect(poll(250, [], seen(null)).endpoint).toBeNull()
+    expect(poll(500, [A], seen(null)).endpoint).toBe(A)
   })
 
   it('goes to the new endpoints at once when the one it tries is withdrawn', () => {
-    const look = watch()
-    look(0, [A], null)
-    expect(look(250, [B, C], seen(A)).endpoint).toBe(B)
+    const poll = watch()
+    poll(0, [A], null)
+    expect(poll(250, [B, C], seen(A)).endpoint).toBe(B)
   })
 
   it('keeps trying the endpoint that stays while others come and go', () => {
-    const look = watch()
-    look(0, [A, B], null)
-    expect(look(250, [C, A], seen(A)).endpoint).toBeNull()
+    const poll = watch()
+    poll(0, [A, B], null)
+    expect(poll(250, [C, A], seen(A)).endpoint).toBeNull()
   })
 })
 
 it('after its TCP tunnel breaks, a path counts as direct only once a packet arrives directly', () => {
   const link = '127.0.0.1:40000'
   let state: EndpointSearch | null = null
-  const look = (
+  const poll = (
     now: number,
     usable: string | null,
     endpoint: string,
@@ -148,59 +148,59 @@ it('after its TCP tunnel breaks, a path counts as direct only once a packet arri
     state = step.state
     return step
   }
-  expect(look(0, link, link, 100).path).toBe('relayed')
-  expect(look(1_000, null, link, 200)).toMatchObject({ path: 'none', endpoint: A })
-  expect(look(2_000, null, A, 200).path).toBe('none')
-  expect(look(3_000, null, A, 232).path).toBe('direct')
-  expect(look(4_000, null, A, 232).path).toBe('direct')
+  expect(poll(0, link, link, 100).path).toBe('relayed')
+  expect(poll(1_000, null, link, 200)).toMatchObject({ path: 'none', endpoint: A })
+  expect(poll(2_000, null, A, 200).path).toBe('none')
+  expect(poll(3_000, null, A, 232).path).toBe('direct')
+  expect(poll(4_000, null, A, 232).path).toBe('direct')
 })
 
 describe('a direct WireGuard path', () => {
   it('keeps the endpoint to which WireGuard roamed', () => {
-    const look = watch()
-    look(0, [A], null)
-    expect(look(250, [A], seen(C, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
-    expect(look(30_000, [B], seen(C, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
+    const poll = watch()
+    poll(0, [A], null)
+    expect(poll(250, [A], seen(C, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
+    expect(poll(30_000, [B], seen(C, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
   })
 
   it('follows a peer that withdraws the endpoint in use', () => {
-    const look = watch()
-    look(0, [A], null)
-    look(250, [A], seen(A, WALL_S))
-    expect(look(1_000, [B], seen(A, WALL_S))).toMatchObject({ path: 'direct', endpoint: B })
-    expect(look(1_250, [B], seen(B, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
+    const poll = watch()
+    poll(0, [A], null)
+    poll(250, [A], seen(A, WALL_S))
+    expect(poll(1_000, [B], seen(A, WALL_S))).toMatchObject({ path: 'direct', endpoint: B })
+    expect(poll(1_250, [B], seen(B, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
   })
 
   it('keeps a withdrawn endpoint while packets still arrive from it', () => {
-    const look = watch()
-    look(0, [A, B], null)
-    look(250, [A, B], seen(B, WALL_S))
-    expect(look(1_000, [A], seen(B, WALL_S)).endpoint).toBeNull()
-    const heard = { ...seen(B, WALL_S), receivedBytes: 32 }
-    expect(look(2_000, [A], heard).endpoint).toBeNull()
-    expect(look(100_000, [A, C], heard)).toMatchObject({ path: 'direct', endpoint: null })
+    const poll = watch()
+    poll(0, [A, B], null)
+    poll(250, [A, B], seen(B, WALL_S))
+    expect(poll(1_000, [A], seen(B, WALL_S)).endpoint).toBeNull()
+    const received = { ...seen(B, WALL_S), receivedBytes: 32 }
+    expect(poll(2_000, [A], received).endpoint).toBeNull()
+    expect(poll(100_000, [A, C], received)).toMatchObject({ path: 'direct', endpoint: null })
   })
 
   it('switches to a newly announced endpoint if the one in use is withdrawn and idle', () => {
-    const look = watch()
-    look(0, [A, B], null)
-    look(250, [A, B], seen(B, WALL_S))
+    const poll = watch()
+    poll(0, [A, B], null)
+    poll(250, [A, B], seen(B, WALL_S))
     // The peer may just be idle.
-    for (const now of [1_000, 100_000]) expect(look(now, [A], seen(B, WALL_S)).endpoint).toBeNull()
-    expect(look(101_000, [A, C], seen(B, WALL_S)).endpoint).toBe(C)
+    for (const now of [1_000, 100_000]) expect(poll(now, [A], seen(B, WALL_S)).endpoint).toBeNull()
+    expect(poll(101_000, [A, C], seen(B, WALL_S)).endpoint).toBe(C)
   })
 
   it('is lost when its handshake is too old, and goes on to the next endpoint at once', () => {
-    const look = watch()
-    look(0, [A, B], null)
+    const poll = watch()
+    poll(0, [A, B], null)
     for (let now = 250; now < HANDSHAKE_FRESH_MS; now += 10_000) {
-      expect(look(now, [A, B], seen(A, WALL_S)).path).toBe('direct')
+      expect(poll(now, [A, B], seen(A, WALL_S)).path).toBe('direct')
     }
-    expect(look(HANDSHAKE_FRESH_MS + 250, [A, B], seen(A, WALL_S))).toMatchObject({
+    expect(poll(HANDSHAKE_FRESH_MS + 250, [A, B], seen(A, WALL_S))).toMatchObject({
       path: 'none',
       endpoint: B,
     })
-    expect(look(HANDSHAKE_FRESH_MS + 500, [A, B], seen(B, WALL_S))).toMatchObject({
+    expect(poll(HANDSHAKE_FRESH_MS + 500, [A, B], seen(B, WALL_S))).toMatchObject({
       path: 'none',
       endpoint: null,
     })
@@ -209,13 +209,13 @@ describe('a direct WireGuard path', () => {
   it('stays direct while handshakes continue, despite wall clock jumps', () => {
     fc.assert(
       fc.property(fc.array(fc.integer({ min: -7_200_000, max: 7_200_000 })), (errors) => {
-        const look = watch()
-        look(0, [A], null)
+        const poll = watch()
+        poll(0, [A], null)
         errors.forEach((error, index) => {
           const now = (index + 1) * 30_000
           // A handshake happened since the last poll, and the wall clock is off by `error`.
           const stamp = WALL_S + Math.round((now + error) / 1_000)
-          expect(look(now, [A], seen(A, stamp), error).path).toBe('direct')
+          expect(poll(now, [A], seen(A, stamp), error).path).toBe('direct')
         })
       }),
     )
@@ -229,19 +229,19 @@ describe('a direct WireGuard path', () => {
 
 it('only announced endpoints are tried, and a direct path never goes through the tunnel', () => {
   const endpoints = fc.subarray([A, B, C])
-  const look = fc.record({
+  const poll = fc.record({
     gapMs: fc.integer({ min: 1, max: 60_000 }),
     candidates: endpoints,
     roamsTo: fc.option(fc.constantFrom(A, B, C), { nil: null }),
     handshake: fc.boolean(),
   })
   fc.assert(
-    fc.property(fc.array(look), (looks) => {
+    fc.property(fc.array(poll), (polls) => {
       const next = watch()
       let now = 0
       let current: string | null = null
       let stamp: number | null = null
-      for (const { gapMs, candidates, roamsTo, handshake } of looks) {
+      for (const { gapMs, candidates, roamsTo, handshake } of polls) {
         now += gapMs
         if (handshake) stamp = WALL_S + Math.floor(now / 1_000)
         if (roamsTo !== null) current = roamsTo

@@ -49,7 +49,7 @@ if (process.argv[1] === import.meta.filename) {
       services: () => ['10.43.0.0/16'],
       podsBypassMesh: () => false,
       onFacts: () => {
-        for (const look of waiting) look()
+        for (const poll of waiting) poll()
       },
       log: (_, event) => {
         if (event === 'mesh.range.claimed') for (const command of afterRule.splice(0)) run(command)
@@ -59,11 +59,11 @@ if (process.argv[1] === import.meta.filename) {
   let mesh = begin(name)
   const facts = (test: (facts: MeshFacts) => boolean): Promise<void> =>
     new Promise((resolve) => {
-      const look = (): void => {
-        if (test(mesh.facts()) && waiting.delete(look)) resolve()
+      const poll = (): void => {
+        if (test(mesh.facts()) && waiting.delete(poll)) resolve()
       }
-      waiting.add(look)
-      look()
+      waiting.add(poll)
+      poll()
     })
   const peersOf = (): string[] => run(`wg show ${name} peers`).trim().split('\n')
 

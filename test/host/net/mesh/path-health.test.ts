@@ -12,7 +12,7 @@ import {
 
 /** Polls a path, by default every two seconds. `sent` and `received` are the increases of the byte counters. */
 function watch(path: PathKind) {
-  let outlook: PathHealth | null = null
+  let health: PathHealth | null = null
   let [now, sentBytes, receivedBytes] = [0, 0, 0]
   return {
     look(sent: number, received: number, hasMoved = false, afterMs = 2_000): PathHealth {
@@ -20,15 +20,15 @@ function watch(path: PathKind) {
       sentBytes += sent
       receivedBytes += received
       const seen = { endpoint: null, allowedIps: [], handshakeS: 1, keepaliveS: 25, receivedBytes, sentBytes }
-      outlook = nextPathHealth(outlook, path, seen, hasMoved, now)
-      return outlook
+      health = nextPathHealth(health, path, seen, hasMoved, now)
+      return health
     },
     /** Simulates a hole-punching attempt that changes nothing. */
     searched(): void {
-      if (outlook !== null) outlook = afterPunching(outlook, now)
+      if (health !== null) health = afterPunching(health, now)
     },
-    isDue: () => outlook !== null && isPunchingDue(outlook, now),
-    last: () => outlook,
+    isDue: () => health !== null && isPunchingDue(health, now),
+    last: () => health,
   }
 }
 

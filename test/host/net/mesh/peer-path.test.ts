@@ -44,7 +44,7 @@ const make = (): PeerPath =>
   )
 
 /** Passes WireGuard's state to the path, and returns the endpoint that the path wants to set. */
-function look(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, own: readonly string[] = []) {
+function poll(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, own: readonly string[] = []) {
   const none = { allowedIps: [], keepaliveS: 25, receivedBytes: 0, sentBytes: 0 }
   const shown = seen && { endpoint: null, handshakeS: null, ...none, ...seen }
   const step = path.next(shown, new Set(own), false, now, WALL_S * 1_000 + now)
@@ -55,14 +55,14 @@ function look(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, 
 it('PeerPath selects the endpoint, and records the reason for each change', () => {
   const path = make()
   expect(path.facts).toMatchObject({ path: 'none' })
-  expect(look(path, 0, null)).toBe(A)
-  expect(look(path, 1_000, { endpoint: A })).toBe(B)
+  expect(poll(path, 0, null)).toBe(A)
+  expect(poll(path, 1_000, { endpoint: A })).toBe(B)
   expect(path.facts).toMatchObject({ path: 'none' })
   // The path works, so WireGuard keeps its endpoint.
-  expect(look(path, 2_000, { endpoint: B, handshakeS: WALL_S + 1 })).toBe(null)
+  expect(poll(path, 2_000, { endpoint: B, handshakeS: WALL_S + 1 })).toBe(null)
   expect(path.facts).toMatchObject({ path: 'direct' })
   // The tunnel of an earlier daemon no longer exists.
-  expect(look(path, 3_000, { endpoint: TUNNEL, handshakeS: WALL_S + 2 })).toBe(A)
+  expect(poll(path, 3_000, { endpoint: TUNNEL, handshakeS: WALL_S + 2 })).toBe(A)
   expect(path.changes.map(({ by, why }) => [by, why])).toEqual([
     ['none', 'no handshake yet'],
     ['direct', 'handshakes succeed'],
@@ -71,16 +71,16 @@ it('PeerPath selects the endpoint, and records the reason for each change', () =
 })
 
 it('PeerPath skips an endpoint that belongs to the local machine', () => {
-  expect(look(make(), 0, null, [A])).toBe(B)
+  expect(poll(make(), 0, null, [A])).toBe(B)
 })
 
 it('PeerPath starts over after the interface is lost', () => {
   const path = make()
-  look(path, 0, { endpoint: A, handshakeS: WALL_S })
+  poll(path, 0, { endpoint: A, handshakeS: WALL_S })
   expect(path.kind).toBe('direct')
   path.forget()
   expect(path.facts).toMatchObject({ path: 'none' })
-  expect(look(path, 1_000, null)).toBe(A)
+  expect(poll(path, 1_000, null)).toBe(A)
 })
 
 it('PeerPath records each route change only once', () => {

@@ -41,23 +41,23 @@ describe('two machines with UDP blocked between them', { timeout: 300_000 }, () 
     start(a, b)
     await path(a, b, 'direct')
     await path(b, a, 'direct')
-    const talk = await conversation(a, b)
-    const goesOn = async (): Promise<void> => {
-      const before = talk.count()
-      await vi.waitFor(() => expect(talk.count()).toBeGreaterThan(before + 20), WAIT)
+    const session = await conversation(a, b)
+    const expectProgress = async (): Promise<void> => {
+      const before = session.count()
+      await vi.waitFor(() => expect(session.count()).toBeGreaterThan(before + 20), WAIT)
     }
     try {
-      await goesOn()
+      await expectProgress()
       await blockUdp(b)
       await path(a, b, 'relayed')
       await path(b, a, 'relayed')
-      await goesOn()
+      await expectProgress()
       await allowUdp(b)
       await path(a, b, 'direct')
       await path(b, a, 'direct')
-      await goesOn()
+      await expectProgress()
     } finally {
-      talk.end()
+      session.end()
     }
   })
 

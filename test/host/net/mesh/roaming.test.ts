@@ -5,24 +5,24 @@ it('peers get a roaming packet only when the local address changes or a connecti
   let address = '192.168.1.10'
   let connected = ['a', 'b']
   let moves = 0
-  const whereabouts = new Roaming(() => moves++)
+  const roaming = new Roaming(() => moves++)
   let now = 0
   const isDue = (): boolean => {
     now += 1_000
-    return whereabouts.isDue(address, connected, now)
+    return roaming.isDue(address, connected, now)
   }
   /** Returns the seconds, out of the next twenty, in which peers get a packet. */
-  const told = (): number[] => Array.from({ length: 20 }, (_, i) => i + 1).filter(isDue)
-  expect(told()).toEqual([])
+  const dueSeconds = (): number[] => Array.from({ length: 20 }, (_, i) => i + 1).filter(isDue)
+  expect(dueSeconds()).toEqual([])
   address = '192.168.7.10'
-  expect(told()).toEqual([1])
+  expect(dueSeconds()).toEqual([1])
   connected = ['b']
-  expect(told()).toEqual([1])
+  expect(dueSeconds()).toEqual([1])
   connected = ['b', 'c']
-  expect(told()).toEqual([])
+  expect(dueSeconds()).toEqual([])
   address = '192.168.1.10'
   expect(isDue()).toBe(true)
   connected = []
-  expect(told()).toEqual([3])
+  expect(dueSeconds()).toEqual([3])
   expect(moves).toBe(2)
 })

@@ -108,28 +108,28 @@ function makeAgent(namespace: string | null, options: AgentStart): Agent {
   let onListening: (at: number) => void = () => undefined
   let onProblems: (problems: HostProblem[]) => void = () => undefined
 
-  const hear = (line: string): void => {
-    const said = JSON.parse(line)
-    if (said.listening !== undefined) {
-      id = said.listening
-      onListening(said.at)
-    } else if (said.connected !== undefined) {
-      peers.add(said.connected)
-      history.push({ kind: 'connected', at: said.at })
-    } else if (said.disconnected !== undefined) {
-      peers.delete(said.disconnected)
-      history.push({ kind: 'disconnected', at: said.at })
-    } else if (said.message !== undefined) {
-      messages.push(said.message)
-    } else if (said.problems !== undefined) {
-      onProblems(said.problems)
-    } else if (said.count !== undefined) {
-      counts.set(said.count, (counts.get(said.count) ?? 0) + 1)
+  const onLine = (line: string): void => {
+    const message = JSON.parse(line)
+    if (message.listening !== undefined) {
+      id = message.listening
+      onListening(message.at)
+    } else if (message.connected !== undefined) {
+      peers.add(message.connected)
+      history.push({ kind: 'connected', at: message.at })
+    } else if (message.disconnected !== undefined) {
+      peers.delete(message.disconnected)
+      history.push({ kind: 'disconnected', at: message.at })
+    } else if (message.message !== undefined) {
+      messages.push(message.message)
+    } else if (message.problems !== undefined) {
+      onProblems(message.problems)
+    } else if (message.count !== undefined) {
+      counts.set(message.count, (counts.get(message.count) ?? 0) + 1)
     }
   }
   const launch = () => {
     const child = spawn(command, [...inside, process.execPath, AGENT], { stdio: ['pipe', 'pipe', 'inherit'] })
-    createInterface({ input: child.stdout }).on('line', hear)
+    createInterface({ input: child.stdout }).on('line', onLine)
     const exited = new Promise<void>((resolve) => child.on('exit', () => resolve()))
     return { child, exited }
   }

@@ -10,12 +10,12 @@ export async function deliver(from: TestPeer, to: TestPeer, words: string): Prom
   let lostBefore: number | null = null
   await vi.waitFor(
     () => {
-      const heard = to.received.map((each) => text(each.bytes))
-      if (!heard.includes(words) && lost() !== lostBefore) {
+      const received = to.received.map((each) => text(each.bytes))
+      if (!received.includes(words) && lost() !== lostBefore) {
         lostBefore = lost()
         from.network.send(to.id, bytes(words))
       }
-      expect(heard).toContain(words)
+      expect(received).toContain(words)
     },
     { timeout: 120_000, interval: 20 },
   )

@@ -8,13 +8,13 @@ import { bytes, makePeers, type TestPeer, type TestPeers, text } from './peers.t
 const SOON = { timeout: 120_000, interval: 20 }
 const MEBIBYTE = 1024 * 1024
 
-interface Scene {
+interface Fixture {
   readonly peers: TestPeers
   readonly victim: TestPeer
   readonly friend: TestPeer
 }
 
-const scene = it.extend<{ scene: Scene }>({
+const scene = it.extend<{ scene: Fixture }>({
   // biome-ignore lint/correctness/noEmptyPattern: vitest reads from the pattern what a fixture needs
   scene: async ({}, use) => {
     const peers = makePeers()
@@ -30,7 +30,7 @@ const scene = it.extend<{ scene: Scene }>({
 })
 
 /** Checks that a well-behaved peer's message still arrives over the same connection. */
-async function isUnharmed({ victim, friend }: Scene): Promise<void> {
+async function expectUnaffected({ victim, friend }: Fixture): Promise<void> {
   const word = `word ${victim.received.length}`
   friend.network.send(victim.id, bytes(word))
   await vi.waitFor(() => expect(victim.received.map((message) => text(message.bytes))).toContain(word), SOON)
@@ -53,27 +53,27 @@ const closing = (socket: Socket): Promise<void> =>
     socket.once('close', () => resolve())
   })
 
-const told = (peer: TestPeer, event: string): number =>
+const logCount = (peer: TestPeer, event: string): number =>
   peer.log.filter((entry) => entry.event === event).length
 
 describe.concurrent('a client without the network token', { timeout: 120_000 }, () => {
   scene.for<[string, Uint8Array]>([
-    ['says nothing at all', new Uint8Array(0)],
+    ['sends nothing', new Uint8Array(0)],
     ['speaks HTTP', bytes('GET / HTTP/1.1\r\nHost: x\r\n\r\n')],
     ['sends noise', crypto.getRandomValues(new Uint8Array(50_000))],
     ['sends half a nonce', new Uint8Array(12)],
-  ])('that %s is put out, counted and told once', async ([, words], { scene }) => {
+  ])('that %s is disconnected, counted and logged once', async ([, words], { scene }) => {
     const { victim } = scene
     const sockets = [await knock(victim), await knock(victim)]
     const closed = sockets.map(closing)
     for (const socket of sockets) socket.write(words)
     await Promise.all(closed)
     await vi.waitFor(() => expect(victim.count('network.stranger')).toBe(2), SOON)
-    expect(told(victim, 'network.stranger')).toBe(1)
-    await isUnharmed(scene)
+    expect(logCount(victim, 'network.stranger')).toBe(1)
+    await expectUnaffected(scene)
   })
 
-  scene('that sends without end is put out before it has cost memory', async ({ scene }) => {
+  scene('that sends endless data is disconnected before it uses much memory', async ({ scene }) => {
     const { victim } = scene
     const socket = await knock(victim)
     const closed = closing(socket)
@@ -86,15 +86,15 @@ describe.concurrent('a client without the network token', { timeout: 120_000 }, 
     await closed
     expect(socket.bytesWritten - socket.writableLength).toBeLessThan(32 * MEBIBYTE)
     await vi.waitFor(() => expect(victim.count('network.stranger')).toBe(1), SOON)
-    await isUnharmed(scene)
+    await expectUnaffected(scene)
   })
 })
 
 describe.concurrent('a peer with the network token', { timeout: 120_000 }, () => {
-  scene('that opens streams without end gets a few', async ({ scene }) => {
+  scene('can open only a limited number of streams', async ({ scene }) => {
     const { peers, victim } = scene
-    const foe = await peers.stranger()
-    const connection = await foe.connect(victim)
+    const attacker = await peers.stranger()
+    const connection = await attacker.connect(victim)
     const opened = await Promise.allSettled(
       Array.from({ length: 60 }, () => connection.newStream(MESSAGE_PROTOCOL, { maxOutboundStreams: 100 })),
     )
@@ -102,30 +102,33 @@ describe.concurrent('a peer with the network token', { timeout: 120_000 }, () =>
     await vi.waitFor(() => {
       expect(streams.filter(({ status }) => status === 'open').length).toBeLessThanOrEqual(4)
     }, SOON)
-    await isUnharmed(scene)
+    await expectUnaffected(scene)
   })
 
-  scene('that breaks the framing again and again is told once', async ({ scene }) => {
+  scene('that repeatedly sends malformed frames is logged only once', async ({ scene }) => {
     const { peers, victim } = scene
-    const foe = await peers.stranger()
-    const connection = await foe.connect(victim)
+    const attacker = await peers.stranger()
+    const connection = await attacker.connect(victim)
     const streams = await Promise.all(
       [1, 2, 3].map(() => connection.newStream(MESSAGE_PROTOCOL, { maxOutboundStreams: 9 })),
     )
     for (const stream of streams) stream.send(new Uint8Array(32).fill(0xff))
     await vi.waitFor(() => expect(victim.count('network.frame.malformed')).toBeGreaterThan(0), SOON)
-    await vi.waitFor(() => expect(foe.node.getConnections()).toEqual([]), SOON)
-    expect(told(victim, 'network.frame.malformed')).toBe(1)
-    await isUnharmed(scene)
+    await vi.waitFor(() => expect(attacker.node.getConnections()).toEqual([]), SOON)
+    expect(logCount(victim, 'network.frame.malformed')).toBe(1)
+    await expectUnaffected(scene)
   })
 
-  scene('that comes under many names disturbs nobody, and is forgotten when it goes', async ({ scene }) => {
-    const { peers, victim } = scene
-    const foes = await Promise.all(Array.from({ length: 20 }, () => peers.stranger()))
-    await Promise.all(foes.map((foe) => foe.connect(victim)))
-    await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(21), SOON)
-    await Promise.all(foes.map((foe) => foe.node.stop()))
-    await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(1), SOON)
-    await isUnharmed(scene)
-  })
+  scene(
+    'that uses many peer IDs affects no other peer, and is forgotten after it disconnects',
+    async ({ scene }) => {
+      const { peers, victim } = scene
+      const foes = await Promise.all(Array.from({ length: 20 }, () => peers.stranger()))
+      await Promise.all(foes.map((attacker) => attacker.connect(victim)))
+      await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(21), SOON)
+      await Promise.all(foes.map((attacker) => attacker.node.stop()))
+      await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(1), SOON)
+      await expectUnaffected(scene)
+    },
+  )
 })

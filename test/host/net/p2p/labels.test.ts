@@ -5,7 +5,7 @@ import { eventually } from '../../../eventually.ts'
 
 it('addresses are announced again when the host name or the interface changes', async () => {
   let labels = ['localhost', 'eth0']
-  let [told, renewed] = [0, 0]
+  let [reported, renewed] = [0, 0]
   const problems = watchNetworkProblems({
     addresses: () => [multiaddr('/ip4/192.0.2.1/tcp/7946')],
     labels: () => labels,
@@ -18,7 +18,7 @@ it('addresses are announced again when the host name or the interface changes', 
     },
     redial: { failing: () => [] },
     cluster: { isMember: () => false, isWhole: () => false, isOutside: () => false },
-    onAddresses: () => void told++,
+    onAddresses: () => void reported++,
     onMoved: () => undefined,
   })
   const changes = [labels, labels, ['rack-1', 'eth0'], ['rack-1', 'br0']]
@@ -26,6 +26,6 @@ it('addresses are announced again when the host name or the interface changes', 
     labels = each
     problems.refresh()
   }
-  await eventually(() => expect([told, renewed]).toEqual([3, 2]))
+  await eventually(() => expect([reported, renewed]).toEqual([3, 2]))
   problems.stop()
 })

@@ -6,7 +6,7 @@ const NOW = Date.parse('2030-01-01T00:01:00Z')
 const NO_ANSWER: DialFailure = { kind: 'unreachable', text: 'no answer' }
 const ALONE: ExpectedMachines = { isMember: () => false, isWhole: () => false, isOutside: () => false }
 
-const told = (
+const problemsOf = (
   cluster: Partial<ExpectedMachines> = {},
   { failure = NO_ANSWER, peer = null as string | null, forMs = 30_000 } = {},
 ) =>
@@ -17,29 +17,29 @@ const told = (
   )
 
 it('an unreachable peer address causes a warning after 30 s while machines are missing', () => {
-  expect(told({}, { forMs: 29_000 })).toEqual([])
-  expect(told()).toMatchObject([{ code: 'network.peer-unreachable', severity: 'warning' }])
+  expect(problemsOf({}, { forMs: 29_000 })).toEqual([])
+  expect(problemsOf()).toMatchObject([{ code: 'network.peer-unreachable', severity: 'warning' }])
 })
 
 it('an unreachable peer address is only informational if all machines are connected', () => {
-  expect(told({ isWhole: () => true })).toMatchObject([
+  expect(problemsOf({ isWhole: () => true })).toMatchObject([
     { severity: 'info', message: expect.stringContaining('all machines of the cluster are connected') },
   ])
 })
 
 it('the site’s own public address is not reported as unreachable, because many routers lack hairpin NAT', () => {
-  expect(told({ isOutside: (ip) => ip === '192.0.2.1' })).toEqual([])
+  expect(problemsOf({ isOutside: (ip) => ip === '192.0.2.1' })).toEqual([])
 })
 
 it('the address of an unreachable member is not reported as a separate problem', () => {
-  expect(told({ isMember: (peer) => peer === 'b' }, { peer: 'b' })).toEqual([])
-  expect(told({}, { peer: 'b' })).toHaveLength(1)
+  expect(problemsOf({ isMember: (peer) => peer === 'b' }, { peer: 'b' })).toEqual([])
+  expect(problemsOf({}, { peer: 'b' })).toHaveLength(1)
 })
 
 it('a token mismatch is reported only after it has lasted longer than a restart', () => {
   const failure = { kind: 'refused', text: 'it does not know this network’s token' } as const
-  expect(told({}, { failure, forMs: 9_000 })).toEqual([])
-  expect(told({ isWhole: () => true }, { failure })).toMatchObject([
+  expect(problemsOf({}, { failure, forMs: 9_000 })).toEqual([])
+  expect(problemsOf({ isWhole: () => true }, { failure })).toMatchObject([
     { code: 'network.peer-refused', severity: 'warning' },
   ])
 })

@@ -14,7 +14,7 @@ const SOON = { timeout: 120_000, interval: 20 }
 
 const connectedTo = (peer: TestPeer): NodeId[] => [...peer.network.connected()].sort()
 const ids = (...all: TestPeer[]): NodeId[] => all.map((peer) => peer.id).sort()
-const heard = (peer: TestPeer): string[] => peer.received.map((message) => text(message.bytes))
+const received = (peer: TestPeer): string[] => peer.received.map((message) => text(message.bytes))
 
 describe('in the p2p network,', { timeout: 300_000 }, () => {
   it('two nodes with the same token connect and exchange messages in order', async () => {
@@ -29,10 +29,10 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
       a.network.send(b.id, bytes(`a${i}`))
       b.network.send(a.id, bytes(`b${i}`))
     }
-    await vi.waitFor(() => expect(heard(a)).toHaveLength(200), SOON)
-    await vi.waitFor(() => expect(heard(b)).toHaveLength(200), SOON)
-    expect(heard(a)).toEqual(Array.from({ length: 200 }, (_, i) => `b${i}`))
-    expect(heard(b)).toEqual(Array.from({ length: 200 }, (_, i) => `a${i}`))
+    await vi.waitFor(() => expect(received(a)).toHaveLength(200), SOON)
+    await vi.waitFor(() => expect(received(b)).toHaveLength(200), SOON)
+    expect(received(a)).toEqual(Array.from({ length: 200 }, (_, i) => `b${i}`))
+    expect(received(b)).toEqual(Array.from({ length: 200 }, (_, i) => `a${i}`))
     expect(a.received[0]?.from).toBe(b.id)
   })
 
@@ -67,7 +67,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
       a.network.send(b.id, bytes(`${i}`))
       await new Promise((resolve) => setTimeout(resolve, 20))
     }
-    await vi.waitFor(() => expect(heard(b)).toEqual(Array.from({ length: 50 }, (_, i) => `${i}`)), SOON)
+    await vi.waitFor(() => expect(received(b)).toEqual(Array.from({ length: 50 }, (_, i) => `${i}`)), SOON)
     expect([a.network.problems(), b.network.problems()]).toEqual([[], []])
   })
 
@@ -102,23 +102,23 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     a.network.send(b.id, bytes('first'))
     a.network.dial(b.id, [`/ip4/127.0.0.1/tcp/${b.address.split(':')[1]}`])
     a.network.send(b.id, bytes('second'))
-    await vi.waitFor(() => expect(heard(b)).toEqual(['first', 'second']), SOON)
+    await vi.waitFor(() => expect(received(b)).toEqual(['first', 'second']), SOON)
   })
 
   it('an oversized frame temporarily blocks only its sender', async () => {
     const a = await peers.start()
     const friend = await peers.start({ peers: [a.address] })
-    const foe = await peers.stranger()
-    const stream = await foe.stream(a)
+    const attacker = await peers.stranger()
+    const stream = await attacker.stream(a)
     stream.send(encode.single(bytes('fine')))
     stream.send(encode.single(new Uint8Array(MESSAGE_BYTES_MAX + 1)))
     await vi.waitFor(() => expect(a.count('network.frame.oversized')).toBe(1), SOON)
     await vi.waitFor(() => expect(connectedTo(a)).toEqual(ids(friend)), SOON)
-    await foe.connect(a).catch(() => undefined)
-    await vi.waitFor(() => expect(foe.node.getConnections()).toEqual([]), SOON)
-    expect(heard(a)).toEqual(['fine'])
+    await attacker.connect(a).catch(() => undefined)
+    await vi.waitFor(() => expect(attacker.node.getConnections()).toEqual([]), SOON)
+    expect(received(a)).toEqual(['fine'])
     friend.network.send(a.id, bytes('still here'))
-    await vi.waitFor(() => expect(heard(a)).toEqual(['fine', 'still here']), SOON)
+    await vi.waitFor(() => expect(received(a)).toEqual(['fine', 'still here']), SOON)
   })
 
   it.each([
@@ -127,8 +127,8 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     ['half a frame', new Uint8Array([100, 1, 2, 3])],
   ])('a malformed frame (%s) is counted and logged as a warning', async (_what, garbage) => {
     const a = await peers.start()
-    const foe = await peers.stranger()
-    const stream = await foe.stream(a)
+    const attacker = await peers.stranger()
+    const stream = await attacker.stream(a)
     stream.send(garbage)
     await stream.close().catch(() => undefined)
     await vi.waitFor(() => expect(a.count('network.frame.malformed')).toBe(1), SOON)
@@ -156,8 +156,8 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
 
   it('a message flood is rate limited and counted', async () => {
     const a = await peers.start()
-    const foe = await peers.stranger()
-    const stream = await foe.stream(a)
+    const attacker = await peers.stranger()
+    const stream = await attacker.stream(a)
     const frame = encode.single(bytes('flood')).subarray()
     const flood = Buffer.concat(Array.from({ length: 20_000 }, () => frame))
     const startedAt = performance.now()
@@ -171,8 +171,8 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
 
   it('a flood of bytes is throttled', async () => {
     const a = await peers.start()
-    const foe = await peers.stranger()
-    const stream = await foe.stream(a)
+    const attacker = await peers.stranger()
+    const stream = await attacker.stream(a)
     const startedAt = performance.now()
     const frame = encode.single(new Uint8Array(MESSAGE_BYTES_MAX)).subarray()
     for (let i = 0; i < 24; i++) stream.send(frame)
@@ -218,14 +218,14 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
   })
 
   it('mesh addresses are neither announced nor dialled', async () => {
-    const told: string[][] = []
+    const reported: string[][] = []
     const a = await peers.start({
       isInside: (ip) => ip === '127.0.0.2',
       listen: ['127.0.0.1:0', '127.0.0.2:0'],
-      onAddresses: (addresses) => told.push(addresses.map(String)),
+      onAddresses: (addresses) => reported.push(addresses.map(String)),
     })
-    expect(told).toEqual([a.network.addresses().map(String)])
-    expect(told[0]).toHaveLength(1)
+    expect(reported).toEqual([a.network.addresses().map(String)])
+    expect(reported[0]).toHaveLength(1)
     const b = await peers.start({ listen: ['127.0.0.2:0'] })
     const port = b.network.addresses()[0]?.getComponents()[1]?.value
     a.network.dial(b.id, [`/ip4/127.0.0.2/tcp/${port}`])
@@ -253,15 +253,15 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
   })
 
   it('no log, metric or problem contains a secret', async () => {
-    const said: unknown[] = []
+    const output: unknown[] = []
     const a = await peers.start({
       token: 171,
       peers: ['127.0.0.1:9'],
-      log: (...all) => said.push(all),
-      count: (...all) => said.push(all),
+      log: (...all) => output.push(all),
+      count: (...all) => output.push(all),
     })
-    await vi.waitFor(() => expect(said.length).toBeGreaterThan(0), SOON)
-    const all = JSON.stringify([said, a.network.problems(), a.network.known()])
+    await vi.waitFor(() => expect(output.length).toBeGreaterThan(0), SOON)
+    const all = JSON.stringify([output, a.network.problems(), a.network.known()])
     const psk = Buffer.from(pskOf(171))
     for (const encoding of ['hex', 'base64', 'base64url'] as const) {
       expect(all).not.toContain(psk.toString(encoding).slice(0, 16))

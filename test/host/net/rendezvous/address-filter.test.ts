@@ -12,7 +12,7 @@ import {
 const ROUTER = '198.51.100.7'
 const LAN = '/ip4/192.168.1.5/tcp/7946'
 const FAR = '/ip4/203.0.113.9/tcp/7946'
-const told = (seen: string | null): string[] =>
+const advertised = (seen: string | null): string[] =>
   advertisedAddresses([multiaddr(LAN)], observedIps(seen === null ? [] : [seen])).map(String)
 const useful = (seen: string | null): string[] =>
   usefulAddresses([LAN, FAR].map(multiaddr), seen, () => false)
@@ -20,7 +20,7 @@ const useful = (seen: string | null): string[] =>
 describe('a machine behind a router', () => {
   it('publishes its router’s address with its own port, and nothing of its LAN, in the public DHT', () => {
     // Documentation addresses count as private, so the test needs public ones.
-    expect(told('8.8.4.4')).toEqual(['/ip4/8.8.4.4/tcp/7946'])
+    expect(advertised('8.8.4.4')).toEqual(['/ip4/8.8.4.4/tcp/7946'])
     expect(
       usefulAddresses([multiaddr(LAN), multiaddr('/ip4/8.8.8.8/tcp/1')], '8.8.4.4', () => false),
     ).toEqual(['/ip4/8.8.8.8/tcp/1'])
@@ -44,7 +44,7 @@ describe('a machine behind a router', () => {
   })
 
   it('publishes and dials LAN addresses in a private DHT', () => {
-    expect(told('10.0.0.1')).toEqual([LAN, '/ip4/10.0.0.1/tcp/7946'])
+    expect(advertised('10.0.0.1')).toEqual([LAN, '/ip4/10.0.0.1/tcp/7946'])
     expect(useful('10.0.0.1')).toEqual([LAN, FAR])
     expect(useful(ROUTER)).toEqual([LAN, FAR])
   })
@@ -66,7 +66,7 @@ it('a published address is dialled only if it is an IP with a TCP port, outside 
 })
 
 it('no LAN address is published to a DHT that reports no observed address', () => {
-  expect(told(null)).toEqual([])
+  expect(advertised(null)).toEqual([])
   expect(useful(null)).toEqual([])
 })
 

@@ -14,9 +14,9 @@ import { watchObservedPort } from '../../../../src/host/net/rendezvous/observed-
 import { PortObserver } from '../../../../src/tools/rendezvous-server/port-observer.ts'
 import { eventually } from '../../../eventually.ts'
 import { INITIATION, initiationTo, RECEIVER } from '../mesh/initiation.ts'
-import { makePoints } from './rendezvous-lab.ts'
+import { makeRendezvousServers } from './rendezvous-lab.ts'
 
-const points = makePoints()
+const points = makeRendezvousServers()
 afterEach(points.end)
 
 const HOME = '203.0.113.7'
@@ -70,7 +70,7 @@ it('a machine asks for its public port only while a rendezvous relays for it, an
   const [other, ending] = [nodeId('other'), new AbortController()]
   const now = { path: 'direct' as PathKind, connections: ['first'], looks: 0 }
   const ports = vi.fn(async () => new Map([['a rendezvous', `${HOME}:40001`]]))
-  const life = watchObservedPort(
+  const watching = watchObservedPort(
     {
       mesh: {
         beacon: async () => undefined,
@@ -97,53 +97,53 @@ it('a machine asks for its public port only while a rendezvous relays for it, an
   now.connections = ['second']
   await eventually(() => expect(ports).toHaveBeenCalledTimes(2))
   ending.abort()
-  await life
+  await watching
 })
 
-async function ask(witness: PortObserver, key: Uint8Array, source = HOME) {
+async function ask(observer: PortObserver, key: Uint8Array, source = HOME) {
   const [near, far] = await streamPair()
-  const served = witness.serve(far, source).catch((error: Error) => far.abort(error))
+  const served = observer.serve(far, source).catch((error: Error) => far.abort(error))
   const frames = new TypedStream(near, RELAY_CODEC)
   await frames.send(Buffer.from(key).toString('base64'))
   return { near: near as Stream, frames, served, word: await frames.receive(textSchema, signal) }
 }
 
 it('the port observer matches a real WireGuard initiation only to the request with the same key', async () => {
-  const witness = new PortObserver()
-  const [one, other] = [await ask(witness, RECEIVER), await ask(witness, randomBytes(32))]
+  const observer = new PortObserver()
+  const [one, other] = [await ask(observer, RECEIVER), await ask(observer, randomBytes(32))]
   expect([one.word, other.word]).toEqual(['yes', 'yes'])
-  witness.saw(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
-  witness.saw(INITIATION.subarray(1), { address: HOME, port: 2 }, performance.now())
-  witness.saw(INITIATION, { address: HOME, port: 40_001 }, performance.now())
+  observer.saw(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
+  observer.saw(INITIATION.subarray(1), { address: HOME, port: 2 }, performance.now())
+  observer.saw(INITIATION, { address: HOME, port: 40_001 }, performance.now())
   expect(await one.frames.receive(textSchema, signal)).toBe(`${HOME}:40001`)
   other.near.abort(new Error('it waits no longer'))
   await other.served
 })
 
 it('the port observer accepts UDP from a different address than the TCP connection', async () => {
-  const witness = new PortObserver()
-  const { frames } = await ask(witness, RECEIVER)
-  witness.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
+  const observer = new PortObserver()
+  const { frames } = await ask(observer, RECEIVER)
+  observer.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
   expect(await frames.receive(textSchema, signal)).toBe('198.51.100.9:40001')
 })
 
 it('the port observer rejects invalid requests, and limits each client address separately', async () => {
-  const witness = new PortObserver()
-  expect((await ask(witness, randomBytes(31))).word).toBe('no')
+  const observer = new PortObserver()
+  expect((await ask(observer, randomBytes(31))).word).toBe('no')
   const words: string[] = []
   const open: Stream[] = []
   while (words.at(-1) !== 'no') {
-    const { near, word } = await ask(witness, randomBytes(32))
+    const { near, word } = await ask(observer, randomBytes(32))
     words.push(word)
     open.push(near)
   }
   expect(words.length).toBeGreaterThan(1)
-  const { frames, word: said } = await ask(witness, RECEIVER, '198.51.100.9')
-  expect(said).toBe('yes')
+  const { frames, word: output } = await ask(observer, RECEIVER, '198.51.100.9')
+  expect(output).toBe('yes')
   // A flood from one address must not use up the budget of another.
   for (let i = 0; i < 1_000; i++)
-    witness.saw(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
-  witness.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
+    observer.saw(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
+  observer.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
   expect(await frames.receive(textSchema, signal)).toBe('198.51.100.9:40001')
   for (const stream of open) stream.abort(new Error('over'))
 })

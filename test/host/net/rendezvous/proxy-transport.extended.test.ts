@@ -3,10 +3,10 @@ import { expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { testRendezvous } from '../../../../src/host/net/rendezvous/dht-visit.ts'
 import { behindFirewall, startTinyproxy } from '../../base/outbound/tinyproxy.ts'
-import { addressOf, makePoints, PROTOCOL } from './rendezvous-lab.ts'
+import { addressOf, makeRendezvousServers, PROTOCOL } from './rendezvous-lab.ts'
 
 it('a machine uses the proxy only for a rendezvous that it cannot reach directly, and names a dead proxy', async () => {
-  const lab = makePoints()
+  const lab = makeRendezvousServers()
   onTestFinished(lab.end)
   const port = await freePort()
   const address = addressOf(await lab.open(`127.0.0.1:${port}`))

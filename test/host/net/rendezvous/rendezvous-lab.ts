@@ -44,7 +44,7 @@ export interface RendezvousLab {
 
 export const addressOf = (point: RendezvousServer): string => String(point.addresses()[0])
 
-export function makePoints(): RendezvousLab {
+export function makeRendezvousServers(): RendezvousLab {
   const peers = makePeers()
   const ends: (() => Promise<void>)[] = []
   const directory = (): string => {

@@ -7,11 +7,11 @@ import { startPublicNode } from '../../../../src/host/net/rendezvous/public-node
 import type { Rendezvous } from '../../../../src/host/net/rendezvous/rendezvous.ts'
 import { eventually } from '../../../eventually.ts'
 import { freePort } from '../p2p/peers.ts'
-import { addressOf, makePoints, PROTOCOL } from './rendezvous-lab.ts'
+import { addressOf, makeRendezvousServers, PROTOCOL } from './rendezvous-lab.ts'
 
 const DAY_MS = 24 * 60 * 60_000
 
-const points = makePoints()
+const points = makeRendezvousServers()
 const { machine } = points
 afterEach(async () => {
   vi.useRealTimers()
@@ -83,8 +83,8 @@ it('a machine publishes its addresses only in its DHT record, because servers so
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
     dht: { protocol: PROTOCOL, clientMode: false },
   })
-  const told: string[][] = []
-  server.addEventListener('peer:identify', ({ detail }) => void told.push(detail.listenAddrs.map(String)))
+  const reported: string[][] = []
+  server.addEventListener('peer:identify', ({ detail }) => void reported.push(detail.listenAddrs.map(String)))
   try {
     const rendezvous = server.getMultiaddrs().map(String)
     const token = makeToken(randomBytes(32), 3, 'shop-12', null)
@@ -92,8 +92,8 @@ it('a machine publishes its addresses only in its DHT record, because servers so
     await eventually(() => expect(codesOf(first)).toEqual(['rendezvous.alone']))
     const second = await machine(token, rendezvous)
     await eventually(() => expect(second.network.connected()).toEqual([first.id]))
-    expect(told.length).toBeGreaterThan(1)
-    expect(told.flat()).toEqual([])
+    expect(reported.length).toBeGreaterThan(1)
+    expect(reported.flat()).toEqual([])
   } finally {
     await server.stop()
   }

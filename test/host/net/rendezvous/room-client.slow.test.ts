@@ -27,9 +27,9 @@ it('a rendezvous session does not leak memory', async () => {
   // Other test files share this process' modules.
   vi.resetModules()
   const network = { id: nodeId('one'), connected: () => [], upgradeStream: async () => undefined }
-  const seats = new hasty.RoomClient({ tokens: () => [token], network })
-  onTestFinished(() => seats.stop())
-  seats.joinAt([talkative])
+  const roomClient = new hasty.RoomClient({ tokens: () => [token], network })
+  onTestFinished(() => roomClient.stop())
+  roomClient.joinAt([talkative])
   const promisesAfter = async (count: number): Promise<number> => {
     await eventually(() => expect(words).toBeGreaterThan(count))
     return Number(queryObjects(Promise, { format: 'count' }))

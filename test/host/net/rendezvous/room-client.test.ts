@@ -5,20 +5,20 @@ import { RELAY_CODEC, textSchema } from '../../../../src/host/net/p2p/relay/rela
 import { TypedStream } from '../../../../src/host/net/p2p/streams/typed-stream.ts'
 import { RoomClient } from '../../../../src/host/net/rendezvous/room-client.ts'
 import { eventually } from '../../../eventually.ts'
-import { makePoints, rendezvousWith } from './rendezvous-lab.ts'
+import { makeRendezvousServers, rendezvousWith } from './rendezvous-lab.ts'
 
 const token = makeToken(new Uint8Array(32).fill(1), 3, 'shop-12', null)
 
 it('the rendezvous client stops without waiting for a pending response', async () => {
-  const points = makePoints()
+  const points = makeRendezvousServers()
   onTestFinished(points.end)
   let asked = 0
-  const silent = await rendezvousWith(() => {
+  const unresponsive = await rendezvousWith(() => {
     asked += 1
   })
   const looking = vi.spyOn(RoomClient.prototype, 'meet')
   onTestFinished(() => looking.mockRestore())
-  const { rendezvous } = await points.machine(token, [silent], { listen: [] })
+  const { rendezvous } = await points.machine(token, [unresponsive], { listen: [] })
   await eventually(() => expect(looking).toHaveBeenCalled())
   await rendezvous.stop()
   // Without an answer the client would ask again.
@@ -26,18 +26,18 @@ it('the rendezvous client stops without waiting for a pending response', async (
 })
 
 it('a machine keeps its session with a rendezvous that does not report ports', async () => {
-  const silent = await rendezvousWith(async (stream) => {
+  const unresponsive = await rendezvousWith(async (stream) => {
     const frames = new TypedStream(stream, RELAY_CODEC)
     const signal = AbortSignal.timeout(300_000)
     while (await frames.receive(textSchema, signal).catch(() => null)) await frames.send('{"others":[]}')
   })
   const network = { id: nodeId('one'), connected: () => [], upgradeStream: async () => undefined }
-  const seats = new RoomClient({ tokens: () => [token], network })
-  onTestFinished(() => seats.stop())
-  seats.joinAt([silent])
-  await eventually(() => expect(seats.isOpen).toBe(true))
+  const roomClient = new RoomClient({ tokens: () => [token], network })
+  onTestFinished(() => roomClient.stop())
+  roomClient.joinAt([unresponsive])
+  await eventually(() => expect(roomClient.isOpen).toBe(true))
   const beacon = vi.fn(async () => undefined)
-  expect(await seats.ports({ beacon })).toEqual(new Map())
+  expect(await roomClient.ports({ beacon })).toEqual(new Map())
   expect(beacon).not.toHaveBeenCalled()
-  expect(seats.isOpen).toBe(true)
+  expect(roomClient.isOpen).toBe(true)
 })

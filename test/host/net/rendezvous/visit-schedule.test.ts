@@ -11,42 +11,42 @@ import {
 
 describe('the interval between rendezvous lookups', () => {
   it('backs off after each failure, and is one hour once the cluster is found', () => {
-    const patience = new VisitSchedule()
+    const schedule = new VisitSchedule()
     const pauses = Array.from({ length: 12 }, () => {
-      patience.visited(true, true, 0)
-      return patience.pauseMs(0)
+      schedule.visited(true, true, 0)
+      return schedule.pauseMs(0)
     })
     expect(pauses.slice(0, 3)).toEqual([PAUSE_MIN_MS, 2 * PAUSE_MIN_MS, 4 * PAUSE_MIN_MS])
     expect(pauses.at(-1)).toBe(PAUSE_MAX_MS)
-    patience.sees(true, 1_000)
-    expect(patience.pauseMs(1_000)).toBe(SETTLED_PAUSE_MS)
+    schedule.sees(true, 1_000)
+    expect(schedule.pauseMs(1_000)).toBe(SETTLED_PAUSE_MS)
   })
 
   it('stays short while no rendezvous answers', () => {
-    const patience = new VisitSchedule()
-    for (let i = 0; i < 12; i++) patience.visited(false, false, 0)
-    expect(patience.pauseMs(0)).toBe(UNREACHED_MAX_MS)
+    const schedule = new VisitSchedule()
+    for (let i = 0; i < 12; i++) schedule.visited(false, false, 0)
+    expect(schedule.pauseMs(0)).toBe(UNREACHED_MAX_MS)
   })
 
   it('drops to the minimum when the cluster is lost, but not during a brief election', () => {
-    const patience = new VisitSchedule()
-    patience.sees(true, 0)
-    patience.visited(true, true, 0)
-    patience.sees(false, LOST_MS - 1)
-    expect(patience.pauseMs(LOST_MS - 1)).toBe(SETTLED_PAUSE_MS)
-    expect(patience.pauseMs(LOST_MS)).toBe(PAUSE_MIN_MS)
+    const schedule = new VisitSchedule()
+    schedule.sees(true, 0)
+    schedule.visited(true, true, 0)
+    schedule.sees(false, LOST_MS - 1)
+    expect(schedule.pauseMs(LOST_MS - 1)).toBe(SETTLED_PAUSE_MS)
+    expect(schedule.pauseMs(LOST_MS)).toBe(PAUSE_MIN_MS)
   })
 
   /** Returns the minutes at which a connected member, polling once a minute, contacts the rendezvous. */
   const visits = (hours: number, at: (minute: number) => Partial<Reachability>): number[] => {
-    const patience = new VisitSchedule()
+    const schedule = new VisitSchedule()
     const minutes: number[] = []
     for (let minute = 0, last = 0; minute < hours * 60; minute++) {
       const now = minute * 60_000
-      patience.sees(true, now)
-      patience.stands({ hasMoved: false, callers: [], isUnreachable: () => false, ...at(minute) }, now)
-      if (minute > 0 && now - last < patience.pauseMs(now)) continue
-      patience.visited(true, true, now)
+      schedule.sees(true, now)
+      schedule.stands({ hasMoved: false, callers: [], isUnreachable: () => false, ...at(minute) }, now)
+      if (minute > 0 && now - last < schedule.pauseMs(now)) continue
+      schedule.visited(true, true, now)
       minutes.push(minute)
       last = now
     }
@@ -64,10 +64,10 @@ describe('the interval between rendezvous lookups', () => {
   })
 
   it('drops to the minimum when a machine changes networks after a long back-off', () => {
-    const patience = new VisitSchedule()
-    for (let i = 0; i < 12; i++) patience.visited(false, true, 0)
-    patience.stands({ hasMoved: true, callers: [], isUnreachable: () => false }, 0)
-    expect(patience.pauseMs(0)).toBe(PAUSE_MIN_MS)
+    const schedule = new VisitSchedule()
+    for (let i = 0; i < 12; i++) schedule.visited(false, true, 0)
+    schedule.stands({ hasMoved: true, callers: [], isUnreachable: () => false }, 0)
+    expect(schedule.pauseMs(0)).toBe(PAUSE_MIN_MS)
   })
 
   it('stays long despite constant membership churn', () => {
@@ -79,9 +79,9 @@ describe('the interval between rendezvous lookups', () => {
   })
 
   it('stays short while no server has stored the record', () => {
-    const patience = new VisitSchedule()
-    patience.sees(true, 0)
-    patience.visited(false, true, 0)
-    expect(patience.pauseMs(0)).toBe(PAUSE_MIN_MS)
+    const schedule = new VisitSchedule()
+    schedule.sees(true, 0)
+    schedule.visited(false, true, 0)
+    expect(schedule.pauseMs(0)).toBe(PAUSE_MIN_MS)
   })
 })

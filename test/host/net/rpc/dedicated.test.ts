@@ -37,14 +37,14 @@ let work: (signal: AbortSignal) => Promise<string>
 let peers: TestPeers
 let ending: AbortController
 let members: { id: NodeId; name: string; role: 'server' | 'agent' }[]
-let heard: unknown[]
+let received: unknown[]
 let fault: Error | null
 
 beforeEach(() => {
   peers = makePeers()
   ending = new AbortController()
   members = []
-  heard = []
+  received = []
   fault = null
 })
 afterEach(async () => {
@@ -59,12 +59,12 @@ async function machine({ id, network }: TestPeer, role: 'server' | 'agent', hasP
   const plan = () => membersIn({ nodes: members.map((each, index) => node(index, each)) })
   const handlers = [
     ...shutdownHandlers((order, from) => {
-      heard.push({ order, from })
+      received.push({ order, from })
       return REPORT
     }),
     ...resetHandlers({ self: id, members: plan, log }, async (mark) => {
       if (fault !== null) throw fault
-      heard.push({ mark, at: role })
+      received.push({ mark, at: role })
       return 'muster'
     }),
     handleCall(LOGS, (_, signal) => aborted(signal, signal).then(() => [])),
@@ -112,7 +112,7 @@ it('shutdown and reset RPCs from a non-member get no answer, and the hint names 
     message: 'agent does not answer, so it cannot be reset remotely',
     hint: expect.stringContaining('select the reset entry in its boot menu'),
   })
-  expect(heard).toEqual([])
+  expect(received).toEqual([])
 })
 
 describe.each([
@@ -127,7 +127,7 @@ describe.each([
     expect(await agent.prepareReset(server, MARK, signal)).toMatchObject({
       message: 'server: only a server may ask another machine to perform a factory reset',
     })
-    expect(heard).toEqual([
+    expect(received).toEqual([
       { order: ORDER, from: server.id },
       { mark: MARK, at: 'agent' },
       { mark: MARK, at: 'server' },
@@ -154,13 +154,13 @@ it('a long-running RPC sends keepalives, is limited to servers, and can be cance
   const result = Promise.withResolvers<string>()
   work = () => result.promise
   const decode = (bytes: Uint8Array): unknown => {
-    if (heard.push(Buffer.from(bytes).toString()) === 3) result.resolve('done')
+    if (received.push(Buffer.from(bytes).toString()) === 3) result.resolve('done')
     return LONG.codec.decode(bytes)
   }
   expect(await server.send(agent.id, { ...LONG, codec: { ...LONG.codec, decode } }, null, signal)).toBe(
     'done',
   )
-  expect([...new Set(heard)]).toEqual(['{"kind":"working"}', '"done"'])
+  expect([...new Set(received)]).toEqual(['{"kind":"working"}', '"done"'])
   await expect(agent.send(server.id, LONG, null, signal)).rejects.toThrow()
 
   const started = Promise.withResolvers<AbortSignal>()

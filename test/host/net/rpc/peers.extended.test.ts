@@ -98,7 +98,10 @@ describe('a peer RPC', () => {
     const two = await machine(words())
     await two.peer.network.stop()
     await eventually(() => expect(one.peer.network.connected()).not.toContain(two.peer.id))
-    await expect(answered(one, 'rack-2')).rejects.toThrow('rack-2 does not answer')
+    await expect(answered(one, 'rack-2')).rejects.toMatchObject({
+      code: 'MUSTER_E_SILENT',
+      message: expect.stringContaining('rack-2'),
+    })
   })
 
   it('that is limited to servers is denied to an agent, except locally', async () => {
@@ -113,7 +116,10 @@ describe('a peer RPC', () => {
     const one = await machine(words())
     await machine(words('something'))
     const later = call('weather')
-    await expect(answered(one, 'rack-2', later)).rejects.toThrow('rack-2 runs an older muster')
+    await expect(answered(one, 'rack-2', later)).rejects.toMatchObject({
+      code: 'MUSTER_E_OLDER',
+      message: expect.stringContaining('rack-2'),
+    })
   })
 
   it('from a non-member gets no answer, and a running RPC ends when the caller is removed', async () => {
@@ -132,9 +138,15 @@ describe('a peer RPC', () => {
     following.catch(() => undefined)
     await eventually(() => expect(seen).toEqual(['first']))
     members.delete(one.peer.id)
-    await expect(following).rejects.toThrow('rack-2 stopped in the middle of its answer')
+    await expect(following).rejects.toMatchObject({
+      code: 'MUSTER_E_BROKE_OFF',
+      message: expect.stringContaining('rack-2'),
+    })
     isAsked = false
-    await expect(answered(one, 'rack-2')).rejects.toThrow('rack-2 does not answer')
+    await expect(answered(one, 'rack-2')).rejects.toMatchObject({
+      code: 'MUSTER_E_SILENT',
+      message: expect.stringContaining('rack-2'),
+    })
     expect(isAsked).toBe(false)
   })
 
@@ -158,12 +170,12 @@ describe('a peer RPC', () => {
     const one = await machine(words())
     await machine(words('two'))
     const three = await machine(words())
-    const refusals: string[] = []
+    const refusals: unknown[] = []
     while (refusals.length === 0) {
       const some = await Promise.allSettled(Array.from({ length: 6 }, () => answered(one, 'rack-2')))
-      refusals.push(...some.flatMap((each) => (each.status === 'rejected' ? [String(each.reason)] : [])))
+      refusals.push(...some.flatMap((each) => (each.status === 'rejected' ? [each.reason] : [])))
     }
-    expect(refusals[0]).toContain('rack-2: the machine is already answering too many requests')
+    expect(refusals[0]).toMatchObject({ code: 'MUSTER_E_BUSY', message: expect.stringContaining('rack-2') })
     await Promise.allSettled(Array.from({ length: 6 }, () => answered(one, 'rack-2')))
     expect(logged.filter((line) => line === 'inquiry.refused')).toHaveLength(1)
     expect(await answered(three, 'rack-2')).toEqual(['two'])
@@ -192,7 +204,10 @@ describe('a peer RPC', () => {
     const followed = answered(one, 'rack-2', LOGS, true)
     await following.promise
     // The second call starts later, so its timeout proves that the first call has outlasted the time limit.
-    await expect(answered(one, 'rack-2')).rejects.toThrow('rack-2 stopped in the middle of its answer')
+    await expect(answered(one, 'rack-2')).rejects.toMatchObject({
+      code: 'MUSTER_E_BROKE_OFF',
+      message: expect.stringContaining('rack-2'),
+    })
     released.resolve()
     expect(await followed).toEqual(['first', 'last'])
   })

@@ -28,8 +28,8 @@ import {
   workload,
 } from './kubernetes.ts'
 
-const till = async (lists: Lists, ...silent: string[]) => {
-  const apps = await appsOf({ deployments: [workload('till')], ...lists }, ...silent)
+const till = async (lists: Lists, ...unreachable: string[]) => {
+  const apps = await appsOf({ deployments: [workload('till')], ...lists }, ...unreachable)
   return apps.find(({ name }) => name === 'till')
 }
 const whyOf = async (...pods: object[]) => (await till({ pods }))?.why
@@ -84,8 +84,8 @@ describe('the health of an app', () => {
   })
 
   it('is "starting" during an update and in the first minutes, but not after a later failure', async () => {
-    const isStarting = async (pods: object[], age = 3_600, ...silent: string[]) =>
-      (await till({ deployments: [workload('till', 1, { age })], pods }, ...silent))?.isStarting
+    const isStarting = async (pods: object[], age = 3_600, ...unreachable: string[]) =>
+      (await till({ deployments: [workload('till', 1, { age })], pods }, ...unreachable))?.isStarting
     expect(await isStarting([])).toBe(true)
     expect(await isStarting([on1(waiting('ContainerCreating'), 90)])).toBe(true)
     expect(await isStarting([on1(UNREADY, 90)])).toBe(true)
@@ -256,7 +256,7 @@ describe('single points of failure', () => {
 })
 
 describe('the check for apps that are unreachable from outside', () => {
-  const said = async (lists: Lists, args: string[] = [], address = '192.0.2.10', holder = 'rack-1') => {
+  const findings = async (lists: Lists, args: string[] = [], address = '192.0.2.10', holder = 'rack-1') => {
     const { cluster, ...status } = readyStatus()
     const server = { ...plainKubernetes().server, args }
     const seen = { ...status, cluster: { ...cluster, address: { address, holder } } }
@@ -266,21 +266,23 @@ describe('the check for apps that are unreachable from outside', () => {
   const one = (words: string) => [expect.stringContaining(words)]
 
   it('reports nothing with the k3s defaults', async () => {
-    expect(await said(PORT)).toEqual([])
+    expect(await findings(PORT)).toEqual([])
   })
 
   it('reports that an IPv6 shared address serves only the Kubernetes API', async () => {
-    expect(await said(SHOP, [], '2001:db8::10')).toEqual(one('an IPv6 address serves only Kubernetes’ API'))
+    expect(await findings(SHOP, [], '2001:db8::10')).toEqual(
+      one('an IPv6 address serves only Kubernetes’ API'),
+    )
   })
 
   it('reports a NodePort if kube-proxy is disabled, or uses nftables without the suggested flag', async () => {
     const nftables = ['--kube-proxy-arg', 'proxy-mode=nftables']
-    const [hint = ''] = await said(PORT, nftables)
+    const [hint = ''] = await findings(PORT, nftables)
     const [cure = ''] = /--kube-proxy-arg=[^`]+/.exec(hint) ?? []
     expect(hint).toContain('the NodePort shop/till at 192.0.2.10')
-    expect(await said(PORT, [...nftables, cure])).toEqual([])
-    expect(await said(SHOP, nftables)).toEqual([])
-    expect(await said(PORT, ['--disable-kube-proxy'])).toEqual(one('Cilium'))
+    expect(await findings(PORT, [...nftables, cure])).toEqual([])
+    expect(await findings(SHOP, nftables)).toEqual([])
+    expect(await findings(PORT, ['--disable-kube-proxy'])).toEqual(one('Cilium'))
   })
 
   it('reports externalTrafficPolicy Local unless every server runs one of the pods', async () => {
@@ -288,26 +290,31 @@ describe('the check for apps that are unreachable from outside', () => {
       ...SHOP,
       services: [service('till', { type: 'NodePort', externalTrafficPolicy: 'Local' })],
     }
-    expect(await said(local)).toEqual(one('rack-1 has the address, but none of its pods'))
-    expect(await said(local, [], '192.0.2.10', 'rack-2')).toEqual(one('once that moves'))
-    expect(await said({ ...local, pods: members().map(({ name }) => pod('till', name)) })).toEqual([])
+    expect(await findings(local)).toEqual(one('rack-1 has the address, but none of its pods'))
+    expect(await findings(local, [], '192.0.2.10', 'rack-2')).toEqual(one('once that moves'))
+    expect(await findings({ ...local, pods: members().map(({ name }) => pod('till', name)) })).toEqual([])
   })
 
   it('reports an Ingress without a controller, after a grace period', async () => {
     const bare = { ...SHOP, deployments: [workload('till')] }
-    expect(await said(bare)).toEqual(one('shop/till: the cluster has no controller for the class traefik'))
-    expect(await said({ ...SHOP, ingresses: [ingress('till', 'nginx')] })).toEqual(one('the class nginx'))
+    expect(await findings(bare)).toEqual(
+      one('shop/till: the cluster has no controller for the class traefik'),
+    )
+    expect(await findings({ ...SHOP, ingresses: [ingress('till', 'nginx')] })).toEqual(one('the class nginx'))
     const classless = { ...bare, ingressclasses: [], ingresses: [ingress('till')] }
-    expect(await said(classless)).toEqual(one('the cluster has no Ingress controller'))
+    expect(await findings(classless)).toEqual(one('the cluster has no Ingress controller'))
     expect(
-      await said({ ...classless, ingresses: [{ ...ingress('till'), metadata: named('till', 'shop', 20) }] }),
+      await findings({
+        ...classless,
+        ingresses: [{ ...ingress('till'), metadata: named('till', 'shop', 20) }],
+      }),
     ).toEqual([])
   })
 
   it('reports a LoadBalancer without an address', async () => {
     const type = { type: 'LoadBalancer' }
     const served = service('stock', type, { loadBalancer: { ingress: [{ ip: '192.0.2.11' }] } })
-    expect(await said({ ...SHOP, services: [service('till', type), served] })).toEqual(
+    expect(await findings({ ...SHOP, services: [service('till', type), served] })).toEqual(
       one('the LoadBalancer shop/till: no load balancer'),
     )
   })
@@ -330,12 +337,12 @@ describe('the app health check', () => {
   })
 
   it('lists no pods in a quick poll unless an app has no ready replica', async () => {
-    const well = apiOf(SHOP)
-    await readWorkloads(well, true)
-    expect(well.asked).not.toContain('pods')
-    const unwell = apiOf({ deployments: [{ ...workload('till'), status: {} }] })
-    await readWorkloads(unwell, true)
-    expect(unwell.asked).toContain('pods')
+    const healthy = apiOf(SHOP)
+    await readWorkloads(healthy, true)
+    expect(healthy.asked).not.toContain('pods')
+    const unhealthy = apiOf({ deployments: [{ ...workload('till'), status: {} }] })
+    await readWorkloads(unhealthy, true)
+    expect(unhealthy.asked).toContain('pods')
   })
 })
 

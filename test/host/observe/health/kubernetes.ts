@@ -120,13 +120,13 @@ export function apiOf(lists: Lists) {
 }
 
 /** Builds three servers. The named servers became unreachable 30 seconds ago. */
-export const members = (...silent: string[]): StatusNode[] =>
+export const members = (...unreachable: string[]): StatusNode[] =>
   [0, 1, 2].map((n) =>
-    silent.includes(node(n).name) ? node(n, { alive: false, lastSeenMs: 30_000 }) : node(n),
+    unreachable.includes(node(n).name) ? node(n, { alive: false, lastSeenMs: 30_000 }) : node(n),
   )
 
-export const indexOf = async (lists: Lists, ...silent: string[]): Promise<WorkloadIndex> =>
-  new WorkloadIndex(await readWorkloads(apiOf(lists), false), members(...silent), Date.now())
+export const indexOf = async (lists: Lists, ...unreachable: string[]): Promise<WorkloadIndex> =>
+  new WorkloadIndex(await readWorkloads(apiOf(lists), false), members(...unreachable), Date.now())
 
-export const appsOf = async (lists: Lists, ...silent: string[]) =>
-  judgeApps(await indexOf(lists, ...silent), Date.now())
+export const appsOf = async (lists: Lists, ...unreachable: string[]) =>
+  judgeApps(await indexOf(lists, ...unreachable), Date.now())

@@ -5,7 +5,7 @@ import { FactRedactor } from '../../../../src/host/observe/journal/fact-redactor
 import { encodingsOfText } from '../../../../src/host/observe/journal/known-secrets.ts'
 
 const SECRET = 'correct-horse-battery'
-const said = new FactRedactor(encodingsOfText(SECRET))
+const redactor = new FactRedactor(encodingsOfText(SECRET))
 
 it('secrets are redacted from program output in problem messages', () => {
   const problem: HostProblem = {
@@ -14,7 +14,7 @@ it('secrets are redacted from program output in problem messages', () => {
     message: `a command in muster.distribution.hooks.before failed (mount -o pass=${SECRET} //nas/x): --token abcdef.0123456789abcdef`,
     hint: 'correct the command in this machine’s configuration; muster keeps trying',
   }
-  expect(said.facts({ ready: false, problems: [problem] })).toEqual({
+  expect(redactor.facts({ ready: false, problems: [problem] })).toEqual({
     ready: false,
     problems: [
       {
@@ -45,7 +45,7 @@ it('secrets are redacted from health check output and rollback reasons', () => {
     fallback: { attempt: 3, reason: `unhealthy: ${SECRET}` },
     problem: null,
   }
-  expect(said.osFacts(facts)).toEqual({
+  expect(redactor.osFacts(facts)).toEqual({
     ...facts,
     failedCheck: 'curl -u admin:[secret] exited with code 22',
     fallback: { attempt: 3, reason: 'unhealthy: [secret]' },
@@ -54,13 +54,13 @@ it('secrets are redacted from health check output and rollback reasons', () => {
 
 it('a truncated secret is also redacted', () => {
   const cut = (message: string): string | undefined =>
-    said.problems([{ code: 'k3s.hook-failed', severity: 'error', message, hint: '' }])[0]?.message
+    redactor.problems([{ code: 'k3s.hook-failed', severity: 'error', message, hint: '' }])[0]?.message
   expect(cut('failed: curl -u admin:correct-hor')).toMatch(/^failed: curl -u admin:\[secret\]/)
   expect(cut('rse-battery is refused')).toMatch(/\[secret\] is refused$/)
 })
 
 const shown = (text: string) =>
-  said.problems([{ code: 'token.refused', severity: 'error', message: text, hint: text }])[0]
+  redactor.problems([{ code: 'token.refused', severity: 'error', message: text, hint: text }])[0]
 
 it.each([
   '`muster token pin` prints the current token: write it into the configuration',

@@ -41,8 +41,8 @@ describe('pattern-based redaction', () => {
   })
 
   it('removes all lines of a multi-line key, and no others', () => {
-    const censor = new Redactor([])
-    const shown = ['before', ...KEY, 'after'].map((line) => censor.redactLine('k3s', line))
+    const redactor = new Redactor([])
+    const shown = ['before', ...KEY, 'after'].map((line) => redactor.redactLine('k3s', line))
     expect(shown).toEqual(['before', '[secret]', '[secret]', '[secret]', '[secret]', 'after'])
   })
 
@@ -60,19 +60,19 @@ describe('redaction of known secrets', () => {
   it('covers every common encoding of a binary secret', () => {
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 32, maxLength: 32 }), (bytes) => {
-        const censor = new Redactor(encodingsOfBytes(bytes))
+        const redactor = new Redactor(encodingsOfBytes(bytes))
         for (const form of ['hex', 'base64', 'base64url'] as const) {
           const text = Buffer.from(bytes).toString(form).replace(/=+$/, '')
-          expect(censor.redact(`x ${text} y`)).not.toContain(text)
+          expect(redactor.redact(`x ${text} y`)).not.toContain(text)
         }
       }),
     )
   })
 
   it('covers a password in plain, URL-encoded and base64 form', () => {
-    const censor = new Redactor(encodingsOfText('p@ss "word" 1'))
+    const redactor = new Redactor(encodingsOfText('p@ss "word" 1'))
     for (const form of ['p@ss "word" 1', 'p%40ss%20%22word%22%201', 'cEBzcyAid29yZCIgMQ'])
-      expect(censor.redact(`user=k3s pw ${form}`)).toBe('user=k3s pw [secret]')
+      expect(redactor.redact(`user=k3s pw ${form}`)).toBe('user=k3s pw [secret]')
   })
 })
 
@@ -86,9 +86,9 @@ describe('secrets extracted for redaction', () => {
       `[default]\naws_access_key_id = ${id}\naws_secret_access_key=${key}\nregion = eu-central-1\n`,
     )
     const settings = { backups: { s3: { credentialsFile: file } } }
-    const censor = new Redactor(passwordsInFiles(settings))
+    const redactor = new Redactor(passwordsInFiles(settings))
     rmSync(directory, { recursive: true })
-    expect(censor.redact(`${id} ${key} eu-central-1`)).toBe('[secret] [secret] eu-central-1')
+    expect(redactor.redact(`${id} ${key} eu-central-1`)).toBe('[secret] [secret] eu-central-1')
     expect(passwordsInFiles(settings)).toEqual([])
   })
 

@@ -3,70 +3,70 @@ import type { NeighbourReport } from '../../../../src/host/observe/preflight/nei
 import { FORGET_MS, Neighbours, REPORT_AFTER_MS } from '../../../../src/host/observe/preflight/neighbours.ts'
 
 const WORD: NeighbourReport = { name: 'rack-2', now: 1_000_000, idlePort: 51_871, lost: [], problems: [] }
-const hear = (word: Partial<NeighbourReport>, wallMs = 1_000_000): Neighbours => {
+const withReport = (word: Partial<NeighbourReport>, wallMs = 1_000_000): Neighbours => {
   const neighbours = new Neighbours()
   neighbours.hear('peer', { ...WORD, ...word }, wallMs, 0)
   return neighbours
 }
-const told = (neighbours: Neighbours, now = 0) => neighbours.problems(now, 51_871, 'muster0')
+const problemsOf = (neighbours: Neighbours, now = 0) => neighbours.problems(now, 51_871, 'muster0')
 
 describe('the peer preflight checks', () => {
   it('report nothing if all probes arrive and the clocks agree', () => {
-    expect(told(hear({}))).toEqual([])
+    expect(problemsOf(withReport({}))).toEqual([])
   })
 
   it('report a firewall on both sides after probes have been lost for a while', () => {
-    const sender = hear({})
+    const sender = withReport({})
     for (const now of [0, 10_000, 20_000]) sender.tried('peer', 'udp', false, now)
     expect(sender.lostTo('peer', 20_000)).toEqual([])
-    expect(told(sender, 20_000)).toEqual([])
+    expect(problemsOf(sender, 20_000)).toEqual([])
     sender.tried('peer', 'udp', false, 30_000)
     expect(sender.lostTo('peer', 30_000)).toEqual(['udp'])
-    expect(told(sender, 30_000)).toMatchObject([
+    expect(problemsOf(sender, 30_000)).toMatchObject([
       { code: 'firewall.udp', message: expect.stringContaining('to 51871/udp do not reach rack-2') },
     ])
-    expect(told(hear({ lost: ['mesh', 'of another release'] }))).toMatchObject([
+    expect(problemsOf(withReport({ lost: ['mesh', 'of another release'] }))).toMatchObject([
       { code: 'firewall.mesh-here', hint: expect.stringContaining('ufw allow in on muster0') },
     ])
     sender.retainOnly(new Set(['peer']))
     expect(sender.lostTo('peer', 30_000)).toEqual(['udp'])
     sender.tried('peer', 'udp', true, 30_000)
-    expect(told(sender, 30_000)).toEqual([])
+    expect(problemsOf(sender, 30_000)).toEqual([])
   })
 
   it('discard lost probes from before an address change or reconnection', () => {
-    const neighbours = hear({ lost: ['udp'] })
+    const neighbours = withReport({ lost: ['udp'] })
     for (const now of [0, 10_000, 20_000]) neighbours.tried('peer', 'mesh', false, now)
     neighbours.changed('peer')
     neighbours.tried('peer', 'mesh', false, 30_000)
-    expect(told(neighbours, 30_000)).toEqual([])
+    expect(problemsOf(neighbours, 30_000)).toEqual([])
     expect(neighbours.isDoubted('peer')).toBe(true)
   })
 
   it('discard stale probe results', () => {
-    const neighbours = hear({})
+    const neighbours = withReport({})
     neighbours.tried('peer', 'mesh', false, 0)
     neighbours.tried('peer', 'mesh', false, FORGET_MS + 1)
     expect(neighbours.lostTo('peer', FORGET_MS + 1)).toEqual([])
   })
 
   it('report a persistent clock skew and its direction, but not a brief one after a boot', () => {
-    const neighbours = hear({ now: 1_300_000 })
-    expect(told(neighbours)).toEqual([])
+    const neighbours = withReport({ now: 1_300_000 })
+    expect(problemsOf(neighbours)).toEqual([])
     expect(neighbours.isDoubted('peer')).toBe(true)
     neighbours.hear('peer', { ...WORD, now: 1_330_000 }, 1_030_000, REPORT_AFTER_MS)
-    const [problem] = told(neighbours, REPORT_AFTER_MS)
+    const [problem] = problemsOf(neighbours, REPORT_AFTER_MS)
     expect(problem).toMatchObject({ code: 'clock.differs.rack-2' })
     expect(problem?.message).toContain('rack-2 is 300 s ahead of')
     neighbours.hear('peer', { ...WORD, now: 1_070_000 }, 1_040_000, REPORT_AFTER_MS + 10_000)
-    expect(told(neighbours, REPORT_AFTER_MS + 10_000)).toEqual([])
+    expect(problemsOf(neighbours, REPORT_AFTER_MS + 10_000)).toEqual([])
     expect(neighbours.isDoubted('peer')).toBe(false)
   })
 
   it('show a peer’s preflight problem until that peer stops reporting', () => {
     const problem = { code: 'mesh.no-wg', message: 'no wg', hint: 'install wireguard-tools' }
-    const neighbours = hear({ problems: [problem] })
-    expect(told(neighbours)).toEqual([
+    const neighbours = withReport({ problems: [problem] })
+    expect(problemsOf(neighbours)).toEqual([
       {
         code: 'mesh.no-wg.rack-2',
         severity: 'warning',
@@ -74,6 +74,6 @@ describe('the peer preflight checks', () => {
         hint: 'on rack-2: install wireguard-tools',
       },
     ])
-    expect(told(neighbours, FORGET_MS + 1)).toEqual([])
+    expect(problemsOf(neighbours, FORGET_MS + 1)).toEqual([])
   })
 })

@@ -75,11 +75,11 @@ it('a manually selected recovery boot suggests a reboot, and an active boot is n
 it.each([
   ['boots', 'in a row (no root);'],
   ['unreadable', 'from the disk;'],
-])('a recovery boot quotes the initrd’s error only if the initrd ran (trigger: %s)', (fell, said) => {
+])('a recovery boot quotes the initrd’s error only if the initrd ran (trigger: %s)', (fell, output) => {
   expect(
     standIn('recovery', `muster.fell=${fell}`, { ...SOUND, 'run/slots/boot-fault': 'no root' }),
   ).toMatchObject({
-    message: expect.stringContaining(said),
+    message: expect.stringContaining(output),
     hint: expect.stringMatching(/^log in/),
   })
 })

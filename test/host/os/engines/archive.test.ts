@@ -15,7 +15,7 @@ it.each<[string, () => FakeOs, string]>([
   ['bootc', () => new BootcFake(), `bootc switch --retain --transport oci ${LAYOUT}`],
   ['rpm-ostree', () => new RpmOstreeFake(), `ostree-unverified-image:oci:${LAYOUT}`],
   ['kairos-agent', () => new KairosAgentFake(), 'kairos-agent upgrade --source ocifile:/content/os:v2'],
-])('%s boots an image from an OCI archive', async (_, make, told) => {
+])('%s boots an image from an OCI archive', async (_, make, reported) => {
   const machine = make()
   try {
     // Unpacking is tested separately below.
@@ -25,7 +25,7 @@ it.each<[string, () => FakeOs, string]>([
     const target = by(null, 'v2', '/content/os:v2')
     await (await machine.engine()).stage(target)
     await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
-    expect(machine.called.join('\n')).toContain(told)
+    expect(machine.called.join('\n')).toContain(reported)
     expect(await machine.boot()).toBe('v2')
     expect((await (await machine.engine()).status()).booted.digest).toBe(target.digest)
   } finally {

@@ -9,10 +9,10 @@ it.each([
 ])('staging is refused with a hint while %s could reboot the machine', async (unit, make) => {
   const machine = make()
   try {
-    machine.isImpatient = true
+    machine.rebootsAutomatically = true
     const engine = await machine.engine()
-    for (const verb of ['prefetch', 'stage'] as const) {
-      await expect(engine[verb]?.(machine.target('v2'))).rejects.toMatchObject({
+    for (const operation of ['prefetch', 'stage'] as const) {
+      await expect(engine[operation]?.(machine.target('v2'))).rejects.toMatchObject({
         code: 'MUSTER_E_SLOT_LATER',
         message: expect.stringContaining(unit),
         hint: expect.stringContaining(`systemctl mask --now ${unit}`),

@@ -155,7 +155,7 @@ export class RpmOstreeFake extends Deployments {
 export class BootcFake extends Deployments {
   readonly #by: 'ostree' | 'composefs'
   /** bootc's own images enable this timer. */
-  isImpatient = false
+  rebootsAutomatically = false
   /** Downloaded by `bootc upgrade --download-only`. */
   fetched: string | null = null
 
@@ -177,7 +177,7 @@ export class BootcFake extends Deployments {
       else return failedWith('error: Cannot undeploy currently booted deployment 0')
       return ''
     },
-    systemctl: isActive(() => (this.isImpatient ? ['bootc-fetch-apply-updates.timer'] : [])),
+    systemctl: isActive(() => (this.rebootsAutomatically ? ['bootc-fetch-apply-updates.timer'] : [])),
     rm: (args) => {
       if (args.at(-1) === '/run/composefs/staged-deployment') this.staged = null
       return ''

@@ -52,6 +52,6 @@ function answer(): object {
   }
 }
 
-const said = answer()
+const output = answer()
 writeFileSync(path, JSON.stringify(state))
-console.log(JSON.stringify(said))
+console.log(JSON.stringify(output))

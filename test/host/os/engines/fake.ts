@@ -38,8 +38,8 @@ export abstract class FakeOs implements TestMachine {
       const found = this.programs[program]
       if (found === undefined) throw new Error(`no program ${program}`)
       this.called.push([program, ...args].join(' '))
-      const said = found(args)
-      const ended = typeof said === 'string' ? { stdout: said } : said
+      const output = found(args)
+      const ended = typeof output === 'string' ? { stdout: output } : output
       return { exitCode: 0, stdout: '', stderr: '', ...ended }
     },
     read: async (path) => this.files.get(path) ?? null,

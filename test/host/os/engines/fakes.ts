@@ -15,7 +15,7 @@ import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
 import { by, FakeOs, failedWith, named, type ToolFake } from './fake.ts'
-import { PlayedSnapshots, type Snapshots } from './snapshots.ts'
+import { FakeSnapshots, type Snapshots } from './snapshots.ts'
 
 export class RaucFake extends FakeOs {
   readonly #slots = [
@@ -119,11 +119,11 @@ export class SnapperFake extends FakeOs {
   #chosen = 1
   arch = 'x64'
   /** A check of health-checker fails at each boot. */
-  isIll = false
+  failsHealthCheck = false
   /** A second repository's URL. */
   own: string | null = null
 
-  constructor(snapshots: Snapshots = new PlayedSnapshots()) {
+  constructor(snapshots: Snapshots = new FakeSnapshots()) {
     super()
     this.#snapshots = snapshots
     this.offer('the first index')
@@ -173,7 +173,7 @@ export class SnapperFake extends FakeOs {
 
   protected start(): string {
     this.#active = this.#snapshots.boot()
-    const isWell = this.#versions.get(this.#active) !== 'dies' && !this.isIll
+    const isWell = this.#versions.get(this.#active) !== 'dies' && !this.failsHealthCheck
     if (isWell) this.#noteWorking(this.#active)
     else if (this.#working !== this.#active) {
       this.#rollback(this.#working)
@@ -196,10 +196,10 @@ export class SnapperFake extends FakeOs {
   }
 
   #rollback(number: number): ReturnType<ToolFake> {
-    const said = this.#snapshots.snapper(['rollback', String(number)])
-    const isDone = typeof said === 'string' || said.exitCode === 0
+    const output = this.#snapshots.snapper(['rollback', String(number)])
+    const isDone = typeof output === 'string' || output.exitCode === 0
     if (isDone) this.#chosen = number
-    return isDone ? '' : failedWith(`${said.stderr}ERROR: Rollback to snapshot ${number} failed!\n`)
+    return isDone ? '' : failedWith(`${output.stderr}ERROR: Rollback to snapshot ${number} failed!\n`)
   }
 }
 
@@ -239,11 +239,11 @@ export class SnapFake extends FakeOs {
           return `Name  Version  Rev  Tracking  Publisher  Notes\n${rows.join('\n')}\ncore22  2024  1  latest/stable  canonical  base\n`
         }
         case 'debug': {
-          const said = this.#hasLinks
+          const output = this.#hasLinks
             ? `snapd_recovery_mode=\nsnap_kernel=\nsnap_try_kernel=\nkernel_status=${this.#status}\nsnapd_full_cmdline_args=\n`
             : `snap_mode=${this.#status}\nsnap_core=\nsnap_try_core=\nsnap_kernel=${fileOf(this.#kernel)}\nsnap_try_kernel=${fileOf(this.#trying)}\n`
           this.#mark()
-          return said
+          return output
         }
         case 'refresh':
           this.isGoingDown = true

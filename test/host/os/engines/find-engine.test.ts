@@ -38,7 +38,7 @@ async function start(settings: SlotsSettings): Promise<void> {
       keep: async () => [],
     },
     againMs: 20,
-    onFacts: (told) => void facts.push(told),
+    onFacts: (reported) => void facts.push(reported),
     log: (_, event) => void logged.push(event),
   })
 }

@@ -33,7 +33,7 @@ interface Partition {
 export const partitionOn = ({ device }: Pick<Disk, 'device'>, number: number): string =>
   `${device}${/\d$/.test(device) ? 'p' : ''}${number}`
 
-export class PlayedDisk implements Disk {
+export class FakeDisk implements Disk {
   readonly device: string
   readonly #partitions = PARTITIONS.map(
     (each, i): Partition => ({ ...each, priority: 1 - i, tries: 0, successful: 1 - i }),

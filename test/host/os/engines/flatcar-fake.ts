@@ -9,7 +9,7 @@ import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
 import { by, FakeOs, failedWith, isActive, type ToolFake } from './fake.ts'
-import { type Disk, PARTITIONS, PlayedDisk, partitionOn } from './flatcar-disk.ts'
+import { type Disk, FakeDisk, PARTITIONS, partitionOn } from './flatcar-disk.ts'
 
 type Label = (typeof PARTITIONS)[number]['label']
 
@@ -19,7 +19,7 @@ export class FlatcarFake extends FakeOs {
   #booted: Label = 'USR-A'
   #operation = 'UPDATE_STATUS_IDLE'
   /** Whether locksmithd runs, as it does on a default installation. */
-  isImpatient = false
+  rebootsAutomatically = false
   /** The agent of Flatcar's update operator, in a pod. */
   hasOperator = false
   /** update_engine finds the update damaged. */
@@ -27,7 +27,7 @@ export class FlatcarFake extends FakeOs {
   /** Ports in use. */
   taken: readonly number[] = []
 
-  constructor(disk: Disk = new PlayedDisk()) {
+  constructor(disk: Disk = new FakeDisk()) {
     super()
     this.#disk = disk
     this.files.set('/proc/1/comm', 'systemd\n')
@@ -35,7 +35,7 @@ export class FlatcarFake extends FakeOs {
 
   readonly programs: Readonly<Record<string, ToolFake>> = {
     rootdev: () => `${this.#device(this.#booted)}\n`,
-    systemctl: isActive(() => (this.isImpatient ? ['locksmithd.service'] : [])),
+    systemctl: isActive(() => (this.rebootsAutomatically ? ['locksmithd.service'] : [])),
     readlink: ([, path = '']) => `${this.#resolved(path)}\n`,
     pgrep: () => (this.hasOperator ? '4711\n' : failedWith('')),
     ss: () =>
@@ -77,7 +77,7 @@ export class FlatcarFake extends FakeOs {
     this.#versions.set(other, version)
     this.#operation = 'UPDATE_STATUS_UPDATED_NEED_REBOOT'
     this.#mark(other, '-S0', '-T1')
-    if (this.isImpatient) this.start()
+    if (this.rebootsAutomatically) this.start()
     return ''
   }
 
@@ -118,8 +118,8 @@ export class FlatcarFake extends FakeOs {
   }
 
   #cgpt(...args: readonly string[]): string {
-    const said = this.#disk.cgpt(args)
-    const { exitCode = 0, stdout = '', stderr } = typeof said === 'string' ? { stdout: said } : said
+    const output = this.#disk.cgpt(args)
+    const { exitCode = 0, stdout = '', stderr } = typeof output === 'string' ? { stdout: output } : output
     if (exitCode !== 0) throw new Error(`cgpt ${args.join(' ')}: ${stderr}`)
     return stdout
   }

@@ -3,14 +3,14 @@
 import { afterEach, describe, expect, it } from 'vitest'
 import { leaveOut } from '../../../left-out.ts'
 import { slotContract } from '../slot-engine.ts'
-import { type Disk, PlayedDisk, partitionOn, RealDisk } from './flatcar-disk.ts'
+import { type Disk, FakeDisk, partitionOn, RealDisk } from './flatcar-disk.ts'
 import { FlatcarFake } from './flatcar-fake.ts'
 import { realProgram } from './real.ts'
 
 const cgpt = realProgram('CGPT_BIN')
 const disks: readonly (readonly [string, () => Disk])[] = [
-  ['a disk', () => new PlayedDisk()],
-  ['NVMe', () => new PlayedDisk('/dev/nvme0n1')],
+  ['a disk', () => new FakeDisk()],
+  ['NVMe', () => new FakeDisk('/dev/nvme0n1')],
   ...(cgpt === null ? [] : [['the real cgpt', () => new RealDisk(cgpt)] as const]),
 ]
 
@@ -90,17 +90,17 @@ describe.each(disks)('Flatcar on %s', (name, make) => {
     start(disk)
     const at = (number: number): string => partitionOn(disk, number)
     const attributes = (): string[] =>
-      [3, 4].map((number) => /Attr: (.+)\n$/.exec(said(disk, 'show', at(number)))?.[1] ?? '')
+      [3, 4].map((number) => /Attr: (.+)\n$/.exec(output(disk, 'show', at(number)))?.[1] ?? '')
     expect(attributes()).toEqual(['priority=1 tries=0 successful=1', 'priority=0 tries=0 successful=0'])
-    said(disk, 'add', '-S', '0', '-T', '2', at(4))
-    said(disk, 'prioritize', at(4))
+    output(disk, 'add', '-S', '0', '-T', '2', at(4))
+    output(disk, 'prioritize', at(4))
     expect(attributes()).toEqual(['priority=1 tries=0 successful=1', 'priority=2 tries=2 successful=0'])
-    const tried = [1, 2, 3].map(() => said(disk, 'next', disk.device).slice(0, 8))
+    const tried = [1, 2, 3].map(() => output(disk, 'next', disk.device).slice(0, 8))
     expect(tried).toEqual(['e03dd35c', 'e03dd35c', '7130c94a'])
-    said(disk, 'prioritize', at(3))
+    output(disk, 'prioritize', at(3))
     expect(attributes()).toEqual(['priority=2 tries=0 successful=1', 'priority=1 tries=0 successful=0'])
     // This wrong name is why muster finds partitions by label.
-    expect(said(disk, 'find', '-l', 'USR-B', disk.device)).toBe(`${disk.device}4\n`)
+    expect(output(disk, 'find', '-l', 'USR-B', disk.device)).toBe(`${disk.device}4\n`)
     expect(disk.cgpt(['show', '/dev/none'])).toMatchObject({
       exitCode: 1,
       stderr: 'ERROR: cgpt show: unable to access device /dev/none: No such file or directory\n',
@@ -108,7 +108,7 @@ describe.each(disks)('Flatcar on %s', (name, make) => {
   })
 })
 
-function said(disk: Disk, ...args: readonly string[]): string {
+function output(disk: Disk, ...args: readonly string[]): string {
   const ended = disk.cgpt(args)
   const { exitCode = 0, stdout = '', stderr } = typeof ended === 'string' ? { stdout: ended } : ended
   expect([exitCode, stderr ?? '']).toEqual([0, ''])

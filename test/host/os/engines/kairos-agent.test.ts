@@ -17,7 +17,7 @@ interface Agent {
   remove(): unknown
 }
 
-function playedAgent(): Agent {
+function fakeAgent(): Agent {
   const machine = new KairosAgentFake()
   const run = machine.programs['kairos-agent']
   if (run === undefined) throw new Error('it has no agent')
@@ -54,7 +54,7 @@ function realAgent(path: string): Agent {
 
 const real = fileIn(process.env, 'KAIROS_AGENT_BIN')
 const agents: readonly (readonly [string, () => Agent])[] = [
-  ['the fake kairos-agent', playedAgent],
+  ['the fake kairos-agent', fakeAgent],
   ...(real === null ? [] : [['kairos-agent itself', () => realAgent(real)] as const]),
 ]
 
@@ -64,8 +64,8 @@ describe.each(agents)('%s', (_, make) => {
   it('prints its state and configuration without extra output, and accepts only existing GRUB entries', async () => {
     const agent = make()
     const asked = (...args: readonly string[]) => {
-      const said = agent.run(args)
-      return { exitCode: 0, stdout: '', ...(typeof said === 'string' ? { stdout: said } : said) }
+      const output = agent.run(args)
+      return { exitCode: 0, stdout: '', ...(typeof output === 'string' ? { stdout: output } : output) }
     }
     try {
       expect(asked('state', 'get', 'boot').stdout).toBe('active_boot')

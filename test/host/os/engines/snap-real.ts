@@ -59,7 +59,7 @@ ${QUESTIONS.map((question) => `snap ${question}; printf '\\0'`).join('\n')}`
 export function realSnap(unpacked: string): Shell {
   const namespaces = ['--mount', '--net', '--pid', '--fork', '--kill-child']
   const state = stateAt(new Date().toISOString())
-  const said = execFileSync('unshare', [...namespaces, 'sh', '-c', PREPARE, unpacked, state, ASK], {
+  const output = execFileSync('unshare', [...namespaces, 'sh', '-c', PREPARE, unpacked, state, ASK], {
     encoding: 'utf8',
     stdio: ['ignore', 'pipe', 'ignore'],
     // Nothing else notices that snapd has exited.
@@ -73,7 +73,7 @@ export function realSnap(unpacked: string): Shell {
   return {
     run: async (program, args) => {
       const question = args.join(' ')
-      const stdout = program === 'snap' ? said[QUESTIONS.indexOf(question)] : links[question]
+      const stdout = program === 'snap' ? output[QUESTIONS.indexOf(question)] : links[question]
       if (stdout === undefined) throw new Error(`nobody asked ${program} ${question}`)
       return { exitCode: 0, stdout, stderr: '' }
     },

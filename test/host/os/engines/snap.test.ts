@@ -12,7 +12,7 @@ import { snapFacts } from './snap-facts.ts'
 import { realSnap } from './snap-real.ts'
 
 /** The last refresh was rolled back, and the next one waits for its reboot. */
-async function played(): Promise<Shell> {
+async function fake(): Promise<Shell> {
   const machine = new SnapFake(true)
   await machine.shell.run('snap', ['refresh', '--revision=4', 'pc-kernel'])
   await machine.boot()
@@ -23,7 +23,7 @@ async function played(): Promise<Shell> {
   return machine.shell
 }
 
-snapFacts('the fake', played)
+snapFacts('the fake', fake)
 const unpacked = fileIn(process.env, 'SNAPD_ROOT', constants.R_OK)
 if (unpacked !== null) snapFacts('the snapd of SNAPD_ROOT', async () => realSnap(unpacked))
 else leaveOut('the real snapd', 'SNAPD_ROOT')

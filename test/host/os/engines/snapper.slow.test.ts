@@ -9,12 +9,12 @@ import { leaveOut } from '../../../left-out.ts'
 import { slotContract } from '../slot-engine.ts'
 import { SnapperFake } from './fakes.ts'
 import { installedProgram, realProgram } from './real.ts'
-import { PlayedSnapshots, RealSnapshots, type Snapshots } from './snapshots.ts'
+import { FakeSnapshots, RealSnapshots, type Snapshots } from './snapshots.ts'
 
 const hasBtrfs = /\bbtrfs$/m.test(readFileSync('/proc/filesystems', 'utf8'))
 const snapper = realProgram('SNAPPER_BIN') ?? (hasBtrfs ? installedProgram('snapper') : null)
 const kinds: readonly (readonly [string, () => Snapshots])[] = [
-  ['played snapshots', () => new PlayedSnapshots()],
+  ['fake snapshots', () => new FakeSnapshots()],
   ...(snapper === null ? [] : [['the real snapper', () => new RealSnapshots(snapper)] as const]),
 ]
 
@@ -49,7 +49,7 @@ describe.each(kinds)('with the snapper engine on %s,', (name, make) => {
       await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
       expect(await machine.boot()).toBe('v2')
       await (await machine.engine()).rollback(1, 'sick')
-      machine.isIll = true
+      machine.failsHealthCheck = true
       expect(await machine.boot()).toBe('v1')
     } finally {
       await machine.remove()
@@ -60,8 +60,8 @@ describe.each(kinds)('with the snapper engine on %s,', (name, make) => {
     const snapshots = make()
     try {
       const listed = (): unknown => {
-        const said = snapshots.snapper(['--jsonout', 'list'])
-        const { root } = JSON.parse(typeof said === 'string' ? said : (said.stdout ?? ''))
+        const output = snapshots.snapper(['--jsonout', 'list'])
+        const { root } = JSON.parse(typeof output === 'string' ? output : (output.stdout ?? ''))
         return root.map((each: Record<string, unknown>) => [each.number, each.default, each.active])
       }
       expect(listed()).toEqual([

@@ -17,7 +17,7 @@ export interface Snapshots {
   remove(): void
 }
 
-export class PlayedSnapshots implements Snapshots {
+export class FakeSnapshots implements Snapshots {
   #count = 1
   #active = 1
   #default = 1
@@ -103,8 +103,8 @@ export class RealSnapshots implements Snapshots {
   readonly snapper: ToolFake = (args) => this.#snapper(['--no-dbus', '--root', this.#root, ...args])
 
   add(): number {
-    const said = this.snapper(['create', '--read-write', '--print-number'])
-    const number = Number(typeof said === 'string' ? said : said.stdout)
+    const output = this.snapper(['create', '--read-write', '--print-number'])
+    const number = Number(typeof output === 'string' ? output : output.stdout)
     this.#seal(number)
     return number
   }
@@ -112,8 +112,8 @@ export class RealSnapshots implements Snapshots {
   boot(): number {
     this.#unmount()
     this.#mount()
-    const said = run('btrfs', 'subvolume', 'get-default', this.#root)
-    return Number(/\.snapshots\/(\d+)\//.exec(said)?.[1])
+    const output = run('btrfs', 'subvolume', 'get-default', this.#root)
+    return Number(/\.snapshots\/(\d+)\//.exec(output)?.[1])
   }
 
   remove(): void {

@@ -151,9 +151,9 @@ it('a guarded command succeeds only once the health checks pass, and a failing c
   // Let the check fail before the runner's timeout starts, however long its shell takes to start.
   const failing = watch()
   await expect.poll(() => failing.failure()).toContain('test -e')
-  const sick = start({ watchHealth: () => failing, patienceMs: 50 })
-  sick.part.apply(order('true', { attempt: 8 }))
-  await expect.poll(() => sick.verdicts).toEqual([[8, expect.stringContaining('test -e')]])
+  const unhealthy = start({ watchHealth: () => failing, patienceMs: 50 })
+  unhealthy.part.apply(order('true', { attempt: 8 }))
+  await expect.poll(() => unhealthy.verdicts).toEqual([[8, expect.stringContaining('test -e')]])
 })
 
 it('a guarded command drains the machine first if requested', async () => {

@@ -183,8 +183,8 @@ describe('planning a layer extraction', () => {
   })
 
   it.each([
-    ['above the tree', [file('../etc/passwd')]],
-    ['.. in the middle', [file('a/../../b')]],
+    ['a parent directory at the start', [file('../etc/passwd')]],
+    ['a parent directory in the middle', [file('a/../../b')]],
     ['absolute', [file('/etc/passwd')]],
     ['through a symlink in the same layer', [link('a'), file('a/b')]],
     ['through a link of a lower layer', [file('out/passwd')]],

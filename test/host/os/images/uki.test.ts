@@ -66,7 +66,7 @@ it('namesInUki finds files at any position in the initrd of a unified kernel ima
 it('a unified kernel image is rejected if it lacks muster while the running image contains it', {
   tags: ['busybox-static'],
 }, async () => {
-  const look = async (path: string, here: readonly string[]): Promise<string | undefined> => {
+  const check = async (path: string, here: readonly string[]): Promise<string | undefined> => {
     const shell = {
       ...systemShell({ env: process.env, notes: directory }),
       has: async (program: string) => here.includes(program),
@@ -77,10 +77,10 @@ it('a unified kernel image is rejected if it lacks muster while the running imag
   }
   const both = ['/usr/bin/muster', '/usr/bin/agent-provider-muster']
   const bare = imageOf(['usr/bin/sh'])
-  expect(await look(bare, both)).toMatch(/does not contain muster/)
-  expect(await look(bare, [])).toBeUndefined()
-  expect(await look(imageOf(['usr/bin/muster']), both)).toMatch(/nothing in it starts muster/)
-  expect(await look(imageOf(['usr/bin/agent-provider-muster']), both)).toBeUndefined()
+  expect(await check(bare, both)).toMatch(/does not contain muster/)
+  expect(await check(bare, [])).toBeUndefined()
+  expect(await check(imageOf(['usr/bin/muster']), both)).toMatch(/nothing in it starts muster/)
+  expect(await check(imageOf(['usr/bin/agent-provider-muster']), both)).toBeUndefined()
 })
 
 it('namesInUki rejects files that are not unified kernel images', async () => {

@@ -34,14 +34,14 @@ const start = (): void => {
     },
     health: { failure: () => null, stop: async () => undefined },
     isOpen: () => true,
-    onFacts: (told) => {
-      facts = told
+    onFacts: (expectFacts) => {
+      facts = expectFacts
     },
     log: () => undefined,
     pollMs: 5,
   })
 }
-const told = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
+const expectFacts = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
 
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), 'slots-'))
@@ -56,23 +56,23 @@ afterEach(async () => {
 
 test('an armed image that was never booted is disarmed without a reboot', async () => {
   machine.armed = { attempt: 7, digest: NEW }
-  await told({ armed: 7, trial: null })
+  await expectFacts({ armed: 7, trial: null })
   machine.boot()
-  await told({ armed: null, trial: 7, isOrdered: false })
+  await expectFacts({ armed: null, trial: 7, isOrdered: false })
   slots.apply(order({ kind: 'disown', attempt: 7, reason: 'given up' }))
   await eventually(() => expect(machine.calls).toEqual(['rollback 7']))
-  await told({ trial: 7, isLeaving: true, fallback: null })
+  await expectFacts({ trial: 7, isLeaving: true, fallback: null })
   await slots.stop()
   expect(machine.calls).toEqual(['rollback 7'])
 })
 
 test('an image that differs from the first machine’s is disarmed, and the rollout step fails with the reason', async () => {
   slots.apply(order({ kind: 'stage' }))
-  await told({ staged: 1 })
+  await expectFacts({ staged: 1 })
   slots.apply(order({ kind: 'drain', attempt: 7 }))
-  await told({ armed: 7, drained: 7 })
+  await expectFacts({ armed: 7, drained: 7 })
   slots.apply(order({ kind: 'refuse', attempt: 7, reason: 'another image' }))
-  await told({ armed: null, drained: null, fallback: { attempt: 7, reason: 'another image' } })
+  await expectFacts({ armed: null, drained: null, fallback: { attempt: 7, reason: 'another image' } })
   expect(machine.calls).toEqual(['stage b', 'arm 7', 'rollback 7'])
 })
 
@@ -90,13 +90,13 @@ test('if staging also arms, an interrupted staging that the tool completed is un
     next = 'active'
   }
   slots.apply(order({ kind: 'stage' }))
-  await told({ staged: 1 })
+  await expectFacts({ staged: 1 })
   slots.apply(order({ kind: 'drain', attempt: 7 }))
-  await told({ armed: 7, problem: 'killed' })
+  await expectFacts({ armed: 7, problem: 'killed' })
   await slots.stop()
   start()
   slots.apply(order({ kind: 'rest' }))
-  await told({ armed: null, problem: null })
+  await expectFacts({ armed: null, problem: null })
   expect(machine.calls).toEqual(['unstage'])
 })
 
@@ -104,6 +104,6 @@ test('an engine that cannot disarm without a reboot reports which image boots ne
   machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
   machine.armed = { attempt: 7, digest: NEW }
   slots.apply(order({ kind: 'rest' }))
-  await told({ armed: null, problem: expect.stringMatching(/set to boot next/) })
+  await expectFacts({ armed: null, problem: expect.stringMatching(/set to boot next/) })
   expect(machine.calls).toEqual([])
 })

@@ -17,7 +17,7 @@ const start = (commands: readonly string[], changes: Partial<HealthChecksOptions
   return health
 }
 
-const tells = (what: unknown) =>
+const expectFailure = (what: unknown) =>
   vi.waitFor(() => expect(health?.failure()).toEqual(what), { timeout: 60_000 })
 
 afterEach(() => health?.stop())
@@ -34,23 +34,23 @@ describe('user-defined health checks', () => {
   test('pass if none are configured, and otherwise only after they have run', async () => {
     expect(start([]).failure()).toBeNull()
     expect(start(['true', 'true']).failure()).toBe('its checks have not run yet')
-    await tells(null)
+    await expectFailure(null)
   })
 
   test('report the first failing check with its last output', async () => {
     start(['true', 'echo some; echo words >&2; exit 3', 'echo never; exit 4'])
-    await tells('echo some; echo words >&2; exit 3 exited with code 3: some words')
+    await expectFailure('echo some; echo words >&2; exit 3 exited with code 3: some words')
   })
 
   test('run repeatedly', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'health-'))
     try {
       start([`test -e ${directory}/well`])
-      await tells(`test -e ${directory}/well exited with code 1`)
+      await expectFailure(`test -e ${directory}/well exited with code 1`)
       await writeFile(`${directory}/well`, '')
-      await tells(null)
+      await expectFailure(null)
       await rm(`${directory}/well`)
-      await tells(`test -e ${directory}/well exited with code 1`)
+      await expectFailure(`test -e ${directory}/well exited with code 1`)
     } finally {
       await rm(directory, { recursive: true })
     }
@@ -67,14 +67,14 @@ describe('user-defined health checks', () => {
     await until('the child has started', () => runs(mark))
     vi.advanceTimersByTime(200)
     vi.useRealTimers()
-    await tells(`${command} does not finish within 0.2 s: waiting`)
+    await expectFailure(`${command} does not finish within 0.2 s: waiting`)
     await eventually(async () => expect(await runs(mark)).toBe(false))
   })
 
   test('do not wait for background processes, and kill them', async () => {
     const mark = `32${process.pid}.5`
     start([`sleep ${mark} & true`], { pauseMs: 60_000 })
-    await tells(null)
+    await expectFailure(null)
     await eventually(async () => expect(await runs(mark)).toBe(false))
   })
 
@@ -86,15 +86,15 @@ describe('user-defined health checks', () => {
 
   test('do not wait for a child that leaves the process group', async () => {
     start(['setsid sleep 3 & echo gone; exit 1'], { pauseMs: 60_000 })
-    await tells('setsid sleep 3 & echo gone; exit 1 exited with code 1: gone')
+    await expectFailure('setsid sleep 3 & echo gone; exit 1 exited with code 1: gone')
   })
 
   test('are reported and retried if they cannot be spawned', async () => {
     const env: Record<string, string> = { LARGE: 'x'.repeat(4_000_000) }
     start(['true'], { env })
-    await tells(expect.stringMatching(/^true does not run: .*E2BIG/))
+    await expectFailure(expect.stringMatching(/^true does not run: .*E2BIG/))
     delete env.LARGE
-    await tells(null)
+    await expectFailure(null)
   })
 
   test('are killed when the daemon stops', async () => {

@@ -45,8 +45,8 @@ async function openedHere({ declares, status }: Recorded): Promise<OsFacts | nul
     reboot: () => Promise.reject(new Error('it was to go down')),
     health: { failure: () => null, stop: async () => undefined },
     isOpen: () => true,
-    onFacts: (told) => {
-      facts = told
+    onFacts: (reported) => {
+      facts = reported
     },
     log: () => undefined,
   })

@@ -17,7 +17,7 @@ beforeAll(async () => {
 })
 
 /** The timeout allows for an overloaded CPU. */
-const until = (said: () => void): Promise<void> => vi.waitFor(said, { timeout: 120_000 })
+const until = (assertion: () => void): Promise<void> => vi.waitFor(assertion, { timeout: 120_000 })
 
 let machine: KairosTestMachine
 let facts: OsFacts | null
@@ -36,8 +36,8 @@ function start(): void {
     reboot: async () => undefined,
     health: { failure: () => null, stop: async () => undefined },
     isOpen: () => true,
-    onFacts: (told) => {
-      facts = told
+    onFacts: (reported) => {
+      facts = reported
     },
     log: () => undefined,
     pollMs: 5,

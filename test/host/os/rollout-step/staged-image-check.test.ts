@@ -34,15 +34,15 @@ async function start(changes: Partial<SlotControllerOptions> = {}): Promise<void
     reboot: async () => void machine.calls.push('reboot'),
     health: { failure: () => null, stop: async () => undefined },
     isOpen: () => true,
-    onFacts: (told) => {
-      facts = told
+    onFacts: (expectFacts) => {
+      facts = expectFacts
     },
     log: () => undefined,
     pollMs: 5,
     ...changes,
   })
 }
-const told = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
+const expectFacts = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
 
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), 'slots-'))
@@ -64,9 +64,9 @@ describe('an OS image without muster', () => {
   test('is reported during staging, and accepted once the error is fixed', async () => {
     await start({ stagedImageError })
     slots.apply(order({ kind: 'stage' }))
-    await told({ staged: null, problem: 'muster is not in it' })
+    await expectFacts({ staged: null, problem: 'muster is not in it' })
     why = null
-    await told({ staged: 1, problem: null })
+    await expectFacts({ staged: 1, problem: null })
   })
 
   test('is unstaged without a reboot if staging also arms it', async () => {
@@ -74,9 +74,9 @@ describe('an OS image without muster', () => {
     machine.unstage = async () => void machine.calls.push('unstage')
     await start({ stagedImageError })
     slots.apply(order({ kind: 'stage' }))
-    await told({ staged: 1 })
+    await expectFacts({ staged: 1 })
     slots.apply(order({ kind: 'drain', attempt: 7 }))
-    await told({ drained: null, trial: null, fallback: { attempt: 7, reason: 'muster is not in it' } })
+    await expectFacts({ drained: null, trial: null, fallback: { attempt: 7, reason: 'muster is not in it' } })
     expect(machine.calls).toEqual(['stage b', 'unstage'])
   })
 })
@@ -88,13 +88,13 @@ describe('an OS image that fills the disk', () => {
     machine.armed = { attempt: 7, digest: NEW }
     machine.boot()
     await start()
-    await told({ trial: 7 })
+    await expectFacts({ trial: 7 })
     // Blocks the temporary file's path.
     const full = join(directory, 'rollout.json.new')
     mkdirSync(full)
     slots.apply(order({ kind: 'rollback', attempt: 7, reason: 'no room' }))
     await eventually(() => expect(machine.calls).toEqual(['rollback 7', 'reboot']))
-    await told({ trial: 7, isLeaving: true })
+    await expectFacts({ trial: 7, isLeaving: true })
     rmdirSync(full)
   })
 
@@ -105,9 +105,9 @@ describe('an OS image that fills the disk', () => {
     await eventually(() => expect(statSync(reserve()).size).toBe(bytes))
     machine.boot()
     await start({ reserveBytes: bytes })
-    await told({ trial: 7 })
+    await expectFacts({ trial: 7 })
     slots.apply(order({ kind: 'rollback', attempt: 7, reason: 'no room' }))
-    await told({ isLeaving: true })
+    await expectFacts({ isLeaving: true })
     expect(existsSync(reserve())).toBe(true)
     machine.boots += 1
     await start({ reserveBytes: bytes })

@@ -29,7 +29,7 @@ const self = (slot: string | null) => () => ({ os: { slot, version: null, digest
 it('an upgrade with images only for other architectures is refused', () => {
   expect(architectureMismatch(upgrade('arm64'), self('a'), 'amd64')).toMatchObject({
     ok: false,
-    message: 'this machine needs an image for amd64, but the upgrade has images only for arm64',
+    message: expect.stringMatching(/needs .*amd64.* only .*arm64/),
   })
 })
 

@@ -331,21 +331,21 @@ describe('a container image from a bundle', () => {
 
 describe('the OS images kept for peers', () => {
   it('are the locally offered images and those of the latest rollout, even after a restart', async () => {
-    const told: string[][] = []
+    const reported: string[][] = []
     const start = (): KeptImages =>
-      new KeptImages(join(work, 'kept.json'), (sums) => void told.push([...sums]))
+      new KeptImages(join(work, 'kept.json'), (sums) => void reported.push([...sums]))
     const kept = start()
-    expect(told).toEqual([[]])
+    expect(reported).toEqual([[]])
     await kept.offer(['a'])
     await kept.order(['b'])
     await kept.order(['c'])
     await kept.order(['c'])
     await kept.offer(['d', 'a'])
-    expect(told).toEqual([[], ['a'], ['a', 'b'], ['a', 'c'], ['d', 'a', 'c']])
+    expect(reported).toEqual([[], ['a'], ['a', 'b'], ['a', 'c'], ['d', 'a', 'c']])
     start()
-    expect(told.at(-1)).toEqual(['d', 'a', 'c'])
+    expect(reported.at(-1)).toEqual(['d', 'a', 'c'])
     await writeFile(join(work, 'kept.json'), '{"offered": 7')
     start()
-    expect(told.at(-1)).toEqual([])
+    expect(reported.at(-1)).toEqual([])
   })
 })

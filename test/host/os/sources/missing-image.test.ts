@@ -19,27 +19,27 @@ afterEach(() => {
 })
 
 test('an image that no peer has is reported after a delay, and other download problems immediately', () => {
-  const said: (string | null)[] = []
-  using patient = delayMissingImage(({ problem }) => void said.push(problem))
-  patient.onProgress(progress(scarce))
+  const reported: (string | null)[] = []
+  using delayed = delayMissingImage(({ problem }) => void reported.push(problem))
+  delayed.onProgress(progress(scarce))
   vi.advanceTimersByTime(599_000)
-  expect(said).toEqual([null])
+  expect(reported).toEqual([null])
   vi.advanceTimersByTime(1_000)
-  expect(said).toEqual([null, scarce.message])
+  expect(reported).toEqual([null, scarce.message])
   const wrong = checksumMismatch(image, 'there', 'b'.repeat(64))
-  patient.onProgress(progress(wrong))
-  expect(said.at(-1)).toBe(wrong.message)
+  delayed.onProgress(progress(wrong))
+  expect(reported.at(-1)).toBe(wrong.message)
 })
 
 test('the missing-image delay restarts when a peer has the image, and is cancelled when the download ends', () => {
-  const said: (string | null)[] = []
-  const patient = delayMissingImage(({ problem }) => void said.push(problem))
-  patient.onProgress(progress(scarce))
+  const reported: (string | null)[] = []
+  const delayed = delayMissingImage(({ problem }) => void reported.push(problem))
+  delayed.onProgress(progress(scarce))
   vi.advanceTimersByTime(500_000)
-  patient.onProgress(progress(null))
-  patient.onProgress(progress(scarce))
+  delayed.onProgress(progress(null))
+  delayed.onProgress(progress(scarce))
   vi.advanceTimersByTime(500_000)
-  patient[Symbol.dispose]()
+  delayed[Symbol.dispose]()
   vi.advanceTimersByTime(500_000)
-  expect(said).toEqual([null, null, null])
+  expect(reported).toEqual([null, null, null])
 })

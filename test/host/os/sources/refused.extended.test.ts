@@ -75,16 +75,16 @@ async function stage(
     directory,
     drainer: { drain: async () => true, uncordon: async () => undefined },
     prepare: async (target, signal, onProgress) => {
-      using patient = delayMissingImage(onProgress)
+      using waitOptions = delayMissingImage(onProgress)
       const { ensure } = node.content
       const fetching = { directory, env: {}, keys: [], arch: 'x64', ensure, signal, ...by }
-      return await fetchImage(target, { ...fetching, progress: patient.onProgress })
+      return await fetchImage(target, { ...fetching, progress: waitOptions.onProgress })
     },
     reboot: () => Promise.reject(new Error('it was to go down')),
     health: { failure: () => null, stop: async () => undefined },
     isOpen: () => true,
-    onFacts: (told) => {
-      facts = told
+    onFacts: (expectFacts) => {
+      facts = expectFacts
     },
     log: () => undefined,
     pollMs: 50,
@@ -98,7 +98,7 @@ async function stage(
   slots.apply({ number: 1, target, window: null, step: { kind: 'stage' } })
 }
 
-const told = (wanted: Partial<OsFacts>) =>
+const expectFacts = (wanted: Partial<OsFacts>) =>
   vi.waitFor(() => expect(facts).toMatchObject(wanted), { timeout: 120_000, interval: 50 })
 
 describe('an OS image', () => {
@@ -122,7 +122,7 @@ describe('an OS image', () => {
     ],
   ])('%s is rejected with the reason, and the slots are unchanged', async (_, given, reason) => {
     await stage(...given())
-    await told({ problem: expect.stringMatching(reason), staged: null })
+    await expectFacts({ problem: expect.stringMatching(reason), staged: null })
     expect(machine.steps).toEqual([])
   })
 
@@ -130,7 +130,7 @@ describe('an OS image', () => {
     const size = 17 * 1024 ** 3
     const problem = expect.stringMatching(/v2.* has 17\.0 GiB, but machines share only files of up to 16 GiB/)
     await stage({ size })
-    await told({ problem, staged: null })
+    await expectFacts({ problem, staged: null })
     await slots?.stop()
     origin.behaviour = (_request, response) => {
       response.writeHead(200, { 'content-length': size })
@@ -138,14 +138,17 @@ describe('an OS image', () => {
       return true
     }
     await stage({ digest: 'c'.repeat(64) })
-    await told({ problem, staged: null })
+    await expectFacts({ problem, staged: null })
     expect(machine.steps).toEqual([])
   })
 
   it('that does not fit on the disk is rejected with the reason, and the slots are unchanged', async () => {
     machine.free = 1024 * 1024
     await stage({})
-    await told({ problem: expect.stringMatching(/has 1 MiB free, but the image needs \d+/), staged: null })
+    await expectFacts({
+      problem: expect.stringMatching(/has 1 MiB free, but the image needs \d+/),
+      staged: null,
+    })
     // Staging first removes the leftovers of earlier attempts.
     expect(machine.steps.filter((step) => step !== 'remove')).toEqual([])
   })
@@ -153,7 +156,7 @@ describe('an OS image', () => {
   it('without a kernel is rejected with the reason, and the slots are unchanged', async () => {
     origin.content = withoutKernel
     await stage({ digest: sha256(withoutKernel) })
-    await told({ problem: expect.stringMatching(/has no \/boot\/vmlinuz/), staged: null })
+    await expectFacts({ problem: expect.stringMatching(/has no \/boot\/vmlinuz/), staged: null })
     expect(machine.steps).toEqual([])
   })
 
@@ -167,7 +170,7 @@ describe('an OS image', () => {
     }
     origin.behaviour = breakOff
     await stage({ digest: 'b'.repeat(64) })
-    await told({ problem: expect.stringMatching(/the connection broke/), staged: null })
+    await expectFacts({ problem: expect.stringMatching(/the connection broke/), staged: null })
     expect(machine.steps).toEqual([])
     await slots?.stop()
 
@@ -176,6 +179,6 @@ describe('an OS image', () => {
       return breakOff(request, response)
     }
     await stage({ digest: sha256(bytes) })
-    await told({ problem: null, staged: 1 })
+    await expectFacts({ problem: null, staged: 1 })
   })
 })

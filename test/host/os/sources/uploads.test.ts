@@ -88,10 +88,19 @@ describe('an uploaded file', () => {
 
   it('must be announced first, and must respect its declared size and the chunk limit', async () => {
     const file = newFile()
-    await expect(file.add(0)).rejects.toThrow('has no upload in progress for that file')
+    await expect(file.add(0)).rejects.toMatchObject({
+      code: 'MUSTER_E_CONTENT_FILE',
+      message: expect.stringContaining('no upload'),
+    })
     await file.begin()
-    await expect(file.add(0, randomBytes(101))).rejects.toThrow('longer than its declared size')
-    await expect(file.add(0, Buffer.alloc(UPLOAD_PIECE_BYTES + 1))).rejects.toThrow('cannot be decompressed')
+    await expect(file.add(0, randomBytes(101))).rejects.toMatchObject({
+      code: 'MUSTER_E_CONTENT_FILE',
+      message: expect.stringContaining('declared size'),
+    })
+    await expect(file.add(0, Buffer.alloc(UPLOAD_PIECE_BYTES + 1))).rejects.toMatchObject({
+      code: 'MUSTER_E_CONTENT_FILE',
+      message: expect.stringContaining('decompressed'),
+    })
   })
 
   it('is rejected if it would use the reserved disk space, even after older uploads are evicted', async () => {

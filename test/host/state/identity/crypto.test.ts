@@ -49,10 +49,10 @@ describe('signatures', () => {
   })
 
   it('never verify against the encoded form of a reader key in the settings', () => {
-    const said = utf8ToBytes('a command')
+    const signed = utf8ToBytes('a command')
     const [word = alice.id] = writtenKeys({ operators: [], readers: [alice.id] })
-    expect(asBob.verify(alice.id, said, asAlice.sign(said))).toBe(true)
-    expect(asBob.verify(word, said, asAlice.sign(said))).toBe(false)
+    expect(asBob.verify(alice.id, signed, asAlice.sign(signed))).toBe(true)
+    expect(asBob.verify(word, signed, asAlice.sign(signed))).toBe(false)
   })
 
   it('are deterministic and identical to libp2p’s', async () => {

@@ -93,26 +93,26 @@ describe('the hardware IDs of a machine without DMI', () => {
     return machineHardwareIds(root)
   }
   const [A, B] = ['b8:27:eb:12:34:56', 'b8:27:eb:65:43:21']
-  const [CARD, COPY] = ['035344534c33324780', '1b534d454231515430']
+  const [NIC, COPY] = ['035344534c33324780', '1b534d454231515430']
 
   it('detect a cloned disk by the CPU serial number', () => {
-    const known = board({ serial: '100000003d1d1c36', mac: A, card: CARD })
-    expect(isOtherMachine(known, board({ serial: '10000000aabbccdd', mac: A, card: CARD }))).toBe(true)
+    const known = board({ serial: '100000003d1d1c36', mac: A, card: NIC })
+    expect(isOtherMachine(known, board({ serial: '10000000aabbccdd', mac: A, card: NIC }))).toBe(true)
     expect(isOtherMachine(known, board({ serial: '100000003d1d1c36', mac: B, card: COPY }))).toBe(false)
   })
 
   it('detect a cloned disk without a CPU serial if both MAC address and disk ID differ', () => {
-    const known = board({ mac: A, card: CARD })
+    const known = board({ mac: A, card: NIC })
     expect(isOtherMachine(known, board({ mac: B, card: COPY }))).toBe(true)
   })
 
   it.each([
-    ['a replaced network interface', { mac: B, card: CARD }],
+    ['a replaced network interface', { mac: B, card: NIC }],
     ['a replaced disk', { mac: A, card: COPY }],
     ['no network interface yet', { card: COPY }],
     ['no readable hardware IDs', {}],
   ])('still match a machine with %s', (_what, parts) => {
-    const known = board({ mac: A, card: CARD })
+    const known = board({ mac: A, card: NIC })
     const found = board(parts)
     expect(isOtherMachine(known, found)).toBe(false)
     expect(renewedHardwareIds(known, found).networks).toHaveLength(1)

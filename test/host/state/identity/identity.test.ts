@@ -63,8 +63,8 @@ describe('a machine identity', () => {
   it('has the WireGuard public key that wg computes', { tags: ['wireguard-tools'] }, async () => {
     const { wireguard } = await loadOrCreateIdentity(store)
     const input = Buffer.from(wireguard.privateKey.reveal()).toString('base64')
-    const said = execFileSync('wg', ['pubkey'], { input, encoding: 'utf8' }).trim()
-    expect(said).toBe(Buffer.from(wireguard.publicKey).toString('base64'))
+    const output = execFileSync('wg', ['pubkey'], { input, encoding: 'utf8' }).trim()
+    expect(output).toBe(Buffer.from(wireguard.publicKey).toString('base64'))
   })
 
   it('is readable by its owner only', async () => {

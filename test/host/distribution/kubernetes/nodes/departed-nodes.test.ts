@@ -31,7 +31,7 @@ describe('the Node of a departed machine', () => {
         ),
     } as Partial<KubernetesApi> as KubernetesApi
     const departed = new DepartedNodes({ removalMs: 30_000, evictMs: 1, unstartedMs: null })
-    const look = (now: number) => {
+    const poll = (now: number) => {
       asked.length = 0
       const observed = { ...NOTHING_OBSERVED, nodes: [NODE] }
       return departed.clear(
@@ -41,14 +41,14 @@ describe('the Node of a departed machine', () => {
         now,
       )
     }
-    expect(await look(0)).toEqual([{ event: 'node.deleted', name: 'bob' }])
-    expect(await look(29_000)).toEqual([])
+    expect(await poll(0)).toEqual([{ event: 'node.deleted', name: 'bob' }])
+    expect(await poll(29_000)).toEqual([])
     expect(asked).toEqual(['delete bob'])
-    expect(await look(30_000)).toEqual([])
+    expect(await poll(30_000)).toEqual([])
     expect(asked).toEqual(['delete bob', 'change bob'])
-    await look(31_000)
+    await poll(31_000)
     expect(asked).toEqual(['delete bob'])
-    await look(60_000)
+    await poll(60_000)
     expect(asked).toEqual(['delete bob', 'change bob: example.org/own'])
   })
 })

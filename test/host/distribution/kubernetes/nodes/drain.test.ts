@@ -46,14 +46,14 @@ class Cluster {
   readonly calls: string[] = []
   /** A concurrent change that is made just before each patch. */
   meanwhile: (() => void) | null = null
-  silentFor = 0
+  failingRequests = 0
   open = 0
 
   connect = async (): Promise<KubernetesApi> => {
     this.open += 1
     return {
       node: async (name: string): Promise<KubernetesNode | null> => {
-        if (this.silentFor-- > 0) throw silence()
+        if (this.failingRequests-- > 0) throw silence()
         if (this.node === null) return null
         const { version, isCordoned, mark } = this.node
         return {
@@ -161,7 +161,7 @@ describe('draining a Node', () => {
   })
 
   test('continues after a brief API server outage', async () => {
-    cluster.silentFor = 3
+    cluster.failingRequests = 3
     expect(await drainer().drain(signal)).toBe(true)
     expect(cluster.open).toBe(0)
   })

@@ -124,10 +124,10 @@ describe('Node label and taint sync', () => {
     [undefined, null],
   ])(
     'removes a stale external-ip annotation only if k3s no longer has the flag (arguments: %s)',
-    (said, gone) => {
+    (nodeArgs, gone) => {
       const annotations = {
         'k3s.io/external-ip': '192.168.7.4',
-        ...(said === undefined ? {} : { 'k3s.io/node-args': said }),
+        ...(nodeArgs === undefined ? {} : { 'k3s.io/node-args': nodeArgs }),
       }
       const node = { ...NODE, annotations }
       const patch = labelPatch(node, { labels: {}, taints: [] })
@@ -144,16 +144,16 @@ describe('Node label and taint sync', () => {
       await setExternalIp({ ...NODE, annotations }, address, { patchNode })
       return patches
     }
-    const told = { 'k3s.io/node-args': NOTE, 'k3s.io/external-ip': '192.168.7.4' }
+    const withExternalIp = { 'k3s.io/node-args': NOTE, 'k3s.io/external-ip': '192.168.7.4' }
 
     it('updates the Node’s external-ip annotation, so that load balancers drop the old address', async () => {
-      expect(await patchFor(told, '10.1.0.9')).toEqual([
+      expect(await patchFor(withExternalIp, '10.1.0.9')).toEqual([
         { metadata: { annotations: { 'k3s.io/external-ip': '10.1.0.9' } } },
       ])
-      expect(await patchFor(told, null)).toEqual([
+      expect(await patchFor(withExternalIp, null)).toEqual([
         { metadata: { annotations: { 'k3s.io/external-ip': null } } },
       ])
-      expect(await patchFor(told, '192.168.7.4')).toEqual([])
+      expect(await patchFor(withExternalIp, '192.168.7.4')).toEqual([])
     })
 
     it('adds no external IP if k3s was started without one', async () => {

@@ -54,17 +54,18 @@ describe('k3s certificates', () => {
     const path = join(root, 'client-admin.crt')
     const { crt } = await sign(await createAuthority('ca'), { commonName: 'admin', uses: ['client'] })
     writeFileSync(path, crt)
-    const told = (days: number) => expiryWarnings('server', pathsIn(root), path, Date.now() + days * DAY_MS)
-    expect(await told(0)).toEqual([])
-    expect(await told(300)).toEqual([])
-    expect(await told(310)).toMatchObject([
+    const warningsAfter = (days: number) =>
+      expiryWarnings('server', pathsIn(root), path, Date.now() + days * DAY_MS)
+    expect(await warningsAfter(0)).toEqual([])
+    expect(await warningsAfter(300)).toEqual([])
+    expect(await warningsAfter(310)).toMatchObject([
       {
         code: 'k3s.certificates',
         message: expect.stringContaining(' expire on '),
         hint: expect.stringContaining('muster run -- systemctl restart k3s`'),
       },
     ])
-    expect(await told(400)).toMatchObject([{ message: expect.stringContaining(' expired on ') }])
+    expect(await warningsAfter(400)).toMatchObject([{ message: expect.stringContaining(' expired on ') }])
   })
 
   it('cause no warning before k3s has first started', async () => {
@@ -72,11 +73,11 @@ describe('k3s certificates', () => {
   })
 
   it('get a renewal hint if they have expired, and a clock hint if they are not yet valid', () => {
-    const said = 'x509: certificate has expired or is not yet valid: current time 2026-01-02T00:00:00Z is'
-    expect(clockSkew('k3s', `${said} after 2026-01-01T00:00:00Z`).hint).toContain(
+    const output = 'x509: certificate has expired or is not yet valid: current time 2026-01-02T00:00:00Z is'
+    expect(clockSkew('k3s', `${output} after 2026-01-01T00:00:00Z`).hint).toContain(
       'To renew the certificates, restart',
     )
-    expect(clockSkew('k3s', `${said} before 2026-01-03T00:00:00Z`).hint).toContain('set the clocks')
+    expect(clockSkew('k3s', `${output} before 2026-01-03T00:00:00Z`).hint).toContain('set the clocks')
   })
 })
 
@@ -85,7 +86,14 @@ describe('a backup made with a different token', () => {
     await ran('v1.24.9+k3s1')
     const paths = pathsIn(root)
     writeFileSync(paths.serverToken, 'K10ab::server:own\n')
-    expect(() => checkTokenCanChange(paths, 'other')).toThrow('is too old to switch the restored data')
+    expect(() => checkTokenCanChange(paths, 'other')).toThrow(
+      expect.objectContaining({
+        problem: expect.objectContaining({
+          code: 'k3s.old-release',
+          message: expect.stringMatching(/different token.*v1\.24\.9/),
+        }),
+      }),
+    )
     expect(() => checkTokenCanChange(paths, 'own')).not.toThrow()
     await ran('v1.33.10+k3s1')
     expect(() => checkTokenCanChange(paths, 'other')).not.toThrow()
@@ -146,8 +154,8 @@ describe('snapshots that k3s makes before rollouts', () => {
   })
 })
 
-describe('what each version of k3s unpacked', () => {
-  it('is there before the first start, and nothing is unpacked beside a version that may run', async () => {
+describe('the unpacked files of a k3s version', () => {
+  it('are extracted before the first start, but not while another version may be running', async () => {
     const program = join(root, 'k3s')
     writeFileSync(program, '#!/bin/sh\necho "$@" >> "$3/asked"; mkdir "$3/data"\n', { mode: 0o755 })
     const { signal } = new AbortController()
@@ -155,7 +163,7 @@ describe('what each version of k3s unpacked', () => {
     expect(readFileSync(join(root, 'asked'), 'utf8')).toBe(`ctr --data-dir ${root}\n`)
   })
 
-  it('goes once nothing runs from it, and the last two stay', async () => {
+  it('are deleted once unused, except for the last two versions', async () => {
     const unpacked = join(root, 'data')
     const [gone = '', used = '', before = '', last = ''] = ['a', 'b', 'c', 'd'].map((digit) =>
       digit.repeat(64),

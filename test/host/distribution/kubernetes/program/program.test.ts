@@ -183,7 +183,7 @@ describe('finding the k3s binary', () => {
   })
 
   it('reports the cause and a fix while the download fails', async () => {
-    const told: (HostProblem | null)[] = []
+    const reported: (HostProblem | null)[] = []
     const ensure: Ensure = async (artefact, { progress } = {}) => {
       const from = { origin: 0, peers: 0 }
       const [gone, full] = [
@@ -193,16 +193,16 @@ describe('finding the k3s binary', () => {
       for (const problem of [gone, full, null]) progress?.({ bytes: 0, size: null, from, problem })
       return put(join(root, 'fetched'), script(VERSION), 0o644)
     }
-    const how: FetchOptions = { signal, onProblem: (problem) => told.push(problem) }
+    const how: FetchOptions = { signal, onProblem: (problem) => reported.push(problem) }
     await find(null, artefact(script(VERSION), 'https://example.org/k3s'), ensure, how)
-    expect(told[0]).toMatchObject({
+    expect(reported[0]).toMatchObject({
       code: 'k3s.not-fetched',
       message: `cannot get k3s ${VERSION}: HTTP status 404`,
       hint: expect.stringContaining(`muster.distribution.download.${arch}`),
     })
     // The fix is on this machine, not in the configuration.
-    expect(told[1]).toMatchObject({ code: 'k3s.not-fetched', hint: 'free some' })
-    expect(told[2]).toBeNull()
+    expect(reported[1]).toMatchObject({ code: 'k3s.not-fetched', hint: 'free some' })
+    expect(reported[2]).toBeNull()
   })
 
   it('fails if the settings list only another architecture', async () => {

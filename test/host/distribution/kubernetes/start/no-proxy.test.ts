@@ -19,8 +19,8 @@ it.each([
     { https_proxy: 'x', no_proxy: 'a' },
     { https_proxy: 'x', no_proxy: 'a,10.86.0.0/16' },
   ],
-])('NO_PROXY keeps mesh traffic off any HTTP proxy: %s', (_, given, told) => {
-  expect(withNoProxy(given, k3sOrder(), machine)).toEqual(told)
+])('NO_PROXY keeps mesh traffic off any HTTP proxy: %s', (_, given, expected) => {
+  expect(withNoProxy(given, k3sOrder(), machine)).toEqual(expected)
 })
 
 it('NO_PROXY is not added if the user replaces the environment', () => {

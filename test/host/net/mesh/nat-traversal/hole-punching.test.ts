@@ -123,13 +123,13 @@ it('hole punching succeeds between overloaded machines that take 1.5 s per step'
 })
 
 it('hole punching runs each step once despite duplicate messages', async () => {
-  const said: TunnelMessage[] = []
+  const sent: TunnelMessage[] = []
   const probe = vi.fn(async () => undefined)
   const search = new HolePunching(
     {
       endpoint: LINK,
       isOpen: true,
-      send: (word) => said.push(word),
+      send: (word) => sent.push(word),
       hold: async () => undefined,
       release: vi.fn(),
     },
@@ -139,9 +139,9 @@ it('hole punching runs each step once despite duplicate messages', async () => {
   )
   for (const turn of [1, 3]) {
     for (let i = 0; i < 1_000; i++) search.take({ kind: 'turn', turn, heard: false })
-    await eventually(() => expect(said.at(-1)).toMatchObject({ turn: turn + 1 }))
+    await eventually(() => expect(sent.at(-1)).toMatchObject({ turn: turn + 1 }))
   }
   search.stop()
-  expect(said).toHaveLength(2)
+  expect(sent).toHaveLength(2)
   expect(probe).toHaveBeenCalledTimes(2)
 })

@@ -10,14 +10,14 @@ const ROUNDS = 500
  * @param sees whether a peer observes an endpoint for the machine
  */
 function asked(
-  witnesses: Observers,
+  observers: Observers,
   hasRouter: boolean,
   sees: (peer: string) => boolean = () => true,
   direct = PEERS.slice(0, 0),
 ) {
   return Array.from({ length: ROUNDS }, () => {
-    const next = witnesses.next(PEERS, hasRouter, new Set(direct))
-    for (const peer of next.filter(sees)) witnesses.saw(peer)
+    const next = observers.next(PEERS, hasRouter, new Set(direct))
+    for (const peer of next.filter(sees)) observers.saw(peer)
     return next.length
   })
 }
@@ -36,9 +36,9 @@ it('endpoint discovery behind a NAT keeps asking several peers', () => {
 })
 
 it('endpoint discovery reaches every peer even while it retries those that observe nothing', () => {
-  const witnesses = new Observers()
+  const observers = new Observers()
   const seen = new Set<string>()
-  asked(witnesses, false, (peer) => {
+  asked(observers, false, (peer) => {
     seen.add(peer)
     return peer === PEERS[8]
   })
@@ -46,18 +46,18 @@ it('endpoint discovery reaches every peer even while it retries those that obser
 })
 
 it('endpoint discovery asks all peers again after the machine changes networks', () => {
-  const witnesses = new Observers()
-  const before = asked(witnesses, false)
-  witnesses.restart()
-  expect(asked(witnesses, false)).toEqual(before)
+  const observers = new Observers()
+  const before = asked(observers, false)
+  observers.restart()
+  expect(asked(observers, false)).toEqual(before)
 })
 
 it.each([
   ['once if it sees the machine', true, 1],
   ['ten times if it does not', false, 10],
 ])('endpoint discovery immediately asks a peer whose path becomes direct later: %s', (_, sees, times) => {
-  const witnesses = new Observers()
-  for (let round = 0; round < 30; round++) witnesses.next(PEERS, false, new Set())
-  const counts = asked(witnesses, false, () => sees, PEERS.slice(4, 5))
+  const observers = new Observers()
+  for (let round = 0; round < 30; round++) observers.next(PEERS, false, new Set())
+  const counts = asked(observers, false, () => sees, PEERS.slice(4, 5))
   expect(counts.slice(0, times + 1)).toEqual([...Array(times).fill(1), 0])
 })

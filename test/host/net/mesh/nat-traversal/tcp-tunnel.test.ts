@@ -27,7 +27,7 @@ const it = test.extend<{ tunnel: TcpTunnel; lost: () => void }>({
   },
 })
 
-function heard(stream: Stream): number[][] {
+function received(stream: Stream): number[][] {
   const reader = new FrameReader()
   const frames: number[][] = []
   stream.addEventListener('message', ({ data }) => {
@@ -48,7 +48,7 @@ it('the TCP tunnel does not write to a closing stream, and continues on the next
   await closed
 
   const [next, there] = await streamPair()
-  const frames = heard(there)
+  const frames = received(there)
   tunnel.use(next)
   tunnel.send({ kind: 'ping', token: 7 })
   await eventually(() => expect(frames).toContainEqual([0, 4, 7]))

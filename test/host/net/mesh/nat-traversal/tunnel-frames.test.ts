@@ -48,9 +48,9 @@ it('tunnel control messages round-trip, and are never mistaken for WireGuard dat
   )
   fc.assert(
     fc.property(words, (word) => {
-      const said = encodeTunnelMessage(word)
-      expect(decodeTunnelMessage(said)).toEqual(word)
-      expect([isTunnelMessage(said), isWireguardMessage(said)]).toEqual([true, false])
+      const encoded = encodeTunnelMessage(word)
+      expect(decodeTunnelMessage(encoded)).toEqual(word)
+      expect([isTunnelMessage(encoded), isWireguardMessage(encoded)]).toEqual([true, false])
     }),
   )
 })

@@ -50,8 +50,8 @@ describe('peer addresses:', () => {
     ['-box', 'a leading hyphen'],
     ['http://box', 'a URL'],
     ['/ip4/10.0.0.9', 'a multiaddr without a port'],
-    ['/ip4/10.0.0.9/udp/80/quic-v1', 'a transport that muster does not speak'],
-    ['/ip4/10.0.0.9/tcp/80/p2p/nobody', 'an ID that is none'],
+    ['/ip4/10.0.0.9/udp/80/quic-v1', 'an unsupported transport'],
+    ['/ip4/10.0.0.9/tcp/80/p2p/nobody', 'an invalid peer ID'],
     ['x'.repeat(300), 'a name too long'],
   ])('%j is rejected (%s)', (words) => {
     expect(codeOf(words)).toBe('MUSTER_E_ADDRESS')

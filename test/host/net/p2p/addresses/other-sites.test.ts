@@ -9,9 +9,9 @@ import { node, readyStatus } from '../../../api/fixtures.ts'
 type Ways = readonly ({ readonly via: string } | { readonly dialledAt: string | null } | null)[]
 
 /** Returns whether the servers count as remote after these polls, which are ten minutes apart. */
-function judged(...looks: readonly Ways[]): boolean {
+function judged(...polls: readonly Ways[]): boolean {
   const elsewhere = new ServersElsewhere()
-  const results = looks.map((ways, i) => {
+  const results = polls.map((ways, i) => {
     const nodes = ways.map((_, server) => node(server + 1))
     const wayOf = (peer: string) => ways[nodes.findIndex(({ id }) => id === peer)] ?? null
     const network: Pick<Network, 'routeTo' | 'dialledAt'> = {

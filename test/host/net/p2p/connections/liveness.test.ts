@@ -17,7 +17,7 @@ describe('the connection liveness check', () => {
       maxLength: 30,
     })
     fc.assert(
-      fc.property(speech, fc.nat(1_000), (said, delayMs) => {
+      fc.property(speech, fc.nat(1_000), (output, delayMs) => {
         const sides = { a: new Liveness(), b: new Liveness() }
         sides.a.begin('b', 0)
         sides.b.begin('a', 0)
@@ -28,14 +28,14 @@ describe('the connection liveness check', () => {
           underWay.push({ to, by, isEmpty, at: now + delayMs })
         }
         let next = 0
-        let at = said[0]?.after ?? 0
+        let at = output[0]?.after ?? 0
         for (let now = 0; now < 600_000; now += 500) {
           while (underWay[0] !== undefined && underWay[0].at <= now) {
             const { to, by, isEmpty } = underWay.shift() as (typeof underWay)[0]
             sides[to].heard(by, isEmpty, now)
           }
-          for (; next < said.length && at <= now; next += 1, at += said[next]?.after ?? 0) {
-            speak(said[next]?.by ?? 'a', false, now)
+          for (; next < output.length && at <= now; next += 1, at += output[next]?.after ?? 0) {
+            speak(output[next]?.by ?? 'a', false, now)
           }
           for (const by of ['a', 'b'] as const) if (sides[by].owed(now).length > 0) speak(by, true, now)
           expect([...sides.a.dead(now), ...sides.b.dead(now)]).toEqual([])
@@ -119,15 +119,15 @@ describe('the connection liveness check', () => {
 
   it('gives peers more time on a busy machine, and still notices a dead one', () => {
     /** Counts the polls until an unresponsive peer is declared dead, if each poll is late by `lateMs`. */
-    const looksUntilDead = (lateMs: number): number => {
+    const pollsUntilDead = (lateMs: number): number => {
       const liveness = new Liveness()
       liveness.begin('b', 0)
       liveness.sent('b', false, 0)
-      for (let looks = 1; ; looks++) {
+      for (let polls = 1; ; polls++) {
         liveness.excuse(stallGraceMs(lateMs))
-        if (liveness.dead(looks * (1_000 + lateMs)).length > 0) return looks
+        if (liveness.dead(polls * (1_000 + lateMs)).length > 0) return polls
       }
     }
-    expect([0, 10, 100, 500, 60_000].map(looksUntilDead)).toEqual([5, 5, 9, 20, 20])
+    expect([0, 10, 100, 500, 60_000].map(pollsUntilDead)).toEqual([5, 5, 9, 20, 20])
   })
 })

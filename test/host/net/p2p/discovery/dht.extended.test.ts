@@ -86,11 +86,11 @@ describe('the DHT', { timeout: 300_000 }, () => {
 
   it('ends an unanswered lookup when it is aborted', async () => {
     const a = await start()
-    const told = new AbortController()
-    const patient = a.network.lookup(KEY).then(() => 'the one that nobody ended')
-    const ended = a.network.lookup(KEY, told.signal)
-    told.abort()
-    expect(await Promise.race([patient, ended])).toEqual([])
+    const controller = new AbortController()
+    const notAborted = a.network.lookup(KEY).then(() => 'the one that nobody ended')
+    const ended = a.network.lookup(KEY, controller.signal)
+    controller.abort()
+    expect(await Promise.race([notAborted, ended])).toEqual([])
   })
 })
 

@@ -40,17 +40,17 @@ function broken(packet: Uint8Array): Uint8Array {
   return random(4) === 0 ? copy.subarray(0, random(copy.length)) : copy
 }
 
-const heard: Uint8Array[] = []
+const received: Uint8Array[] = []
 const enough = new Promise<void>((resolve) => {
   socket.on('message', (packet) => {
     // The first flag marks an answer.
-    if (((packet[2] ?? 0) & 0x80) === 0 || heard.length >= 3) return
-    heard.push(packet)
-    if (heard.length === 3) resolve()
+    if (((packet[2] ?? 0) & 0x80) === 0 || received.length >= 3) return
+    received.push(packet)
+    if (received.length === 3) resolve()
   })
 })
 await send(question(service))
 await enough
-for (let i = 0; i < Number(count); i++) await send(broken(heard[i % heard.length] ?? new Uint8Array()))
+for (let i = 0; i < Number(count); i++) await send(broken(received[i % received.length] ?? new Uint8Array()))
 socket.close()
-process.stdout.write(`${heard.length}`)
+process.stdout.write(`${received.length}`)

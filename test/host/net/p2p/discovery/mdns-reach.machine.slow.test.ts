@@ -28,23 +28,23 @@ it('machines without DHCP find each other through mDNS on link-local addresses',
 })
 
 describe('a machine with IPv6 only', { timeout: 300_000 }, () => {
-  const withSix = async (token: number): Promise<AgentHost> => {
+  const withIpv6 = async (token: number): Promise<AgentHost> => {
     const host = await agents.host({ token, listen: ['0.0.0.0:7946', '[::]:7946'] })
     host.exec(`ip address add fd78::${host.ip.split('.').at(-1)}/64 dev eth0 nodad`)
     return host
   }
-  const withSixAlone = async (token: number): Promise<AgentHost> => {
-    const host = await withSix(token)
+  const withIpv6Only = async (token: number): Promise<AgentHost> => {
+    const host = await withIpv6(token)
     host.exec('ip -4 address flush dev eth0')
     return host
   }
 
   it('finds another IPv6-only machine through mDNS', async () => {
-    await untilMet([await withSixAlone(15), await withSixAlone(15)])
+    await untilMet([await withIpv6Only(15), await withIpv6Only(15)])
   })
 
   it('finds a dual-stack machine through mDNS', async () => {
-    await untilMet([await withSixAlone(16), await withSix(16)])
+    await untilMet([await withIpv6Only(16), await withIpv6(16)])
   })
 })
 

@@ -46,10 +46,10 @@ describe('with mDNS discovery,', { timeout: 300_000 }, () => {
   })
 
   it('malformed responses affect no host', async () => {
-    const parrot = await agents.host({ token: 10 })
+    const fuzzer = await agents.host({ token: 10 })
     const script = `${import.meta.dirname}/mdns-fuzzer.ts`
-    const heard = parrot.exec(`${process.execPath} ${script} _lab7._udp.local ${parrot.ip} 3000`)
-    expect(Number(heard)).toBe(3)
+    const received = fuzzer.exec(`${process.execPath} ${script} _lab7._udp.local ${fuzzer.ip} 3000`)
+    expect(Number(received)).toBe(3)
     for (const host of ours) {
       // A dead process would not answer.
       expect(await host.agent.problems()).toEqual([])

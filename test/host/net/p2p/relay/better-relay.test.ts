@@ -1,22 +1,22 @@
 import { expect, it } from 'vitest'
 import { RelayComparison, type RelayRoute } from '../../../../../src/host/net/p2p/relay/better-relay.ts'
 
-const LOOK_MS = 30_000
+const POLL_MS = 30_000
 const HOUR_MS = 60 * 60_000
 
 /** Returns the relays that one peer uses over a series of polls with varying round-trip times. */
 function relaysOver(
-  looks: number,
-  waysAt: (look: number) => readonly RelayRoute[],
+  polls: number,
+  waysAt: (poll: number) => readonly RelayRoute[],
   isOverTcp: (relay: string) => boolean = () => false,
 ): string[] {
   const comparison = new RelayComparison()
   const relays = ['first']
-  for (let look = 0; look < looks; look++) {
+  for (let poll = 0; poll < polls; poll++) {
     const relay = relays.at(-1) ?? ''
-    const ways = waysAt(look)
+    const ways = waysAt(poll)
     const ms = ways.find((way) => way.relay === relay)?.ms ?? null
-    const next = comparison.next({ relay, ms }, ways, isOverTcp(relay), look * LOOK_MS)
+    const next = comparison.next({ relay, ms }, ways, isOverTcp(relay), poll * POLL_MS)
     if (next !== null) relays.push(next)
   }
   return relays
@@ -29,7 +29,7 @@ it('a relay is replaced by the lowest-latency relay that has been stable for a w
   const middle = { relay: 'middle', ms: 60 }
   expect(relaysOver(2, () => [first, near])).toEqual(['first'])
   expect(relaysOver(100, () => [first, middle, near])).toEqual(['first', 'near'])
-  expect(relaysOver(100, (look) => (look % 2 === 0 ? [first, near] : [first]))).toEqual(['first'])
+  expect(relaysOver(100, (poll) => (poll % 2 === 0 ? [first, near] : [first]))).toEqual(['first'])
 })
 
 it('relay selection does not flap when round-trip times jitter or differ only slightly', () => {
@@ -61,10 +61,10 @@ it('a relay without UDP is replaced, even by one with higher latency', () => {
 
 it('only three relays are tried per hour if none passes UDP', () => {
   const all = ['first', 'b', 'c', 'd', 'e'].map((relay) => ({ relay, ms: 50 }))
-  const looks = HOUR_MS / LOOK_MS
+  const polls = HOUR_MS / POLL_MS
   expect(
     relaysOver(
-      looks,
+      polls,
       () => all,
       () => true,
     ),

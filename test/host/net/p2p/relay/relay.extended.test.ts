@@ -12,7 +12,7 @@ const peers = makePeers()
 afterEach(() => peers.end())
 
 const SOON = { timeout: 120_000, interval: 20 }
-const heard = (peer: TestPeer): string[] => peer.received.map((each) => text(each.bytes))
+const received = (peer: TestPeer): string[] => peer.received.map((each) => text(each.bytes))
 const behind = (relay: TestPeer, options: Parameters<typeof peers.start>[0] = {}): Promise<TestPeer> =>
   peers.start({ listen: [], peers: [relay.address], ...options })
 const isConnected = (one: TestPeer, other: TestPeer): boolean => one.network.connected().includes(other.id)
@@ -33,7 +33,7 @@ describe('two peers that accept no inbound connections', () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
     await deliver(b, a, 'you too')
-    expect([heard(a), heard(b)]).toEqual([['you too'], ['hello']])
+    expect([received(a), received(b)]).toEqual([['you too'], ['hello']])
     expect(relay.received).toEqual([])
     expect(relay.count('network.relay.carried')).toBeGreaterThan(0)
     const measured = expect.any(Number)
@@ -87,8 +87,8 @@ describe('two peers that accept no inbound connections', () => {
     await deliver(a, b, 'one')
     await first.network.stop()
     await vi.waitFor(() => {
-      if (!heard(b).includes('two')) a.network.send(b.id, bytes('two'))
-      expect(heard(b)).toContain('two')
+      if (!received(b).includes('two')) a.network.send(b.id, bytes('two'))
+      expect(received(b)).toContain('two')
     }, SOON)
   })
 })
@@ -103,7 +103,7 @@ describe('a blocked peer', () => {
     a.network.send(b.id, bytes('let me in'))
     await vi.waitFor(() => expect(isConnected(relay, honest)).toBe(true), SOON)
     await deliver(honest, b, 'I may')
-    expect(heard(b)).toEqual(['hello', 'I may'])
+    expect(received(b)).toEqual(['hello', 'I may'])
     expect(isConnected(b, a)).toBe(false)
   })
 
@@ -127,7 +127,7 @@ describe('a blocked peer', () => {
     stranger.network.send(a.id, bytes('I am new'))
     await vi.waitFor(() => expect(relay.count('network.relay.carried')).toBeGreaterThan(0), SOON)
     await deliver(member, a, 'I slept')
-    expect(heard(a)).toEqual(['I slept'])
+    expect(received(a)).toEqual(['I slept'])
     expect(isConnected(a, stranger)).toBe(false)
   })
 })

@@ -211,14 +211,15 @@ describe('before it changes any slot, the Kairos engine rejects', () => {
     writeFileSync(machine.layout.record, '{"version":1')
     const before = readdirSync(join(machine.layout.state, 'cOS'))
     const engine = machine.engine()
-    const verbs = [
+    const operations = [
       () => engine.status(),
       () => engine.stage(v1),
       () => engine.begin(),
       () => engine.confirm(1),
       () => engine.rollback(1, 'unwanted'),
     ]
-    for (const verb of verbs) await expect(verb()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_LAYOUT' })
+    for (const operation of operations)
+      await expect(operation()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_LAYOUT' })
     expect(readdirSync(join(machine.layout.state, 'cOS'))).toEqual(before)
   })
 })
@@ -235,18 +236,18 @@ it('every operation of the Kairos engine is idempotent', async () => {
 
 it('Kairos upgrade stages run once before, inside and after an upgrade', async () => {
   const machine = await machineOn('kairos')
-  const said: string[] = []
+  const calls: string[] = []
   const stages = {
-    before: async () => void said.push('before'),
+    before: async () => void calls.push('before'),
     inside: async (image: string) => {
-      said.push(image === machine.layout.transition ? 'inside' : image)
+      calls.push(image === machine.layout.transition ? 'inside' : image)
       appendFileSync(image, Buffer.alloc(1_024))
     },
-    after: async () => void said.push('after'),
+    after: async () => void calls.push('after'),
   }
   for (let i = 0; i < 2; i++) await machine.engine({ stages }).stage(v2)
-  expect(said).toEqual(['before', 'inside'])
+  expect(calls).toEqual(['before', 'inside'])
   for (let i = 0; i < 2; i++) await machine.engine({ stages }).arm({ attempt: 1, digest: v2.digest })
-  expect(said).toEqual(['before', 'inside', 'after'])
+  expect(calls).toEqual(['before', 'inside', 'after'])
   expect(await machine.boot()).toEqual({ slot: 'active', version: 'v2' })
 })

@@ -6,7 +6,7 @@ import { upgrade } from './upgrades.ts'
 const factory = await imageOf('factory')
 const v1 = await imageOf('v1')
 /** This image boots, but fails the user's health check. */
-const sick = await imageOf('sick')
+const unhealthy = await imageOf('sick')
 const v3 = await imageOf('v3')
 const panics = await imageOf('panics', 'panics')
 
@@ -25,21 +25,21 @@ const giveUp = (machine: KairosTestMachine): Promise<void> =>
 
 const ways: Readonly<Record<string, (machine: KairosTestMachine) => Promise<void>>> = {
   'after its trial': async (machine) => {
-    await upgrade(machine, sick, 1)
+    await upgrade(machine, unhealthy, 1)
     await giveUp(machine)
     await machine.boot()
   },
   'after its trial, and still runs': async (machine) => {
-    await upgrade(machine, sick, 1)
+    await upgrade(machine, unhealthy, 1)
     await giveUp(machine)
   },
   'after it was kept, and still runs': async (machine) => {
-    await upgrade(machine, sick, 1)
+    await upgrade(machine, unhealthy, 1)
     await machine.engine().confirm(1)
     await giveUp(machine)
   },
   'before it ever booted': async (machine) => {
-    await put(machine, sick, 1)
+    await put(machine, unhealthy, 1)
     await giveUp(machine)
   },
 }

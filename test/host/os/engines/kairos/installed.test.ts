@@ -13,14 +13,14 @@ afterEach(() => {
   for (const root of roots.splice(0)) rmSync(root, { recursive: true })
 })
 
-interface Scene {
+interface Fixture {
   readonly disk: SlotDisk
   /** A path that exists only while the partition is mounted. */
   readonly path: string
   readonly visits: () => number
 }
 
-function scene(): Scene {
+function setUp(): Fixture {
   const root = mkdtempSync(join(tmpdir(), 'muster-visited-'))
   roots.push(root)
   const [away, here] = [join(root, 'away'), join(root, 'here')]
@@ -41,7 +41,7 @@ function scene(): Scene {
 }
 
 it('the on-demand slot partition is mounted for one read at a time, and results are cached', async () => {
-  const { disk, path, visits } = scene()
+  const { disk, path, visits } = setUp()
   const [text, size, digest] = await Promise.all([disk.read(path), disk.size(path), disk.digest(path)])
   expect([String(text), size, digest.length]).toEqual(['one', 3, 64])
   expect(visits()).toBe(3)
@@ -50,7 +50,7 @@ it('the on-demand slot partition is mounted for one read at a time, and results 
 })
 
 it('the on-demand slot partition is mounted once for a batch of writes, which clears the cache', async () => {
-  const { disk, path, visits } = scene()
+  const { disk, path, visits } = setUp()
   expect(await disk.size(path)).toBe(3)
   await disk.writable(async () => {
     writeFileSync(path, 'second')

@@ -113,9 +113,9 @@ export class GrubMachine implements AsyncDisposable {
     writeFileSync(join(root, 'grub.cfg'), withoutKernel(this.#config, entry))
     const partitions = ['STATE', 'RECOVERY', ...(this.hasOem ? ['OEM'] : [])]
     const { stdout } = await execa('bash', ['-ec', RUN, '-', ...partitions], { cwd: root, input: '' })
-    const told = stdout.replaceAll(/\s+/g, ' ')
-    this.commandLine = /<linux (.*?)>/.exec(told)?.[1] ?? ''
-    this.#isCounted = told.includes('<counted>')
+    const reported = stdout.replaceAll(/\s+/g, ' ')
+    this.commandLine = /<linux (.*?)>/.exec(reported)?.[1] ?? ''
+    this.#isCounted = reported.includes('<counted>')
     const slot = bootedSlot(this.commandLine)
     if (slot === null) throw new Error(`GRUB starts nothing: ${stdout}`)
     return slot
