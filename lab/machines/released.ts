@@ -10,7 +10,9 @@ import { installProgram, type MusterProgram } from './program.ts'
 const ROOT = join(import.meta.dirname, '../..')
 
 /** The latest release: a cluster must run on it and on this one together, machine by machine. */
-export const RELEASE_BEFORE = 'ff7c959e'
+export const RELEASE_BEFORE = '067b2902'
+/** 0.3.0, the first release with format level 16 and volume backups. */
+export const LEVEL_16_RELEASE = 'ff7c959e'
 /** 0.2.0, which runs beside this release until the cluster leaves format level 15. */
 export const LEVEL_15_RELEASE = '741021ba'
 /** 0.1.0, whose installed disks must remain upgradable. */

@@ -14,8 +14,9 @@ import { durableSchema } from '../../src/core/state.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 
 export const RELEASES = {
-  /** 0.3.0, the latest release. */
-  previous: { commit: 'ff7c959e', level: 16 },
+  /** 0.4.0, the latest release. */
+  previous: { commit: '067b2902', level: 16 },
+  '0.3.0': { commit: 'ff7c959e', level: 16 },
   /** 0.2.0, the oldest release that can run in one cluster with this one. */
   oldest: { commit: '741021ba', level: 15 },
 } as const
@@ -33,7 +34,7 @@ export function coreOf(release: Release | 'present'): Core {
   return loaded[release]
 }
 
-/** Earlier cores say `silence` for `downtime`, and `silent` for `unanswered`. */
+/** Cores before 0.4.0 say `silence` for `downtime`, and `silent` for `unanswered`. */
 type EarlierEffect = Effect | { readonly kind: 'silence'; readonly silence: SavedDowntime }
 
 const currentEffect = (effect: EarlierEffect): Effect =>

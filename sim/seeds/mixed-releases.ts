@@ -26,13 +26,17 @@ export function drawMixed(seed: number): Schedule {
   const { length } = schedule.machines
   if (length > MACHINES_MAX) return { ...drawMixed(seed + 1), seed }
   const random = randomFrom(seed, 'releases')
-  const releases = random.pick<readonly Release[]>([['previous'], ['oldest'], ['previous', 'oldest']])
+  const releases = random.pick<readonly Release[]>([
+    ['previous'],
+    ['oldest'],
+    ['previous', '0.3.0', 'oldest'],
+  ])
   const offMs = random.perMille(250) ? random.pick([5_000, 30_000, 90_000]) : 0
   const raiseAt = offMs + random.between(20_000, Math.max(schedule.calmAt, 60_000))
   const lateAt = raiseAt + 20_000
   const calmAt = Math.max(schedule.calmAt, lateAt + LAST_RAISE_MS)
   const share = random.pick(offMs > 0 ? [0, 400] : [1_000, 1_000, 400])
-  // Earlier releases have no serving checks.
+  // Releases before 0.4.0 have no serving checks.
   const faults: Fault[] = schedule.faults.map((fault) =>
     fault.kind === 'upgrade' ? { ...fault, image: fault.image.replace('podless', 'sick') } : fault,
   )

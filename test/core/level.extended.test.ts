@@ -32,7 +32,6 @@ import { agentsOf, configure, orderOf, running, work } from './k3s-harness.ts'
 import { slotted, upgrade } from './os-harness.ts'
 
 const OLDEST = coreOf('oldest')
-const PREVIOUS = coreOf('previous')
 const RAISE = { verb: 'raise', level: LEVEL } as const
 const HIDDEN = { failoverAfterMs: 20_000, operators: [nodeId('boss')], readers: [nodeId('guest')] }
 const planOf = (stage: Cast) => planIn(leaderOf(stage)).plan
@@ -111,7 +110,7 @@ describe('after a power cut between the genesis and the first entry', () => {
     return stage
   }
 
-  test.each(['present', 'previous'] as const)(
+  test.each(['present', 'previous', '0.3.0'] as const)(
     'the cluster gets its format level and volume backup settings while a member with the %s release is still off',
     async (release) => {
       const stage = await cutPower([PRESENT, PRESENT, coreOf(release)])
@@ -130,7 +129,7 @@ describe('after a power cut between the genesis and the first entry', () => {
   test.each([
     ['the missing member runs 0.2.0', [PRESENT, PRESENT, OLDEST], false],
     ['the level of the missing member stays unknown', [], true],
-    ['0.3.0 left it at that level', [PREVIOUS, PREVIOUS, PREVIOUS], false],
+    ['0.3.0 left it at that level', Array<Core>(3).fill(coreOf('0.3.0')), false],
   ])(
     'the cluster stays at format level 15 until an operator raises it, if %s',
     async (_, cores, losesLevels) => {
@@ -360,7 +359,7 @@ test.each([
   ['oldest', ['cause.level', 'command.raise']],
   // That release drops unknown keys of unsigned messages, so these keys need no higher level.
   [
-    'previous',
+    '0.3.0',
     [
       'message.beat.facts.serving',
       'message.beat.answer.view.apps',

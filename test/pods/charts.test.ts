@@ -12,7 +12,7 @@ import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab, STATE_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
-import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { bringRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/released.ts'
 import { eventually, outputOf, TIMEOUT_MS } from '../../lab/recovery/site.ts'
 import { theProgram } from '../e2e/cluster.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
@@ -305,8 +305,8 @@ else
       expect(await outputOf(muster('app remove seed --yes'))).toBe('seed is removed')
     })
 
-    it('a chart stays applied under the previous muster release, which refuses to change it', async () => {
-      const previous = await release(RELEASE_BEFORE)
+    it('a chart stays applied under muster 0.3.0, which refuses to change it', async () => {
+      const previous = await release(LEVEL_16_RELEASE)
       onTestFinished(() => rmSync(previous.directory, { recursive: true }))
       await server.stop()
       server.install(bringRelease(lab, previous))

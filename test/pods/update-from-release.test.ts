@@ -1,5 +1,5 @@
 /**
- * Follows docs/updating-muster.md on three servers of the previous release, with the real k3s and its add-ons, and with
+ * Follows docs/updating-muster.md on three servers of muster 0.3.0, with the real k3s and its add-ons, and with
  * SeaweedFS as the bucket. Each test builds on those before it.
  */
 import { rmSync } from 'node:fs'
@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { STATE_PATH } from '../../lab/machines/lab.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { bringRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/released.ts'
 import {
   ADDRESS,
   createRecoverySite,
@@ -33,7 +33,7 @@ import { listedOn, SOON } from '../k3s/volume-checks.ts'
 import { leaveOut } from '../left-out.ts'
 import { expectUnderstood } from '../releases/mixed-scenarios.ts'
 
-const NAME = 'a cluster of the previous release with apps, a volume and off-site backups'
+const NAME = 'a cluster of muster 0.3.0 with apps, a volume and off-site backups'
 const BUCKET = 's3://backups/shop-12'
 const programs = recoveryPrograms(process.env)
 
@@ -63,7 +63,7 @@ else
       site = await createRecoverySite(await theProgram(), programs, (line) =>
         process.stderr.write(`${line}\n`),
       )
-      const released = await release(RELEASE_BEFORE)
+      const released = await release(LEVEL_16_RELEASE)
       const previous = bringRelease(site.lab, released)
       rmSync(released.directory, { recursive: true })
       for (const host of site.servers) host.install(previous)
@@ -148,7 +148,7 @@ else
       await untilAnswering(site, Date.now())
     })
 
-    it('restores the previous release’s volume backup from the bucket', async () => {
+    it('restores muster 0.3.0’s volume backup from the bucket', async () => {
       for (const host of site.servers)
         await outputOf(host.exec(['sh', '-c', `rm -rf ${STATE_PATH}/volumes/*/default/till`]))
       await muster(site, `volume restore till --at ${volumeSavedAt.toISOString()} --yes`)
@@ -157,7 +157,7 @@ else
       expect(await rows()).not.toContain(laterRows)
     })
 
-    it('restores the previous release’s datastore backup from the bucket', async () => {
+    it('restores muster 0.3.0’s datastore backup from the bucket', async () => {
       await kubectl('delete configmap before-the-update')
       await kubectl('create configmap after-the-update')
       await muster(site, `snapshot restore ${BUCKET}/before-the-update --yes`)

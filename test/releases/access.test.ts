@@ -1,11 +1,11 @@
 import { rmSync } from 'node:fs'
 import { expect, it, onTestFinished } from 'vitest'
-import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { bringRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/released.ts'
 import { createCluster, startAll, untilReady } from '../e2e/cluster.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
 
 it('tunnels and short-lived credentials ask for an update if the server runs 0.3.0', async () => {
-  const old = await release(RELEASE_BEFORE)
+  const old = await release(LEVEL_16_RELEASE)
   onTestFinished(() => rmSync(old.directory, { recursive: true }))
   const cluster = await createCluster({ name: 'old-access', hosts: 2, expect: 1, more: { remote: {} } })
   onTestFinished(() => cluster.lab.destroy())

@@ -8,6 +8,7 @@ import {
   bringRelease,
   DEBIAN_12_RELEASE,
   LEVEL_15_RELEASE,
+  LEVEL_16_RELEASE,
   RELEASE_BEFORE,
   release,
 } from '../../lab/machines/released.ts'
@@ -24,7 +25,7 @@ const muster = (host: LabHost, line: string) =>
   succeeds(host.muster(line.split(' '), { timeoutMs: PATIENCE_MS }))
 const sh = (host: LabHost, script: string) => succeeds(host.exec(['sh', '-ec', script]))
 
-it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, RELEASE_BEFORE])(
+it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, RELEASE_BEFORE])(
   'a backup that %s made is recovered on a new machine, and restored there again',
   async (commit) => {
     const released = await release(commit)
@@ -46,7 +47,7 @@ it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, RELEASE_BEFORE])(
     await callApi(lost, 'POST', `${DEFAULT}/configmaps`, { body: { metadata, data: { commit } } })
     const volume = localVolume('till', lost.name, 'default')
     const { path } = volume.spec.local
-    const hasVolumeBackups = commit === RELEASE_BEFORE
+    const hasVolumeBackups = [LEVEL_16_RELEASE, RELEASE_BEFORE].includes(commit)
     if (hasVolumeBackups) {
       await sh(lost, `mkdir -p ${path}; echo monday >${path}/books`)
       await callApi(lost, 'POST', `${DEFAULT}/persistentvolumeclaims`, { body: localClaim('till') })

@@ -38,7 +38,7 @@ it('each release backs up, restores and moves a volume on a machine of the other
     body: localClaim('till'),
   })
   await callApi(current, 'POST', '/api/v1/persistentvolumes', { body: volume })
-  // A restore or move that 0.3.0 runs can fail while Kubernetes has not bound the volume yet.
+  // A restore or move that an earlier release runs can fail while Kubernetes has not bound the volume yet.
   const readVolume = async () => (await callApi(current, 'GET', '/api/v1/persistentvolumes/pvc-till')).text
   const untilBound = async () => {
     if (testedK3s.has.includes('real')) await expect.poll(readVolume, SOON).toMatch(/"phase": ?"Bound"/)

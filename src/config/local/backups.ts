@@ -11,7 +11,6 @@ import { keysWarning } from '../../host/base/s3/s3-keys.ts'
 import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile } from '../reading/config-files.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { whole } from '../reading/values.ts'
 import { DAY_MS } from './backup-keys.ts'
 
 export interface BackupSettings {
