@@ -44,7 +44,7 @@ import {
 } from './nemesis/schedule.ts'
 import { Witness } from './nemesis/witness.ts'
 
-/** For `--json`. */
+/** The `--json` output. */
 interface Report {
   readonly seed: number
   readonly nodes: number

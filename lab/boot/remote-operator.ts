@@ -20,7 +20,7 @@ export class RemoteOperator {
     this.#directory = directory
   }
 
-  /** Also where `muster image build` puts the key that it makes. */
+  /** The path of the operator key. `muster image build` writes its generated key there too. */
   get #key(): string {
     return join(this.#directory, `${CLUSTER}.pem`)
   }

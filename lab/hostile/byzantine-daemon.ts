@@ -91,7 +91,7 @@ setInterval(() => {
   if (turn % forgeries.length === 1) publishLeadership()
 }, EVERY_MS)
 
-/** A term that the liar never won, with all votes signed by itself. */
+/** Publishes a leader record for a term that this peer never won, with forged votes. */
 function publishLeadership(): void {
   const { era, term: won, peers: all } = known
   if (era === null) return

@@ -109,7 +109,7 @@ export function createForgeries(
         records: [{ record: recordOf(keys, known, other, 2 ** 40), signature: forged() }],
       }
     },
-    // A genesis that the liar sends when asked for it.
+    // Announce a forged genesis, which this peer sends on request.
     () => ({
       kind: 'digest',
       records: '0'.repeat(16),

@@ -3,7 +3,7 @@
  *
  *     start → authority (made or fetched) → member-added → etcd-started → voter → api-ready → node-registered
  *
- * Without a token and without data it founds a cluster.
+ * Without a token and without data it creates a new cluster.
  */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'

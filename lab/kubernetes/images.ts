@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 
 export interface ContainerImage {
-  /** With registry and tag. */
+  /** The full image names, with registry and tag. */
   readonly names: readonly string[]
   /** Files of this machine, at the same paths. */
   readonly files: readonly string[]

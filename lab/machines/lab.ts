@@ -69,7 +69,7 @@ export interface Lab {
   destroy(): Promise<void>
 }
 
-/** On every host. */
+/** The path of the configuration file on every host. */
 export const CONFIG_PATH = `${SHARED_PATH}/muster.yaml`
 export const STATE_PATH = `${DISK_PATH}/state`
 const UP_ARGUMENTS: readonly string[] = ['--config', CONFIG_PATH, '--state', STATE_PATH]

@@ -10,7 +10,7 @@ const LOOP = `while :; do
   sleep "$2"
 done`
 
-/** In seconds. */
+/** The request timeout and the pause between requests, in seconds. */
 interface PollingPace {
   readonly timeoutS: number
   readonly pauseS: number

@@ -32,7 +32,7 @@ const SETTLE = '2s'
 export interface ClusterOptions extends Partial<Omit<ConfigurationOptions, 'token'>> {
   readonly name: string
   readonly hosts: number
-  /** By default all hosts. */
+  /** The number of expected machines. The default is all hosts. */
   readonly expect?: number
   readonly hostName?: (index: number) => string
   /** See LabOptions. */

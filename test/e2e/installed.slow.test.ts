@@ -185,7 +185,7 @@ describe('the unpacked tarball', () => {
   /** A root like that of a Kairos image. It has only one static program, so everything else must come with muster. */
   let root = ''
   let prefix = ''
-  /** Without any Node in PATH. */
+  /** Runs an installed program without Node in PATH. */
   const run = (file: string, args: readonly string[], input = ''): string =>
     execFileSync(join(prefix, file), args, {
       cwd: '/',

@@ -17,7 +17,7 @@ import { deriveKeys, parseToken } from '../../src/core/base/token.ts'
 import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 import { openStateStore } from '../../src/host/state/store.ts'
 
-/** For what must not survive a reboot. */
+/** The directory for secrets that must not survive a reboot. */
 const RUN_DIRECTORY = '/run/muster.run'
 
 let lab: Lab

@@ -116,7 +116,7 @@ async function startServers(
   return first
 }
 
-it('saves and restores a volume, discards its old copy, and gets its files after the claim is deleted', async () => {
+it('`muster volume` saves and restores a volume, discards its old copy, and gets files after the claim is deleted', async () => {
   const { directory } = lab()
   const kubernetes = new FakeKubernetes()
   const volume = localVolume('till', 'a', 'default')
@@ -158,14 +158,14 @@ it('saves and restores a volume, discards its old copy, and gets its files after
   ).toBe('monday\nbooks\npics')
 })
 
-it('says that a cluster without Kubernetes has no volumes', async () => {
+it('`muster volume list` explains that a cluster without Kubernetes has no volumes', async () => {
   await startServers(new FakeKubernetes(), 'etcd')
   const { stderr } = await muster('list')
   expect(stderr).toContain('does not run Kubernetes')
   expect(stderr).not.toContain('on a server')
 })
 
-it('restores a backup of 0.3.0 in a drill, which only reads the bucket, although another volume has no backup', async () => {
+it('a recovery drill restores a 0.3.0 volume backup without writing to the bucket, even if another volume has no backup', async () => {
   const fixture = `${import.meta.dirname}/../fixtures/ff7c959e`
   const stored = (name: string) => JSON.parse(readFileSync(`${fixture}/volume-${name}.json`, 'utf8'))
   const { bucket, s3 } = await bucketWith(`${fixture}/node-2`)

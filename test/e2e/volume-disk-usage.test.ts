@@ -6,7 +6,7 @@ import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { startPeers } from '../../src/host/net/rpc/peers.ts'
 import { temporary } from '../features/backups/fixtures.ts'
 
-it('names the volume that fills a disk, until data is deleted from it', async ({ signal }) => {
+it('the volume that fills a disk is reported until data is deleted from it', async ({ signal }) => {
   const disk = temporary()
   await execa('mount', ['-t', 'tmpfs', '-o', 'size=10000K', 'disk', disk])
   await using mounted = new AsyncDisposableStack()

@@ -27,7 +27,7 @@ sleep 600 & [ $! = $holder ]
   await forgetAndPrune({ address, password }, [], false, { signal: new AbortController().signal, isUrgent: true })"
 kill $holder; wait $holder || kill -l $?`
 
-it('removes the lock of a killed restic, without signalling the process that now has its PID', async () => {
+it('the lock of a killed restic is removed without signalling the process that reused its PID', async () => {
   const root = temporary()
   const { address, password } = await repositoryIn(root)
   const { stdout } = await execa(
@@ -38,7 +38,7 @@ it('removes the lock of a killed restic, without signalling the process that now
   expect(stdout).toBe('TERM')
 })
 
-it('checks 300 directories in a bucket with few requests, and tells damage from an unreachable bucket', async () => {
+it('verifying a backup of 300 directories needs few S3 requests, and distinguishes damage from an outage', async () => {
   const [root, volume] = [temporary(), temporary()]
   await execa('sh', ['-ec', 'mkdir $(seq 300); for n in *; do echo $n >$n/file; done'], { cwd: volume })
   const tags = { at: 1_000, kind: 'live', bytes: 1, machine: 'a', volume: 'pvc-1', cluster: 'ours' } as const

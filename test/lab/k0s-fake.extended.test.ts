@@ -19,11 +19,11 @@ const run = (...args: string[]) =>
   execa(k0s, [...args], { reject: false, env: { PATH: process.env.PATH ?? '' }, extendEnv: false })
 
 describe('the fake k0s', () => {
-  it('says its version and nothing else, as k0s does', async () => {
+  it('prints only its version, like the real k0s', async () => {
     expect((await run('version')).stdout).toBe('v1.36.1+k0s.0')
   })
 
-  it.each(['controller', 'worker'])('refuses a flag that k0s has not, as %s', async (command) => {
+  it.each(['controller', 'worker'])('rejects an unknown flag for the %s command', async (command) => {
     const { exitCode, stderr } = await run(command, '--no-such-flag')
     expect(exitCode).toBe(1)
     expect(stderr).toContain('Error: unknown flag: --no-such-flag')
@@ -32,16 +32,19 @@ describe('the fake k0s', () => {
   it.each([
     ['controller', 'agent', 'wrong token type kubelet-bootstrap, expected type: controller-bootstrap'],
     ['worker', 'server', 'wrong token type controller-bootstrap, expected type: kubelet-bootstrap'],
-  ] as const)('takes no token of another kind, as %s', async (command, role, words) => {
-    const file = join(root, `token-of-${role}`)
-    const token = bootstrapToken(role, new Uint8Array(32).fill(7), 1)
-    writeFileSync(file, joinToken(role, '127.0.0.1', 'an authority', token))
-    const { exitCode, stderr } = await run(command, ...own, '--token-file', file)
-    expect(exitCode).toBe(1)
-    expect(stderr).toContain(`Error: ${words}`)
-  })
+  ] as const)(
+    'rejects a join token for the wrong role when it starts as a %s',
+    async (command, role, words) => {
+      const file = join(root, `token-of-${role}`)
+      const token = bootstrapToken(role, new Uint8Array(32).fill(7), 1)
+      writeFileSync(file, joinToken(role, '127.0.0.1', 'an authority', token))
+      const { exitCode, stderr } = await run(command, ...own, '--token-file', file)
+      expect(exitCode).toBe(1)
+      expect(stderr).toContain(`Error: ${words}`)
+    },
+  )
 
-  it('neither makes nor joins a cluster with a token file that is empty or is not there', async () => {
+  it('fails to start if the token file is empty or missing', async () => {
     const file = join(root, 'empty')
     writeFileSync(file, '')
     expect((await run('controller', ...own, '--token-file', file)).stderr).toContain('is empty')
@@ -50,7 +53,7 @@ describe('the fake k0s', () => {
     )
   })
 
-  it('makes tokens, backups and status only where it runs', async () => {
+  it('refuses to create tokens, backups or a kubeconfig while it is not running', async () => {
     expect((await run('token', 'create', ...own, '--role', 'worker')).stderr).toContain('k0s not running')
     expect((await run('status', ...own)).stderr).toContain('k0s not running')
     expect((await run('backup', ...own, '--save-path', root)).stderr).toContain('k0s not running')

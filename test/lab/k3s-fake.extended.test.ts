@@ -22,7 +22,7 @@ afterAll(() => rmSync(root, { recursive: true }))
 const run = (...args: string[]) => execa(k3s, args, { reject: false, env, extendEnv: false })
 
 describe('the fake k3s', () => {
-  it('says its version as k3s does, and is another file in another version', async () => {
+  it('prints its version like the real k3s, and has a different checksum for each version', async () => {
     const before = createHash('sha256').update(readFileSync(k3s)).digest('hex')
     expect((await run('--version')).stdout).toMatch(
       /^k3s version v1\.33\.10\+k3s1 \([0-9a-f]{8}\)\ngo version go/,
@@ -32,26 +32,26 @@ describe('the fake k3s', () => {
     expect(createHash('sha256').update(readFileSync(next)).digest('hex')).not.toBe(before)
   })
 
-  it.each(['server', 'agent'])('refuses a flag that k3s has not, as %s', async (command) => {
+  it.each(['server', 'agent'])('rejects an unknown flag for the %s command', async (command) => {
     const { exitCode, stderr } = await run(command, '--config', join(root, 'none.yaml'), '--no-such-flag')
     expect(exitCode).toBe(1)
     expect(stderr).toContain('level=fatal msg="flag provided but not defined: -no-such-flag"')
   })
 
-  it('skips an unknown key of config.yaml with a warning as server, and refuses it as agent', async () => {
+  it('warns about an unknown config.yaml key on a server, and rejects it on an agent', async () => {
     const config = join(root, 'config.yaml')
     writeFileSync(config, 'no-such-key: 1\n')
     mkdirSync(`${config}.d`)
     writeFileSync(join(`${config}.d`, '50.yaml'), 'cluster-cidr: [nonsense]\n')
     const server = await run('server', '--config', config)
     expect(server.stderr).toContain('Unknown flag --no-such-key found in config.yaml, skipping')
-    // It went on to the drop-in.
+    // This error shows that the server continued with the drop-in file.
     expect(server.stderr).toContain('level=fatal msg="invalid cluster-cidr nonsense')
     const agent = await run('agent', '--config', config)
     expect(agent.stderr).toContain('level=fatal msg="flag provided but not defined: -no-such-key"')
   })
 
-  it('knows no kubectl but get, and says when there is no kubeconfig', async () => {
+  it('supports only `kubectl get`, and reports a missing kubeconfig', async () => {
     expect((await run('kubectl', 'apply')).exitCode).toBe(1)
     const { stderr } = await run('kubectl', '--kubeconfig', join(root, 'none'), 'get', '--raw', '/readyz')
     expect(stderr).toBe(`error: stat ${join(root, 'none')}: no such file or directory`)
@@ -60,7 +60,7 @@ describe('the fake k3s', () => {
   it.each([
     ['v1.21.3+k3s1', '401 Unauthorized'],
     ['v1.35.1+k3s1', ': not authorized'],
-  ])('says as %s that a server refuses its token, and muster understands', async (version, words) => {
+  ])('reports a rejected token as %s does, in a form that muster recognises', async (version, words) => {
     const { exitCode, stderr } = await joined(version, {})
     expect(exitCode).toBe(1)
     expect(stderr).toContain(words)
@@ -71,7 +71,7 @@ describe('the fake k3s', () => {
     ['v1.32.9+k3s1', 1],
     ['v1.35.1+k3s1', 0],
   ])(
-    'ends as %s with exit code %i where its name is taken, and muster understands',
+    'exits as %s does, with code %i, on a duplicate node name, which muster recognises',
     async (version, code) => {
       const critical = {
         ClusterDomain: 'cluster.local',
@@ -93,7 +93,7 @@ describe('the fake k3s', () => {
   )
 })
 
-it('the fake does not start as v1.35.1+k3s1 on data without authorities, and muster understands', async () => {
+it('the fake k3s v1.35.1 fails on etcd data without CAs, which muster recognises as an unfinished bootstrap', async () => {
   const directory = join(root, 'half')
   saveAuthorities(join(directory, 'server'), await makeAuthorities())
   mkdirSync(join(directory, 'server/db/etcd/member/wal'), { recursive: true })
@@ -108,7 +108,7 @@ it('the fake does not start as v1.35.1+k3s1 on data without authorities, and mus
   expect(k3sExitReason(stderr).cause).toBe('never-began')
 })
 
-/** The server answers this, and refuses the token for all else. */
+/** Joins a server that gives these responses, and rejects the token for all other requests. */
 async function joined(version: string, answers: Readonly<Record<string, object>>) {
   const authority = await createAuthority('k3s-server-ca')
   const { crt, key } = await sign(authority, { commonName: 'k3s', hosts: ['127.0.0.1'], uses: ['server'] })

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { runOrThrow, systemShell } from '../../../src/host/os/shell.ts'
 
-it('kills a program and its children as soon as the timeout expires', async () => {
+it('the system shell kills a program and its children as soon as the timeout expires', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'muster-shell-'))
   onTestFinished(() => rm(directory, { recursive: true }))
   const shell = systemShell({ env: process.env, notes: directory })

@@ -16,7 +16,7 @@ done
 $order "$0.log" | head -n "$lines"
 `
 
-it('finds the exit code and reason at the end of a long journal', async () => {
+it('the exit code and reason of k3s are found at the end of a long systemd journal', async () => {
   const root = mkdtempSync(join(tmpdir(), 'muster-systemd-'))
   onTestFinished(() => {
     vi.unstubAllEnvs()

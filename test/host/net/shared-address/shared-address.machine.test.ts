@@ -103,22 +103,25 @@ it('without arping, a server repeatedly announces the shared address by ARP requ
 it.each([
   ['192.0.2.9', '192.0.2.7', '10.42.0.5'],
   ['2001:db8::9', '2001:db8::7', 'fd00::5'],
-])('deletes only the conntrack entries that would bypass a hostPort of %s', async (address, client, pod) => {
-  const entry = (port: number, replyFrom: string, protocol: string) =>
-    `conntrack -I -t 300 -s ${client} -d ${address} -r ${replyFrom} -q ${client} -p ${protocol} ` +
-    `--sport ${port} --dport 80 --reply-port-src 80 --reply-port-dst ${port}`
-  const before = [
-    entry(1001, address, 'tcp --state SYN_SENT'),
-    entry(1002, address, 'udp'),
-    entry(1003, address, 'tcp --state ESTABLISHED'),
-    entry(1004, pod, 'tcp --state SYN_SENT'),
-    entry(1005, pod, 'udp'),
-  ].join('\n')
-  const server = startServer({ address, before, since: 'moved' })
-  await server.until(({ isSet }) => isSet)
-  const ports = async () => {
-    const { stdout } = await server.run('conntrack', '--dump', '--orig-dst', address)
-    return stdout.match(/(?<=sport=)100\d/g)?.sort()
-  }
-  await expect.poll(ports, { timeout: 10_000 }).toEqual(['1003', '1004', '1005'])
-})
+])(
+  'acquiring the shared address %s deletes only the conntrack entries that would bypass a hostPort',
+  async (address, client, pod) => {
+    const entry = (port: number, replyFrom: string, protocol: string) =>
+      `conntrack -I -t 300 -s ${client} -d ${address} -r ${replyFrom} -q ${client} -p ${protocol} ` +
+      `--sport ${port} --dport 80 --reply-port-src 80 --reply-port-dst ${port}`
+    const before = [
+      entry(1001, address, 'tcp --state SYN_SENT'),
+      entry(1002, address, 'udp'),
+      entry(1003, address, 'tcp --state ESTABLISHED'),
+      entry(1004, pod, 'tcp --state SYN_SENT'),
+      entry(1005, pod, 'udp'),
+    ].join('\n')
+    const server = startServer({ address, before, since: 'moved' })
+    await server.until(({ isSet }) => isSet)
+    const ports = async () => {
+      const { stdout } = await server.run('conntrack', '--dump', '--orig-dst', address)
+      return stdout.match(/(?<=sport=)100\d/g)?.sort()
+    }
+    await expect.poll(ports, { timeout: 10_000 }).toEqual(['1003', '1004', '1005'])
+  },
+)

@@ -17,7 +17,7 @@ async function endpoints(lists: Lists, shared?: string): Promise<string[] | unde
   return endpointsOf(index, shared).get('shop/till Deployment')
 }
 
-it('builds a URL for each Ingress rule of the app, with HTTPS where a certificate covers the host', async () => {
+it('an app gets a URL for each Ingress rule, with HTTPS if a certificate covers the host', async () => {
   const rules = [
     rule('a.example', '/pay'),
     rule('b.shop.example'),
@@ -61,7 +61,7 @@ it('app endpoints use the address of a third-party load balancer, with URLs only
   ])
 })
 
-it('limits the length and number of endpoints, so that peers accept the health report', async () => {
+it('app endpoints are limited in length and number, so that peers accept the health report', async () => {
   const paths = ['x'.repeat(600), ...'abcdefghij']
   const rules = paths.map((path) => rule('a.example', `/${path}`))
   expect(await endpoints({ ingresses: ingresses({ rules }) })).toEqual(

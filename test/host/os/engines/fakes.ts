@@ -114,7 +114,7 @@ export class SnapperFake extends FakeOs {
   readonly #versions = new Map([[1, 'v1']])
   #active = 1
   #lastWorking = 1
-  /** From health-checker's state file. */
+  /** The last working snapshot, as in health-checker's state file. */
   #working = 1
   #chosen = 1
   arch = 'x64'

@@ -51,7 +51,7 @@ it('kured and the Flatcar update operator are detected by image, regardless of n
   expect(found).toEqual(['kube-system/reboots', 'kube-system/updates'])
 })
 
-it.each(['muster run', 'muster act run'])('accepts a kured that reboots with %s', async (run) => {
+it.each(['muster run', 'muster act run'])('kured is not reported if it reboots through %s', async (run) => {
   const command = ['/usr/bin/kured', `--reboot-command=${run} -- systemctl reboot`]
   expect(await foundIn([], daemonSet('kured', { image: 'kured', command }))).toEqual([])
 })

@@ -32,7 +32,7 @@ it.each([
   await machine.remove()
 })
 
-it('reboots Talos through talosctl', async () => {
+it('rebootMachine reboots Talos through talosctl', async () => {
   const machine = new TalosFake()
   const engine = await machine.engine()
   machine.called.length = 0

@@ -43,15 +43,15 @@ it('a restore stops an agent’s pods once, when the rebuilt datastore is availa
   expect(await stops(agent(1), agent(2, []), agent(2), agent(2))).toEqual([false, false, true, false])
 })
 
-it('stops the pods of an agent that missed the whole restore', async () => {
+it('an agent that missed a whole restore still stops its stale pods', async () => {
   expect(await stops(agent(1), agent(3))).toEqual([false, true])
 })
 
-it('stops no pods when muster is updated after a restore', async () => {
+it('updating muster after a restore stops no pods', async () => {
   expect(await stops(agent(2), k3sOrder({ epoch: 3 }))).toEqual([false, false])
 })
 
-it('stops the pods of an agent on which muster is updated during a restore', async () => {
+it('an agent whose muster is updated during a restore still stops its stale pods', async () => {
   expect(await stops(agent(2, []), agent(2))).toEqual([false, true])
 })
 
@@ -60,11 +60,11 @@ it.each(['reset', 'join'] as const)('a restore stops a server’s pods once befo
   expect(await stops(order, order)).toEqual([true, false])
 })
 
-it('stops no pods when an agent is promoted', async () => {
+it('promoting an agent stops no pods', async () => {
   expect(await stops(agent(2), k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false, false])
 })
 
-it('stops no pods on a machine where muster never started Kubernetes', async () => {
+it('a restore stops no pods on a machine where muster never started Kubernetes', async () => {
   rmSync(join(state, 'started.json'))
   expect(await stops(k3sOrder({ action: 'join', epoch: 2 }))).toEqual([false])
 })

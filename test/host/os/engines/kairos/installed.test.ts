@@ -76,7 +76,7 @@ describe('an installed Kairos machine', () => {
   it.each([
     ['in /oem', '/dev/sda2', 'oem/grubenv'],
     [
-      'beside the images where GRUB cannot read an encrypted /oem',
+      'next to the images if GRUB cannot read an encrypted /oem',
       '/dev/mapper/vda2',
       'run/initramfs/cos-state/grubenv',
     ],
