@@ -18,23 +18,19 @@ import { unsetSettings } from './config/cluster/unset-settings.ts'
 import { ConfigError, type ConfigIssue, locationText, NOWHERE } from './config/config-error.ts'
 import { type KairosReading, readKairosBlocks } from './config/kairos/kairos-blocks.ts'
 import { publicDatabaseWarnings } from './config/local/external-db.ts'
-import {
-  type HostFlags,
-  type HostSettings,
-  nonEmpty,
-  readHostSettings,
-} from './config/local/host-settings.ts'
+import { type HostFlags, nonEmpty, readHostSettings } from './config/local/host-settings.ts'
 import { ignoredUserData, readDocuments } from './config/merging/config-documents.ts'
 import { type MergedConfig, mergeBlocks } from './config/merging/merged-config.ts'
 import { readMusterBlock, TOKEN_HINT } from './config/merging/muster-block.ts'
 import { forOtherProvider, oldToken, remoteConfig } from './config/merging/overlooked.ts'
+import type { NodeConfig } from './config/node-config.ts'
 import { templateWarnings } from './config/reading/cloud-init.ts'
 import { isAbsence } from './config/reading/config-files.ts'
 import type { ConfigDocument } from './config/reading/document.ts'
 import { lookalike, stray } from './config/reading/pasted-text.ts'
 import type { HostProblem } from './core/base/problem.ts'
-import type { ClusterSettings, Settings } from './core/base/settings.ts'
-import { deriveKeys, type Token } from './core/base/token.ts'
+import type { ClusterSettings } from './core/base/settings.ts'
+import { deriveKeys } from './core/base/token.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigIssue } from './config/config-error.ts'
@@ -49,32 +45,9 @@ export {
   undoCarried,
 } from './config/machine/carried.ts'
 export { manifestObjects } from './config/manifest/manifest-objects.ts'
+export type { NodeConfig } from './config/node-config.ts'
 export { printableConfig, printablePlan, settingsAsFiles } from './config/print.ts'
 export { isKairos } from './config/reading/config-files.ts'
-
-export interface NodeConfig extends HostSettings {
-  readonly token: Token
-  /**
-   * Truncated forms of the configured network token. Earlier releases truncated line-wrapped tokens by mistake, so an
-   * existing cluster may use one of these forms.
-   */
-  readonly formerTokens: readonly Token[]
-  readonly settings: Settings
-  readonly warnings: readonly HostProblem[]
-  /** Warnings about cluster-wide settings. The CLI shows them, but the daemon does not. */
-  readonly advice: readonly HostProblem[]
-  /**
-   * Configuration errors that stop a new machine from starting, but not an existing cluster member. `readConfig`
-   * returns them in this field if its `mayBeMember` option is set, and throws them otherwise.
-   */
-  readonly newcomerErrors: readonly ConfigIssue[]
-  /** The local manifests that this machine serves to the other machines. */
-  readonly manifests: readonly LocalManifest[]
-  /** The cluster-wide settings that no file sets, such as `admission` or `k3s.flannel`. */
-  readonly unsaid: readonly string[]
-  /** The paths of the configuration files, in merge order. */
-  readonly sources: readonly string[]
-}
 
 export interface ConfigInputs {
   /** The files from --config. If the list is empty, MUSTER_CONFIG or the default locations are used. */

@@ -3,8 +3,8 @@
 import type { Command } from 'commander'
 import { CLI_FEATURES } from '../features/cli.ts'
 import { connectTo } from '../host/api/client.ts'
-import { contextOf } from './framework/context.ts'
-import { type CommandLoaders, programOf, runCli } from './framework/program.ts'
+import { type CommandLoaders, contextOf } from './framework/context.ts'
+import { programOf, runCli } from './framework/program.ts'
 import { type Io, processIo } from './terminal/io.ts'
 
 /** Within a help group, the commands appear in this order. */

@@ -1,7 +1,6 @@
 /** Renders the effective configuration and the cluster's settings as YAML, with secrets redacted. */
 
 import { stringify } from 'yaml'
-import type { NodeConfig } from '../config.ts'
 import { durationText } from '../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../core/base/settings.ts'
 import { hostPortText } from '../host/base/host-port.ts'
@@ -13,6 +12,7 @@ import {
   settingsKeys,
   vpnKeys,
 } from './cluster/cluster-keys.ts'
+import type { NodeConfig } from './node-config.ts'
 import { holdsSecrets, withoutPasswords, withoutSecrets } from './reading/secrecy.ts'
 
 export function printableConfig(config: NodeConfig): string {

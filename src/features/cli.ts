@@ -1,5 +1,5 @@
 /** Lists the features of the CLI. A command's code is loaded only when it is needed, to keep start-up fast. */
-import type { CliFeature } from '../cli/framework/feature.ts'
+import type { CliFeature } from '../cli/framework/context.ts'
 
 export const CLI_FEATURES: readonly CliFeature[] = [
   { commands: { dashboard: async () => (await import('./dashboard/cli/dashboard.ts')).addDashboard } },

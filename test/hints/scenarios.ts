@@ -24,8 +24,8 @@ import { ChecksumCache } from '../../src/host/distribution/kubernetes/program/fe
 import { findProgram } from '../../src/host/distribution/kubernetes/program/program.ts'
 import { runHooks } from '../../src/host/distribution/kubernetes/start/hooks.ts'
 import { writeMarker } from '../../src/host/distribution/marker.ts'
-import { type PreflightConfig, runCheck } from '../../src/host/observe/preflight/checks.ts'
-import { checkEnvironment } from '../../src/host/observe/preflight/environment.ts'
+import { runCheck } from '../../src/host/observe/preflight/checks.ts'
+import { checkEnvironment, type PreflightConfig } from '../../src/host/observe/preflight/environment.ts'
 import { checkListenAddresses } from '../../src/host/observe/preflight/listen-addresses.ts'
 
 /** A directory that represents the machine's root file system. */

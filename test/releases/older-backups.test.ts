@@ -65,7 +65,9 @@ it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, RELEASE_BEFORE])
     const saved = async () =>
       JSON.parse((await callApi(replacement, 'GET', `${DEFAULT}/configmaps/till`)).text).data
     expect(await muster(replacement, 'snapshot recover --yes')).toMatch(
-      /is recovered.*this backup does not record them/s,
+      commit === RELEASE_BEFORE
+        ? /is recovered(?!.*does not record them)/s
+        : /is recovered.*this backup does not record them/s,
     )
     expect(await saved()).toEqual({ commit })
     if (hasVolumeBackups) expect(await sh(replacement, `cat ${path}/books`)).toBe('monday')

@@ -3,11 +3,13 @@
 import type { Command as CliCommand } from 'commander'
 import { FIXED_KEYS } from '../../config/cluster/cluster-edits.ts'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
+import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { DOWNGRADE_FLAG } from '../../core/kubernetes/version-change.ts'
-import { settingsChange } from '../../core/plan/commands.ts'
+import { toOldSettings } from '../../core/old-formats/settings.ts'
+import { type Command, settingsChange } from '../../core/plan/commands.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
 import {
   confirmAndSend,
@@ -20,15 +22,14 @@ import {
   withCommandOptions,
   withYesOption,
 } from '../framework/cluster-command.ts'
-import type { Context } from '../framework/context.ts'
+import type { Context, VolumeBackupOption } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
-import { settingsEffects, type VolumeBackupOption } from '../framework/feature.ts'
+import { settingsEffects } from '../framework/feature.ts'
 import { type OwnKeyOptions, refuseLockout } from '../operator/allowed-keys.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
 import { checkVersionChange } from './going-back.ts'
 import { restartLines } from './restart-text.ts'
-import { settingsCommand } from './settings-command.ts'
 import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
 export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption {
@@ -241,4 +242,26 @@ export function refuseFixedKeys(changes: readonly SettingChange[]): void {
     `${settingChangeLines(fixed).join()}: this setting cannot be changed in an existing cluster`,
     'keep the current value, or create a new cluster with the new value and migrate your apps',
   )
+}
+
+/**
+ * Builds the command that changes the cluster settings, in the format that the cluster's format level requires. The CLI
+ * must choose the format, because the daemon cannot modify a signed command.
+ */
+async function settingsCommand(
+  current: ClusterSettings,
+  wanted: ClusterSettings,
+  options: ChangeOptions,
+  context: Context,
+): Promise<Extract<Command, { verb: 'config' }>> {
+  const isOld = levelOf((await context.connect(options).status()).cluster) === FIRST_LEVEL
+  const settings = isOld
+    ? settingsChange(toOldSettings(current), toOldSettings(wanted))
+    : settingsChange(current, wanted)
+  return {
+    verb: 'config',
+    settings,
+    acceptDowntime: options.acceptDowntime === true,
+    ...(options.allowDowngrade === true && { allowDowngrade: true }),
+  }
 }

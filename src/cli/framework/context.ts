@@ -1,6 +1,8 @@
 /** Defines the context that every command receives, and the options that commands share. */
 
-import type { Command } from 'commander'
+import { Command } from 'commander'
+import type { LocalManifest } from '../../config/cluster/manifests.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { type OperatorKey, readOperatorKey } from '../operator/operator-key.ts'
 import type { RemoteCluster } from '../sites/remote-cluster.ts'
@@ -8,7 +10,6 @@ import type { Io } from '../terminal/io.ts'
 import { jsonText, plain } from '../terminal/plain.ts'
 import { type Terminal, terminalOf } from '../terminal/terminal.ts'
 import { withClusterOption } from './cluster-hints.ts'
-import type { CliFeature } from './feature.ts'
 
 export interface Context {
   readonly io: Io
@@ -123,4 +124,37 @@ export const collectValues = (value: string, values: readonly string[] = []): re
 
 export interface ConfigOption {
   readonly config?: readonly string[]
+}
+
+type CommandAdder = (program: Command, context: Context) => unknown
+
+export type CommandLoaders = Readonly<Record<string, () => Promise<CommandAdder>>>
+
+export interface VolumeBackupOption extends SocketOption {
+  readonly skipVolumeBackup?: true
+}
+
+export interface SettingsEffects {
+  /** What the user must confirm. */
+  readonly warnings: readonly string[]
+  /** Saves what the settings destroy, and calls `send` to apply them. */
+  protect(send: () => Promise<void>): Promise<void>
+}
+
+export interface CliFeature {
+  /**
+   * Functions that load the feature's CLI commands, keyed by top-level command name. A loader can also add subcommands
+   * to an existing command.
+   */
+  readonly commands: CommandLoaders
+  /** Determines what new cluster settings would destroy. It changes nothing. */
+  settingsEffects?(
+    current: ClusterSettings,
+    wanted: ClusterSettings,
+    manifests: readonly LocalManifest[],
+    options: VolumeBackupOption,
+    context: Context,
+  ): Promise<SettingsEffects>
+  /** A hook that runs in interactive sessions before the user confirms a machine's removal or reset. It may prompt. */
+  beforeDeparture?(client: DaemonClient, machine: string, context: Context): Promise<void>
 }

@@ -1,43 +1,11 @@
-/** Defines how a feature module, such as backups or volumes, extends the CLI. features/cli.ts lists these modules. */
+/** Calls the hooks by which features, such as backups or volumes, extend the CLI. features/cli.ts lists the features. */
 
 import type { Command } from 'commander'
-import type { LocalManifest } from '../../config/cluster/manifests.ts'
-import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import type { Context, SocketOption } from './context.ts'
-import type { CommandLoaders } from './program.ts'
-
-export interface VolumeBackupOption extends SocketOption {
-  readonly skipVolumeBackup?: true
-}
+import type { CliFeature, Context } from './context.ts'
 
 export const withVolumeBackupOption = (command: Command): Command =>
   command.option('--skip-volume-backup', 'delete an app’s volumes without backing them up first')
-
-export interface SettingsEffects {
-  /** What the user must confirm. */
-  readonly warnings: readonly string[]
-  /** Saves what the settings destroy, and calls `send` to apply them. */
-  protect(send: () => Promise<void>): Promise<void>
-}
-
-export interface CliFeature {
-  /**
-   * Functions that load the feature's CLI commands, keyed by top-level command name. A loader can also add subcommands
-   * to an existing command.
-   */
-  readonly commands: CommandLoaders
-  /** Determines what new cluster settings would destroy. It changes nothing. */
-  settingsEffects?(
-    current: ClusterSettings,
-    wanted: ClusterSettings,
-    manifests: readonly LocalManifest[],
-    options: VolumeBackupOption,
-    context: Context,
-  ): Promise<SettingsEffects>
-  /** A hook that runs in interactive sessions before the user confirms a machine's removal or reset. It may prompt. */
-  beforeDeparture?(client: DaemonClient, machine: string, context: Context): Promise<void>
-}
 
 export const settingsEffects: Required<CliFeature>['settingsEffects'] = async (
   current,

@@ -6,9 +6,8 @@ import type { Io, Output } from '../terminal/io.ts'
 import { reflowed } from '../terminal/terminal.ts'
 import { versionText } from '../version.ts'
 import { fromSubcommandOn, resolveAlias } from './argv.ts'
-import { type Connect, type Context, contextOf } from './context.ts'
+import { type CliFeature, type CommandLoaders, type Connect, type Context, contextOf } from './context.ts'
 import { EXIT } from './errors.ts'
-import type { CliFeature } from './feature.ts'
 import { groupItems } from './help-groups.ts'
 import { addHelp, misplacedOption, refuseUnknownSubcommands } from './unknown-commands.ts'
 
@@ -47,10 +46,6 @@ Examples:
 interface ClusterOption {
   readonly cluster?: string
 }
-
-type CommandAdder = (program: Command, context: Context) => unknown
-
-export type CommandLoaders = Readonly<Record<string, () => Promise<CommandAdder>>>
 
 /** Selects the command modules to load. Loading all of them takes almost a second on a slow CPU. */
 function loadersNeededFor(

@@ -5,13 +5,12 @@ import { NOWHERE } from '../config-error.ts'
 import {
   checkArguments,
   checkedKubernetes,
-  type KubernetesInputs,
   readArtefacts,
   readImages,
   readRules,
   roleArguments,
 } from './k3s.ts'
-import { readManifests } from './manifests.ts'
+import { type KubernetesInputs, readManifests } from './manifests.ts'
 import { K0S_RANGES, overlaps } from './mesh-range.ts'
 
 /** The keys that only k3s supports, each with the reason why k0s does not. */

@@ -13,36 +13,13 @@ import {
 } from '../../core/kubernetes/settings.ts'
 import { parseAddress, portOf } from '../../host/net/p2p/addresses/addresses.ts'
 import { type ConfigIssue, type ConfigLocation, keyText, NOWHERE, shown } from '../config-error.ts'
-import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import type { KairosArguments } from '../kairos/types.ts'
 import { listenError } from '../local/addresses.ts'
-import type { MergedConfig } from '../merging/merged-config.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
 import { type ArgumentLocations, flagValue, secretWarnings, startErrors } from './argument-checks.ts'
 import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
-import { type LocalManifest, readManifests } from './manifests.ts'
+import { type KubernetesInputs, readManifests } from './manifests.ts'
 import { KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
-
-export interface KubernetesInputs {
-  readonly muster: MergedConfig
-  readonly kairos: KairosReading
-  readonly errors: ConfigIssue[]
-  /**
-   * Errors that prevent this machine from forming a new cluster. An existing member still starts despite them, because
-   * it uses the settings stored in the cluster.
-   */
-  readonly bootstrapErrors: ConfigIssue[]
-  readonly warnings: HostProblem[]
-  /**
-   * Collects warnings that only the CLI shows, when a user checks or applies a configuration file. The daemon omits
-   * them, so that they do not appear in `muster status` permanently.
-   */
-  readonly advice: HostProblem[]
-  /** Collects the manifests that are inline in the configuration or in local files. */
-  readonly localManifests: LocalManifest[]
-  /** When a disk image is built: the contents of the manifest files inside the OS image, by absolute path. */
-  readonly inImage?: ReadonlyMap<string, Uint8Array> | undefined
-}
 
 export const ARCHES = ['amd64', 'arm64', 'arm'] as const satisfies readonly ReleaseArchitecture[]
 

@@ -1,16 +1,18 @@
 /** Reads `muster.distribution.manifests`. Other machines fetch local manifests from this machine. */
 
 import { basename, isAbsolute } from 'node:path'
+import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
-import { type ConfigLocation, shown } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, shown } from '../config-error.ts'
+import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import { type ChartDownload, valuesWarnings } from '../manifest/chart-manifest.ts'
 import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
 import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
+import type { MergedConfig } from '../merging/merged-config.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
 import { besideFile, readBytes } from '../reading/config-files.ts'
 import { isChartEntry, readChartEntry } from './charts.ts'
-import type { KubernetesInputs } from './k3s.ts'
 
 const NAME_MAX = 40
 
@@ -163,4 +165,25 @@ function fromFile(
 interface ManifestBytes {
   readonly bytes: Uint8Array
   readonly source: string
+}
+
+export interface KubernetesInputs {
+  readonly muster: MergedConfig
+  readonly kairos: KairosReading
+  readonly errors: ConfigIssue[]
+  /**
+   * Errors that prevent this machine from forming a new cluster. An existing member still starts despite them, because
+   * it uses the settings stored in the cluster.
+   */
+  readonly bootstrapErrors: ConfigIssue[]
+  readonly warnings: HostProblem[]
+  /**
+   * Collects warnings that only the CLI shows, when a user checks or applies a configuration file. The daemon omits
+   * them, so that they do not appear in `muster status` permanently.
+   */
+  readonly advice: HostProblem[]
+  /** Collects the manifests that are inline in the configuration or in local files. */
+  readonly localManifests: LocalManifest[]
+  /** When a disk image is built: the contents of the manifest files inside the OS image, by absolute path. */
+  readonly inImage?: ReadonlyMap<string, Uint8Array> | undefined
 }

@@ -3,7 +3,7 @@ import { isIP } from 'node:net'
 import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { flagValue } from './argument-checks.ts'
-import type { KubernetesInputs } from './k3s.ts'
+import type { KubernetesInputs } from './manifests.ts'
 import { K0S_RANGES, KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
 
 interface Cluster {

@@ -3,8 +3,8 @@
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
 import { type AppObject, type AppReport, objectText } from '../app-report.ts'
-import type { Present, Target } from './change.ts'
 import { inBoth, objectsText, without } from './deletions.ts'
+import type { Present, Target } from './types.ts'
 
 const VERSION = /[-_.]v?\d+(\.\d+)+([-+.][\w.+-]*)?$/i
 

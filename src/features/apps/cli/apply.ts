@@ -9,9 +9,10 @@ import { manifestName } from '../../../config/cluster/manifests.ts'
 import { appNameOf } from './app-name.ts'
 import { presentApps, withAppOptions } from './change-app.ts'
 import { type ChartOptions, chartFrom } from './charts/chart-source.ts'
-import { type DeployOptions, deploy } from './deploy.ts'
+import { deploy } from './deploy.ts'
 import { manifestFrom, type SourceOptions } from './manifest-source.ts'
 import { namespaceName } from './namespace.ts'
+import type { DeployOptions } from './types.ts'
 
 interface ApplyOptions extends DeployOptions, SourceOptions, ChartOptions {
   readonly name?: string

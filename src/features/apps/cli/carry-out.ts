@@ -8,13 +8,13 @@ import { untilClaimsDeleted, withClaimBackups } from '../../volumes/cli/claim-de
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import type { AppObject, AppReport, ReleaseReport } from '../app-report.ts'
 import { archivesFor, bringImages, requireImagesKept } from './app-images.ts'
-import type { AppChange, Target } from './change.ts'
+import type { AppChange } from './change.ts'
 import { type AppOptions, checked, sendManifest, settled } from './change-app.ts'
 import { releaseOf } from './charts/release.ts'
 import { HELM_TIMEOUT_MS } from './charts/target.ts'
 import { objectsText, straysOf, without } from './deletions.ts'
-import type { DeployOptions } from './deploy.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
+import type { DeployOptions, Target } from './types.ts'
 import { explainFailure } from './wait.ts'
 
 /** How much longer than Helm's timeout the command waits, so that it can show Helm's error about a hook that hangs. */

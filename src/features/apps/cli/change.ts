@@ -1,32 +1,12 @@
 /** Computes an app's change as a value. The preview prints it, the prompt asks about it, and carry-out.ts performs it. */
-import { type AppArchive, type Archive, archivesInUse } from '../../../core/kubernetes/app-archives.ts'
+import { type Archive, archivesInUse } from '../../../core/kubernetes/app-archives.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
-import type { AppObject, AppReport, ReleaseReport } from '../app-report.ts'
+import type { AppObject } from '../app-report.ts'
 import { wholeApp } from '../manifest-content.ts'
 import { sharedWith } from './app-name.ts'
-import type { ChartPreview } from './charts/preview.ts'
 import { fateOf, lacksHeading, leftoverDeletions, straysOf, unknownDeletions, without } from './deletions.ts'
 import type { GivenArchive } from './image-archive.ts'
-
-/** What the cluster has under an app's name. */
-export interface Present {
-  readonly name: string
-  readonly old: AppReport | undefined
-  readonly others: readonly AppReport[]
-  readonly hasLeftovers: boolean
-  readonly archives: readonly AppArchive[]
-}
-
-/** What an app is to become. */
-export interface Target {
-  readonly text: string
-  readonly objects: readonly AppObject[]
-  /** Describes the content for the result, such as "3 objects". */
-  readonly summary: string
-  /** The namespace to create if it is missing. */
-  readonly namespace?: string | undefined
-  readonly chart?: ChartPreview & { readonly name: string; readonly release: ReleaseReport }
-}
+import type { Present, Target } from './types.ts'
 
 export interface Images {
   readonly uploads: readonly GivenArchive[]

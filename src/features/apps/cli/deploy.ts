@@ -7,23 +7,16 @@ import type { AppReport, ServedKind } from '../app-report.ts'
 import { archiveLine, archivesFor } from './app-images.ts'
 import { refuseMistakenName } from './app-name.ts'
 import { carryOut } from './carry-out.ts'
-import { type AppChange, changeOf, type Target } from './change.ts'
-import { type AppOptions, checked, requireManifestAccepted, shown, warnAndAsk } from './change-app.ts'
+import { type AppChange, changeOf } from './change.ts'
+import { checked, requireManifestAccepted, shown, warnAndAsk } from './change-app.ts'
 import type { GivenChart } from './charts/chart-source.ts'
 import { chartTarget } from './charts/target.ts'
 import { objectsText } from './deletions.ts'
-import type { GivenManifest } from './manifest-source.ts'
-import { appObjectOf } from './manifest-source.ts'
+import { appObjectOf, type GivenManifest } from './manifest-source.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
 import { inNamespace, scoped, scopedApp, servedKinds } from './namespace.ts'
+import type { DeployOptions, Target } from './types.ts'
 import { readyLines, untilReady } from './wait.ts'
-
-export interface DeployOptions extends AppOptions {
-  readonly namespace?: string | undefined
-  readonly isRollback?: true
-  readonly wait?: true
-  readonly image?: readonly string[]
-}
 
 interface Deployment {
   readonly name: string

@@ -1,6 +1,6 @@
 /** Warns about Kubernetes objects that a settings change through `muster config` would delete. */
 
-import type { CliFeature } from '../../../cli/framework/feature.ts'
+import type { CliFeature } from '../../../cli/framework/context.ts'
 import type { LocalManifest } from '../../../config/cluster/manifests.ts'
 import { chartOfManifest, hasValues } from '../../../config/manifest/chart-manifest.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'

@@ -1,8 +1,7 @@
 /** Backs up volumes on behalf of the commands that delete their claims. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Context } from '../../../cli/framework/context.ts'
+import type { Context, VolumeBackupOption as Options } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import type { VolumeBackupOption as Options } from '../../../cli/framework/feature.ts'
 import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { joinNames } from '../../../core/base/join-names.ts'

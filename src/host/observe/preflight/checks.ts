@@ -14,7 +14,6 @@ import { isExecutable } from '../../base/files/read.ts'
 import { clusterCidrs } from '../../distribution/cluster-cidrs.ts'
 import { DatastoreError } from '../../distribution/datastore-problems.ts'
 import { etcdVersion } from '../../distribution/etcd/process.ts'
-import type { EtcdArchives } from '../../distribution/etcd/release.ts'
 import { checkPortFree } from '../../distribution/free-port.ts'
 import { findCidrOverlap } from '../../distribution/kubernetes/machine/cidr-overlap.ts'
 import { readMachineNetwork } from '../../distribution/kubernetes/machine/machine-network.ts'
@@ -37,20 +36,9 @@ import {
   surveyNetwork,
 } from '../../net/mesh/network-survey.ts'
 import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
+import type { PreflightConfig } from './environment.ts'
 import { lacksKernelModule, lacksKernelWireguard, modulesHint } from './kernel-module.ts'
 import { existingKubernetes } from './kubernetes-program.ts'
-
-export interface PreflightConfig {
-  readonly cluster: ClusterSettings
-  readonly etcd: EtcdArchives
-  readonly stateDirectory: string
-  readonly interfaceName: string
-  readonly k3s: { readonly dataDirectory: string | null }
-  /** The UDP port of the WireGuard mesh. */
-  readonly meshPort: number
-  readonly mayServe: boolean
-  readonly root?: string
-}
 
 type Check = (config: PreflightConfig) => Promise<readonly HostProblem[]>
 

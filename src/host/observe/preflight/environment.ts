@@ -4,13 +4,13 @@ import { release } from 'node:os'
 import { join } from 'node:path'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { HostProblem, ReportedProblem } from '../../../core/base/problem.ts'
-import { isKubernetes } from '../../../core/base/settings.ts'
+import { type ClusterSettings, isKubernetes } from '../../../core/base/settings.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { Variables } from '../../base/outbound/settings.ts'
+import type { EtcdArchives } from '../../distribution/etcd/release.ts'
 import { noCgroups } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { parseAddress } from '../../net/p2p/addresses/addresses.ts'
 import { probeTcp } from '../../net/reachability.ts'
-import type { PreflightConfig } from './checks.ts'
 import { kubernetesModuleProblems } from './kernel-module.ts'
 
 export interface CheckResult {
@@ -159,4 +159,16 @@ export async function checkRendezvous(wanted: {
 function endpointOf(address: Multiaddr): { readonly host: string; readonly port: number } {
   const [host, tcp] = address.getComponents()
   return { host: host?.value ?? '', port: Number(tcp?.value) }
+}
+
+export interface PreflightConfig {
+  readonly cluster: ClusterSettings
+  readonly etcd: EtcdArchives
+  readonly stateDirectory: string
+  readonly interfaceName: string
+  readonly k3s: { readonly dataDirectory: string | null }
+  /** The UDP port of the WireGuard mesh. */
+  readonly meshPort: number
+  readonly mayServe: boolean
+  readonly root?: string
 }

@@ -16,13 +16,8 @@ import { isOnLocalNetwork } from '../../net/p2p/addresses/addresses.ts'
 import { addressesOn, isVirtualInterface } from '../../net/p2p/addresses/interfaces.ts'
 import type { Network } from '../../net/p2p/types.ts'
 import { answersTcp, isUdpRefused } from '../../net/reachability.ts'
-import {
-  meshRangeConflicts,
-  type PreflightConfig,
-  type PreflightResult,
-  runCheck,
-  runChecks,
-} from './checks.ts'
+import { meshRangeConflicts, type PreflightResult, runCheck, runChecks } from './checks.ts'
+import type { PreflightConfig } from './environment.ts'
 import {
   NEIGHBOUR_PROTOCOL,
   type NeighbourPath,

@@ -14,8 +14,8 @@ import {
 import { programLogOf, secretPathsOf } from '../journal/program-logs.ts'
 import { Redactor } from '../journal/redactor.ts'
 import type { DaemonPaths } from '../left-running.ts'
-import { CHECK_NAMES, type PreflightConfig, runCheck } from '../preflight/checks.ts'
-import { checkEnvironment } from '../preflight/environment.ts'
+import { CHECK_NAMES, runCheck } from '../preflight/checks.ts'
+import { checkEnvironment, type PreflightConfig } from '../preflight/environment.ts'
 import { type SupportFilePiece, supportFiles } from './support-files.ts'
 
 export type { SupportFilePiece } from './support-files.ts'

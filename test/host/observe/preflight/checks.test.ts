@@ -9,11 +9,8 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { answersTcp, isUdpRefused } from '../../../../src/host/net/reachability.ts'
-import {
-  type CheckName,
-  type PreflightConfig,
-  runCheck,
-} from '../../../../src/host/observe/preflight/checks.ts'
+import { type CheckName, runCheck } from '../../../../src/host/observe/preflight/checks.ts'
+import type { PreflightConfig } from '../../../../src/host/observe/preflight/environment.ts'
 
 const CLUSTER: ClusterSettings = {
   ...MEMBERSHIP_DEFAULTS,

@@ -1,0 +1,32 @@
+/** The types that the steps of an app deployment share. */
+import type { AppArchive } from '../../../core/kubernetes/app-archives.ts'
+import type { AppObject, AppReport, ReleaseReport } from '../app-report.ts'
+import type { AppOptions } from './change-app.ts'
+import type { ChartPreview } from './charts/preview.ts'
+
+/** What the cluster has under an app's name. */
+export interface Present {
+  readonly name: string
+  readonly old: AppReport | undefined
+  readonly others: readonly AppReport[]
+  readonly hasLeftovers: boolean
+  readonly archives: readonly AppArchive[]
+}
+
+/** What an app is to become. */
+export interface Target {
+  readonly text: string
+  readonly objects: readonly AppObject[]
+  /** Describes the content for the result, such as "3 objects". */
+  readonly summary: string
+  /** The namespace to create if it is missing. */
+  readonly namespace?: string | undefined
+  readonly chart?: ChartPreview & { readonly name: string; readonly release: ReleaseReport }
+}
+
+export interface DeployOptions extends AppOptions {
+  readonly namespace?: string | undefined
+  readonly isRollback?: true
+  readonly wait?: true
+  readonly image?: readonly string[]
+}
