@@ -1,4 +1,4 @@
-/** The leader's part in rule 14, with `failover_after: 20s`. test/sim/failover.extended.test.ts has whole clusters. */
+/** Tests the leader's part of rule 14 with `failover_after: 20s`. The simulator tests cover whole clusters. */
 import { describe, expect, test } from 'vitest'
 import { millis, type NodeId } from '../../../src/core/base/ids.ts'
 import {
