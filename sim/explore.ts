@@ -23,7 +23,7 @@ import { flagsOf, runCommand, UsageError, wholeNumber } from './campaign/flags.t
 import { messageText } from './engine/trace.ts'
 import { bootstrapModel } from './explore/bootstrap.ts'
 import { rivalsModel } from './explore/competing-leaders.ts'
-import { castOf, createCores } from './explore/cores.ts'
+import { createCores, keysOf } from './explore/cores.ts'
 import { growingModel, leavingModel, planModel } from './explore/initial-states.ts'
 import type { Model, ModelBounds } from './explore/model.ts'
 import { type SearchResult, type SearchStep, search } from './explore/search.ts'
@@ -49,7 +49,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const terms = wholeNumber('terms', values.terms, 1)
   const states = wholeNumber('states', values.states, 1)
   const bounds: ModelBounds = { terms, crashes: wholeNumber('crashes', values.crashes, 0) }
-  const cast = await castOf(6)
+  const cast = await keysOf(6)
   const models = [
     bootstrapModel(3, 2, bounds),
     bootstrapModel(3, 3, bounds),
@@ -74,9 +74,9 @@ process.exitCode = await runCommand(USAGE, async (args) => {
 })
 
 function print({ name, bounds }: Model, outcome: SearchResult): void {
-  const { states, transitions, perCrash, localStates, letters, steps, seconds, exhausted, found } = outcome
+  const { states, transitions, perCrash, localStates, messages, steps, seconds, exhausted, found } = outcome
   console.log(
-    `${name}, terms up to ${bounds.terms}, ${bounds.crashes} crashes: ${states} states, ${transitions} transitions; ${perCrash.join(' + ')} by crashes; ${localStates} states of one machine, ${letters} letters, ${steps} steps of the core; ${seconds.toFixed(1)} s`,
+    `${name}, terms up to ${bounds.terms}, ${bounds.crashes} crashes: ${states} states, ${transitions} transitions; ${perCrash.join(' + ')} by crashes; ${localStates} states of one machine, ${messages} messages, ${steps} steps of the core; ${seconds.toFixed(1)} s`,
   )
   if (found === null) {
     console.log(exhausted ? '  exhausted, no violation' : '  NOT EXHAUSTED: more states than --states allows')

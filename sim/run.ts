@@ -9,12 +9,12 @@ import { readCorpus, readEntry } from './campaign/corpus.ts'
 import { flagsOf, runCommand, UsageError, wholeNumber } from './campaign/flags.ts'
 import { shrink, sizeOf } from './campaign/shrink.ts'
 import { tallyEverywhere } from './campaign/threads.ts'
-import { MUST_MOVE } from './engine/counters.ts'
+import { REQUIRED_COUNTERS } from './engine/counters.ts'
 import { sha256 } from './engine/crypto.ts'
 import { drawSchedule, type Schedule } from './engine/schedule.ts'
 import { createTrace } from './engine/trace.ts'
 import { runSchedule } from './engine/world.ts'
-import { drawMixed, MIXED_MUST_MOVE } from './seeds/mixed-releases.ts'
+import { drawMixed, MIXED_REQUIRED_COUNTERS } from './seeds/mixed-releases.ts'
 
 const USAGE = `usage: npm run sim -- [--fresh [--seeds N]] [--json]
        npm run sim -- --seeds N [--from N] [--first] [--json]
@@ -81,22 +81,22 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const options = { first: values.first, twiceEvery: TWICE_EVERY }
   const started = performance.now()
   const tallies: Tally[] = []
-  let mustMove: readonly string[] = []
+  let required: readonly string[] = []
   if (values.corpus) tallies.push(await tallyOf(kept(), options))
   else if (values.first || values.mixed) {
-    if (!values.first) mustMove = MIXED_MUST_MOVE
+    if (!values.first) required = MIXED_REQUIRED_COUNTERS
     tallies.push(await tallyOf(drawn(wholeNumber('from', from ?? '1', 0), count, values.mixed), options))
   } else {
     const isFresh = values.fresh || (from === undefined && seeds === undefined)
     const first = isFresh ? freshSeed() : wholeNumber('from', from ?? '1', 0)
-    mustMove = MUST_MOVE
+    required = REQUIRED_COUNTERS
     if (isFresh) {
       if (!values.json) console.log(`${count} seeds from ${first}, and the corpus`)
       tallies.push(await tallyOf(kept(), options))
     }
     tallies.push(...(await tallyEverywhere({ from: first, count, twiceEvery: TWICE_EVERY })))
   }
-  const summary = summaryOf(tallies, (performance.now() - started) / 1000, mustMove)
+  const summary = summaryOf(tallies, (performance.now() - started) / 1000, required)
   if (values.json) console.log(JSON.stringify(summary))
   else print(summary)
   const failing = tallies.flatMap(({ failures }) => failures).find((failure) => failure.schedule !== null)

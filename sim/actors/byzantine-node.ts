@@ -13,7 +13,7 @@ import type { World } from '../engine/world.ts'
 import type { Endpoint } from '../network/network.ts'
 import { boast, inventPlan, inventProposal } from './forgeries.ts'
 
-export interface LiarPlan {
+export interface ByzantinePlan {
   readonly everyMs: number
   readonly startAt: number
   /** Takes part in bootstrap, and sends each machine a different message. This exempts the run from rule 1. */
@@ -31,7 +31,7 @@ const STALL_MS = 200
 /** The interval at which the node renews its record to keep it fresh. */
 const ADVERTISE_MS = 5_000
 
-export function createLiar(world: World, index: number, plan: LiarPlan, keys: Keys): Endpoint {
+export function createByzantineNode(world: World, index: number, plan: ByzantinePlan, keys: Keys): Endpoint {
   const random = randomFrom(world.seed, 'liar')
   const declining = randomFrom(world.seed, 'liar declines')
   const heard: { readonly from: NodeId; readonly message: Message }[] = []
@@ -316,7 +316,7 @@ export function createLiar(world: World, index: number, plan: LiarPlan, keys: Ke
     const expect = world.machines[0]?.settings.expect ?? 3
     lastTerm += 1
     for (const peer of peers) {
-      counters.add('foundings stalled')
+      counters.add('bootstraps stalled')
       world.network.send(index, peer, { kind: 'prepare', term: term(lastTerm), expect })
     }
   }

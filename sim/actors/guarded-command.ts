@@ -110,8 +110,8 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     guarded = null
     const attempt = ownLock()
     if (attempt !== null && one.fault.says) machine.handle({ kind: 'errand.cancel', attempt })
-    counters.add('errands given up')
-    told('nobody waits for an act any more')
+    counters.add('guarded commands abandoned')
+    told('nobody waits for a lock any more')
     return true
   }
 
@@ -119,9 +119,9 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     one.step = 'runs'
     one.request = null
     const { fault } = one
-    counters.add('errands begun')
-    world.oracles.errandBegan(machine, one.attempt)
-    told(`runs a command under act ${one.attempt}: ${fault.how}`)
+    counters.add('guarded commands begun')
+    world.oracles.commandStarted(machine, one.attempt)
+    told(`runs a command under lock ${one.attempt}: ${fault.how}`)
     if (fault.how === 'stops') machine.datastore.hang(true)
     later(Math.min(fault.ms, Math.max(0, one.calmAt - world.now)), one, () => finish(one))
   }
@@ -184,7 +184,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
       const until = Math.min(world.now + fault.patienceMs, calmAt)
       const process = `process ${machine.index} ${errands}`
       guarded = { fault, process, until, calmAt, step: 'asks', request: null, attempt: 0 }
-      told(`is to run a command under an act: ${fault.how}`)
+      told(`is to run a command under a lock: ${fault.how}`)
       ask(guarded)
     },
     answered: ({ request, ok, later: isLater }) => {
@@ -197,7 +197,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
         return
       }
       if (!ok && !isLater && one.step === 'asks') {
-        counters.add('errands refused')
+        counters.add('guarded commands refused')
         guarded = null
         return
       }

@@ -74,7 +74,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
 
   /** Tells the oracles what the command authorises, whether or not it succeeds. */
   const allow = (command: Command): void => {
-    const { approved, approvedAsServers } = world.oracles.people
+    const { approved, approvedAsServers } = world.oracles.commands
     const idOf = (word: string): NodeId => word as NodeId
     if (command.verb === 'approve') approved.add(idOf(command.node))
     if (command.verb === 'replace') approved.add(idOf(command.new))
@@ -107,7 +107,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
       : null
     if (who === OPERATOR) world.counters.add(`commands to ${command.verb}`)
     world.trace?.machine(machine, `is told by ${who} to ${JSON.stringify(command)}`)
-    if (who === OPERATOR) world.oracles.people.gave(command, operator === null ? 'unsigned' : 'signed')
+    if (who === OPERATOR) world.oracles.commands.gave(command, operator === null ? 'unsigned' : 'signed')
     if (operator !== null && era !== null) {
       remember(machine, era, command, operator)
     }

@@ -89,7 +89,7 @@ export async function tallyOf(
 }
 
 /** Merges the tallies. The campaign fails if a required counter is still zero. */
-export function summaryOf(tallies: readonly Tally[], seconds: number, mustMove: readonly string[]): Summary {
+export function summaryOf(tallies: readonly Tally[], seconds: number, required: readonly string[]): Summary {
   const totals = new Map<string, number>()
   for (const { counts } of tallies) {
     for (const [name, n] of counts) totals.set(name, (totals.get(name) ?? 0) + n)
@@ -98,7 +98,7 @@ export function summaryOf(tallies: readonly Tally[], seconds: number, mustMove: 
   const violations = tallies.flatMap(({ failures }) => failures.map(({ text }) => text))
   const count = sum(({ schedules }) => schedules)
   if (count >= ENOUGH_SEEDS) {
-    for (const name of mustMove) {
+    for (const name of required) {
       if ((totals.get(name) ?? 0) === 0) violations.push(`nothing proven: no ${name} in ${count} seeds`)
     }
   }

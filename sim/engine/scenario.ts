@@ -2,7 +2,7 @@
 
 import type { ClusterSettings, ServerTarget } from '../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import type { LiarPlan } from '../actors/byzantine-node.ts'
+import type { ByzantinePlan } from '../actors/byzantine-node.ts'
 import type { Fault } from '../faults/list.ts'
 import type { NetworkPlan } from '../network/network.ts'
 import { CLUSTER } from './defaults.ts'
@@ -26,7 +26,7 @@ export interface Scenario {
   readonly operator?: boolean
   readonly hasSlots?: boolean
   readonly settleMs?: number
-  readonly liar?: LiarPlan
+  readonly liar?: ByzantinePlan
   readonly calmAt?: number
   readonly endAt?: number
 }

@@ -4,7 +4,7 @@
  */
 
 import type { ClusterSettings, ServerTarget } from '../../src/core/base/settings.ts'
-import type { LiarPlan } from '../actors/byzantine-node.ts'
+import type { ByzantinePlan } from '../actors/byzantine-node.ts'
 import type { Fault } from '../faults/list.ts'
 import type { NetworkPlan } from '../network/network.ts'
 import { withCommandsForAll } from '../seeds/commands-for-all.ts'
@@ -12,17 +12,17 @@ import { type OwnFile, withDifferingFiles } from '../seeds/differing-files.ts'
 import { withFailoverSetting } from '../seeds/failovers.ts'
 import { drawFaults } from '../seeds/faults.ts'
 import { withOwnCommands } from '../seeds/guarded-commands.ts'
-import { withPeople } from '../seeds/membership.ts'
+import { withMembership } from '../seeds/membership.ts'
 import { withNewImages } from '../seeds/new-images.ts'
 import { withNewManifests } from '../seeds/new-manifests.ts'
 import { withNewSettings } from '../seeds/new-settings.ts'
 import { withNewTokens } from '../seeds/new-tokens.ts'
-import { withRuin } from '../seeds/quorum-losses.ts'
+import { withQuorumLoss } from '../seeds/quorum-losses.ts'
 import { withRestores } from '../seeds/restores.ts'
 import { withSharedAddress } from '../seeds/shared-addresses.ts'
 import { withShutdowns } from '../seeds/shutdowns.ts'
 import { drawNetwork, THOUSAND } from '../seeds/speeds.ts'
-import { drawHunts, type Focus } from '../seeds/targeted-faults.ts'
+import { drawTargetedFaults, type Focus } from '../seeds/targeted-faults.ts'
 import { CLUSTER } from './defaults.ts'
 import { type Random, randomFrom } from './random.ts'
 import type { Release } from './releases.ts'
@@ -50,7 +50,7 @@ export interface Schedule {
   readonly settleMs: number
   readonly network: NetworkPlan
   readonly faults: readonly Fault[]
-  readonly liar: LiarPlan | null
+  readonly liar: ByzantinePlan | null
   readonly operator?: boolean
   /** The machines have A/B slots. */
   readonly hasSlots?: boolean
@@ -69,17 +69,17 @@ export interface Schedule {
 
 const DISKS: readonly (readonly number[])[] = [[0], [0], [1], [0, 1, 2, 8, 40], [5, 5, 5, 300]]
 
-export type Subject = (schedule: Schedule, random: Random) => Schedule
+export type ScheduleExtension = (schedule: Schedule, random: Random) => Schedule
 
 /** The order matters: for example, a token rotation builds on an earlier revocation. */
-const EXTENSIONS: readonly Subject[] = [
-  withPeople,
+const EXTENSIONS: readonly ScheduleExtension[] = [
+  withMembership,
   withNewSettings,
   withNewImages,
   withRestores,
   withNewTokens,
   withOwnCommands,
-  withRuin,
+  withQuorumLoss,
   withCommandsForAll,
   withSharedAddress,
   withDifferingFiles,
@@ -130,7 +130,7 @@ function drawMachinesAndFaults(seed: number, random: Random): Schedule {
     },
     settleMs: random.pick([2_000, 5_000, 15_000]),
     network: drawNetwork(random, count),
-    faults: [...drawHunts(random, focus, calmAt), ...drawFaults(random, count, calmAt)],
+    faults: [...drawTargetedFaults(random, focus, calmAt), ...drawFaults(random, count, calmAt)],
     liar: random.perMille(150) ? drawLiar(random) : null,
     crypto: random.perMille(15) && count <= 5 ? 'real' : 'symbolic',
     encoded: random.perMille(60) && !isThousand,
@@ -160,17 +160,17 @@ function drawCount(random: Random, focus: Focus): number {
 
 /** Picks the expected cluster size. In rare seeds, more machines start at once than rule 1 covers. */
 function drawSize(random: Random, count: number): { readonly expect: number; readonly early: number } {
-  const dice = random.below(100)
-  if (dice < 65 || count === 1) return { expect: count, early: count }
-  if (dice < 90) {
+  const roll = random.below(100)
+  if (roll < 65 || count === 1) return { expect: count, early: count }
+  if (roll < 90) {
     const expect = random.between(Math.min(2, count - 1), count - 1)
     return { expect, early: expect + random.below(2) }
   }
-  if (dice < 96) return { expect: count + 1, early: count }
+  if (roll < 96) return { expect: count + 1, early: count }
   return { expect: random.between(1, count), early: count }
 }
 
-function drawLiar(random: Random): LiarPlan {
+function drawLiar(random: Random): ByzantinePlan {
   return {
     everyMs: random.pick([20, 100, 500, 2_000]),
     startAt: random.pick([0, 0, 3_000, 20_000]),

@@ -86,7 +86,7 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'address':
       return null
     case 'probed':
-      return `finds silent: the kubelet of ${event.unanswered.map(nameOf).join(', ') || 'nobody'}`
+      return `cannot reach the kubelet of ${event.unanswered.map(nameOf).join(', ') || 'nobody'}`
     case 'apps':
     case 'errand.wanted':
       return null
@@ -102,9 +102,9 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'command':
       return `is commanded by ${event.who}: ${commandText(event.command)}`
     case 'errand.begin':
-      return `is asked to begin a command under act ${event.attempt}`
+      return `is asked to begin a command under lock ${event.attempt}`
     case 'errand.cancel':
-      return `is told that nobody wants act ${event.attempt}`
+      return `is told that nobody wants lock ${event.attempt}`
     case 'errand.verdict':
       return `hears that the ordered command ${event.fault === null ? 'succeeded' : `failed: ${event.fault}`}`
     case 'errand.over':
@@ -112,7 +112,7 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'survey':
       return `is asked by ${event.who} what is left`
     case 'recover':
-      return `is told to begin the era ${event.era.slice(0, 6)}`
+      return `is told to begin generation ${event.era.slice(0, 6)}`
     case 'shutdown':
       return `is held by a shutdown: ${event.hold}`
     case 'leave':
@@ -148,7 +148,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
         ? 'orders no distribution'
         : `orders the datastore to ${effect.order.action} (epoch ${effect.order.epoch})`
     case 'failover':
-      return `gives up ${effect.order.lost.map(({ name }) => name).join(', ') || 'nobody'}`
+      return `fails over ${effect.order.lost.map(({ name }) => name).join(', ') || 'nobody'}`
     case 'probe':
     case 'ask-apps':
     case 'serving':
@@ -163,8 +163,8 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
       return null
     case 'errand-order':
       return effect.order === null
-        ? 'has no turn any more'
-        : `is to run ${effect.order.words.join(' ')} under act ${effect.order.attempt}`
+        ? 'has no rollout step any more'
+        : `is to run ${effect.order.words.join(' ')} under lock ${effect.order.attempt}`
     case 'errand':
       return `looks after ${effect.process}`
     case 'answer':
@@ -194,7 +194,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
 function surveyText({ proposal, refused }: RecoverySurvey): string {
   if (proposal === null) return `no, ${refused?.message ?? ''}`
   const { kind, id, survivors, dropped, source } = proposal
-  return `${kind} era ${id.slice(0, 6)} of ${survivors.join(', ')} without ${dropped.join(', ') || 'nobody'}${source === null ? '' : `, from the data of ${source}`}`
+  return `${kind} generation ${id.slice(0, 6)} of ${survivors.join(', ')} without ${dropped.join(', ') || 'nobody'}${source === null ? '' : `, from the data of ${source}`}`
 }
 
 const fieldsText = (fields: Readonly<Record<string, unknown>>, nameOf: (id: string) => string): string =>
@@ -282,9 +282,9 @@ export function messageText(message: Message, nameOf: (id: string) => string): s
     case 'plan.patch':
       return `here is plan ${message.certified.term}.${message.certified.index}, from ${message.patch.baseIndex} on`
     case 'era.pull':
-      return `what came after the era ${message.era.slice(0, 6)}?`
+      return `what came after generation ${message.era.slice(0, 6)}?`
     case 'era.share':
-      return `here is an era after plan ${message.era.start.base.index} with ${message.era.start.survivors.map(nameOf).join('')}, confirmed by ${message.era.confirmations.map((c) => nameOf(c.node)).join('') || 'nobody'}${message.era.operator === null ? '' : ' and an operator'}`
+      return `here is a generation after plan ${message.era.start.base.index} with ${message.era.start.survivors.map(nameOf).join('')}, confirmed by ${message.era.confirmations.map((c) => nameOf(c.node)).join('') || 'nobody'}${message.era.operator === null ? '' : ' and an operator'}`
     case 'survey':
       return 'what is left of you?'
     case 'survey.word':
@@ -322,9 +322,9 @@ export function messageText(message: Message, nameOf: (id: string) => string): s
         ? 'I am here'
         : `I miss ${message.unreachable.map(nameOf).join(', ') || 'nobody'}`
     case 'permit.ask':
-      return `may I ${message.act} (act ${message.attempt})?`
+      return `may I ${message.act} (lock ${message.attempt})?`
     case 'permit':
-      return `you may ${message.act} (act ${message.attempt})`
+      return `you may ${message.act} (lock ${message.attempt})`
     case 'secret.ask':
       return `give me the agents' secret ${message.generation}`
     case 'secret':

@@ -3,13 +3,13 @@
 import { digest } from '../../src/core/base/ids.ts'
 import type { ClusterSettings, Settings } from '../../src/core/base/settings.ts'
 import type { Event } from '../../src/core/events.ts'
-import { createLiar } from '../actors/byzantine-node.ts'
+import { createByzantineNode } from '../actors/byzantine-node.ts'
 import { createOperator, type Operator } from '../actors/operator.ts'
-import { strike } from '../faults/list.ts'
+import { inject } from '../faults/list.ts'
 import type { Datastore } from '../machine/datastore.ts'
 import { createMachine, type Machine } from '../machine/machine.ts'
 import { createDht, type Dht } from '../network/dht.ts'
-import { CROWD_FROM, createNetwork, type Network } from '../network/network.ts'
+import { createNetwork, LARGE_FROM, type Network } from '../network/network.ts'
 import { upIn } from '../oracles/agreement.ts'
 import { createOracles, type Oracles } from '../oracles/all.ts'
 import { contentOf } from '../oracles/contents.ts'
@@ -93,7 +93,7 @@ const QUIET_MS = 3_000
 /** From this cluster size on, even 0.1 % message loss means that something is always failing. */
 const MANY = 20
 /** In a cluster that never fully converges, each machine must have been ready within this time. */
-const LATELY_MS = 30_000
+const RECENT_MS = 30_000
 
 export interface FinalWorld {
   readonly machines: readonly Machine[]
@@ -216,9 +216,9 @@ export async function runSchedule(
     network.plug(machine)
     queue.add(plan.startAt, () => machine.boot())
   })
-  if (schedule.liar !== null) network.plug(createLiar(world, plans.length, schedule.liar, liarKeys))
+  if (schedule.liar !== null) network.plug(createByzantineNode(world, plans.length, schedule.liar, liarKeys))
   for (const fault of schedule.faults) {
-    queue.add(fault.at, () => strike(world, fault, schedule.calmAt))
+    queue.add(fault.at, () => inject(world, fault, schedule.calmAt))
     if (fault.kind === 'old-copy') queue.add(fault.copyAt, () => machines[fault.machine]?.keep())
   }
 
@@ -249,7 +249,7 @@ export async function runSchedule(
     } else if (now - schedule.calmAt >= schedule.boundMs) {
       violate(11, `${schedule.boundMs / 1000} s after the last fault ${lacking ?? 'not all are there'}`)
     }
-    queue.add(now + (plans.length < CROWD_FROM ? SETTLE_LOOK_MS : LARGE_CHECK_MS), lookWhetherReady)
+    queue.add(now + (plans.length < LARGE_FROM ? SETTLE_LOOK_MS : LARGE_CHECK_MS), lookWhetherReady)
   }
   if (schedule.endAt === null) queue.add(schedule.calmAt + 1, lookWhetherReady)
   else {
@@ -313,7 +313,7 @@ function longMissing(
   for (const machine of wanted) {
     const why = lacks(world, machine, up)
     if (why === null) readyLast.set(machine, world.now)
-    else if (world.now - (readyLast.get(machine) ?? Number.NEGATIVE_INFINITY) > LATELY_MS)
+    else if (world.now - (readyLast.get(machine) ?? Number.NEGATIVE_INFINITY) > RECENT_MS)
       late ??= [machine, why]
   }
   return late

@@ -58,7 +58,7 @@ export function bootstrapModel(
       },
     ],
     disks: [],
-    letters: [],
+    messages: [],
     shares: () => [],
     settle: (state) => {
       takeTimesOut(state)
@@ -179,7 +179,7 @@ export function bootstrapModel(
     // A received genesis needs no check, because the machine that certified it was checked.
     proves: (before, after, said) =>
       before.genesis === null && after.genesis !== null && said.some(({ kind }) => kind === 'genesis.share'),
-    faultOfProof: ({ genesis }, id, disks) => {
+    checkProof: ({ genesis }, id, disks) => {
       if (genesis === null) return null
       const { term } = genesis.certificate
       const text = genesisText(genesis.genesis)

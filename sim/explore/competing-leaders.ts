@@ -16,7 +16,11 @@ import { replicationModel } from './replication.ts'
 export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
   const { founding, disks } = founded(keys, keys.length, { servers: 3, promote: 'any' })
   const { cluster } = founding
-  const beginning = { name: 'a plan of four voters, and two leaders that each add one', cluster, letters: [] }
+  const beginning = {
+    name: 'a plan of four voters, and two leaders that each add one',
+    cluster,
+    messages: [],
+  }
   const begun = (from: typeof disks, voters: number): Model =>
     replicationModel({ ...beginning, bounds: NO_CRASH, disks: from, wanted: upTo(voters) })
   const [first] = disks[0]?.certified?.plan.voters ?? []
@@ -53,6 +57,6 @@ export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
         : move,
     ),
     // This model checks only for conflicting plans, and not which majority signed them.
-    faultOfProof: () => null,
+    checkProof: () => null,
   }
 }

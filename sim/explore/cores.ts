@@ -33,7 +33,7 @@ export interface CoreAnswer {
 
 export interface Cores {
   readonly keys: readonly Keys[]
-  readonly letters: readonly SentMessage[]
+  readonly messages: readonly SentMessage[]
   readonly locals: readonly Local[]
   readonly first: readonly Local[]
   readonly firstLetters: readonly number[]
@@ -65,7 +65,7 @@ export const settingsOf = ({ expect, cluster }: Pick<Model, 'expect' | 'cluster'
 })
 
 /** Creates deterministic keys, so that one model can start from the states of another. */
-export async function castOf(count: number): Promise<Keys[]> {
+export async function keysOf(count: number): Promise<Keys[]> {
   const keymaker = symbolicKeymaker()
   const keys: Keys[] = []
   for (let i = 0; i < count; i++) {
@@ -120,7 +120,7 @@ export function recordIn(state: NodeState): SignedRecord {
 export function createCores(model: Model, keys: readonly Keys[]): Cores {
   const settings = settingsOf(model)
   const locals: Local[] = []
-  const letters: SentMessage[] = []
+  const messages: SentMessage[] = []
   const messageClaims: (readonly number[])[] = []
   const known = new Map<string, number>()
   const knownMessages = new Map<string, number>()
@@ -151,7 +151,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     const text = `${envelope.from} ${envelope.to} ${textOf(envelope.message)}`
     let number = knownMessages.get(text)
     if (number === undefined) {
-      number = letters.push(envelope) - 1
+      number = messages.push(envelope) - 1
       messageClaims.push(numbered(model.said(envelope)))
       knownMessages.set(text, number)
     }
@@ -284,10 +284,10 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
   const begun = Array.from({ length: model.machines }, (_, i) => boot(i, model.disks[i] ?? null))
   return {
     keys,
-    letters,
+    messages,
     locals,
     first: begun.map(({ next }) => next),
-    firstLetters: [...new Set([...begun.flatMap(({ said }) => said), ...model.letters.map(mail)])].sort(
+    firstLetters: [...new Set([...begun.flatMap(({ said }) => said), ...model.messages.map(mail)])].sort(
       (a, b) => a - b,
     ),
     asked: () => asked,
@@ -299,7 +299,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     }),
     hears: (local, envelope) =>
       remembered(local, envelope, () => {
-        const { sender, message } = letters[envelope] ?? { sender: keysAt(0).id, message: null }
+        const { sender, message } = messages[envelope] ?? { sender: keysAt(0).id, message: null }
         return message === null ? null : ask(local, () => ({ kind: 'message', from: sender, message }))
       }),
     moves: (local, move) =>

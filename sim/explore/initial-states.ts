@@ -27,7 +27,7 @@ export function disksAfter(
     sent.push(...moved.said)
     for (; heard < sent.length; heard++) {
       const envelope = sent[heard] ?? -1
-      const to = cores.letters[envelope]?.to ?? -1
+      const to = cores.messages[envelope]?.to ?? -1
       const isDeaf = only !== null && move === moves.at(-1) && to !== only
       const answer = isDeaf || now[to] === undefined ? null : cores.hears(now[to], envelope)
       if (answer === null) continue
@@ -51,10 +51,10 @@ export function planModel(keys: readonly Keys[], bounds: ModelBounds): Model {
   const { founding, disks } = founded(keys, machines, {})
   const era = disks[0]?.certified?.plan.era
   const outsider = keys[machines]
-  if (era === undefined || outsider === undefined) throw new Error('nothing was founded')
+  if (era === undefined || outsider === undefined) throw new Error('no cluster formed')
   const { state } = startCore(outsider, machines, settingsOf(founding), null)
   const record = recordIn(state)
-  const letters = keys.slice(0, machines).map(
+  const messages = keys.slice(0, machines).map(
     ({ id }, to): SentMessage => ({
       from: machines,
       sender: outsider.id,
@@ -65,7 +65,7 @@ export function planModel(keys: readonly Keys[], bounds: ModelBounds): Model {
   )
   const { cluster } = founding
   const name = `a plan of ${machines} voters`
-  return replicationModel({ name, bounds, cluster, disks, letters, wanted: () => [] })
+  return replicationModel({ name, bounds, cluster, disks, messages, wanted: () => [] })
 }
 
 /** Three voters, one of which should be removed. */
@@ -75,7 +75,7 @@ export function leavingModel(keys: readonly Keys[], bounds: ModelBounds): Model 
   const { cluster } = founding
   const goes = keys[2]?.id
   if (goes === undefined) throw new Error('nobody goes')
-  const beginning = { name: 'a plan of three voters, one of which goes', cluster, letters: [] }
+  const beginning = { name: 'a plan of three voters, one of which goes', cluster, messages: [] }
   const begun = replicationModel({
     ...beginning,
     bounds: NO_CRASH,
@@ -101,7 +101,7 @@ export const upTo =
 export function growingModel(keys: readonly Keys[], voters: 1 | 2, bounds: ModelBounds): Model {
   const { founding, disks } = founded(keys, keys.length, { servers: 1, promote: 'any' })
   const name = `a plan of ${voters === 1 ? 'one voter' : 'two voters'}, and another one comes`
-  const beginning = { name, cluster: founding.cluster, letters: [] }
+  const beginning = { name, cluster: founding.cluster, messages: [] }
   const grown = (): Durable[] => {
     const model = replicationModel({ ...beginning, bounds: NO_CRASH, disks, wanted: upTo(2) })
     const [only] = disks[0]?.certified?.plan.voters ?? []

@@ -59,7 +59,7 @@ export interface Model {
   readonly moves: readonly Transition[]
   readonly disks: readonly (Durable | null)[]
   /** Messages from a node outside the model, which are in flight at the start. */
-  readonly letters: readonly SentMessage[]
+  readonly messages: readonly SentMessage[]
   /** Returns the messages that peers may receive once a machine has a new certified plan. */
   shares(before: Durable, after: Durable): readonly Message[]
   settle(state: NodeState): void
@@ -77,7 +77,7 @@ export interface Model {
     said: readonly { readonly receiver: NodeId; readonly message: Message }[],
   ): Broken | null
   /** Checks a machine's new certificate or leadership against all disks. */
-  faultOfProof(durable: Durable, id: NodeId, disks: ReadonlyMap<NodeId, Durable>): Broken | null
+  checkProof(durable: Durable, id: NodeId, disks: ReadonlyMap<NodeId, Durable>): Broken | null
   /** Whether the step produced a certificate or a leader that must be checked. */
   proves(before: Durable, after: Durable, said: readonly Message[]): boolean
 }

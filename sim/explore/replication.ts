@@ -40,12 +40,12 @@ export interface Beginning {
   readonly bounds: ModelBounds
   readonly cluster: Model['cluster']
   readonly disks: readonly Durable[]
-  readonly letters: readonly SentMessage[]
+  readonly messages: readonly SentMessage[]
   /** Returns at most two changes that a leader may propose. */
   readonly wanted: (plan: Plan) => readonly Cause['what'][]
 }
 
-export function replicationModel({ name, bounds, cluster, disks, letters, wanted }: Beginning): Model {
+export function replicationModel({ name, bounds, cluster, disks, messages, wanted }: Beginning): Model {
   const machines = disks.length
   /** The terms in the initial state do not count towards the bound. */
   const highest = bounds.terms + Math.max(...disks.map(({ voting }) => voting.term))
@@ -102,7 +102,7 @@ export function replicationModel({ name, bounds, cluster, disks, letters, wanted
       },
     ],
     disks,
-    letters,
+    messages,
     shares: (before, { certified }) =>
       certified === null || certified === before.certified ? [] : [{ kind: 'plan.share', certified }],
     settle: (state) => {
@@ -194,7 +194,7 @@ export function replicationModel({ name, bounds, cluster, disks, letters, wanted
     proves: (before, after, said) =>
       said.some(({ kind }) => kind === 'offer') ||
       (after.certified !== before.certified && said.some(({ kind }) => kind === 'certify')),
-    faultOfProof: ({ certified, voting, genesis }, id, all) => {
+    checkProof: ({ certified, voting, genesis }, id, all) => {
       if (certified === null || genesis === null) return null
       const former = [genesis.genesis.voters, ...certified.chain.map(({ voters }) => voters)]
       const isMajority = (

@@ -26,14 +26,14 @@ export interface SearchResult {
   readonly perCrash: readonly number[]
   readonly localStates: number
   readonly steps: number
-  readonly letters: number
+  readonly messages: number
   readonly seconds: number
   readonly exhausted: boolean
   readonly found: Counterexample | null
 }
 
 interface Mail {
-  readonly letters: readonly number[]
+  readonly messages: readonly number[]
   readonly to: readonly (readonly number[])[]
   /** For each machine, the messages that it sent or may receive. */
   readonly near: readonly (readonly number[])[]
@@ -55,21 +55,21 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
 
   const mails: Mail[] = []
   const knownMails = new Map<string, number>()
-  const mailOf = (letters: readonly number[]): number => {
-    const text = letters.join()
+  const mailOf = (messages: readonly number[]): number => {
+    const text = messages.join()
     const number = knownMails.get(text)
     if (number !== undefined) return number
     const to: number[][] = Array.from({ length: machines }, () => [])
     const near: number[][] = to.map(() => [])
-    for (const number of letters) {
-      const envelope = cores.letters[number]
+    for (const number of messages) {
+      const envelope = cores.messages[number]
       if (envelope === undefined) continue
       to[envelope.to]?.push(number)
       near[envelope.to]?.push(number)
       near[envelope.from]?.push(number)
     }
-    const claims = letters.flatMap((envelope) => cores.claimsOf(envelope))
-    mails.push({ letters, to, near, claims })
+    const claims = messages.flatMap((envelope) => cores.claimsOf(envelope))
+    mails.push({ messages, to, near, claims })
     knownMails.set(text, mails.length - 1)
     return mails.length - 1
   }
@@ -83,14 +83,14 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     const mail = mails[number]
     if (mail === undefined) return number
     const gone = mail.near[machine]?.filter((envelope) => isOver(row, envelope)) ?? []
-    const come = said.filter((envelope) => !mail.letters.includes(envelope) && !isOver(row, envelope))
+    const come = said.filter((envelope) => !mail.messages.includes(envelope) && !isOver(row, envelope))
     if (gone.length === 0 && come.length === 0) return number
     const left =
-      gone.length === 0 ? mail.letters : mail.letters.filter((envelope) => !gone.includes(envelope))
+      gone.length === 0 ? mail.messages : mail.messages.filter((envelope) => !gone.includes(envelope))
     return mailOf([...left, ...come].sort((a, b) => a - b))
   }
   const isOver = (row: Int32Array, number: number): boolean => {
-    const envelope = cores.letters[number]
+    const envelope = cores.messages[number]
     if (envelope === undefined) return false
     const receiver = cores.locals[row[envelope.to] ?? -1]
     // A sender outside the model has no state, and the check does not need it.
@@ -104,7 +104,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     const answer = cores.hears(receiver, number)
     if (answer === null) return true
     if (answer.next === receiver && answer.said.every((envelope) => isOver(row, envelope))) return true
-    doubt ??= `a letter that was taken for over is not: ${cores.letters[number]?.message.kind}`
+    doubt ??= `a discarded message still has an effect: ${cores.messages[number]?.message.kind}`
     return false
   }
 
@@ -165,9 +165,9 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
       const answer = local?.answers.get(code) ?? null
       path.unshift({
         machine,
-        heard: code >= 0 ? (cores.letters[code] ?? null) : null,
+        heard: code >= 0 ? (cores.messages[code] ?? null) : null,
         move: code >= 0 ? '' : (cores.moveNames[-1 - code] ?? ''),
-        said: (answer?.said ?? []).flatMap((envelope) => cores.letters[envelope] ?? []),
+        said: (answer?.said ?? []).flatMap((envelope) => cores.messages[envelope] ?? []),
       })
     }
     return path
@@ -215,7 +215,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
       const local = cores.locals[row[i] ?? 0]
       if (local !== undefined) disks.set(local.state.id, local.disk)
     }
-    return model.faultOfProof(next.disk, id, disks)
+    return model.checkProof(next.disk, id, disks)
   }
 
   const row = new Int32Array(width)
@@ -273,7 +273,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     perCrash,
     localStates: cores.locals.length,
     steps: cores.asked(),
-    letters: cores.letters.length,
+    messages: cores.messages.length,
     seconds: (performance.now() - started) / 1000,
     exhausted: found === null && at === count,
     found,

@@ -10,12 +10,12 @@ export interface BootstrapPowerCut {
 const POLL_MS = 5
 
 export const bootstrapPowerCut: FaultType<BootstrapPowerCut> = {
-  strike: ({ world, calmAt, later, strike }, fault) => {
+  inject: ({ world, calmAt, later, inject }, fault) => {
     if (world.now >= calmAt) return
     if (world.machines.every(({ disk }) => disk.durable?.genesis == null))
-      return later(POLL_MS, () => strike(fault))
+      return later(POLL_MS, () => inject(fault))
     world.counters.add('power cuts during bootstrap')
     const offMs = world.machines.map(({ index }) => (index === fault.machine ? fault.offMs : 1_000))
-    strike({ ...fault, kind: 'power-cut', offMs })
+    inject({ ...fault, kind: 'power-cut', offMs })
   },
 }

@@ -8,6 +8,6 @@ export interface Break {
 
 export const breakLink: FaultType<Break> = {
   draw: ({ other }) => ({ kind: 'break', other: other() }),
-  strike: ({ world }, { machine, other }) => world.network.breakLink(machine, other),
+  inject: ({ world }, { machine, other }) => world.network.breakLink(machine, other),
   renumber: withOther,
 }

@@ -12,7 +12,7 @@ export const clockJump: FaultType<ClockJump> = {
     kind: 'clock-jump',
     byMs: random.pick([3_600_000, -3_600_000, 86_400_000, -1_000]),
   }),
-  strike: ({ world, machine }, { byMs }) => {
+  inject: ({ world, machine }, { byMs }) => {
     world.counters.add('clock jumps')
     machine.jump(byMs)
   },

@@ -17,7 +17,7 @@ export const clone: FaultType<Clone> = {
     fingerprint: random.perMille(500),
     offMs: ms(),
   }),
-  strike: ({ world, machine, later, told }, { of, fingerprint, offMs }) => {
+  inject: ({ world, machine, later, told }, { of, fingerprint, offMs }) => {
     const original = world.machines[of]
     // Skip a dead machine, which would only hide the original from lookups by ID.
     if (original === undefined || original.keys === machine.keys || machine.isDead) return

@@ -22,6 +22,6 @@ export const COMMAND_VERBS = [
 
 export const command: FaultType<Ordering> = {
   counters: ['commands obeyed', 'commands refused'],
-  strike: ({ world }, fault) => world.operator.give(fault),
+  inject: ({ world }, fault) => world.operator.give(fault),
   renumber: withOther,
 }

@@ -11,7 +11,7 @@ export interface Configure {
 
 export const configure: FaultType<Configure> = {
   counters: ['rollouts done', 'rollouts halted'],
-  strike: ({ world }, { machine, k3s, acceptDowntime }) =>
+  inject: ({ world }, { machine, k3s, acceptDowntime }) =>
     commandOnServer(world, machine, ({ settings }) =>
       settings.k3s === null
         ? null

@@ -32,7 +32,7 @@ export const crash: FaultType<Crash> = {
     skip: random.pick([0, 0, 1, 2, 5]),
     offMs: ms(),
   }),
-  strike: ({ machine, later }, { point, power, skip, offMs }) => {
+  inject: ({ machine, later }, { point, power, skip, offMs }) => {
     const comeBack = (): void => later(offMs, () => machine.boot())
     if (machine.state === null) return
     if (point === null) {

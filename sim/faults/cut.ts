@@ -19,7 +19,7 @@ export const cut: FaultType<Cut> = {
     oneWay: random.perMille(300),
     ms: ms(),
   }),
-  strike: ({ world, later }, { machine, with: together, oneWay, ms }) => {
+  inject: ({ world, later }, { machine, with: together, oneWay, ms }) => {
     const side = [machine, ...together]
     const others = world.machines.map(({ index }) => index).filter((i) => !side.includes(i))
     world.counters.add(oneWay ? 'one-way cuts' : 'cuts')

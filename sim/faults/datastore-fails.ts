@@ -9,7 +9,7 @@ export interface DatastoreFails {
 export const datastoreFails: FaultType<DatastoreFails> = {
   counters: ['datastores that do not start'],
   draw: ({ ms }) => ({ kind: 'datastore-fails', ms: ms() }),
-  strike: ({ world, machine, later }, { ms }) => {
+  inject: ({ world, machine, later }, { ms }) => {
     world.counters.add('datastores that do not start')
     machine.datastore.fail(true)
     later(ms, () => machine.datastore.fail(false))

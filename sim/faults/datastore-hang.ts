@@ -8,7 +8,7 @@ export interface DatastoreHang {
 
 export const datastoreHang: FaultType<DatastoreHang> = {
   draw: ({ ms }) => ({ kind: 'datastore-hang', ms: ms() }),
-  strike: ({ machine, later }, { ms }) => {
+  inject: ({ machine, later }, { ms }) => {
     machine.datastore.hang(true)
     later(ms, () => machine.datastore.hang(false))
   },

@@ -9,7 +9,7 @@ export interface DatastoreLoss {
 export const datastoreLoss: FaultType<DatastoreLoss> = {
   counters: ['lost datastores'],
   draw: ({ ms }) => ({ kind: 'datastore-loss', offMs: ms() }),
-  strike: ({ world, machine, later, told }, { offMs }) => {
+  inject: ({ world, machine, later, told }, { offMs }) => {
     machine.crash(true)
     if (machine.datastore.data !== null) world.counters.add('lost datastores')
     machine.datastore.restore(null)

@@ -9,7 +9,7 @@ export interface DatastoreMute {
 export const datastoreMute: FaultType<DatastoreMute> = {
   counters: ['mutes'],
   draw: ({ ms }) => ({ kind: 'datastore-mute', ms: ms() }),
-  strike: ({ world, machine, later }, { ms }) => {
+  inject: ({ world, machine, later }, { ms }) => {
     world.counters.add('mutes')
     machine.datastore.mute(true)
     later(ms, () => machine.datastore.mute(false))

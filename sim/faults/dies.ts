@@ -7,7 +7,7 @@ export interface Dies {
 
 export const dies: FaultType<Dies> = {
   counters: ['deaths'],
-  strike: ({ world, machine, told }) => {
+  inject: ({ world, machine, told }) => {
     if (machine.state === null) return
     told('dies')
     world.counters.add('deaths')

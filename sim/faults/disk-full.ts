@@ -8,7 +8,7 @@ export interface DiskFull {
 
 export const diskFull: FaultType<DiskFull> = {
   draw: ({ ms }) => ({ kind: 'disk-full', ms: ms() }),
-  strike: ({ machine, later, told }, { ms }) => {
+  inject: ({ machine, later, told }, { ms }) => {
     machine.disk.full = true
     told(`has a full disk for ${ms} ms`)
     later(ms, () => {

@@ -6,12 +6,12 @@ import type { Machine } from '../machine/machine.ts'
 import type { Fault } from './list.ts'
 
 /** When and where a fault occurs: a time in milliseconds, and a machine's index in the schedule. */
-export interface Aim {
+export interface Target {
   readonly at: number
   readonly machine: number
 }
 
-export interface Dice {
+export interface DrawContext {
   readonly random: Random
   readonly count: number
   readonly at: number
@@ -22,7 +22,7 @@ export interface Dice {
   ms(most?: number): number
 }
 
-export interface FaultScene {
+export interface FaultContext {
   readonly world: World
   readonly machine: Machine
   readonly calmAt: number
@@ -30,7 +30,7 @@ export interface FaultScene {
   later(ms: number, run: () => void): void
   /** Adds a line to the trace. */
   told(text: string): void
-  strike(fault: Fault): void
+  inject(fault: Fault): void
 }
 
 export interface FaultType<F extends { readonly kind: string }> {
@@ -41,14 +41,14 @@ export interface FaultType<F extends { readonly kind: string }> {
   /** The counters that this fault must increase during a campaign. */
   readonly counters?: readonly string[]
   /** Generates a random instance. Without this function, only scenarios inject the fault. */
-  draw?(dice: Dice): F
-  strike(scene: FaultScene, fault: F & Aim): void
+  draw?(roll: DrawContext): F
+  inject(context: FaultContext, fault: F & Target): void
   /** Adapts the fault when shrinking removes a machine. Returns null if the fault no longer applies. */
   renumber?(
-    fault: F & Aim,
+    fault: F & Target,
     at: (machine: number) => number,
     gone: (machine: number) => boolean,
-  ): (F & Aim) | null
+  ): (F & Target) | null
 }
 
 export const withOther = <F extends { readonly other: number }>(

@@ -7,7 +7,7 @@ export interface Forget {
 }
 
 export const forget: FaultType<Forget> = {
-  strike: ({ machine, later, told }, { offMs }) => {
+  inject: ({ machine, later, told }, { offMs }) => {
     told('loses everything but the data of its datastore')
     machine.crash(true)
     machine.forget()

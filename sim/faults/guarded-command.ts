@@ -12,6 +12,6 @@ export interface GuardedCommand {
 }
 
 export const errand: FaultType<GuardedCommand> = {
-  counters: ['errands begun', 'errands given up'],
-  strike: ({ machine, calmAt }, fault) => machine.errand?.run(fault, calmAt),
+  counters: ['guarded commands begun', 'guarded commands abandoned'],
+  inject: ({ machine, calmAt }, fault) => machine.errand?.run(fault, calmAt),
 }

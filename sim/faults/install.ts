@@ -9,7 +9,7 @@ export interface Install {
 }
 
 export const install: FaultType<Install> = {
-  strike: ({ world, machine, told }, { release }) => {
+  inject: ({ world, machine, told }, { release }) => {
     const core = coreOf(release === 'needed' ? 'present' : release)
     const isTooOld = world.oracles.levels.isRaised() && machine.core.level < PRESENT.level
     if (core === machine.core || (release === 'needed' && !isTooOld)) return

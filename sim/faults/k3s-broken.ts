@@ -1,15 +1,15 @@
 /** On this machine, k3s does not come up after it is started or changed. */
 import type { FaultType } from './fault.ts'
 
-export interface K3sSpoilt {
+export interface K3sBroken {
   readonly kind: 'k3s-spoilt'
   readonly ms: number
 }
 
-export const k3sSpoilt: FaultType<K3sSpoilt> = {
-  strike: ({ machine, later, told }, { ms }) => {
+export const k3sBroken: FaultType<K3sBroken> = {
+  inject: ({ machine, later, told }, { ms }) => {
     told('has a k3s that does not come up')
-    machine.datastore.spoil(true)
-    later(ms, () => machine.datastore.spoil(false))
+    machine.datastore.setBroken(true)
+    later(ms, () => machine.datastore.setBroken(false))
   },
 }

@@ -14,11 +14,11 @@ import { datastoreLoss } from './datastore-loss.ts'
 import { datastoreMute } from './datastore-mute.ts'
 import { dies } from './dies.ts'
 import { diskFull } from './disk-full.ts'
-import type { Aim, FaultScene, FaultType } from './fault.ts'
+import type { FaultContext, FaultType, Target } from './fault.ts'
 import { forget } from './forget.ts'
 import { errand } from './guarded-command.ts'
 import { install } from './install.ts'
-import { k3sSpoilt } from './k3s-broken.ts'
+import { k3sBroken } from './k3s-broken.ts'
 import { manifest } from './manifest.ts'
 import { meshDown } from './mesh-down.ts'
 import { meshFails } from './mesh-fails.ts'
@@ -71,7 +71,7 @@ const KINDS = {
   dies,
   errand,
   forget,
-  'k3s-spoilt': k3sSpoilt,
+  'k3s-spoilt': k3sBroken,
   recover,
   rotate,
   ruin,
@@ -89,22 +89,22 @@ const KINDS = {
 
 type Kinds = typeof KINDS
 type What = { [Name in keyof Kinds]: Kinds[Name] extends FaultType<infer F> ? F : never }[keyof Kinds]
-export type Fault = Aim & What
+export type Fault = Target & What
 
 export const FAULTS: { readonly [Kind in What['kind']]: FaultType<Extract<What, { kind: Kind }>> } = KINDS
 
 export const kindOf = ({ kind }: What): FaultType<What> => FAULTS[kind]
 
-export function strike(world: World, fault: Fault, calmAt: number): void {
+export function inject(world: World, fault: Fault, calmAt: number): void {
   const machine = world.machines[fault.machine]
   if (machine === undefined) return
-  const scene: FaultScene = {
+  const context: FaultContext = {
     world,
     machine,
     calmAt,
     later: (ms, run) => world.at(Math.min(world.now + ms, calmAt), run),
     told: (text) => world.trace?.machine(machine, text),
-    strike: (other) => strike(world, other, calmAt),
+    inject: (other) => inject(world, other, calmAt),
   }
-  kindOf(fault).strike(scene, fault)
+  kindOf(fault).inject(context, fault)
 }

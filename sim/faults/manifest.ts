@@ -9,7 +9,7 @@ export interface NewManifest {
 
 export const manifest: FaultType<NewManifest> = {
   counters: ['manifests replaced'],
-  strike: ({ world }, { machine, version }) =>
+  inject: ({ world }, { machine, version }) =>
     commandOnServer(world, machine, () => ({
       verb: 'manifest',
       name: 'shop',

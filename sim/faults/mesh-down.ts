@@ -8,7 +8,7 @@ export interface MeshDown {
 
 export const meshDown: FaultType<MeshDown> = {
   draw: ({ ms }) => ({ kind: 'mesh-down', ms: ms() }),
-  strike: ({ machine, later }, { ms }) => {
+  inject: ({ machine, later }, { ms }) => {
     machine.mesh.lose(true)
     later(ms, () => machine.mesh.lose(false))
   },

@@ -9,7 +9,7 @@ export interface MeshFails {
 export const meshFails: FaultType<MeshFails> = {
   counters: ['mesh commands that fail'],
   draw: ({ ms }) => ({ kind: 'mesh-fails', ms: ms() }),
-  strike: ({ world, machine, later }, { ms }) => {
+  inject: ({ world, machine, later }, { ms }) => {
     world.counters.add('mesh commands that fail')
     machine.mesh.fail(true)
     later(ms, () => machine.mesh.fail(false))

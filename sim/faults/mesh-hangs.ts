@@ -9,7 +9,7 @@ export interface MeshHangs {
 export const meshHangs: FaultType<MeshHangs> = {
   counters: ['mesh commands that hang'],
   draw: ({ ms }) => ({ kind: 'mesh-hangs', ms: ms() }),
-  strike: ({ world, machine, later }, { ms }) => {
+  inject: ({ world, machine, later }, { ms }) => {
     world.counters.add('mesh commands that hang')
     machine.mesh.hang(true)
     later(ms, () => machine.mesh.hang(false))

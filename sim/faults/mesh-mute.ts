@@ -9,7 +9,7 @@ export interface MeshMute {
 export const meshMute: FaultType<MeshMute> = {
   counters: ['mutes'],
   draw: ({ ms }) => ({ kind: 'mesh-mute', ms: ms() }),
-  strike: ({ world, machine, later }, { ms }) => {
+  inject: ({ world, machine, later }, { ms }) => {
     world.counters.add('mutes')
     machine.mesh.mute(true)
     later(ms, () => machine.mesh.mute(false))

@@ -8,7 +8,7 @@ export interface Move {
 export const move: FaultType<Move> = {
   counters: ['moves'],
   draw: () => ({ kind: 'move' }),
-  strike: ({ world, machine, told }) => {
+  inject: ({ world, machine, told }) => {
     world.counters.add('moves')
     machine.move()
     told(`is found at ${machine.lanAddress} now`)

@@ -9,7 +9,7 @@ export interface Pause {
 export const pause: FaultType<Pause> = {
   counters: ['pauses'],
   draw: ({ ms }) => ({ kind: 'pause', ms: ms() }),
-  strike: ({ world, machine, later, told }, { ms }) => {
+  inject: ({ world, machine, later, told }, { ms }) => {
     world.counters.add('pauses')
     told(`freezes for ${ms} ms`)
     machine.pause()

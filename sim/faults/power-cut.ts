@@ -10,7 +10,7 @@ export const powerCut: FaultType<PowerCut> = {
   isEverywhere: true,
   counters: ['power cuts'],
   draw: ({ count, ms }) => ({ kind: 'power-cut', offMs: Array.from({ length: count }, () => ms(30_000)) }),
-  strike: ({ world, later }, { offMs }) => {
+  inject: ({ world, later }, { offMs }) => {
     world.trace?.note(world.now, 'power is cut everywhere')
     world.counters.add('power cuts')
     for (const machine of world.machines) {

@@ -1,7 +1,7 @@
 /** A majority of the servers is lost permanently, and an operator recovers the cluster. */
 import type { FaultType } from './fault.ts'
 
-export interface Ruin {
+export interface QuorumLoss {
   readonly kind: 'ruin'
   /** The number of surviving servers, which is reduced if it would still be a majority. */
   readonly left: number
@@ -9,9 +9,9 @@ export interface Ruin {
   readonly signed: boolean
 }
 
-export const ruin: FaultType<Ruin> = {
+export const ruin: FaultType<QuorumLoss> = {
   isEverywhere: true,
-  strike: ({ world }, { left: wanted, afterMs, signed }) => {
+  inject: ({ world }, { left: wanted, afterMs, signed }) => {
     const voters = world.oracles.plans.newest()?.plan.voters ?? []
     const there = world.machines.filter(({ keys, isDead }) => voters.includes(keys.id) && !isDead)
     const left = Math.min(wanted, Math.floor(voters.length / 2))

@@ -4,7 +4,7 @@ import type { FaultType } from './fault.ts'
 import { commandOnServer } from './operator-command.ts'
 
 export const raise: FaultType<{ readonly kind: 'raise' }> = {
-  strike: ({ world: { machines, operator } }, { machine }) =>
+  inject: ({ world: { machines, operator } }, { machine }) =>
     commandOnServer(
       { machines: machines.filter(({ core }) => core.level >= LEVEL), operator },
       machine,

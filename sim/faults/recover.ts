@@ -8,5 +8,5 @@ export interface Recover {
 }
 
 export const recover: FaultType<Recover> = {
-  strike: ({ world, machine }, { signed }) => world.operator.recover(machine, signed),
+  inject: ({ world, machine }, { signed }) => world.operator.recover(machine, signed),
 }

@@ -9,6 +9,6 @@ export interface Rotate {
 
 export const rotate: FaultType<Rotate> = {
   counters: ['k3s tokens rotated'],
-  strike: ({ world }, { machine, acceptDowntime }) =>
+  inject: ({ world }, { machine, acceptDowntime }) =>
     commandOnServer(world, machine, () => ({ verb: 'rotate', acceptDowntime })),
 }

@@ -12,7 +12,7 @@ export interface RunAll {
 
 export const runAll: FaultType<RunAll> = {
   counters: ['ordered commands begun', 'commands on all machines', 'commands on all machines halted'],
-  strike: ({ world }, { machine, how, ms, end, acceptDowntime }) =>
+  inject: ({ world }, { machine, how, ms, end, acceptDowntime }) =>
     commandOnServer(world, machine, () => ({
       verb: 'run-all',
       words: [how, String(ms), end],
@@ -29,6 +29,6 @@ export interface SteerAll {
 }
 
 export const steerAll: FaultType<SteerAll> = {
-  strike: ({ world }, { machine, to }) =>
+  inject: ({ world }, { machine, to }) =>
     commandOnServer(world, machine, ({ errand }) => (errand === undefined ? null : { verb: 'rollout', to })),
 }

@@ -16,7 +16,7 @@ export const sever: FaultType<Sever> = {
     oneWay: random.perMille(300),
     ms: ms(),
   }),
-  strike: ({ world, later }, { machine, other, oneWay, ms }) => {
+  inject: ({ world, later }, { machine, other, oneWay, ms }) => {
     if (other === machine || world.machines[other] === undefined) return
     world.counters.add('severed pairs')
     later(ms, world.network.cut([machine], [other], oneWay))

@@ -13,7 +13,7 @@ export interface Shutdown {
 
 export const shutdown: FaultType<Shutdown> = {
   counters: ['machines powered off', 'shutdowns of thieves', 'shutdowns over'],
-  strike: ({ world, machine, calmAt, told }, { timeoutMs, offMs }) => {
+  inject: ({ world, machine, calmAt, told }, { timeoutMs, offMs }) => {
     if (machine.state === null || machine.paused) return
     told(`is told to shut the cluster down within ${timeoutMs} ms`)
     // A machine that was frozen until the fault-free phase powers off then, and restarts immediately.

@@ -10,7 +10,7 @@ export interface Slow {
 export const slow: FaultType<Slow> = {
   counters: ['slow machines'],
   draw: ({ random, ms }) => ({ kind: 'slow', byMs: random.pick([50, 300, 1_500, 4_000]), ms: ms() }),
-  strike: ({ world, later }, { machine, byMs, ms }) => {
+  inject: ({ world, later }, { machine, byMs, ms }) => {
     world.counters.add('slow machines')
     world.network.slow(machine, byMs)
     later(ms, () => world.network.slow(machine, 0))

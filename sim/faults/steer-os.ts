@@ -11,7 +11,7 @@ export interface SteerOs {
 
 export const steerOs: FaultType<SteerOs> = {
   counters: ['systems back to what ran before'],
-  strike: ({ world }, { machine, to, restoreSnapshot }) =>
+  inject: ({ world }, { machine, to, restoreSnapshot }) =>
     commandOnServer(world, machine, () =>
       to === 'limit'
         ? { verb: 'rollout', to, kind: 'os', limits: { maxUnavailable: 3, acceptDowntime: true } }

@@ -8,7 +8,7 @@ export interface Steer {
 }
 
 export const steer: FaultType<Steer> = {
-  strike: ({ world }, { machine, to }) =>
+  inject: ({ world }, { machine, to }) =>
     commandOnServer(world, machine, ({ settings }) =>
       settings.k3s === null ? null : { verb: 'rollout', to },
     ),

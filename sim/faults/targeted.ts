@@ -6,11 +6,11 @@ import type { Crash } from './crash.ts'
 import type { Cut } from './cut.ts'
 import type { DatastoreFails } from './datastore-fails.ts'
 import type { DatastoreHang } from './datastore-hang.ts'
-import type { Aim, FaultScene, FaultType } from './fault.ts'
+import type { FaultContext, FaultType, Target } from './fault.ts'
 import type { Pause } from './pause.ts'
 import type { Sever } from './sever.ts'
 
-export interface Hunt {
+export interface TargetedFault {
   readonly kind: 'hunt'
   readonly ms: number
   readonly everyMs: number
@@ -27,10 +27,10 @@ export interface Hunt {
   readonly once?: boolean
 }
 
-export const hunt: FaultType<Hunt> = {
+export const hunt: FaultType<TargetedFault> = {
   weight: 2,
   isEverywhere: true,
-  counters: ['leaders hunted'],
+  counters: ['leaders targeted'],
   draw: ({ random, ms }) => ({
     kind: 'hunt',
     everyMs: random.pick([20, 200, 1_500, 4_000, 9_000]),
@@ -39,32 +39,37 @@ export const hunt: FaultType<Hunt> = {
     ms: ms(),
     perMille: 400,
   }),
-  strike: (scene, fault) => {
-    const random = randomFrom(scene.world.seed, `hunt ${fault.at} ${fault.machine}`)
-    look(scene, fault, random, new Set())
+  inject: (context, fault) => {
+    const random = randomFrom(context.world.seed, `hunt ${fault.at} ${fault.machine}`)
+    look(context, fault, random, new Set())
   },
 }
 
-function look(scene: FaultScene, fault: Hunt & Aim, random: Random, known: Set<number>): void {
-  const { world, calmAt } = scene
+function look(
+  context: FaultContext,
+  fault: TargetedFault & Target,
+  random: Random,
+  known: Set<number>,
+): void {
+  const { world, calmAt } = context
   const until = Math.min(fault.at + fault.ms, calmAt)
   if (world.now >= until) return
-  world.at(Math.min(until, world.now + fault.everyMs), () => look(scene, fault, random, known))
+  world.at(Math.min(until, world.now + fault.everyMs), () => look(context, fault, random, known))
   const hunted = world.machines.filter((machine) => isPrey(machine, fault))
   const fresh = fault.once === true ? hunted.filter(({ index }) => !known.has(index)) : hunted
   known.clear()
   for (const { index } of hunted) known.add(index)
   const prey = fresh.find(() => random.perMille(fault.perMille))
   if (prey === undefined) return
-  world.counters.add('leaders hunted')
-  scene.strike({
+  world.counters.add('leaders targeted')
+  context.inject({
     at: fault.at,
     machine: prey.index,
     ...blow(fault, prey.index, world.machines.length, random),
   })
 }
 
-function isPrey({ state, paused, keys, os }: Machine, { holder, beside, trial }: Hunt): boolean {
+function isPrey({ state, paused, keys, os }: Machine, { holder, beside, trial }: TargetedFault): boolean {
   if (state === null || paused) return false
   const plan = state.durable.certified?.plan
   if (beside === true) {
@@ -77,7 +82,7 @@ function isPrey({ state, paused, keys, os }: Machine, { holder, beside, trial }:
     : state.replication.leadership !== null || state.founding.candidacy !== null
 }
 
-function blow({ how, offMs }: Hunt, index: number, count: number, random: Random): Blow {
+function blow({ how, offMs }: TargetedFault, index: number, count: number, random: Random): Blow {
   switch (how) {
     case 'crash': {
       const point = random.pick(['in-write', 'after-write', 'after-write', 'between-effects', null] as const)

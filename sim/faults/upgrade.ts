@@ -14,7 +14,7 @@ export const upgrade: FaultType<Upgrade> = {
     ...['systems rebooted', 'systems confirmed', 'systems fallen back'],
     ...['machines that their image cuts off', 'servers that go back unasked'],
   ],
-  strike: ({ world }, { machine, image, policy }) => {
+  inject: ({ world }, { machine, image, policy }) => {
     const images = [{ digest: image, arch: null, size: null, source: image, signature: null }]
     commandOnServer(world, machine, () => ({ verb: 'upgrade', target: { version: image, images }, policy }))
   },

@@ -9,7 +9,7 @@ export interface Wipe {
 export const wipe: FaultType<Wipe> = {
   counters: ['wipes'],
   draw: ({ ms }) => ({ kind: 'wipe', offMs: ms(30_000) }),
-  strike: ({ world, machine, later, told }, { offMs }) => {
+  inject: ({ world, machine, later, told }, { offMs }) => {
     told('loses its disk')
     machine.crash(true)
     machine.wipe()

@@ -62,7 +62,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
     one.isRunning = true
     const [how, ms = '0'] = one.order.words
     counters.add('ordered commands begun')
-    world.oracles.errandBegan(machine, one.order.attempt)
+    world.oracles.commandStarted(machine, one.order.attempt)
     world.trace?.machine(machine, `runs the command that goes round: ${one.order.words.join(' ')}`)
     if (how === 'stops') machine.datastore.hang(true)
     later(Number(ms), one, () => finish(one))

@@ -10,7 +10,7 @@ import type { DistributionFacts, DistributionOrder } from '../../src/core/plan/o
 import type { World } from '../engine/world.ts'
 import { KEEPS_FAILING, MEMBER_REMOVED, NO_DATA, NO_SNAPSHOT, STALE_MEMBER } from './datastore-problems.ts'
 import { quorumsOf } from './datastore-quorums.ts'
-import { createK3s, type K3s, type K3sCopy, k3sWord } from './k3s.ts'
+import { createK3s, type K3s, type K3sCopy, k3sSummary } from './k3s.ts'
 import type { Machine } from './machine.ts'
 import type { Part } from './parts.ts'
 import { STRANGER } from './parts.ts'
@@ -59,10 +59,10 @@ export interface DatastorePart extends Part {
   /** Whether the API server or kubelet, and this machine's Node, are ready. */
   isReady(): boolean
   readonly k3s: K3s['disk']
-  readonly isSpoilt: boolean
+  readonly isBroken: boolean
   /** Whether the machine has settings with which k3s cannot start. */
-  isMisled(): boolean
-  spoil(isSpoilt: boolean): void
+  hasBadSettings(): boolean
+  setBroken(isBroken: boolean): void
   /** Whether etcd lists this machine as a voter although it has lost its data. */
   isStale(): boolean
   isRemoved(): boolean
@@ -88,7 +88,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
   let servedAt = Number.NEGATIVE_INFINITY
   let leftoverSince: number | null = null
   let problem: HostProblem | null = null
-  let toldProblems: readonly HostProblem[] = []
+  let reportedProblems: readonly HostProblem[] = []
   const { counters } = world
   const k3s = createK3s(world, machine)
 
@@ -137,10 +137,10 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
   const report = (): void => {
     if (machine.state === null || mute) return
     const current = facts()
-    const key = `${current.dataPresent} ${current.dataBegun} ${current.dataEpoch} ${current.running} ${current.healthy} ${current.voter} ${current.leaderless} ${current.clusterId} ${current.members.map((m) => `${m.name}${m.voter}${m.healthy}`).join()} ${current.problems.map(({ code }) => code).join()} ${k3sWord(current)}`
+    const key = `${current.dataPresent} ${current.dataBegun} ${current.dataEpoch} ${current.running} ${current.healthy} ${current.voter} ${current.leaderless} ${current.clusterId} ${current.members.map((m) => `${m.name}${m.voter}${m.healthy}`).join()} ${current.problems.map(({ code }) => code).join()} ${k3sSummary(current)}`
     if (key === told) return
     told = key
-    toldProblems = current.problems
+    reportedProblems = current.problems
     machine.handle({ kind: 'distribution', facts: current })
   }
 
@@ -158,7 +158,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     answers(data.member) &&
     hasQuorum(data.store, machine)
 
-  const beneath = {
+  const control = {
     isRunning: () => data?.member != null && answers(data.member),
     stop: () => stopMember(),
     store: () => data?.store ?? null,
@@ -320,8 +320,8 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
           member.machine.keys.id === given.members.find((known) => known.name === member.name)?.id &&
           answers(member) &&
           world.network.passes(machine.index, member.machine.index) &&
-// etcd listens on the mesh, where WireGuard drops the packets of a machine that is not a peer.
-member.machine.mesh.knows(machine.index) !== STRANGER &&
+          // etcd listens on the mesh, where WireGuard drops the packets of a machine that is not a peer.
+          member.machine.mesh.knows(machine.index) !== STRANGER &&
           hasQuorum(store, member.machine) &&
           (given.clusterId === null || store.id === given.clusterId),
       )
@@ -398,7 +398,7 @@ member.machine.mesh.knows(machine.index) !== STRANGER &&
       if (polling !== thisPoll || machine.state === null) return
       if (order !== null && order.kind !== 'none' && !hangs && !machine.paused) {
         if (fails) end()
-        else if (order.kind === 'etcd' || k3s.look(order, beneath)) turn(order)
+        else if (order.kind === 'etcd' || k3s.look(order, control)) turn(order)
       }
       if (data?.store != null && serves(data.store.id)) servedAt = world.now
       report()
@@ -418,7 +418,7 @@ member.machine.mesh.knows(machine.index) !== STRANGER &&
     },
     stopped: () => {
       // The next daemon process has not received any problem reports yet.
-      toldProblems = []
+      reportedProblems = []
       stopMember()
       polling += 1
       order = null
@@ -435,8 +435,8 @@ member.machine.mesh.knows(machine.index) !== STRANGER &&
     fail: (now) => {
       fails = now
     },
-    get toldProblems() {
-      return toldProblems
+    get reportedProblems() {
+      return reportedProblems
     },
     mute: (now) => {
       mute = now
@@ -470,10 +470,10 @@ member.machine.mesh.knows(machine.index) !== STRANGER &&
     get k3s() {
       return k3s.disk
     },
-    spoil: k3s.spoil,
-    isMisled: () => order?.kind === 'k3s' && k3s.isMisled(order),
-    get isSpoilt() {
-      return k3s.isSpoilt()
+    setBroken: k3s.setBroken,
+    hasBadSettings: () => order?.kind === 'k3s' && k3s.hasBadSettings(order),
+    get isBroken() {
+      return k3s.isBroken()
     },
     serves,
   }

@@ -36,7 +36,7 @@ interface Disk {
 
 export type K3sCopy = Disk
 
-export interface Beneath {
+export interface DatastoreControl {
   isRunning(): boolean
   stop(): void
   store(): Datastore | null
@@ -44,7 +44,7 @@ export interface Beneath {
 
 export interface K3s {
   /** Reconciles k3s, and returns whether the datastore member, if any, may run now. */
-  look(order: K3sOrder, beneath: Beneath): boolean
+  look(order: K3sOrder, control: DatastoreControl): boolean
   facts(order: K3sOrder | null, base: DistributionFacts): DistributionFacts
   made(store: Datastore, order: K3sOrder): void
   continued(store: Datastore, before: Datastore): void
@@ -53,11 +53,11 @@ export interface K3s {
   copy(): K3sCopy
   restore(copy: K3sCopy): void
   /** Makes k3s fail whenever it is started or reconfigured. */
-  spoil(isSpoilt: boolean): void
+  setBroken(isBroken: boolean): void
   readonly disk: Readonly<Disk>
   isReady(): boolean
-  isSpoilt(): boolean
-  isMisled(order: K3sOrder): boolean
+  isBroken(): boolean
+  hasBadSettings(order: K3sOrder): boolean
 }
 
 const PREPARE_MS = [200, 800, 3_000, 15_000] as const
@@ -107,7 +107,7 @@ export function createK3s(world: World, machine: Machine): K3s {
   let preparing: { readonly revision: number; readonly at: number } | null = null
   let snapshotAt: number | null = null
   let outUntil = 0
-  let isSpoilt = false
+  let isBroken = false
   /** Whether the agent process, or the server apart from its datastore, is running. */
   let isUp = false
   let isReady = false
@@ -148,7 +148,7 @@ export function createK3s(world: World, machine: Machine): K3s {
     preparing = null
   }
 
-  const takeSnapshot = (name: string | null, { isRunning }: Beneath): void => {
+  const takeSnapshot = (name: string | null, { isRunning }: DatastoreControl): void => {
     if (name === null || disk.snapshot === name || !isRunning()) {
       snapshotAt = null
       return
@@ -164,10 +164,10 @@ export function createK3s(world: World, machine: Machine): K3s {
   }
 
   /** Applies new settings. k3s is down during the change and for a while afterwards. */
-  const change = (order: K3sOrder, beneath: Beneath): void => {
-    const wasRunning = order.role === 'server' ? beneath.isRunning() : isUp
+  const change = (order: K3sOrder, control: DatastoreControl): void => {
+    const wasRunning = order.role === 'server' ? control.isRunning() : isUp
     const before = { revision: disk.revision, version: disk.version }
-    beneath.stop()
+    control.stop()
     isUp = false
     startedWith = null
     if (wasRunning) {
@@ -232,10 +232,10 @@ export function createK3s(world: World, machine: Machine): K3s {
     if (isReady && !wasReady) counters.add('k3s agents ready')
   }
 
-  const lookAsServer = (order: K3sOrder, beneath: Beneath): void => {
-    const store = beneath.store()
+  const lookAsServer = (order: K3sOrder, control: DatastoreControl): void => {
+    const store = control.store()
     const api = store === null ? undefined : apis.get(store)
-    const isRunning = beneath.isRunning() && api !== undefined
+    const isRunning = control.isRunning() && api !== undefined
     if (isRunning) {
       startedWith ??= textOf(order.agentSecret)
       api.agentSecrets.set(machine.index, startedWith)
@@ -255,31 +255,31 @@ export function createK3s(world: World, machine: Machine): K3s {
     get disk() {
       return disk
     },
-    look: (order, beneath) => {
+    look: (order, control) => {
       problem = null
       // Prepare the current settings before the upcoming ones.
       const { revision, settings } = order
       if (disk.revision !== revision) prepare({ revision, settings })
       prepare(order.prepare)
       const down = (): boolean => {
-        beneath.stop()
+        control.stop()
         startedWith = null
         isUp = false
         isReady = false
         return false
       }
       if (order.action === 'stop') return down()
-      takeSnapshot(order.snapshot, beneath)
+      takeSnapshot(order.snapshot, control)
       if (disk.revision !== order.revision) {
-        if (disk.prepared.has(order.revision)) change(order, beneath)
+        if (disk.prepared.has(order.revision)) change(order, control)
         else if (disk.revision === null) return down()
       }
       if (world.now < outUntil) return down()
-      if (argsOf(order).includes('crash') || (isSpoilt && !beneath.isRunning() && !isUp)) {
+      if (argsOf(order).includes('crash') || (isBroken && !control.isRunning() && !isUp)) {
         problem = CRASHES
         return down()
       }
-      const store = order.role === 'server' ? beneath.store() : null
+      const store = order.role === 'server' ? control.store() : null
       if (order.action === 'join' && store === null) {
         const [through] = serversOf(order)
         if (through !== undefined && through.datastore.k3s.compared !== comparedOf(order)) {
@@ -294,7 +294,7 @@ export function createK3s(world: World, machine: Machine): K3s {
         return down()
       }
       if (order.role === 'agent') lookAsAgent(order)
-      else lookAsServer(order, beneath)
+      else lookAsServer(order, control)
       return order.role === 'server'
     },
     facts: (order, base) => {
@@ -336,12 +336,12 @@ export function createK3s(world: World, machine: Machine): K3s {
     restore: (copy) => {
       disk = { ...copy }
     },
-    spoil: (now) => {
-      isSpoilt = now
+    setBroken: (now) => {
+      isBroken = now
     },
     isReady: () => isReady,
-    isSpoilt: () => isSpoilt,
-    isMisled: (order) => argsOf(order).includes('crash') || isBad(order.prepare.settings),
+    isBroken: () => isBroken,
+    hasBadSettings: (order) => argsOf(order).includes('crash') || isBad(order.prepare.settings),
   }
 }
 
@@ -366,5 +366,12 @@ export function minorsBetween(from: string, to: string): number {
 }
 
 /** Serialises the fields whose changes are reported to the core. */
-export const k3sWord = ({ ready, revision, prepared, snapshot, version, nodes }: DistributionFacts): string =>
+export const k3sSummary = ({
+  ready,
+  revision,
+  prepared,
+  snapshot,
+  version,
+  nodes,
+}: DistributionFacts): string =>
   `${ready} ${revision} ${prepared} ${snapshot} ${version} ${nodes.map((node) => `${node.name}${node.ready}${node.version}`).join()}`

@@ -157,7 +157,7 @@ export function createMachine(
       },
       version: 'sim',
       fingerprint: hasFingerprint ? sha256(new TextEncoder().encode(`machine ${index} ${life}`)) : null,
-      boot: errand?.bootId() ?? null,
+      boot: guarded?.bootId() ?? null,
       downtime,
       bootstrapLevels,
       shutdown: shutdown.start(),
@@ -170,7 +170,7 @@ export function createMachine(
       distribution: datastore.factsAtStart(),
     })
     state = first.state
-    errand?.started()
+    guarded?.started()
     world.network.joined(index)
     carryOut(first.effects)
     if (state === null) return
@@ -196,7 +196,7 @@ export function createMachine(
     address.stopped(power)
     shutdown.stopped(power)
     os?.stopped(power)
-    errand?.stopped(power)
+    guarded?.stopped(power)
     world.network.left(index, power)
   }
 
@@ -352,16 +352,16 @@ export function createMachine(
         world.dht.lookup(machine, effect.era)
         return
       case 'errand-order':
-        errand?.orders.order(effect.order)
+        guarded?.orders.order(effect.order)
         return
       case 'errand':
-        errand?.watch(effect.process)
+        guarded?.watch(effect.process)
         return
       case 'answer':
         counters.add(effect.ok ? 'commands obeyed' : 'commands refused')
         answers.given(effect.request)
-        errand?.answered(effect)
-        errand?.orders.answered(effect)
+        guarded?.answered(effect)
+        guarded?.orders.answered(effect)
         return
       case 'surveyed':
         world.operator.surveyed(machine, effect.request, effect.survey)
@@ -459,7 +459,7 @@ export function createMachine(
       return os
     },
     get errand() {
-      return errand
+      return guarded
     },
     get shutdown() {
       return shutdown
@@ -557,7 +557,7 @@ export function createMachine(
     disconnected: (peer) => distances.closed(peer),
     receive: (from, message) => {
       if (!oracles.levels.reads(machine, message)) return
-      oracles.people.received(machine, from)
+      oracles.commands.received(machine, from)
       oracles.failover.received(machine, from)
       handle({ kind: 'message', from, message })
     },
@@ -568,6 +568,6 @@ export function createMachine(
   const os = createOsPart(world, machine)
   const address = createAddressPart(world, machine)
   const shutdown = new ShutdownPart(world, machine)
-  const errand = createGuardedCommandPart(world, machine)
+  const guarded = createGuardedCommandPart(world, machine)
   return machine
 }

@@ -17,7 +17,7 @@ export interface Part {
   /** Keeps the component working, but suppresses its reports. */
   mute(isMute: boolean): void
   muted(): boolean
-  readonly toldProblems: readonly HostProblem[]
+  readonly reportedProblems: readonly HostProblem[]
 }
 
 export interface MeshPart extends Part {
@@ -196,7 +196,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
       apply()
       lookAgain()
     },
-    get toldProblems() {
+    get reportedProblems() {
       return told?.problems ?? []
     },
     address: () => (isUp ? (applied?.address ?? null) : null),

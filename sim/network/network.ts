@@ -76,7 +76,7 @@ export interface Network {
   peersOf(index: number, sinceMs?: number): number[]
 }
 
-export const CROWD_FROM = 66
+export const LARGE_FROM = 66
 /** The real host keeps more connections (connection-limit.ts). Fewer are a harder test, and cheaper to simulate. */
 const CONNECTIONS_KEPT = 10
 
@@ -121,7 +121,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
   const links: (Link | undefined)[][] = []
   /** Links are tracked per endpoint, because most pairs in a large cluster never have one. */
   const neighbours: Set<number>[] = []
-  const isLarge = size >= CROWD_FROM
+  const isLarge = size >= LARGE_FROM
   const random: Random = randomFrom(world.seed, 'network')
   const { counters } = world
 

@@ -35,9 +35,9 @@ export function differs(
   const { leader, term } = cluster
   const isLater = leader !== null && term > (newest?.term ?? 0)
   const isAgreed = isLater && replication.isElected(plan.era, term, leader, plan.voters)
-  const isMisled = mayMislead(world, plan)
+  const hasBadSettings = mayMislead(world, plan)
   if (!isAgreed && newest !== null && (cluster.leader !== newest.leader || cluster.term !== newest.term)) {
-    if (isMisled) world.counters.add('excused: a status takes a voter that lies at its word')
+    if (hasBadSettings) world.counters.add('excused: a status believes a Byzantine voter')
     else
       return `it takes ${cluster.leader} for the leader of term ${cluster.term}, not ${newest.leader} of ${newest.term}`
   }

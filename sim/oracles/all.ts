@@ -13,14 +13,14 @@ import { createGenerationOracle, type GenerationOracle } from './generations.ts'
 import { createInitialLevelOracle, type InitialLevelOracle } from './initial-level.ts'
 import { createLevelOracle, type LevelOracle } from './levels.ts'
 import { createManifestOracle, type ManifestOracle } from './manifests.ts'
-import { createPeople, type People } from './operator-commands.ts'
+import { type CommandLog, createCommandLog } from './operator-commands.ts'
 import { createOsOracle } from './os.ts'
 import { createPlanOracle, type PlanOracle } from './plans.ts'
 import { createQuorums } from './quorums.ts'
 import { createRecordOracle } from './records.ts'
 import { createReplicationOracle, type ReplicationOracle } from './replication.ts'
 import { createRestoreOracle } from './restores.ts'
-import { createTurns } from './rollout-steps.ts'
+import { createStepOracle } from './rollout-steps.ts'
 import { createRolloutOracle } from './rollouts.ts'
 import { createShutdownOracle, type ShutdownOracle } from './shutdowns.ts'
 import { createStatusOracle } from './status.ts'
@@ -34,7 +34,7 @@ export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
   readonly bounds: BoundsOracle
   readonly liars: ReadonlySet<NodeId>
   readonly plans: PlanOracle
-  readonly people: People
+  readonly commands: CommandLog
   readonly replication: ReplicationOracle
   /** Called after a machine has run a batch of steps and all of their effects. */
   settled(machine: Machine): void
@@ -59,12 +59,12 @@ export function createOracles(
   const { violate } = copies
   const founding = createBootstrapOracle(violate, liars, leastExpect, world, copies)
   const replication = createReplicationOracle(violate)
-  const people = createPeople(violate, world)
+  const commands = createCommandLog(violate, world)
   const eras = createGenerationOracle(violate)
-  const plans = createPlanOracle(violate, replication, liars, copies, people, eras)
+  const plans = createPlanOracle(violate, replication, liars, copies, commands, eras)
   const datastores = createDatastoreOracle(violate, plans, world, copies)
   const records = createRecordOracle(violate)
-  const turns = createTurns(violate, world, copies)
+  const turns = createStepOracle(violate, world, copies)
   const rollouts = createRolloutOracle(violate, world, copies, plans, turns)
   const quorums = createQuorums(world, plans)
   const os = createOsOracle(violate, world, copies, liars, turns, quorums)
@@ -102,7 +102,7 @@ export function createOracles(
       else disks.set(id, durable)
     },
     plans,
-    people,
+    commands,
     replication,
     founding,
     eras,
@@ -146,6 +146,6 @@ export function createOracles(
     snapshotTaken: (machine, name) => rollouts.snapshotTaken?.(machine, name),
     rebooted: (machine, attempt) => os.rebooted?.(machine, attempt),
     tried: (machine, attempt, awakeMs) => os.tried?.(machine, attempt, awakeMs),
-    errandBegan: (machine, attempt) => os.errandBegan?.(machine, attempt),
+    commandStarted: (machine, attempt) => os.commandStarted?.(machine, attempt),
   }
 }

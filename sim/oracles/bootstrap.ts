@@ -92,7 +92,8 @@ export function createBootstrapOracle(
     if (now.accepted !== null) noteAcceptance(id, inTerm, contentOf(now.accepted.genesis))
     if (before === null) return
     const acceptedBefore = before.accepted?.layers.at(-1)?.term ?? -1
-    if (now.term < before.term) violate(2, `${id} went back from founding term ${before.term} to ${now.term}`)
+    if (now.term < before.term)
+      violate(2, `${id} went back from bootstrap term ${before.term} to ${now.term}`)
     if (inTerm < acceptedBefore) violate(2, `${id} forgot what it accepted in term ${acceptedBefore}`)
     if (now.term === before.term && before.candidate !== null && now.candidate !== before.candidate) {
       violate(2, `${id} changed its promise of term ${now.term}`)

@@ -72,8 +72,8 @@ export function createCopies(violate: Violate, world: () => World): Copies {
   }
   let broken: string | null = null
   const markEquivocation = (): void => {
-    if (broken === null) counters()?.add('copied disks that gave their word in ignorance')
-    broken ??= 'a copied disk broke its word before it was found'
+    if (broken === null) counters()?.add('copied disks that signed with stale state')
+    broken ??= 'a copied disk equivocated before it was found'
   }
   /** A stale node must stop signing once it has long been connected to a peer that holds its forgotten signature. */
   const checkBeside = (machine: Machine): void => {
@@ -110,13 +110,13 @@ export function createCopies(violate: Violate, world: () => World): Copies {
     violate: (rule, message) => {
       const who = [...ids.keys()].find((id) => message.startsWith(id))
       if (rule === 2 && who !== undefined) {
-        counters()?.add('excused: a copied disk broke its word')
+        counters()?.add('excused: a copied disk equivocated')
         // Two records with the same sequence number do no lasting harm, and no other rule depends on them.
         if (!message.includes(' record ')) markEquivocation()
         return
       }
       if (broken === null) violate(rule, message)
-      else counters()?.add(`excused: rule ${rule} after a copied disk broke its word`)
+      else counters()?.add(`excused: rule ${rule} after a copied disk equivocated`)
     },
     copied: (id, how, durable, before) => {
       const entry = ids.get(id) ?? {

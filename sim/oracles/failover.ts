@@ -18,7 +18,7 @@ export interface FailoverOracle {
 }
 
 /** This allows for two probe rounds, a slow clock and a slow disk. */
-const LATELY_MS = 10_000
+const RECENT_MS = 10_000
 /** The maximum delay from a decision to its effect, or from sending a message to its delivery. */
 const UNDER_WAY_MS = 700
 /** Machines that have been off for longer than this may be left out of the count. */
@@ -42,7 +42,7 @@ export function createFailoverOracle(
     if (!waitMs) return 'failover_after is off'
     if (!swift) return null
     const witnesses = plan.voters.filter(
-      (voter) => now - (missedAt.get(`${voter} ${id}`) ?? -LATELY_MS) < LATELY_MS,
+      (voter) => now - (missedAt.get(`${voter} ${id}`) ?? -RECENT_MS) < RECENT_MS,
     )
     if (2 * witnesses.length <= plan.voters.length) return 'no majority of the servers has missed its kubelet'
     const silentMs = now - (receivedAt.get(leader.index)?.get(id) ?? Number.NEGATIVE_INFINITY)
@@ -56,7 +56,9 @@ export function createFailoverOracle(
       return state === null && Math.abs(leftAt - lost.leftAt) < UNDER_WAY_MS && now - leftAt < LONG_GONE_MS
     })
     const wasHeard = silentMs < now - lost.leftAt + UNDER_WAY_MS + 4_500
-    return wasHeard && 2 * alike.length > plan.members.length ? 'most machines fell silent with it' : null
+    return wasHeard && 2 * alike.length > plan.members.length
+      ? 'most machines became unreachable with it'
+      : null
   }
 
   return {
@@ -77,9 +79,9 @@ export function createFailoverOracle(
       for (const { id, name } of plan.members) {
         if (!lost.some((each) => each.name === name)) continue
         const isNew = !before.includes(name)
-        if (isNew) world().counters.add('machines given up')
+        if (isNew) world().counters.add('machines marked as failed')
         const fault = errorOf(machine, plan, id, isNew)
-        if (fault !== null) violate(14, `${machine.name} gives up ${name}, but ${fault}`)
+        if (fault !== null) violate(14, `${machine.name} fails over ${name}, but ${fault}`)
       }
     },
   }
@@ -90,10 +92,10 @@ function isTalking({ now, network, lossy }: World, voter: Machine | undefined, o
   if (voter === undefined || voter === other || lossy) return false
   return (
     [voter, other].every(
-      ({ state, paused, awakeSince }) => state !== null && !paused && now - awakeSince > LATELY_MS,
+      ({ state, paused, awakeSince }) => state !== null && !paused && now - awakeSince > RECENT_MS,
     ) &&
     network.connects(voter.index, other.index) &&
-    network.peersOf(voter.index, LATELY_MS).includes(other.index) &&
-    network.peersOf(other.index, LATELY_MS).includes(voter.index)
+    network.peersOf(voter.index, RECENT_MS).includes(other.index) &&
+    network.peersOf(other.index, RECENT_MS).includes(voter.index)
   )
 }

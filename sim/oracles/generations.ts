@@ -37,13 +37,17 @@ export function createGenerationOracle(violate: Violate): GenerationOracle {
     const given = agreements.get(era) ?? new Set()
     const missing = survivors.filter((node) => !given.has(node))
     if (!given.has(null) && missing.length > 0)
-      violate(9, `${id} is in the era ${era.slice(0, 6)}, to which nobody said yes on ${missing.join(', ')}`)
+      violate(
+        9,
+        `${id} is in generation ${era.slice(0, 6)}, to which nobody said yes on ${missing.join(', ')}`,
+      )
     const { members, clusterId } = base.plan.datastore
     const isKept = certified.plan.datastore.clusterId !== null && base.plan.settings.k3s?.external !== true
     if (isKept && members.filter((node) => survivors.includes(node)).length * 2 <= members.length)
-      violate(4, `a new era takes ${clusterId} over, of whose members too few go on`)
+      violate(4, `a new generation takes ${clusterId} over, of whose members too few go on`)
     const stranger = voters.find((node) => !base.plan.voters.includes(node))
-    if (stranger !== undefined) violate(9, `${stranger} votes in a new era, and did not in the one before`)
+    if (stranger !== undefined)
+      violate(9, `${stranger} votes in a new generation, and did not in the one before`)
   }
 
   return {
@@ -63,7 +67,10 @@ export function createGenerationOracle(violate: Violate): GenerationOracle {
       if (own === undefined || now === undefined || own === now) return
       leave(id, own)
       if (durable.eras.length !== (before?.eras.length ?? 0) + 1)
-        violate(3, `${id} came from the era ${own.slice(0, 6)} to ${now.slice(0, 6)} without a way between`)
+        violate(
+          3,
+          `${id} came from generation ${own.slice(0, 6)} to ${now.slice(0, 6)} without a way between`,
+        )
     },
     sent: (machine, _to, message) => {
       const isWord =
@@ -77,7 +84,7 @@ export function createGenerationOracle(violate: Violate): GenerationOracle {
       if (left.get(id)?.has(message.era) === true)
         violate(
           2,
-          `${id} gives its word (${message.kind}) in the era ${message.era.slice(0, 6)}, which it left`,
+          `${id} signs a message (${message.kind}) in generation ${message.era.slice(0, 6)}, which it left`,
         )
     },
   }

@@ -38,7 +38,7 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
     raised.add(plan.era)
     world().counters.add(plan.raisedFrom === undefined ? 'clusters begun at the new level' : 'levels raised')
     if (plan.raisedFrom === undefined && shared.has(plan.era))
-      violate(16, 'the level of a cluster with an earlier release rose without a person')
+      violate(16, 'the level of a cluster with an earlier release rose without an operator')
   }
 
   return {

@@ -61,7 +61,7 @@ const isWhole = (world: World, plan: Plan): boolean =>
       ({ keys, state, datastore }) =>
         keys.id === id &&
         state !== null &&
-        !datastore.isSpoilt &&
+        !datastore.isBroken &&
         !datastore.isStale() &&
         !world.oracles.copies.has(id),
     ),
@@ -72,11 +72,11 @@ function owesUpgrade(world: World, plan: Plan): boolean {
   const { os } = plan
   const isLied = plan.members.some(({ id }) => world.oracles.liars.has(id))
   // A machine with broken k3s settings blocks the OS rollout.
-  const isMisled = world.machines.some(({ datastore }) => datastore.isMisled())
+  const hasBadSettings = world.machines.some(({ datastore }) => datastore.hasBadSettings())
   if (
     os === null ||
     isLied ||
-    isMisled ||
+    hasBadSettings ||
     !isWhole(world, plan) ||
     world.machines.some((m) => m.os?.errorOf(os) != null)
   )
@@ -104,7 +104,7 @@ export function expectable(world: World): {
   if (broken !== null) return { machines: [], excuse: broken }
   if (world.oracles.founding.geneses() > 1) return { machines: [], excuse: excuse ?? 'two geneses' }
   // Both cluster generations keep running until an operator resets the machines of one of them.
-  if (world.oracles.eras.hasRivals()) return { machines: [], excuse: 'two eras in the place of one' }
+  if (world.oracles.eras.hasRivals()) return { machines: [], excuse: 'two conflicting cluster generations' }
   // A machine that reports that it needs an operator need not become ready.
   const able = on.filter(
     (machine) => needsOperator(world, machine) === null && !isKeptOnTrial(world, machine),
@@ -142,13 +142,13 @@ export function expectable(world: World): {
   if (stores !== null) return { machines: [], excuse: stores }
   // While this holder is stuck, no other machine can get the disruption lock.
   const holder = world.machines.find(({ keys }) => keys.id === plan.act?.node)
-  const isHeldUp = holder?.datastore.isMisled() === true
+  const isHeldUp = holder?.datastore.hasBadSettings() === true
   if (isHeldUp && plan.act?.kind === 'initialise')
     return { machines: [], excuse: 'the datastore begins with settings that do not work' }
   if (plan.act?.kind === 'reset' && holder?.datastore.data === null)
-    return { machines: [], excuse: 'what the new era was to begin with is lost' }
+    return { machines: [], excuse: 'what the new generation was to begin with is lost' }
   if (plan.os?.state === 'paused' && plan.os.restore !== null)
-    return { machines: [], excuse: 'a person holds up the machines that the datastore waits for' }
+    return { machines: [], excuse: 'an operator holds up the machines that the datastore waits for' }
   // etcd accepts no new members while one of its voters is permanently down.
   const store = world.datastores.find((candidate) => candidate.id === plan.datastore.clusterId)
   const isClosed =
@@ -175,11 +175,11 @@ export function owes(world: World): string | null {
   if (plan.act !== null && keepsLock(world, plan, plan.act, machineOf(plan.act.node))) {
     const unaware = world.machines.find((machine) => isUnaware(world, plan, machine))
     if (unaware !== undefined)
-      return `act ${plan.act.attempt} waits for a person, and ${unaware.name} does not say so`
-    world.counters.add('excused: an act waits for a person')
+      return `lock ${plan.act.attempt} waits for an operator, and ${unaware.name} does not say so`
+    world.counters.add('excused: a lock waits for an operator')
     return null
   }
-  if (plan.act?.kind === 'run') return `${plan.act.node} keeps the act of its command`
+  if (plan.act?.kind === 'run') return `${plan.act.node} keeps the lock of its command`
   if (plan.act?.kind === 'reboot' && isSickOnTrial(machineOf(plan.act.node)))
     return `${plan.act.node} keeps an image on trial that is sick`
   const servers = plan.members.filter(({ role }) => role === 'server')
@@ -277,9 +277,9 @@ function needsOperator(world: World, machine: Machine): string | null {
   const left = world.oracles.plans.newest()?.plan.departed.find(({ id }) => id === keys.id)
   if (left?.why === 'revoked') return 'node.revoked'
   const isCopied = world.oracles.copies.has(keys.id)
-  const isMisled = machine.datastore.isMisled()
+  const hasBadSettings = machine.datastore.hasBadSettings()
   const isLost = machine.datastore.isStale()
-  if (!isCopied && !isMisled && !isLost && !isKeptOut(world, keys.id, state.root)) return null
+  if (!isCopied && !hasBadSettings && !isLost && !isKeptOut(world, keys.id, state.root)) return null
   const { problems, waitingFor } = machine.core.statusOf(state, machine.clock())
   const waits = waitingFor.some((text) => text.includes('to approve this node'))
   return problems.find(({ code }) => PERSONAL.has(code))?.code ?? (waits ? 'node.pending' : null)

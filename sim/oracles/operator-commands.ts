@@ -9,7 +9,7 @@ import type { Violate } from './watch.ts'
 
 type How = 'unsigned' | 'signed'
 
-export interface People {
+export interface CommandLog {
   readonly approved: Set<NodeId>
   readonly approvedAsServers: Set<NodeId>
   isPerson(who: string): boolean
@@ -52,7 +52,7 @@ const COMMANDS: Readonly<Record<string, readonly Command['verb'][]>> = {
   resumed: ['rollout'],
 }
 
-export function createPeople(violate: Violate, world: () => World): People {
+export function createCommandLog(violate: Violate, world: () => World): CommandLog {
   const wasThere = (machine: Machine): boolean => {
     const { now } = world()
     return (machine.state !== null && !machine.paused) || now - machine.leftAt < VIEW_AGE_MS

@@ -8,7 +8,7 @@ import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'
 import type { Quorums } from './quorums.ts'
-import { isOutOfRestored, LATELY_MS, type Turns } from './rollout-steps.ts'
+import { isOutOfRestored, RECENT_MS, type StepOracle } from './rollout-steps.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 const FAILS: ReadonlySet<string> = new Set(['fell-back', 'os-failed'])
@@ -19,7 +19,7 @@ export function createOsOracle(
   world: () => World,
   copies: Copies,
   liars: ReadonlySet<NodeId>,
-  turns: Turns,
+  turns: StepOracle,
   quorums: Quorums,
 ): Oracle {
   const through = new Set<string>()
@@ -43,7 +43,7 @@ export function createOsOracle(
     const isThere = (id: NodeId): boolean => {
       const other = world().machineOf(id)
       if (other === undefined || copies.has(id)) return copies.has(id)
-      return (other.state !== null && !other.paused) || now - other.leftAt <= LATELY_MS
+      return (other.state !== null && !other.paused) || now - other.leftAt <= RECENT_MS
     }
     const others = plan.voters.filter((voter) => voter !== id && isThere(voter))
     if (others.length * 2 <= plan.voters.length)
@@ -67,7 +67,7 @@ export function createOsOracle(
     const { name, keys, leftAt } = machine
     if (turns.isHeldUp(machine) || isPermitted(plan, keys.id, attempt, leftAt)) return false
     if (!isAccepted(plan) && quorums.misses(machine))
-      violate(6, `${name} gives its image up unasked, and a quorum misses it`)
+      violate(6, `${name} falls back without permits although a quorum needs it`)
     world().counters.add('servers that go back unasked')
     return true
   }
@@ -91,7 +91,7 @@ export function createOsOracle(
     if (os !== null && os.under.length > os.policy.maxUnavailable)
       violate(6, `${id} signs that ${os.under.length} agents reboot at once`)
     if (os?.under.some(({ node }) => plan.voters.includes(node)) === true)
-      violate(6, `${id} signs that a server reboots without an act`)
+      violate(6, `${id} signs that a server reboots without a lock`)
   }
 
   /**
@@ -131,7 +131,7 @@ export function createOsOracle(
     if (
       plan.datastore.clusterId === null ||
       !turns.isTold() ||
-      world().now - machine.datastore.servedAt <= LATELY_MS
+      world().now - machine.datastore.servedAt <= RECENT_MS
     )
       return
     violate(6, `${machine.name} permits ${to} to reboot, and its own member does not serve`)
@@ -145,11 +145,11 @@ export function createOsOracle(
       return
     givenBack.add(key)
     if (machine.errand?.isRunning === true)
-      violate(6, `${machine.name} gives act ${attempt} back, and its command runs`)
+      violate(6, `${machine.name} releases lock ${attempt}, and its command runs`)
     const isMember = plan.datastore.members.includes(machine.keys.id)
-    const isTold = world().now - machine.datastore.muteUntil > LATELY_MS
-    if (isMember && isTold && world().now - machine.datastore.servedAt > LATELY_MS)
-      violate(6, `${machine.name} gives act ${attempt} back, and its datastore does not serve`)
+    const isTold = world().now - machine.datastore.muteUntil > RECENT_MS
+    if (isMember && isTold && world().now - machine.datastore.servedAt > RECENT_MS)
+      violate(6, `${machine.name} releases lock ${attempt}, and its datastore does not serve`)
   }
 
   /** Only an operator may release the lock of a running command, and every reported reboot must have happened. */
@@ -171,10 +171,10 @@ export function createOsOracle(
     const isRunning =
       machine?.errand?.isRunning === true && latest.get(held.node) === `${era} ${held.attempt}`
     if (isRunning && line?.cause === 'ran')
-      violate(6, `act ${held.attempt} is over, and the command of ${machine?.name} runs`)
+      violate(6, `lock ${held.attempt} is over, and the command of ${machine?.name} runs`)
     // A machine with a stale disk may not know that the command started.
     if (line?.cause === 'returned' && began.has(`${era} ${held.attempt}`) && !copies.has(held.node))
-      violate(6, `act ${held.attempt} is said never to have begun, and it did`)
+      violate(6, `lock ${held.attempt} is said never to have begun, and it did`)
   }
 
   return {
@@ -194,13 +194,13 @@ export function createOsOracle(
       // A machine may fall back in a later rollout step than the one that started its trial boot.
       const attempt = tried ?? held?.attempt ?? 0
       const { lateMs = 0 } = machine.os ?? {}
-      if (lateMs > LATELY_MS && !turns.isHeldUp(machine))
+      if (lateMs > RECENT_MS && !turns.isHeldUp(machine))
         violate(6, `${machine.name} reboots, and its window closed ${lateMs} ms ago`)
       const isServer = plan.voters.includes(id)
       if (isServer && tried === null && isUnasked(machine, plan, attempt)) return
       if (isServer) checkServer(machine, plan, 'reboot', attempt)
       else if (plan.os?.under.some((turn) => turn.node === id && turn.attempt === attempt) !== true)
-        violate(6, `${machine.name} reboots for ${attempt}, and it is not its turn`)
+        violate(6, `${machine.name} reboots for ${attempt} outside its rollout step`)
     },
     tried: (machine, attempt, awakeMs) => {
       const { name, keys, leftAt } = machine
@@ -209,15 +209,18 @@ export function createOsOracle(
       if (since === undefined || plan === undefined || copies.has(keys.id)) return
       if (!plan.members.some(({ id }) => id === keys.id)) return
       const knownMs = Math.min(leftAt - since, awakeMs)
-      if (knownMs > LATELY_MS)
-        violate(7, `${name} boots the image of attempt ${attempt}, whose turn was over for ${knownMs} ms`)
+      if (knownMs > RECENT_MS)
+        violate(
+          7,
+          `${name} boots the image of attempt ${attempt}, whose rollout step was over for ${knownMs} ms`,
+        )
     },
-    errandBegan: (machine, attempt) => {
+    commandStarted: (machine, attempt) => {
       const plan = machine.disk.durable?.certified?.plan
       const { id } = machine.keys
       if (plan === undefined) return
       if (began.has(`${plan.era} ${attempt}`) && !copies.has(id))
-        violate(6, `${machine.name} begins twice under act ${attempt}`)
+        violate(6, `${machine.name} begins twice under lock ${attempt}`)
       began.add(`${plan.era} ${attempt}`)
       latest.set(id, `${plan.era} ${attempt}`)
       if (plan.voters.includes(id)) checkServer(machine, plan, 'run', attempt)

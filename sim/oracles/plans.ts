@@ -9,7 +9,7 @@ import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
 import { contentOf, short } from './contents.ts'
 import type { Copies } from './copies.ts'
 import type { GenerationOracle } from './generations.ts'
-import type { People } from './operator-commands.ts'
+import type { CommandLog } from './operator-commands.ts'
 import type { ReplicationOracle } from './replication.ts'
 import { unexplained } from './steps.ts'
 import type { Oracle, Violate } from './watch.ts'
@@ -45,7 +45,7 @@ export function createPlanOracle(
   replication: ReplicationOracle,
   liars: ReadonlySet<NodeId>,
   copies: Copies,
-  people: People,
+  commands: CommandLog,
   beginnings: GenerationOracle,
 ): PlanOracle {
   const eras = new Map<string, ClusterGeneration>()
@@ -118,8 +118,8 @@ export function createPlanOracle(
     for (const { id, why } of plan.departed) {
       if (why === 'revoked') era.revoked.set(id, Math.min(index, era.revoked.get(id) ?? index))
     }
-    people.commandedLines(plan.history)
-    const thief = plan.history.find(({ by }) => by !== null && !people.isPerson(by.who))
+    commands.commandedLines(plan.history)
+    const thief = plan.history.find(({ by }) => by !== null && !commands.isPerson(by.who))
     if (thief !== undefined) violate(9, `${thief.by?.who} commanded '${thief.cause}' in plan ${index}`)
     const { clusterId, members, initialiser } = plan.datastore
     const servers = [
@@ -133,7 +133,7 @@ export function createPlanOracle(
       const ids = done.get(plan.era) ?? new Set()
       ids.add(clusterId)
       done.set(plan.era, ids)
-      if (ids.size > 1 && !people.isSnapshotWanted)
+      if (ids.size > 1 && !commands.isSnapshotWanted)
         violate(4, `two datastores are recorded as done: ${[...ids].join(' and ')}`)
     }
   }
@@ -148,7 +148,7 @@ export function createPlanOracle(
       ...after.filter((id) => !before.includes(id)),
     ]
     if (changed.length > 1) violate(3, `${changed.join(' and ')} change the voters at once between ${where}`)
-    if (changed.length > 0) people.counts('changes of the voters')
+    if (changed.length > 0) commands.counts('changes of the voters')
     // Ongaro's correction of 2015: a leader certifies an entry of its own before it changes the voters.
     const begun = higher.plan.history.findLast(({ cause }) => CHANGES_VOTERS.has(cause))
     if (changed.length > 0 && begun !== undefined && begun.term !== lower.term)
@@ -164,19 +164,20 @@ export function createPlanOracle(
       lower.plan.members.some((member) => member.id === id) ||
       lower.plan.departed.some((left) => left.id === id && left.why === 'dead')
     const isNew = (id: NodeId): boolean => !isKnown(id)
-    const sneaked = higher.plan.members.find(({ id }) => isNew(id) && !people.approved.has(id))
+    const sneaked = higher.plan.members.find(({ id }) => isNew(id) && !commands.approved.has(id))
     if (wasRevoked && sneaked !== undefined)
       violate(10, `${sneaked.id} came in between ${where}, unapproved after somebody was revoked`)
     if (isClosed && sneaked !== undefined) violate(9, `${sneaked.id} came in between ${where}, unapproved`)
     const { act } = higher.plan
     const isNewLock = act !== null && act.attempt !== lower.plan.act?.attempt
-    if (isNewLock && act.kind === 'remove') people.removalBegan(lower.plan, act.node, by, act.why === 'dead')
+    if (isNewLock && act.kind === 'remove')
+      commands.removalBegan(lower.plan, act.node, by, act.why === 'dead')
   }
 
   /** Whether the node is an initial member, or was approved or promoted by an operator. */
   const mayServe = (era: ClusterGeneration, plan: Plan, id: NodeId): boolean =>
     era.founders.members.some((member) => member.id === id) ||
-    people.approvedAsServers.has(id) ||
+    commands.approvedAsServers.has(id) ||
     plan.settings.promote === 'any'
 
   const checkOrder = (lower: CertifiedPlan, higher: CertifiedPlan, by: NodeId): void => {
@@ -198,8 +199,8 @@ export function createPlanOracle(
     if (higher.index === lower.index + 1) checkStep(lower, higher, where, by)
     if (higher.plan.nextAddress < lower.plan.nextAddress)
       violate(5, `the address counter goes back between ${where}`)
-    if (higher.plan.acts < lower.plan.acts) violate(3, `the count of acts goes back between ${where}`)
-    const isGivenUp = people.isSnapshotWanted && higher.plan.os?.restore?.isBegun === true
+    if (higher.plan.acts < lower.plan.acts) violate(3, `the lock counter decreases between ${where}`)
+    const isGivenUp = commands.isSnapshotWanted && higher.plan.os?.restore?.isBegun === true
     if (lower.plan.datastore.clusterId !== null && higher.plan.datastore.clusterId === null && !isGivenUp) {
       violate(4, `the datastore is forgotten between ${where}`)
     }
@@ -219,13 +220,16 @@ export function createPlanOracle(
   ): void => {
     const known = eras.get(before)?.plans.get(index)
     if (known === undefined || contentOf(known.plan) !== base)
-      violate(3, `an era begins on plan ${index}, which was never certified`)
+      violate(3, `a generation begins on plan ${index}, which was never certified`)
     const given = eras.get(before)
     const highestGiven = Math.max(
       ...[...(given?.plans.values() ?? [])].map((certified) => certified.plan.nextAddress),
     )
     if (plan.nextAddress <= highestGiven && plan.settings.vpnMode === 'wireguard')
-      violate(5, `an era counts addresses from ${plan.nextAddress}, and ${highestGiven - 1} was given before`)
+      violate(
+        5,
+        `a generation counts addresses from ${plan.nextAddress}, and ${highestGiven - 1} was given before`,
+      )
   }
 
   const note = (id: NodeId, certified: CertifiedPlan, founders: Genesis): void => {

@@ -6,7 +6,7 @@
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { PlanOracle } from './plans.ts'
-import { LATELY_MS } from './rollout-steps.ts'
+import { RECENT_MS } from './rollout-steps.ts'
 
 export interface Quorums {
   watch(): void
@@ -47,6 +47,6 @@ export function createQuorums(world: () => World, plans: PlanOracle): Quorums {
         if (machine.os?.isOnTrial === true && !missesNow(machine)) spared.set(machine, world().now)
     },
     misses: (machine) =>
-      missesNow(machine) && world().now - (spared.get(machine) ?? Number.NEGATIVE_INFINITY) > LATELY_MS,
+      missesNow(machine) && world().now - (spared.get(machine) ?? Number.NEGATIVE_INFINITY) > RECENT_MS,
   }
 }

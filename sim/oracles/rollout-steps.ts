@@ -11,7 +11,7 @@ import type { Copies } from './copies.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 /** A voter may still consider a server healthy for this long after it has failed. */
-export const LATELY_MS = 10_000
+export const RECENT_MS = 10_000
 
 /** The history entries that record a server's return, by kind of disruption lock. */
 const ENDS = {
@@ -28,7 +28,7 @@ interface Step {
   readonly since: number
 }
 
-export interface Turns extends Oracle {
+export interface StepOracle extends Oracle {
   /** Checks a server that goes down. `isAccepted` means that an operator has accepted the downtime. */
   begin(
     machine: Machine,
@@ -45,16 +45,16 @@ export interface Turns extends Oracle {
 export const isOutOfRestored = (plan: Plan | undefined, id: NodeId): boolean =>
   plan?.os?.restore?.isBegun === true && !plan.datastore.members.includes(id)
 
-export function createTurns(violate: Violate, world: () => World, copies: Copies): Turns {
+export function createStepOracle(violate: Violate, world: () => World, copies: Copies): StepOracle {
   const down = new Map<NodeId, Step>()
   const declined = new Set<string>()
 
-  const isHeldUp = (machine: Machine): boolean => world().now - machine.awakeSince < 2 * LATELY_MS
-  const serves = ({ datastore }: Machine): boolean => world().now - datastore.servedAt <= LATELY_MS
+  const isHeldUp = (machine: Machine): boolean => world().now - machine.awakeSince < 2 * RECENT_MS
+  const serves = ({ datastore }: Machine): boolean => world().now - datastore.servedAt <= RECENT_MS
   const isMember = ({ disk, keys }: Machine): boolean =>
     disk.durable?.certified?.plan.datastore.members.includes(keys.id) === true
   const isTold = (): boolean =>
-    world().machines.every(({ datastore }) => world().now - datastore.muteUntil > LATELY_MS)
+    world().machines.every(({ datastore }) => world().now - datastore.muteUntil > RECENT_MS)
 
   /** A server must not decline a lock under which it went down, unless it is retrying an interrupted trial boot. */
   const checkDecline = (id: NodeId, { era, attempt }: NonNullable<Durable['declined']>): void => {
@@ -65,9 +65,9 @@ export function createTurns(violate: Violate, world: () => World, copies: Copies
     if (held?.era !== era || copies.has(id)) return
     const machine = world().machineOf(id)
     if (held.attempt === attempt && machine?.os?.again !== attempt)
-      violate(6, `${held.name} gives act ${attempt} back, and went down for it`)
+      violate(6, `${held.name} releases lock ${attempt}, and went down for it`)
     else if (machine !== undefined && isMember(machine) && !isHeldUp(machine) && !serves(machine))
-      violate(6, `${held.name} gives act ${attempt} back, and does not serve`)
+      violate(6, `${held.name} releases lock ${attempt}, and does not serve`)
   }
 
   return {
@@ -77,9 +77,9 @@ export function createTurns(violate: Violate, world: () => World, copies: Copies
       const { name, keys, disk, datastore } = machine
       const { id } = keys
       if (declined.has(`${era} ${id} ${attempt}`))
-        violate(6, `${name} goes down for act ${attempt}, and gave it back`)
+        violate(6, `${name} goes down for lock ${attempt} after releasing it`)
       if (act?.kind !== kind || act.node !== id || act.attempt !== attempt) {
-        violate(6, `${name} goes down, and holds no act for it`)
+        violate(6, `${name} goes down, and holds no lock for it`)
         return
       }
       // Separate clusters with the same token do not share a disruption lock.

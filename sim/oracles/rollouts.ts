@@ -8,7 +8,7 @@ import { type K3sOrder, minorsBetween } from '../machine/k3s.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'
 import type { PlanOracle } from './plans.ts'
-import type { Turns } from './rollout-steps.ts'
+import type { StepOracle } from './rollout-steps.ts'
 import type { ObservedOrder, Oracle, Violate } from './watch.ts'
 
 export function createRolloutOracle(
@@ -16,7 +16,7 @@ export function createRolloutOracle(
   world: () => World,
   copies: Copies,
   plans: PlanOracle,
-  turns: Turns,
+  turns: StepOracle,
 ): Oracle {
   const snapshots = new Set<string>()
   /** When each node last wrote a plan, and the index of its previous plan. */
@@ -80,7 +80,7 @@ export function createRolloutOracle(
       (act?.kind === 'upgrade' && act.node === id) ||
       machine.datastore.k3s.revision === rollout.number ||
       (order.role === 'server' && !datastore.members.includes(id))
-    if (!isEntitled) violate(6, `${machine.name} is to change out of its turn`)
+    if (!isEntitled) violate(6, `${machine.name} is to change outside its rollout step`)
     if (order.role !== 'agent' || !rollout.under.includes(id)) return
     const late = datastore.members.find((server) => !rollout.moved.includes(server))
     if (late !== undefined) violate(6, `the agent ${machine.name} is to change before the server ${late}`)

@@ -26,7 +26,7 @@ const HOLD_MAX_MS = 10 * 60_000
 /** The maximum delay until a machine notices an order, or until a decision takes effect. */
 const UNDER_WAY_MS = 700
 const FORBIDDEN: Readonly<Record<string, string>> = {
-  'failover.begun': 'gives a machine up',
+  'failover.begun': 'marks a machine as failed',
   'server.removing': 'replaces a server',
 }
 

@@ -98,7 +98,7 @@ export function createStatusOracle(
     if (paused || state?.blocked != null) return
     // A core that has just started has received no reports yet.
     if (world().now === awakeSince) return
-    for (const { code } of [...mesh.toldProblems, ...datastore.toldProblems]) {
+    for (const { code } of [...mesh.reportedProblems, ...datastore.reportedProblems]) {
       world().counters.add('problems of the host shown')
       if (!problems.some((problem) => problem.code === code))
         violate(11, `${keys.id}'s status does not show ${code}, which its host said`)

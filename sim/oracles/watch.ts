@@ -35,7 +35,7 @@ export interface Oracle {
   /** Called when an armed image boots. `awakeMs` is how long the machine had been running before. */
   tried?(machine: Machine, attempt: number, awakeMs: number): void
   /** Called when a guarded command starts. */
-  errandBegan?(machine: Machine, attempt: number): void
+  commandStarted?(machine: Machine, attempt: number): void
 }
 
 /** Reports a violation of the rule with this number in docs/protocol.md. */

@@ -1,15 +1,15 @@
 /** Adds a command rollout at a bad moment. The rollout is resumed or aborted in the fault-free phase. */
 
 import { randomFrom } from '../engine/random.ts'
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import { huntFrom } from './targeted-faults.ts'
+import { targetFrom } from './targeted-faults.ts'
 
 const QUIET_MS = 40_000
 /** The time for all machines to run the command in sequence and become healthy. */
 const BOUND_MS = 1_800_000
 
-export const withCommandsForAll: Subject = (schedule) => {
+export const withCommandsForAll: ScheduleExtension = (schedule) => {
   const { machines, seed } = schedule
   // A separate random stream leaves the rest of the schedule unchanged.
   const random = randomFrom(seed, 'commands for all')
@@ -32,7 +32,7 @@ export const withCommandsForAll: Subject = (schedule) => {
     })
     const how = ['crash', 'crash', 'cut', 'pause'] as const
     if (random.perMille(600))
-      faults.push(huntFrom(random, at, { calmAt, how, perMille: 250, holderPerMille: 600 }))
+      faults.push(targetFrom(random, at, { calmAt, how, perMille: 250, holderPerMille: 600 }))
   }
   for (const to of ['pause', 'resume', 'resume', 'abort'] as const)
     if (random.perMille(200)) faults.push({ at: when(), machine: machine(), kind: 'steer-all', to })

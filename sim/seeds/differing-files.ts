@@ -6,7 +6,7 @@ import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/s
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { CLUSTER } from '../engine/defaults.ts'
 import type { Random } from '../engine/random.ts'
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
 /** The settings that may differ. All files agree on the immutable settings and on the operator key. */
@@ -46,7 +46,7 @@ const OF_KUBERNETES: Choices<Written> = {
   rules: [[{ match: { names: ['host-*'], role: null }, labels: { later: 'true' }, taints: [] }]],
 }
 
-export const withDifferingFiles: Subject = (schedule, random) => {
+export const withDifferingFiles: ScheduleExtension = (schedule, random) => {
   const { cluster, machines, calmAt } = schedule
   if (machines.length > 9 || !random.perMille(cluster.k3s === null ? 200 : 500)) return schedule
   const { manifests } = OF_KUBERNETES

@@ -1,7 +1,7 @@
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
-export const withFailoverSetting: Subject = (schedule, random) => {
+export const withFailoverSetting: ScheduleExtension = (schedule, random) => {
   const { cluster, machines, calmAt } = schedule
   if (cluster.k3s === null || !random.perMille(500)) return schedule
   const ms = random.pick([6_000, 6_000, 6_000, 20_000, 0])

@@ -1,13 +1,13 @@
 /** Adds guarded commands at bad moments: concurrently, during rollouts, and while servers are lost. */
 
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import { huntFrom } from './targeted-faults.ts'
+import { targetFrom } from './targeted-faults.ts'
 
 /** The effects of a command last this long at most. */
 const TAIL_MS = 60_000
 
-export const withOwnCommands: Subject = (schedule, random) => {
+export const withOwnCommands: ScheduleExtension = (schedule, random) => {
   const { machines } = schedule
   if (machines.length > 9 || !random.perMille(125)) return schedule
   const calmAt = Math.max(schedule.calmAt, random.pick([120_000, 200_000]))
@@ -29,7 +29,7 @@ export const withOwnCommands: Subject = (schedule, random) => {
     faults.push(...chosen.map((machine) => ({ ...guarded, machine })))
     const how = ['crash', 'crash', 'cut', 'pause', 'hang'] as const
     if (random.perMille(400))
-      faults.push(huntFrom(random, at, { calmAt, how, perMille: 250, holderPerMille: 600 }))
+      faults.push(targetFrom(random, at, { calmAt, how, perMille: 250, holderPerMille: 600 }))
   }
   return { ...schedule, hasErrands: true, calmAt, faults }
 }

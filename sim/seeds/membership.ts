@@ -1,10 +1,10 @@
 /** Adds membership settings, operator commands and permanent machine failures to a schedule. */
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import { COMMAND_VERBS } from '../faults/command.ts'
 import type { Fault } from '../faults/list.ts'
 
-export const withPeople: Subject = (schedule, random) => {
+export const withMembership: ScheduleExtension = (schedule, random) => {
   if (random.perMille(650)) return schedule
   const { calmAt, cluster } = schedule
   const count = schedule.machines.length

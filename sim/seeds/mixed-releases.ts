@@ -9,7 +9,7 @@ import { drawSchedule, type Schedule } from '../engine/schedule.ts'
 import type { Install } from '../faults/install.ts'
 import type { Fault } from '../faults/list.ts'
 
-export const MIXED_MUST_MOVE = [
+export const MIXED_REQUIRED_COUNTERS = [
   'levels raised',
   'fallbacks to an earlier release',
   'states left to a newer muster',

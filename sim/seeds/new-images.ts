@@ -1,10 +1,10 @@
 /** Adds A/B slots, and OS upgrades to good and broken images at bad moments. */
 import type { RolloutPolicy } from '../../src/core/plan/os.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
-import type { Schedule, Subject } from '../engine/schedule.ts'
+import type { Schedule, ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 import { CUTTING } from '../machine/slots.ts'
-import { huntBeside, huntFrom, huntOnTrial } from './targeted-faults.ts'
+import { targetFrom, targetOthers, targetTrialBoot } from './targeted-faults.ts'
 
 const QUIET_MS = 40_000
 /** The time from the last fault until an operator checks the cluster again. */
@@ -14,7 +14,7 @@ const ON_TRIAL_MS = 300_000
 /** The time for all servers to reboot in sequence and be seen as healthy. */
 const BOUND_MS = 2_400_000
 
-export const withNewImages: Subject = (schedule, random) => {
+export const withNewImages: ScheduleExtension = (schedule, random) => {
   const isLarge = schedule.machines.length > 9
   const isOne = schedule.machines.every(({ expect }) => expect === schedule.machines[0]?.expect)
   if (isLarge || !isOne || !random.perMille(200)) return schedule
@@ -41,7 +41,7 @@ function drawHuntsOnTrial(seed: number, upgrades: readonly Fault[]): Fault[] {
   const random = randomFrom(seed, 'hunts on trial')
   const last = upgrades.findLast(({ kind }) => kind === 'upgrade')
   if (last === undefined || !random.perMille(300)) return []
-  return [huntOnTrial(random, last.at, last.at + ON_TRIAL_MS)]
+  return [targetTrialBoot(random, last.at, last.at + ON_TRIAL_MS)]
 }
 
 /** With Kubernetes, some images fail only the serving checks. */
@@ -78,7 +78,7 @@ function drawUpgrades(random: Random, count: number, calmAt: number): Fault[] {
     })
     const how = ['crash', 'crash', 'cut', 'pause'] as const
     if (random.perMille(500))
-      faults.push(huntFrom(random, at, { calmAt, how, perMille: 250, holderPerMille: 500 }))
+      faults.push(targetFrom(random, at, { calmAt, how, perMille: 250, holderPerMille: 500 }))
   }
   for (const to of ['pause', 'resume', 'resume', 'abort', 'rollback'] as const) {
     if (random.perMille(150)) faults.push({ kind: 'steer-os', at: when(), machine: random.below(count), to })
@@ -97,7 +97,7 @@ function drawUpgrades(random: Random, count: number, calmAt: number): Fault[] {
     faults.push({ kind: 'steer-os', at: calmAt, machine: 0, to: 'resume' })
     faults.push({ kind: 'upgrade', at: calmAt + CALM_MS, machine: 0, image, policy })
   }
-  if (random.perMille(400)) faults.push(huntBeside(random, Math.min(calmAt, QUIET_MS), calmAt))
+  if (random.perMille(400)) faults.push(targetOthers(random, Math.min(calmAt, QUIET_MS), calmAt))
   if (random.perMille(250))
     faults.push({ kind: 'steer-os', at: when(), machine: random.below(count), to: 'limit' })
   return faults
@@ -115,7 +115,7 @@ function drawRollback(random: Random, upgrades: readonly Fault[]): Fault[] {
   return [
     { kind: 'steer-os', at: pausedAt, machine, to: 'pause' },
     { kind: 'steer-os', at, machine, to: 'rollback' },
-    huntFrom(random, at, { calmAt, how, perMille: 250, holderPerMille: 500 }),
+    targetFrom(random, at, { calmAt, how, perMille: 250, holderPerMille: 500 }),
   ]
 }
 

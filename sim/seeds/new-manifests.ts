@@ -1,10 +1,10 @@
 /** Adds app updates, mostly just after a machine has been partitioned, frozen or killed. */
 
 import { randomFrom } from '../engine/random.ts'
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
-export const withNewManifests: Subject = (schedule) => {
+export const withNewManifests: ScheduleExtension = (schedule) => {
   const { seed, cluster, machines, calmAt } = schedule
   const random = randomFrom(seed, 'manifests')
   if (cluster.k3s === null || calmAt < 90_000 || !random.perMille(500)) return schedule

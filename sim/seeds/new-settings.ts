@@ -4,15 +4,15 @@
  */
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import type { Random } from '../engine/random.ts'
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import { huntBeside, huntFrom } from './targeted-faults.ts'
+import { targetFrom, targetOthers } from './targeted-faults.ts'
 
 const BASE = 'v1.30.0+k3s1'
 const NEXT = ['v1.30.4+k3s1', 'v1.31.2+k3s1', 'v1.31.2+k3s1', 'v1.32.0+k3s2', 'v1.29.9+k3s1', BASE] as const
 const QUIET_MS = 40_000
 
-export const withNewSettings: Subject = (schedule, random) => {
+export const withNewSettings: ScheduleExtension = (schedule, random) => {
   const isLarge = schedule.machines.length > 9
   if (schedule.cluster.distribution !== 'etcd' || isLarge || !random.perMille(330)) return schedule
   const k3s: KubernetesSettings = { ...plainKubernetes(), version: random.perMille(800) ? BASE : null }
@@ -49,7 +49,7 @@ function drawRollouts(random: Random, count: number, calmAt: number): Fault[] {
     }
     const how = ['crash', 'cut', 'pause', 'hang'] as const
     if (random.perMille(400))
-      faults.push(huntFrom(random, at, { calmAt, how, perMille: 300, holderPerMille: 500 }))
+      faults.push(targetFrom(random, at, { calmAt, how, perMille: 300, holderPerMille: 500 }))
   }
   for (const to of ['pause', 'resume', 'resume'] as const) {
     if (random.perMille(200)) faults.push({ kind: 'steer', at: when(), machine: random.below(count), to })
@@ -58,7 +58,7 @@ function drawRollouts(random: Random, count: number, calmAt: number): Fault[] {
   if (random.perMille(700)) {
     faults.push({ kind: 'configure', at: calmAt, machine: 0, k3s: fixed, acceptDowntime: true })
   }
-  if (random.perMille(250)) faults.push(huntBeside(random, from, calmAt))
+  if (random.perMille(250)) faults.push(targetOthers(random, from, calmAt))
   return faults
 }
 

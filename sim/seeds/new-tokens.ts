@@ -1,12 +1,12 @@
 /** Adds token rotations, often after a revocation. */
 
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
 /** The delay from a revocation to the rotation, and from the rotation to reopening admission. */
 const SOON_MS = 5_000
 
-export const withNewTokens: Subject = (schedule, random) => {
+export const withNewTokens: ScheduleExtension = (schedule, random) => {
   const { calmAt, machines } = schedule
   const revoked = schedule.faults.find((fault) => fault.kind === 'command' && fault.verb === 'revoke')
   if (!random.perMille(revoked === undefined ? 200 : 600)) return schedule

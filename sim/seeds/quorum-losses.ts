@@ -1,10 +1,10 @@
 /** Adds the permanent loss of most servers, followed by an operator's recovery. */
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 
 /** The time that the operator needs to confirm on every machine. */
 const WAY_MS = 60_000
 
-export const withRuin: Subject = (schedule, random) => {
+export const withQuorumLoss: ScheduleExtension = (schedule, random) => {
   const { machines } = schedule
   const isOne = machines.every(({ expect }) => expect === machines[0]?.expect)
   if (!isOne || machines.length > 9 || schedule.liar !== null || !random.perMille(130)) return schedule

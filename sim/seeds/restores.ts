@@ -1,6 +1,6 @@
 /** Adds an OS rollback with a datastore restore, during the rollout or long after it. */
 
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
 /** After this time, all machines have booted the new image unless something blocks them. */
@@ -8,7 +8,7 @@ const LATER_MS = 300_000
 /** The faults that would prevent or delay such a rollout. */
 const APART: ReadonlySet<Fault['kind']> = new Set(['configure', 'steer', 'rotate', 'steer-os'])
 
-export const withRestores: Subject = (schedule, random) => {
+export const withRestores: ScheduleExtension = (schedule, random) => {
   const isAble = schedule.cluster.distribution === 'k3s' && schedule.cluster.k3s?.external !== true
   if (!isAble || !schedule.faults.some(({ kind }) => kind === 'upgrade') || !random.perMille(700))
     return schedule

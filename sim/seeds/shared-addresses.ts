@@ -1,9 +1,9 @@
 /** Adds a shared address, with freezes and crashes that last about as long as its lease. */
 
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
-export const withSharedAddress: Subject = (schedule, random) => {
+export const withSharedAddress: ScheduleExtension = (schedule, random) => {
   const { machines, calmAt } = schedule
   if (machines.length > 9 || !random.perMille(200)) return schedule
   const faults: Fault[] = [...schedule.faults]

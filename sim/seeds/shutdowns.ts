@@ -1,10 +1,10 @@
 /** Adds cluster shutdowns from one or several UPSes. Some machines restart before the others are off. */
 import { OVERDUE_MS, RETURN_MS } from '../../src/core/shutdown/order.ts'
 import { randomFrom } from '../engine/random.ts'
-import type { Subject } from '../engine/schedule.ts'
+import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
-export const withShutdowns: Subject = (schedule) => {
+export const withShutdowns: ScheduleExtension = (schedule) => {
   const { seed, machines, calmAt, boundMs } = schedule
   const random = randomFrom(seed, 'shutdowns')
   if (calmAt < 90_000 || machines.length > 9 || !random.perMille(120)) return schedule

@@ -4,11 +4,11 @@ import { DECLINE_MS, ISOLATED_MS } from '../../src/core/base/timing.ts'
 import type { Random } from '../engine/random.ts'
 import type { Fault } from '../faults/list.ts'
 
-type Hunt = Extract<Fault, { kind: 'hunt' }>
+type TargetedFault = Extract<Fault, { kind: 'hunt' }>
 
 export type Focus = 'founding' | 'leader' | 'datastore' | 'mixed'
 
-export function drawHunts(random: Random, focus: Focus, calmAt: number): Fault[] {
+export function drawTargetedFaults(random: Random, focus: Focus, calmAt: number): Fault[] {
   if (focus === 'mixed' || random.perMille(150)) return []
   const at = random.pick([0, 0, 2_000, 5_000])
   const how = random.pick(['crash', 'crash', 'cut', 'pause'] as const)
@@ -43,17 +43,17 @@ export function drawHunts(random: Random, focus: Focus, calmAt: number): Fault[]
   }
 }
 
-export function huntFrom(
+export function targetFrom(
   random: Random,
   at: number,
   given: {
     readonly calmAt: number
-    readonly how: readonly Hunt['how'][]
+    readonly how: readonly TargetedFault['how'][]
     readonly perMille: number
     /** The probability of targeting lock holders instead of leaders. */
     readonly holderPerMille: number
   },
-): Hunt {
+): TargetedFault {
   const ms = given.calmAt - at
   return {
     kind: 'hunt',
@@ -72,7 +72,7 @@ export function huntFrom(
  * Targets the other servers once one holds the disruption lock, which it must release if it gets no permits. Some
  * servers return just as the holder declines.
  */
-export const huntBeside = (random: Random, at: number, calmAt: number): Hunt => ({
+export const targetOthers = (random: Random, at: number, calmAt: number): TargetedFault => ({
   kind: 'hunt',
   at,
   machine: 0,
@@ -89,7 +89,7 @@ export const huntBeside = (random: Random, at: number, calmAt: number): Hunt => 
  * Isolates a machine in a trial boot from some or all peers, for as long as a fallback without permits takes. Some
  * partitions heal just as it falls back.
  */
-export const huntOnTrial = (random: Random, at: number, calmAt: number): Hunt => ({
+export const targetTrialBoot = (random: Random, at: number, calmAt: number): TargetedFault => ({
   kind: 'hunt',
   at,
   machine: 0,

@@ -7,8 +7,8 @@ export interface SeedDigests {
 
 export function differing(endings: readonly SeedDigests[]): string[] {
   const [first, ...others] = endings
-  if (first === undefined || others.length === 0) return ['nothing proven: only one version played']
-  if (first.digests.size === 0) return [`nothing proven: ${first.version} played no seed`]
+  if (first === undefined || others.length === 0) return ['nothing proven: only one version ran']
+  if (first.digests.size === 0) return [`nothing proven: ${first.version} ran no seed`]
   return others.flatMap((other) => {
     const seeds = [...new Set([...first.digests.keys(), ...other.digests.keys()])]
     return seeds

@@ -70,10 +70,10 @@ export class Scenario {
     world.every(2_000, () => this.#checkOrders())
     world.every(5_000, () => this.#checkStatus())
     for (const fault of [...this.faults, ...this.faults])
-      world.after(random.below(STORM_MS), () => this.#strike(fault, random.pick(world.hosts)))
+      world.after(random.below(STORM_MS), () => this.#inject(fault, random.pick(world.hosts)))
     world.atCriticalStep = (host, isUpload) => {
       const fault = isUpload ? 'bucket' : random.pick(['crash', 'freeze', 'partition'] as const)
-      if (this.#has(fault) && world.now < STORM_MS && random.perMille(400)) this.#strike(fault, host)
+      if (this.#has(fault) && world.now < STORM_MS && random.perMille(400)) this.#inject(fault, host)
     }
     for (const kind of ['save', 'save', 'save', 'restore', 'restore', 'move', 'move', 'cancel'] as const)
       world.after(random.below(STORM_MS), () => void this.#command(kind, false))
@@ -111,7 +111,7 @@ export class Scenario {
     this.#servers.delete(host)
   }
 
-  #strike(fault: Fault, host: Host): void {
+  #inject(fault: Fault, host: Host): void {
     const { world } = this
     const { random, record } = world
     const ms = Math.min(random.pick([5_000, MINUTE, 3 * MINUTE, 8 * MINUTE]), STORM_MS - world.now)

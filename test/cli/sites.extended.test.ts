@@ -77,9 +77,9 @@ describe('muster sites', () => {
 
   it('queries sites in parallel, so that unresponsive sites do not add up their timeouts', async () => {
     const { type, members, contexts } = await knowing(40)
-    const silent = createServer().listen(0, '127.0.0.1')
-    await once(silent, 'listening')
-    const { port } = silent.address() as AddressInfo
+    const unreachable = createServer().listen(0, '127.0.0.1')
+    await once(unreachable, 'listening')
+    const { port } = unreachable.address() as AddressInfo
     const text = readFileSync(contexts, 'utf8')
     const some = members.filter((_, index) => index % 2 === 0)
     writeFileSync(
@@ -88,21 +88,21 @@ describe('muster sites', () => {
     )
     const { sites } = documentOf(await type(['sites', '--json'])) as { sites: { answers: boolean }[] }
     expect(sites.filter(({ answers }) => answers)).toHaveLength(20)
-    silent.close()
+    unreachable.close()
   })
 
   it('queries another member if the first is partitioned from its cluster', async () => {
     const { type, members, contexts } = await knowing(2)
-    const [lonely, other] = members
-    if (lonely === undefined || other === undefined) throw new Error('too few')
-    const { cluster } = lonely.daemon.current
-    lonely.daemon.current = {
-      ...lonely.daemon.current,
+    const [isolated, other] = members
+    if (isolated === undefined || other === undefined) throw new Error('too few')
+    const { cluster } = isolated.daemon.current
+    isolated.daemon.current = {
+      ...isolated.daemon.current,
       cluster: { ...cluster, state: 'degraded', leader: null },
     }
-    const all = [lonely, other].map(({ id }) => [id, { name: 'x', server: true }])
+    const all = [isolated, other].map(({ id }) => [id, { name: 'x', server: true }])
     const key = /key: (.*)/.exec(readFileSync(contexts, 'utf8'))?.[1]
-    const site = { addresses: [lonely.address, other.address], key, members: Object.fromEntries(all) }
+    const site = { addresses: [isolated.address, other.address], key, members: Object.fromEntries(all) }
     writeFileSync(contexts, stringify({ contexts: { shop: site } }))
     expect(rowsOf(await type(['sites']))[0]).toMatch(/^shop +formed/)
   })

@@ -42,7 +42,7 @@ export interface Actor {
   order: DistributionOrder | null
 }
 
-export interface Casting {
+export interface WorldOptions {
   readonly count: number
   readonly expect?: number
   readonly hasServingChecks?: boolean
@@ -60,7 +60,7 @@ export interface Casting {
   readonly off?: (index: number) => boolean
 }
 
-export interface Cast {
+export interface TestWorld {
   readonly actors: readonly Actor[]
   now: Millis
   /** A message is dropped if this returns true. */
@@ -83,34 +83,34 @@ export interface Cast {
   rejoin(actor: Actor): void
 }
 
-export async function cast(casting: Casting): Promise<Cast> {
-  const { count, expect = count } = casting
+export async function createWorld(options: WorldOptions): Promise<TestWorld> {
+  const { count, expect = count } = options
   const keymaker = symbolicKeymaker()
   const queue: { readonly from: Actor; readonly to: NodeId; readonly message: Message }[] = []
   const actors: Actor[] = []
   const cut = new Set<Actor>()
   const boots = new Map<Actor, number>()
-  const ephemeral = (index: number): string | null => casting.ephemeral?.(index) ?? null
+  const ephemeral = (index: number): string | null => options.ephemeral?.(index) ?? null
 
   const boot = (actor: Actor): void => {
     const index = actors.indexOf(actor)
-    const first = actor.core.start(actor.keys.crypto, stage.now, {
+    const first = actor.core.start(actor.keys.crypto, world.now, {
       id: actor.id,
       settings: actor.settings,
       claim: actor.claim,
       version: 'test',
       fingerprint: sha256(new TextEncoder().encode(`machine ${index}`)),
       ephemeral: ephemeral(index),
-      standIn: casting.standIn?.(index) ?? null,
+      standIn: options.standIn?.(index) ?? null,
       damaged: null,
-      hasServingChecks: casting.hasServingChecks === true,
-      boot: casting.boot?.(index, boots.get(actor) ?? 0) ?? null,
+      hasServingChecks: options.hasServingChecks === true,
+      boot: options.boot?.(index, boots.get(actor) ?? 0) ?? null,
       downtime: actor.downtime,
       bootstrapLevels: actor.bootstrapLevels,
-      entropy: randomBytes(randomFrom(stage.now, `entropy ${index}`), 32),
-      wallMs: 1_700_000_000_000 + stage.now,
+      entropy: randomBytes(randomFrom(world.now, `entropy ${index}`), 32),
+      wallMs: 1_700_000_000_000 + world.now,
       durable: actor.disk,
-      distribution: casting.distribution?.(index) ?? NO_DATASTORE,
+      distribution: options.distribution?.(index) ?? NO_DATASTORE,
     })
     actor.state = first.state
     actor.isOn = true
@@ -120,15 +120,15 @@ export async function cast(casting: Casting): Promise<Cast> {
 
   const connect = (a: Actor, b: Actor): void => {
     if (!a.isOn || !b.isOn || cut.has(a) || cut.has(b)) return
-    stage.tell(a, { kind: 'connected', peer: b.id })
-    stage.tell(b, { kind: 'connected', peer: a.id })
+    world.tell(a, { kind: 'connected', peer: b.id })
+    world.tell(b, { kind: 'connected', peer: a.id })
   }
 
   const part = (actor: Actor): void => {
     for (const other of actors) {
       if (other === actor || !other.state.links.has(actor.id)) continue
-      if (other.isOn) stage.tell(other, { kind: 'disconnected', peer: actor.id })
-      if (actor.isOn) stage.tell(actor, { kind: 'disconnected', peer: other.id })
+      if (other.isOn) world.tell(other, { kind: 'disconnected', peer: actor.id })
+      if (actor.isOn) world.tell(actor, { kind: 'disconnected', peer: other.id })
     }
   }
 
@@ -150,16 +150,16 @@ export async function cast(casting: Casting): Promise<Cast> {
           break
         case 'mesh': {
           const peers = effect.order.peers.map(({ id }) => ({ id, path: 'direct' as const }))
-          stage.tell(actor, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
+          world.tell(actor, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
           break
         }
         case 'ask-apps':
-          if (stage.shortApps !== 'silent')
-            stage.tell(actor, {
+          if (world.shortApps !== 'silent')
+            world.tell(actor, {
               kind: 'apps',
               at: effect.at,
-              short: stage.shortApps,
-              rebuilding: stage.rebuilding,
+              short: world.shortApps,
+              rebuilding: world.rebuilding,
             })
           break
         case 'bug':
@@ -172,7 +172,7 @@ export async function cast(casting: Casting): Promise<Cast> {
           actor.effects.push(effect)
           const isSet = typeof hold === 'object'
           const facts = { address, canHold: true, isSet, done, problems: [], isLeased: true } as const
-          stage.tell(actor, { kind: 'address', facts })
+          world.tell(actor, { kind: 'address', facts })
           break
         }
         default:
@@ -189,7 +189,7 @@ export async function cast(casting: Casting): Promise<Cast> {
       const { from, to: id, message } = next
       const to = actors.find((actor) => actor.id === id)
       if (to === undefined || !to.isOn || cut.has(from) || cut.has(to)) continue
-      if (!from.state.links.has(id) || stage.drop(from, to, message)) continue
+      if (!from.state.links.has(id) || world.drop(from, to, message)) continue
       if (to.core !== PRESENT && !to.core.messageSchema.safeParse(message).success) continue
       takeStep(to, { kind: 'message', from: from.id, message })
     }
@@ -197,9 +197,9 @@ export async function cast(casting: Casting): Promise<Cast> {
   }
 
   const takeStep = (actor: Actor, event: Event): void =>
-    carryOut(actor, actor.core.step(actor.keys.crypto, actor.state, stage.now, event))
+    carryOut(actor, actor.core.step(actor.keys.crypto, actor.state, world.now, event))
 
-  const stage: Cast = {
+  const world: TestWorld = {
     actors,
     now: millis(0),
     drop: () => false,
@@ -214,25 +214,25 @@ export async function cast(casting: Casting): Promise<Cast> {
       takeStep(actor, event)
       deliver()
     },
-    hear: (actor, from, message) => stage.tell(actor, { kind: 'message', from, message }),
+    hear: (actor, from, message) => world.tell(actor, { kind: 'message', from, message }),
     pass: (ms) => {
-      const end = stage.now + ms
+      const end = world.now + ms
       for (let wakes = 0; ; wakes++) {
         if (wakes > 1_000_000) throw new Error('the cores are busy without end')
         const due = actors
           .filter((actor) => actor.isOn)
-          .map((actor) => ({ actor, at: actor.core.nextDeadline(actor.state, stage.now).at }))
+          .map((actor) => ({ actor, at: actor.core.nextDeadline(actor.state, world.now).at }))
           .reduce<{ actor: Actor; at: number } | null>((a, b) => (a === null || b.at < a.at ? b : a), null)
         if (due === null || due.at > end) break
-        stage.now = millis(Math.max(stage.now, due.at))
-        stage.tell(due.actor, { kind: 'timer' })
+        world.now = millis(Math.max(world.now, due.at))
+        world.tell(due.actor, { kind: 'timer' })
       }
-      stage.now = millis(end)
+      world.now = millis(end)
     },
     until: (isTrue) => {
       for (let i = 0; !isTrue(); i++) {
         if (i > 6_000) throw new Error('waited ten minutes in vain')
-        stage.pass(100)
+        world.pass(100)
       }
     },
     switchOff: (actor) => {
@@ -265,7 +265,7 @@ export async function cast(casting: Casting): Promise<Cast> {
       serverPreference: 'neutral',
       cpus: 2,
       memoryMiB: 2_048,
-      ...casting.claim?.(i),
+      ...options.claim?.(i),
     }
     const settings: Settings = {
       network: 'stage',
@@ -276,8 +276,8 @@ export async function cast(casting: Casting): Promise<Cast> {
       founders: null,
       serverPreference: 'neutral',
       allowEphemeral: false,
-      cluster: { ...CLUSTER, ...casting.cluster },
-      ...casting.settings?.(i),
+      cluster: { ...CLUSTER, ...options.cluster },
+      ...options.settings?.(i),
     }
     // The state is a placeholder until the machine is switched on.
     const actor: Actor = {
@@ -287,7 +287,7 @@ export async function cast(casting: Casting): Promise<Cast> {
       settings,
       claim,
       state: unborn(keys, settings, claim),
-      core: casting.core?.(i) ?? PRESENT,
+      core: options.core?.(i) ?? PRESENT,
       isOn: false,
       disk: null,
       downtime: null,
@@ -298,8 +298,8 @@ export async function cast(casting: Casting): Promise<Cast> {
     }
     actors.push(actor)
   }
-  for (const [i, actor] of actors.entries()) if (casting.off?.(i) !== true) boot(actor)
-  return stage
+  for (const [i, actor] of actors.entries()) if (options.off?.(i) !== true) boot(actor)
+  return world
 }
 
 function unborn(keys: Keys, settings: Settings, claim: Claim): NodeState {
@@ -320,28 +320,28 @@ function unborn(keys: Keys, settings: Settings, claim: Claim): NodeState {
 }
 
 /** Returns a cluster in which every running node has the genesis and follows the same leader. */
-export async function formed(casting: Casting): Promise<Cast> {
-  const stage = await cast(casting)
-  stage.until(() => isFormed(stage))
-  return stage
+export async function formed(options: WorldOptions): Promise<TestWorld> {
+  const world = await createWorld(options)
+  world.until(() => isFormed(world))
+  return world
 }
 
-export const isFormed = ({ actors }: Cast): boolean =>
+export const isFormed = ({ actors }: TestWorld): boolean =>
   actors
     .filter((actor) => actor.isOn)
     .every(({ state }) => state.durable.certified !== null && state.replication.leader !== null)
 
-export const leaderOf = ({ actors }: Cast): Actor => {
+export const leaderOf = ({ actors }: TestWorld): Actor => {
   const leader = actors.find((actor) => actor.isOn && actor.state.replication.leadership !== null)
   if (leader === undefined) throw new Error('nobody leads')
   return leader
 }
 
 /** Returns the voters other than the leader. */
-export const followersOf = (stage: Cast): Actor[] => {
-  const voters = leaderOf(stage).state.durable.certified?.plan.voters ?? []
-  const leader = leaderOf(stage)
-  return stage.actors.filter((actor) => actor.isOn && actor !== leader && voters.includes(actor.id))
+export const followersOf = (world: TestWorld): Actor[] => {
+  const voters = leaderOf(world).state.durable.certified?.plan.voters ?? []
+  const leader = leaderOf(world)
+  return world.actors.filter((actor) => actor.isOn && actor !== leader && voters.includes(actor.id))
 }
 
 export const planIn = (actor: Actor) => {
@@ -369,5 +369,5 @@ export const sent = <K extends Message['kind']>(actor: Actor, kind: K): MessageO
 export const logged = (actor: Actor, event: string): Extract<Effect, { kind: 'log' }>[] =>
   actor.effects.filter((effect) => effect.kind === 'log').filter((effect) => effect.event === event)
 
-export const statusIn = (stage: Cast, actor: Actor): StatusDocument =>
-  actor.core.statusOf(actor.state, stage.now)
+export const statusIn = (world: TestWorld, actor: Actor): StatusDocument =>
+  actor.core.statusOf(actor.state, world.now)

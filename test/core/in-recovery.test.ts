@@ -5,67 +5,76 @@ import type { StandIn } from '../../src/core/state.ts'
 import { clusterEventsOf, PROBLEM_PATIENCE_MS } from '../../src/core/status/cluster-events.ts'
 import { handleSharedProblem } from '../../src/core/status/shared-problems.ts'
 import { copyOf } from './detached-node.ts'
-import { type Actor, type Cast, followersOf, formed, leaderOf, planIn, sent, statusIn } from './harness.ts'
+import {
+  type Actor,
+  followersOf,
+  formed,
+  leaderOf,
+  planIn,
+  sent,
+  statusIn,
+  type TestWorld,
+} from './harness.ts'
 
 /** A cluster in which one server has just booted another slot. */
 async function withStandIn(code: StandIn['code'], count = 3) {
   const slots = new Map<number, StandIn>()
-  const stage = await formed({
+  const world = await formed({
     count,
     cluster: { replaceAfterMs: 120_000 },
     settings: () => ({ allowEphemeral: true }),
     standIn: (index) => slots.get(index) ?? null,
   })
-  stage.pass(10_000)
-  const [machine, other] = followersOf(stage)
+  world.pass(10_000)
+  const [machine, other] = followersOf(world)
   if (machine === undefined || other === undefined) throw new Error('there are no three servers')
   const { disk } = machine
-  stage.switchOff(machine)
-  slots.set(stage.actors.indexOf(machine), { code, message: 'it fell', hint: 'mend it' })
+  world.switchOff(machine)
+  slots.set(world.actors.indexOf(machine), { code, message: 'it fell', hint: 'mend it' })
   machine.said.length = 0
-  stage.switchOn(machine)
+  world.switchOn(machine)
   const repair = (): void => {
-    stage.switchOff(machine)
+    world.switchOff(machine)
     slots.clear()
     // The recovery system changed only a copy of the state.
     if (code === 'boot.recovery') machine.disk = disk
-    stage.switchOn(machine)
-    stage.pass(60_000)
+    world.switchOn(machine)
+    world.pass(60_000)
   }
-  return { stage, machine, other, repair }
+  return { world, machine, other, repair }
 }
 
-const codesOn = (stage: Cast, actor: Actor): string[] =>
-  statusIn(stage, actor)
+const codesOn = (world: TestWorld, actor: Actor): string[] =>
+  statusIn(world, actor)
     .problems.map(({ code }) => code)
     .filter((code) => /^(node|boot|leader)\./.test(code))
 
-function eventsOn(stage: Cast, actor: Actor): string[] {
-  stage.pass(PROBLEM_PATIENCE_MS + 10_000)
-  const { events } = clusterEventsOf(null, statusIn(stage, actor), [], 1_700_000_000_000 + stage.now)
+function eventsOn(world: TestWorld, actor: Actor): string[] {
+  world.pass(PROBLEM_PATIENCE_MS + 10_000)
+  const { events } = clusterEventsOf(null, statusIn(world, actor), [], 1_700_000_000_000 + world.now)
   return events.map(({ event, message }) => `${event}: ${message}`)
 }
 
 describe('for a machine in the recovery system', async () => {
-  const { stage, machine, other } = await withStandIn('boot.recovery')
-  const leader = leaderOf(stage)
+  const { world, machine, other } = await withStandIn('boot.recovery')
+  const leader = leaderOf(world)
   const heartbeat = sent(leader, 'lead').at(-1) ?? expect.fail('it leads')
 
   test('incoming messages are ignored, and a new connection triggers a recovery report', () => {
-    const steps = [machine, other].map((actor) => copyOf(actor, stage.now).step())
+    const steps = [machine, other].map((actor) => copyOf(actor, world.now).step())
     expect(steps.map((step) => isAboutRecovery(step, leader.id, heartbeat))).toEqual([true, false])
     expect(steps.map(announceRecovery)).toEqual([true, false])
   })
 
   test('a message from its normal OS clears the recovery state on peers, but no other problem', () => {
-    const { state, step } = copyOf(other, stage.now)
+    const { state, step } = copyOf(other, world.now)
     const trouble = {
       kind: 'trouble',
       problem: { code: 'boot.passive', message: 'it fell', hint: '' },
     } as const
-    expect(isInRecovery(state, machine.id, stage.now)).toBe(true)
+    expect(isInRecovery(state, machine.id, world.now)).toBe(true)
     expect(isAboutRecovery(step(), machine.id, trouble)).toBe(false)
-    expect(isInRecovery(state, machine.id, stage.now)).toBe(false)
+    expect(isInRecovery(state, machine.id, world.now)).toBe(false)
     handleSharedProblem(step(), machine.id, trouble)
     isAboutRecovery(step(), machine.id, heartbeat)
     expect(state.sharedProblems.others.has(machine.id)).toBe(true)
@@ -80,47 +89,47 @@ describe('for a machine in the recovery system', async () => {
 })
 
 test('a machine in the recovery system is shown as in recovery rather than unreachable, until it is repaired', async () => {
-  const { stage, machine, other, repair } = await withStandIn('boot.recovery')
-  expect(eventsOn(stage, other)).toEqual([`problem.appeared: ${machine.claim.name} says: it fell`])
-  for (const member of [leaderOf(stage), other]) {
-    expect(codesOn(stage, member)).toEqual([`node.recovery.${machine.claim.name}`])
-    const shown = statusIn(stage, member).nodes.find(({ id }) => id === machine.id)
+  const { world, machine, other, repair } = await withStandIn('boot.recovery')
+  expect(eventsOn(world, other)).toEqual([`problem.appeared: ${machine.claim.name} says: it fell`])
+  for (const member of [leaderOf(world), other]) {
+    expect(codesOn(world, member)).toEqual([`node.recovery.${machine.claim.name}`])
+    const shown = statusIn(world, member).nodes.find(({ id }) => id === machine.id)
     expect(shown).toMatchObject({ alive: false, inRecovery: true })
   }
-  expect(codesOn(stage, machine)).toEqual(['boot.recovery'])
+  expect(codesOn(world, machine)).toEqual(['boot.recovery'])
   repair()
-  for (const member of stage.actors) expect(codesOn(stage, member)).toEqual([])
+  for (const member of world.actors) expect(codesOn(world, member)).toEqual([])
 })
 
 test('a machine in the recovery system is reported as unreachable once it powers off', async () => {
-  const { stage, machine, other } = await withStandIn('boot.recovery')
-  stage.pass(20_000)
-  stage.switchOff(machine)
-  stage.pass(60_000)
-  expect(codesOn(stage, other)).toEqual([`node.silent.${machine.claim.name}`])
+  const { world, machine, other } = await withStandIn('boot.recovery')
+  world.pass(20_000)
+  world.switchOff(machine)
+  world.pass(60_000)
+  expect(codesOn(world, other)).toEqual([`node.silent.${machine.claim.name}`])
 })
 
 test('a server in the recovery system never votes, even if the quorum needs it and ephemeral state is allowed', async () => {
-  const { stage, machine, other } = await withStandIn('boot.recovery')
-  stage.switchOff(leaderOf(stage))
-  stage.pass(120_000)
+  const { world, machine, other } = await withStandIn('boot.recovery')
+  world.switchOff(leaderOf(world))
+  world.pass(120_000)
   expect(other.state.replication.leader).toBeNull()
   expect(new Set(machine.said.map(({ message }) => message.kind))).toEqual(new Set(['trouble']))
 })
 
 test('a server in the recovery system is replaced like an unreachable server', async () => {
-  const { stage, machine } = await withStandIn('boot.recovery', 4)
-  stage.pass(180_000)
-  const { voters } = planIn(leaderOf(stage)).plan
+  const { world, machine } = await withStandIn('boot.recovery', 4)
+  world.pass(180_000)
+  const { voters } = planIn(leaderOf(world)).plan
   expect([voters.length, voters.includes(machine.id)]).toEqual([3, false])
 })
 
 test('a machine that booted its passive slot stays an active member, and every node reports the fallback', async () => {
-  const { stage, machine, other, repair } = await withStandIn('boot.passive')
-  expect(eventsOn(stage, machine)).toEqual([`problem.appeared: ${machine.claim.name}: it fell`])
-  expect(statusIn(stage, machine).self.stage).toBe('ready')
-  expect(codesOn(stage, machine)).toEqual(['boot.passive'])
-  expect(codesOn(stage, other)).toEqual([`node.stopped.${machine.claim.name}`])
+  const { world, machine, other, repair } = await withStandIn('boot.passive')
+  expect(eventsOn(world, machine)).toEqual([`problem.appeared: ${machine.claim.name}: it fell`])
+  expect(statusIn(world, machine).self.stage).toBe('ready')
+  expect(codesOn(world, machine)).toEqual(['boot.passive'])
+  expect(codesOn(world, other)).toEqual([`node.stopped.${machine.claim.name}`])
   repair()
-  for (const member of stage.actors) expect(codesOn(stage, member)).toEqual([])
+  for (const member of world.actors) expect(codesOn(world, member)).toEqual([])
 })

@@ -7,11 +7,11 @@ import { agentsOf, orderOf, running, serversOf } from './k3s-harness.ts'
 const K0S = { distribution: 'k0s', k3s: { ...plainKubernetes(), version: 'v1.36.1+k0s.0' } } as const
 
 test('k0s servers and agents get the same roles, actions and secrets as with k3s', async () => {
-  const stage = await running({ count: 5, cluster: K0S })
-  const [server] = serversOf(stage)
-  const [agent] = agentsOf(stage)
+  const world = await running({ count: 5, cluster: K0S })
+  const [server] = serversOf(world)
+  const [agent] = agentsOf(world)
   if (server === undefined || agent === undefined) throw new Error('there are servers and agents')
-  expect(new Set(stage.actors.map((actor) => orderOf(actor).kind))).toEqual(new Set(['k0s']))
+  expect(new Set(world.actors.map((actor) => orderOf(actor).kind))).toEqual(new Set(['k0s']))
   expect(planIn(server).plan.datastore.members).toHaveLength(3)
   expect(orderOf(server)).toMatchObject({ role: 'server', action: 'run' })
   expect(orderOf(agent)).toMatchObject({ role: 'agent', action: 'run', secret: null })

@@ -3,7 +3,7 @@ import { NO_DATASTORE } from '../../sim/engine/defaults.ts'
 import type { KubernetesSettings } from '../../src/core/kubernetes/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import type { DistributionFacts, KubernetesOrder } from '../../src/core/plan/orders.ts'
-import { type Actor, type Cast, type Casting, formed, planIn } from './harness.ts'
+import { type Actor, formed, planIn, type TestWorld, type WorldOptions } from './harness.ts'
 
 export type K3sOrder = KubernetesOrder
 export const CLUSTER_ID = 'c'.repeat(64)
@@ -17,7 +17,7 @@ export const orderOf = (actor: Actor): K3sOrder => {
 
 /** Returns the observed state of a driver that has fully reached its desired state. */
 export function factsOf(
-  stage: Cast,
+  world: TestWorld,
   actor: Actor,
   changes: Partial<DistributionFacts> = {},
 ): DistributionFacts {
@@ -48,7 +48,7 @@ export function factsOf(
             .map(({ id, name }) => ({
               name,
               voter: true,
-              healthy: stage.actors.some((other) => other.id === id && other.isOn),
+              healthy: world.actors.some((other) => other.id === id && other.isOn),
             }))
         : [],
     ...changes,
@@ -57,58 +57,62 @@ export function factsOf(
 
 /** Applies every node's latest desired state. `except` overrides the observed state. */
 export function work(
-  stage: Cast,
+  world: TestWorld,
   except: (actor: Actor) => Partial<DistributionFacts> | null = () => ({}),
 ): void {
-  for (const actor of stage.actors) {
+  for (const actor of world.actors) {
     if (!actor.isOn || (actor.order?.kind !== 'k3s' && actor.order?.kind !== 'k0s')) continue
     const changes = except(actor)
-    if (changes !== null) stage.tell(actor, { kind: 'distribution', facts: factsOf(stage, actor, changes) })
+    if (changes !== null) world.tell(actor, { kind: 'distribution', facts: factsOf(world, actor, changes) })
   }
 }
 
-export function workUntil(stage: Cast, isTrue: () => boolean, except?: Parameters<typeof work>[1]): void {
-  stage.until(() => {
-    work(stage, except)
+export function workUntil(
+  world: TestWorld,
+  isTrue: () => boolean,
+  except?: Parameters<typeof work>[1],
+): void {
+  world.until(() => {
+    work(world, except)
     return isTrue()
   })
 }
 
 export async function running(
-  casting: Casting,
+  options: WorldOptions,
   k3s: Partial<KubernetesSettings> = { version: 'v1.30.0+k3s1' },
-): Promise<Cast> {
+): Promise<TestWorld> {
   const cluster = { distribution: 'k3s', k3s: { ...plainKubernetes(), ...k3s } } as const
-  const stage = await formed({ ...casting, cluster: { ...cluster, ...casting.cluster } })
-  workUntil(stage, () => {
-    const { plan } = planIn(stage.actor(0))
+  const world = await formed({ ...options, cluster: { ...cluster, ...options.cluster } })
+  workUntil(world, () => {
+    const { plan } = planIn(world.actor(0))
     const servers = plan.members.filter(({ role }) => role === 'server')
     return (
       plan.act === null &&
       plan.datastore.members.length === servers.length &&
-      stage.actors.every((actor) => !actor.isOn || actor.state.distribution.ready)
+      world.actors.every((actor) => !actor.isOn || actor.state.distribution.ready)
     )
   })
-  return stage
+  return world
 }
 
-export const serversOf = (stage: Cast): Actor[] =>
-  stage.actors.filter(({ id }) => planIn(stage.actor(0)).plan.voters.includes(id))
-export const agentsOf = (stage: Cast): Actor[] =>
-  stage.actors.filter((actor) => actor.isOn && !serversOf(stage).includes(actor))
+export const serversOf = (world: TestWorld): Actor[] =>
+  world.actors.filter(({ id }) => planIn(world.actor(0)).plan.voters.includes(id))
+export const agentsOf = (world: TestWorld): Actor[] =>
+  world.actors.filter((actor) => actor.isOn && !serversOf(world).includes(actor))
 
 /** Changes the Kubernetes settings as an operator would, through a server's socket. */
-export function configure(stage: Cast, k3s: Partial<KubernetesSettings>, acceptDowntime = false): void {
-  const [server] = serversOf(stage).filter(({ isOn }) => isOn)
+export function configure(world: TestWorld, k3s: Partial<KubernetesSettings>, acceptDowntime = false): void {
+  const [server] = serversOf(world).filter(({ isOn }) => isOn)
   const settings = server === undefined ? null : planIn(server).plan.settings.k3s
   if (server === undefined || settings === null) throw new Error('no server of k3s')
-  stage.tell(server, {
+  world.tell(server, {
     kind: 'command',
-    request: `configure ${stage.now}`,
+    request: `configure ${world.now}`,
     command: { verb: 'config', settings: { k3s: { ...settings, ...k3s } }, acceptDowntime },
     who: 'root',
     why: null,
     operator: null,
   })
-  stage.pass(2_000)
+  world.pass(2_000)
 }

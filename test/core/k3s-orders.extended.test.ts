@@ -12,23 +12,23 @@ const K3S = { distribution: 'k3s', k3s: plainKubernetes() } as const
 
 describe('k3s servers', () => {
   test('do not initialise or join before their binary is downloaded, and do not block other servers meanwhile', async () => {
-    const stage = await formed({ count: 3, cluster: K3S })
-    work(stage, () => ({ prepared: null }))
-    stage.pass(60_000)
-    expect(planIn(stage.actor(0)).plan.act).toBeNull()
-    const [slow] = serversOf(stage)
+    const world = await formed({ count: 3, cluster: K3S })
+    work(world, () => ({ prepared: null }))
+    world.pass(60_000)
+    expect(planIn(world.actor(0)).plan.act).toBeNull()
+    const [slow] = serversOf(world)
     workUntil(
-      stage,
-      () => planIn(stage.actor(0)).plan.datastore.members.length === 2,
+      world,
+      () => planIn(world.actor(0)).plan.datastore.members.length === 2,
       (actor) => (actor === slow ? { prepared: null } : {}),
     )
-    stage.pass(60_000)
-    expect(planIn(stage.actor(0)).plan.datastore.members).not.toContain(slow?.id)
+    world.pass(60_000)
+    expect(planIn(world.actor(0)).plan.datastore.members).not.toContain(slow?.id)
   })
 
   test('initialise the datastore once, join one at a time, and record the CA', async () => {
-    const stage = await running({ count: 5 })
-    const { datastore, history } = planIn(stage.actor(0)).plan
+    const world = await running({ count: 5 })
+    const { datastore, history } = planIn(world.actor(0)).plan
     expect(datastore.clusterId).toBe(CLUSTER_ID)
     expect(datastore.members).toHaveLength(3)
     const causes = history.map(({ cause }) => cause)
@@ -40,46 +40,46 @@ describe('k3s servers', () => {
     const ERROR: HostProblem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' }
     /** The first server is healthy, and a second server cannot join. */
     const stuck = async (others: (actor: Actor, holder: Actor) => Partial<DistributionFacts>) => {
-      const stage = await formed({ count: 3, cluster: K3S })
+      const world = await formed({ count: 3, cluster: K3S })
       let holder: Actor | undefined
       const except = (actor: Actor): Partial<DistributionFacts> => {
-        const { act } = planIn(stage.actor(0)).plan
-        if (act?.kind === 'join') holder ??= stage.actors.find(({ id }) => id === act.node)
+        const { act } = planIn(world.actor(0)).plan
+        if (act?.kind === 'join') holder ??= world.actors.find(({ id }) => id === act.node)
         if (holder === undefined || actor === holder)
           return action(actor) === 'join' ? { healthy: false, problems: [ERROR] } : {}
         return others(actor, holder)
       }
-      workUntil(stage, () => holder !== undefined && action(holder) === 'join', except)
-      const began = stage.now
-      const isOver = (): boolean => planIn(stage.actor(0)).plan.datastore.aborted.length > 0
-      return { stage, began, except, isOver, holder: () => holder }
+      workUntil(world, () => holder !== undefined && action(holder) === 'join', except)
+      const began = world.now
+      const isOver = (): boolean => planIn(world.actor(0)).plan.datastore.aborted.length > 0
+      return { world, began, except, isOver, holder: () => holder }
     }
 
     test('pass the disruption lock to the next server after a minute', async () => {
-      const { stage, began, except, isOver, holder } = await stuck(() => ({}))
-      workUntil(stage, isOver, except)
-      expect(planIn(stage.actor(0)).plan.datastore.aborted).toEqual([holder()?.id])
-      expect(stage.now - began).toBeGreaterThan(UPGRADE_ERROR_MS - 1_000)
-      expect(stage.now - began).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
-      workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 2, except)
-      expect(planIn(stage.actor(0)).plan.datastore.members).not.toContain(holder()?.id)
-      workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 3)
+      const { world, began, except, isOver, holder } = await stuck(() => ({}))
+      workUntil(world, isOver, except)
+      expect(planIn(world.actor(0)).plan.datastore.aborted).toEqual([holder()?.id])
+      expect(world.now - began).toBeGreaterThan(UPGRADE_ERROR_MS - 1_000)
+      expect(world.now - began).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
+      workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 2, except)
+      expect(planIn(world.actor(0)).plan.datastore.members).not.toContain(holder()?.id)
+      workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
     })
 
     test('get a full minute for each attempt', async () => {
-      const { stage, except } = await stuck((actor) =>
+      const { world, except } = await stuck((actor) =>
         action(actor) === 'join' ? { healthy: false, problems: [ERROR] } : {},
       )
       const lasted: number[] = []
-      let { attempt, since } = { attempt: 0, since: stage.now }
+      let { attempt, since } = { attempt: 0, since: world.now }
       workUntil(
-        stage,
+        world,
         () => {
-          const { act } = planIn(stage.actor(0)).plan
+          const { act } = planIn(world.actor(0)).plan
           if (act === null || act.attempt === attempt) return false
-          if (attempt > 0) lasted.push(stage.now - since)
+          if (attempt > 0) lasted.push(world.now - since)
           attempt = act.attempt
-          since = stage.now
+          since = world.now
           return lasted.length === 4
         },
         except,
@@ -90,67 +90,67 @@ describe('k3s servers', () => {
     })
 
     test('keep the disruption lock until the deadline if no other server is ready to join', async () => {
-      const { stage, began, except, isOver } = await stuck(() => ({ prepared: null }))
-      workUntil(stage, isOver, except)
-      expect(stage.now - began).toBeGreaterThan(K3S_DEADLINE_MS - 1_000)
+      const { world, began, except, isOver } = await stuck(() => ({ prepared: null }))
+      workUntil(world, isOver, except)
+      expect(world.now - began).toBeGreaterThan(K3S_DEADLINE_MS - 1_000)
     })
   })
 
   test('do not report datastore-lost during an etcd election, and never list themselves as unresponsive', async () => {
-    const stage = await running({ count: 3 })
-    const server = stage.actor(0)
-    stage.pass(5_000)
+    const world = await running({ count: 3 })
+    const server = world.actor(0)
+    world.pass(5_000)
     const members = planIn(server).plan.members.map(({ name }) => ({ name, voter: true, healthy: false }))
-    stage.tell(server, { kind: 'distribution', facts: factsOf(stage, server, { healthy: false, members }) })
-    const lost = () => statusIn(stage, server).problems.find(({ code }) => code === 'datastore-lost')
-    stage.pass(6_000)
+    world.tell(server, { kind: 'distribution', facts: factsOf(world, server, { healthy: false, members }) })
+    const lost = () => statusIn(world, server).problems.find(({ code }) => code === 'datastore-lost')
+    world.pass(6_000)
     expect(lost()).toBeUndefined()
-    stage.pass(10_000)
+    world.pass(10_000)
     expect(lost()?.message).toMatch(/but host-\d, host-\d do not answer/)
-    expect(lost()?.message).not.toContain(statusIn(stage, server).self.name)
+    expect(lost()?.message).not.toContain(statusIn(world, server).self.name)
   })
 
   test('report no errors while they wait for the other servers after a cluster shutdown', async () => {
-    const stage = await running({ count: 3 })
-    const server = stage.actor(0)
-    for (const actor of stage.actors) stage.switchOff(actor)
-    stage.switchOn(server)
-    stage.tell(server, { kind: 'shutdown', hold: 'returning' })
-    stage.tell(server, {
+    const world = await running({ count: 3 })
+    const server = world.actor(0)
+    for (const actor of world.actors) world.switchOff(actor)
+    world.switchOn(server)
+    world.tell(server, { kind: 'shutdown', hold: 'returning' })
+    world.tell(server, {
       kind: 'distribution',
-      facts: factsOf(stage, server, { healthy: false, members: [] }),
+      facts: factsOf(world, server, { healthy: false, members: [] }),
     })
-    stage.pass(30_000)
+    world.pass(30_000)
     const errors = () =>
-      statusIn(stage, server).problems.flatMap(({ code, severity }) => (severity === 'error' ? code : []))
+      statusIn(world, server).problems.flatMap(({ code, severity }) => (severity === 'error' ? code : []))
     expect(errors()).toEqual([])
-    expect(statusIn(stage, server).distribution.silent).toBe(true)
-    stage.tell(server, { kind: 'shutdown', hold: null })
+    expect(statusIn(world, server).distribution.silent).toBe(true)
+    world.tell(server, { kind: 'shutdown', hold: null })
     expect(errors()).toEqual(['leader.none', 'datastore-lost'])
   })
 
   test('do not report datastore-lost while they join and cannot see the other members yet', async () => {
-    const stage = await formed({ count: 3, cluster: K3S })
+    const world = await formed({ count: 3, cluster: K3S })
     const late = (actor: Actor): Partial<DistributionFacts> => {
-      const { members } = planIn(stage.actor(0)).plan
+      const { members } = planIn(world.actor(0)).plan
       const unseen = members.map(({ name }) => ({ name, voter: true, healthy: false }))
       return action(actor) === 'join' ? { healthy: false, members: unseen } : {}
     }
-    const joiner = (): Actor | undefined => serversOf(stage).find((server) => action(server) === 'join')
-    workUntil(stage, () => joiner() !== undefined, late)
-    work(stage, late)
-    stage.pass(10_000)
+    const joiner = (): Actor | undefined => serversOf(world).find((server) => action(server) === 'join')
+    workUntil(world, () => joiner() !== undefined, late)
+    work(world, late)
+    world.pass(10_000)
     const found = joiner()
     if (found === undefined) throw new Error('nobody joins')
-    expect(statusIn(stage, found).problems.map(({ code }) => code)).not.toContain('datastore-lost')
+    expect(statusIn(world, found).problems.map(({ code }) => code)).not.toContain('datastore-lost')
   })
 
   test('are given all server names, their peers’ addresses and the server secret', async () => {
-    const stage = await running({ count: 5 })
-    const names = planIn(stage.actor(0))
+    const world = await running({ count: 5 })
+    const names = planIn(world.actor(0))
       .plan.members.filter(({ role }) => role === 'server')
       .map(({ name }) => name)
-    for (const server of serversOf(stage)) {
+    for (const server of serversOf(world)) {
       const order = orderOf(server)
       expect(order.servers.map(({ name }) => name)).toEqual(names)
       expect(order.members).toHaveLength(2)
@@ -162,80 +162,80 @@ describe('k3s servers', () => {
   })
 
   test('all join and run with an external datastore', async () => {
-    const stage = await running({ count: 3 }, { external: true })
-    expect(planIn(stage.actor(0)).plan.datastore.members).toHaveLength(3)
-    for (const server of serversOf(stage)) expect(orderOf(server).settings.external).toBe(true)
+    const world = await running({ count: 3 }, { external: true })
+    expect(planIn(world.actor(0)).plan.datastore.members).toHaveLength(3)
+    for (const server of serversOf(world)) expect(orderOf(server).settings.external).toBe(true)
   })
 
   test('are ready only when the API server and Node are ready, not just the datastore', async () => {
-    const stage = await running({ count: 3 })
-    const [server] = serversOf(stage)
+    const world = await running({ count: 3 })
+    const [server] = serversOf(world)
     if (server === undefined) throw new Error('no server')
-    expect(statusIn(stage, server).self.stage).toBe('ready')
-    stage.tell(server, { kind: 'distribution', facts: factsOf(stage, server, { ready: false }) })
-    expect(statusIn(stage, server).self.stage).toBe('distributing')
+    expect(statusIn(world, server).self.stage).toBe('ready')
+    world.tell(server, { kind: 'distribution', facts: factsOf(world, server, { ready: false }) })
+    expect(statusIn(world, server).self.stage).toBe('distributing')
   })
 })
 
 describe('k3s agents', () => {
   test('start once the datastore is initialised and they have the shared agent secret', async () => {
-    const stage = await formed({ count: 5, cluster: K3S })
-    stage.pass(3_000)
-    for (const agent of agentsOf(stage)) {
+    const world = await formed({ count: 5, cluster: K3S })
+    world.pass(3_000)
+    for (const agent of agentsOf(world)) {
       expect(orderOf(agent)).toMatchObject({ role: 'agent', action: 'stop', secret: null })
       expect(orderOf(agent).agentSecret).not.toBeNull()
     }
-    workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.clusterId !== null)
-    stage.pass(1_000)
-    const [server] = serversOf(stage)
-    for (const agent of agentsOf(stage)) {
+    workUntil(world, () => planIn(world.actor(0)).plan.datastore.clusterId !== null)
+    world.pass(1_000)
+    const [server] = serversOf(world)
+    for (const agent of agentsOf(world)) {
       expect(orderOf(agent)).toMatchObject({ action: 'run', clusterId: CLUSTER_ID })
       expect(orderOf(agent).agentSecret).toEqual(server && orderOf(server).agentSecret)
     }
   })
 
   test('store their secret encrypted, and do not request it again after a restart', async () => {
-    const stage = await running({ count: 4 })
-    const [agent] = agentsOf(stage)
+    const world = await running({ count: 4 })
+    const [agent] = agentsOf(world)
     if (agent === undefined) throw new Error('no agent')
     const { agentSecret } = orderOf(agent)
     const kept = agent.disk?.agentSecret?.sealed ?? new Uint8Array()
     expect([...kept].join()).not.toBe([...(agentSecret ?? [])].join())
     const asked = sent(agent, 'secret.ask').length
-    stage.switchOff(agent)
+    world.switchOff(agent)
     agent.order = null
-    stage.switchOn(agent)
-    stage.pass(5_000)
+    world.switchOn(agent)
+    world.pass(5_000)
     expect(orderOf(agent).agentSecret).toEqual(agentSecret)
     expect(sent(agent, 'secret.ask')).toHaveLength(asked)
   })
 
   test('get their secret from another server if the first does not respond', async () => {
-    const stage = await formed({ count: 4, off: (i) => i === 3, expect: 3, cluster: K3S })
-    const unreachable = serversOf(stage)[0]
-    stage.drop = (from, _to, message) => from === unreachable && message.kind === 'secret'
-    const newcomer = stage.actor(3)
-    stage.switchOn(newcomer)
-    stage.until(() => newcomer.state.durable.agentSecret !== null)
+    const world = await formed({ count: 4, off: (i) => i === 3, expect: 3, cluster: K3S })
+    const unreachable = serversOf(world)[0]
+    world.drop = (from, _to, message) => from === unreachable && message.kind === 'secret'
+    const newcomer = world.actor(3)
+    world.switchOn(newcomer)
+    world.until(() => newcomer.state.durable.agentSecret !== null)
     expect(logged(newcomer, 'secret.received')).toHaveLength(1)
   })
 
   test('are refused the secret by every server if they are not members', async () => {
-    const stage = await running({ count: 4, expect: 3, off: (i) => i === 3 })
-    const stranger = stage.actor(3)
-    const { era } = planIn(stage.actor(0)).plan
-    for (const server of serversOf(stage)) {
-      stage.hear(server, stranger.id, { kind: 'secret.ask', era, generation: 0 })
+    const world = await running({ count: 4, expect: 3, off: (i) => i === 3 })
+    const stranger = world.actor(3)
+    const { era } = planIn(world.actor(0)).plan
+    for (const server of serversOf(world)) {
+      world.hear(server, stranger.id, { kind: 'secret.ask', era, generation: 0 })
       expect(sent(server, 'secret')).toEqual([])
       expect(logged(server, 'secret.refused')).toHaveLength(1)
     }
   })
 
   test('reject a secret that comes from a non-server or is encrypted for another node', async () => {
-    const stage = await formed({ count: 4, cluster: K3S, settings: () => ({}) })
-    stage.until(() => agentsOf(stage).every(({ state }) => state.durable.agentSecret !== null))
-    const [agent] = agentsOf(stage)
-    const [server] = serversOf(stage)
+    const world = await formed({ count: 4, cluster: K3S, settings: () => ({}) })
+    world.until(() => agentsOf(world).every(({ state }) => state.durable.agentSecret !== null))
+    const [agent] = agentsOf(world)
+    const [server] = serversOf(world)
     if (agent === undefined || server === undefined) throw new Error('no agent')
     const { era } = planIn(agent).plan
     const seal = (to: Actor): Uint8Array =>
@@ -247,41 +247,41 @@ describe('k3s agents', () => {
       )
     agent.state.durable = { ...agent.state.durable, agentSecret: null }
     const before = logged(agent, 'message.refused').length
-    stage.hear(agent, agent.id, { kind: 'secret', era, generation: 0, sealed: seal(agent) })
-    stage.hear(agent, server.id, { kind: 'secret', era, generation: 0, sealed: seal(server) })
+    world.hear(agent, agent.id, { kind: 'secret', era, generation: 0, sealed: seal(agent) })
+    world.hear(agent, server.id, { kind: 'secret', era, generation: 0, sealed: seal(server) })
     expect(logged(agent, 'message.refused')).toHaveLength(before + 2)
   })
 
   test('that inherit a name wait until the old Node is gone, and have their temporary Node deleted', async () => {
-    const stage = await running({ count: 5 })
-    const [old, heir] = agentsOf(stage)
-    const leader = leaderOf(stage)
+    const world = await running({ count: 5 })
+    const [old, heir] = agentsOf(world)
+    const leader = leaderOf(world)
     if (old === undefined || heir === undefined) throw new Error('no agents')
     const nameOf = (of: Actor): string | undefined =>
       planIn(leader).plan.members.find(({ id }) => id === of.id)?.name
     const [oldName, firstName] = [nameOf(old) ?? '', nameOf(heir) ?? '']
     const node = (name: string) => ({ name, ready: true, version: null })
-    work(stage, (actor) => (actor === leader ? { nodes: [node(oldName), node(firstName)] } : {}))
+    work(world, (actor) => (actor === leader ? { nodes: [node(oldName), node(firstName)] } : {}))
     const command = { verb: 'replace', old: old.id, new: heir.id } as const
     const asked = { request: 'replace', who: 'root', why: null, operator: null }
-    stage.tell(leader, { kind: 'command', command, ...asked })
-    stage.pass(5_000)
+    world.tell(leader, { kind: 'command', command, ...asked })
+    world.pass(5_000)
     expect(orderOf(leader).gone).toContain(oldName)
     expect(nameOf(heir)).toBe(firstName)
-    work(stage, (actor) => (actor === leader ? { nodes: [node(firstName)] } : {}))
-    stage.until(() => nameOf(heir) === oldName)
-    stage.pass(1_000)
+    work(world, (actor) => (actor === leader ? { nodes: [node(firstName)] } : {}))
+    world.until(() => nameOf(heir) === oldName)
+    world.pass(1_000)
     expect(orderOf(leader).gone).toEqual([firstName])
   })
 
   test('report distribution.no-server if they cannot reach any server', async () => {
-    const stage = await running({ count: 4 })
-    const [agent] = agentsOf(stage)
+    const world = await running({ count: 4 })
+    const [agent] = agentsOf(world)
     if (agent === undefined) throw new Error('no agent')
-    for (const server of serversOf(stage)) stage.switchOff(server)
-    stage.tell(agent, { kind: 'distribution', facts: factsOf(stage, agent, { ready: false }) })
-    stage.pass(10_000)
-    const codes = statusIn(stage, agent).problems.map(({ code }) => code)
+    for (const server of serversOf(world)) world.switchOff(server)
+    world.tell(agent, { kind: 'distribution', facts: factsOf(world, agent, { ready: false }) })
+    world.pass(10_000)
+    const codes = statusIn(world, agent).problems.map(({ code }) => code)
     expect(codes).toContain('distribution.no-server')
     expect(codes).toContain('datastore-lost')
   })

@@ -5,27 +5,27 @@ import type { MessageOf } from '../../src/core/protocol.ts'
 import { formed, leaderOf, logged, planIn, sent } from './harness.ts'
 
 const count = LARGE_CLUSTER_FROM + 4
-const stage = await formed({
+const world = await formed({
   count,
   expect: LARGE_CLUSTER_FROM,
   off: (i) => i >= LARGE_CLUSTER_FROM,
   cluster: { servers: 3 },
 })
-stage.pass(5_000)
-const leader = leaderOf(stage)
-const late = stage.actors.slice(LARGE_CLUSTER_FROM)
-const agent = stage.actors.find(({ id, isOn }) => isOn && !planIn(leader).plan.voters.includes(id)) ?? leader
+world.pass(5_000)
+const leader = leaderOf(world)
+const late = world.actors.slice(LARGE_CLUSTER_FROM)
+const agent = world.actors.find(({ id, isOn }) => isOn && !planIn(leader).plan.voters.includes(id)) ?? leader
 
 describe('a large cluster', () => {
   test('admits new nodes in batches, and sends agents a patch instead of the whole plan', () => {
     const { index } = planIn(leader)
     for (const actor of late) {
-      stage.switchOn(actor)
-      stage.pass(ADMIT_PAUSE_MS / 5)
+      world.switchOn(actor)
+      world.pass(ADMIT_PAUSE_MS / 5)
     }
-    stage.until(() => planIn(leader).plan.members.length === stage.actors.length)
+    world.until(() => planIn(leader).plan.members.length === world.actors.length)
     expect(planIn(leader).index - index).toBeLessThan(late.length)
-    stage.pass(5_000)
+    world.pass(5_000)
     expect(planIn(agent).index).toBe(planIn(leader).index)
     expect(sent(leader, 'plan.patch').length).toBeGreaterThan(0)
     const { voters } = planIn(leader).plan
@@ -33,7 +33,7 @@ describe('a large cluster', () => {
     expect(patched.filter(({ to }) => voters.includes(to))).toEqual([])
     // A node without a plan receives the whole plan.
     const { era } = planIn(leader).plan
-    stage.hear(leader, agent.id, { kind: 'plan.pull', era, index: 0 })
+    world.hear(leader, agent.id, { kind: 'plan.pull', era, index: 0 })
     expect(leader.said.at(-1)).toMatchObject({ to: agent.id, message: { kind: 'plan.share' } })
   })
 
@@ -43,12 +43,12 @@ describe('a large cluster', () => {
     const { certified } = agent.state.durable
     const former = agent.state.formerPlans.find(({ index }) => index === patch.patch.baseIndex)
     if (former === undefined) throw new Error('the plan before is forgotten')
-    stage.drop = () => true
+    world.drop = () => true
     /** Delivers the patch to an agent that has the plan `own`, and returns the agent's reaction. */
     const hears = (changes: Partial<MessageOf<'plan.patch'>>, own = former) => {
       agent.state.durable = { ...agent.state.durable, certified: own }
       const before = sent(agent, 'plan.pull').length
-      stage.hear(agent, leader.id, { ...patch, ...changes })
+      world.hear(agent, leader.id, { ...patch, ...changes })
       const [asked] = sent(agent, 'plan.pull').slice(before)
       return { index: planIn(agent).index, asked: asked?.index ?? null }
     }

@@ -16,8 +16,7 @@ import { HISTORY_MAX } from '../../src/core/plan/plan.ts'
 import { decodeMessage } from '../../src/core/protocol.ts'
 import {
   type Actor,
-  type Cast,
-  cast,
+  createWorld,
   followersOf,
   formed,
   genesisIn,
@@ -27,6 +26,7 @@ import {
   planIn,
   sent,
   statusIn,
+  type TestWorld,
 } from './harness.ts'
 import { agentsOf, configure, orderOf, running, work } from './k3s-harness.ts'
 import { slotted, upgrade } from './os-harness.ts'
@@ -34,54 +34,54 @@ import { slotted, upgrade } from './os-harness.ts'
 const OLDEST = coreOf('oldest')
 const RAISE = { verb: 'raise', level: LEVEL } as const
 const HIDDEN = { failoverAfterMs: 20_000, operators: [nodeId('boss')], readers: [nodeId('guest')] }
-const planOf = (stage: Cast) => planIn(leaderOf(stage)).plan
+const planOf = (world: TestWorld) => planIn(leaderOf(world)).plan
 
-function give(stage: Cast, command: Command, why: string | null = null, at = leaderOf(stage)): string {
+function give(world: TestWorld, command: Command, why: string | null = null, at = leaderOf(world)): string {
   const request = String(at.effects.length)
   const answer = () =>
     at.effects.filter((effect) => effect.kind === 'answer').find((one) => one.request === request)
-  stage.tell(at, { kind: 'command', request, command, who: 'root', why, operator: null })
-  stage.until(() => answer() !== undefined)
+  world.tell(at, { kind: 'command', request, command, who: 'root', why, operator: null })
+  world.until(() => answer() !== undefined)
   return answer()?.ok ? 'ok' : String(answer()?.message)
 }
 
-function install(stage: Cast, actors: readonly Actor[], core: Core = PRESENT): void {
+function install(world: TestWorld, actors: readonly Actor[], core: Core = PRESENT): void {
   for (const actor of actors) {
-    stage.switchOff(actor)
+    world.switchOff(actor)
     actor.core = core
-    stage.switchOn(actor)
-    work(stage)
-    stage.pass(10_000)
+    world.switchOn(actor)
+    work(world)
+    world.pass(10_000)
   }
 }
 
 describe('a new cluster', () => {
   test('sets the current format level in its first log entry, and has a genesis that 0.2.0 can parse', async () => {
-    const stage = await running({ count: 3, cluster: HIDDEN })
-    expect(planOf(stage)).toMatchObject({ level: LEVEL, settings: HIDDEN })
-    expect(sent(leaderOf(stage), 'offer')[0]?.causes.map(({ what }) => what.kind)).toEqual(['level', 'lead'])
-    const { id: _, ...certified } = genesisIn(stage.actor(0))
+    const world = await running({ count: 3, cluster: HIDDEN })
+    expect(planOf(world)).toMatchObject({ level: LEVEL, settings: HIDDEN })
+    expect(sent(leaderOf(world), 'offer')[0]?.causes.map(({ what }) => what.kind)).toEqual(['level', 'lead'])
+    const { id: _, ...certified } = genesisIn(world.actor(0))
     expect(OLDEST.messageSchema.safeParse({ kind: 'genesis.share', certified }).success).toBe(true)
   })
 
   test('refuses a machine with an older muster, explains why on both sides, and admits it after an update', async () => {
-    const stage = await formed({
+    const world = await formed({
       count: 2,
       expect: 1,
       off: (i) => i === 1,
       core: (i) => (i === 1 ? OLDEST : PRESENT),
     })
-    const [server, old] = [stage.actor(0), stage.actor(1)]
-    stage.switchOn(old)
-    stage.pass(60_000)
+    const [server, old] = [world.actor(0), world.actor(1)]
+    world.switchOn(old)
+    world.pass(60_000)
     expect(genesisIn(old).id).toBe(genesisIn(server).id)
-    for (const actor of stage.actors)
-      expect(JSON.stringify(statusIn(stage, actor).problems)).toContain('format level 16')
-    expect(give(stage, { verb: 'approve', node: old.id, as: 'agent' })).toContain('its muster is too old')
-    install(stage, [old])
-    expect(planOf(stage).members).toHaveLength(2)
-    for (const actor of stage.actors)
-      expect(JSON.stringify(statusIn(stage, actor).problems)).not.toContain('format level')
+    for (const actor of world.actors)
+      expect(JSON.stringify(statusIn(world, actor).problems)).toContain('format level 16')
+    expect(give(world, { verb: 'approve', node: old.id, as: 'agent' })).toContain('its muster is too old')
+    install(world, [old])
+    expect(planOf(world).members).toHaveLength(2)
+    for (const actor of world.actors)
+      expect(JSON.stringify(statusIn(world, actor).problems)).not.toContain('format level')
   })
 })
 
@@ -89,41 +89,41 @@ describe('after a power cut between the genesis and the first entry', () => {
   const BACKUPS = { volumeBackupsMs: 3_600_000 }
 
   /** Cuts the power of the three initial members. The last one stays off. */
-  async function cutPower(cores: readonly Core[], { losesLevels = false } = {}): Promise<Cast> {
-    const stage = await cast({
+  async function cutPower(cores: readonly Core[], { losesLevels = false } = {}): Promise<TestWorld> {
+    const world = await createWorld({
       count: 3,
       cluster: BACKUPS,
       core: (i) => cores[i] ?? PRESENT,
       off: () => true,
     })
-    stage.drop = (_from, _to, { kind }) => kind === 'poll'
-    for (const actor of stage.actors) stage.switchOn(actor)
-    stage.until(() => stage.actors.every(({ disk }) => disk?.genesis != null))
-    for (const actor of stage.actors) {
+    world.drop = (_from, _to, { kind }) => kind === 'poll'
+    for (const actor of world.actors) world.switchOn(actor)
+    world.until(() => world.actors.every(({ disk }) => disk?.genesis != null))
+    for (const actor of world.actors) {
       expect(actor.disk).toMatchObject({ certified: { index: 0 }, voting: { accepted: null } })
-      stage.switchOff(actor)
+      world.switchOff(actor)
       if (losesLevels) actor.bootstrapLevels = []
     }
-    stage.drop = () => false
-    for (const actor of stage.actors.slice(0, 2)) stage.switchOn(actor)
-    stage.until(() => isFormed(stage))
-    return stage
+    world.drop = () => false
+    for (const actor of world.actors.slice(0, 2)) world.switchOn(actor)
+    world.until(() => isFormed(world))
+    return world
   }
 
   test.each(['present', 'previous', '0.3.0'] as const)(
     'the cluster gets its format level and volume backup settings while a member with the %s release is still off',
     async (release) => {
-      const stage = await cutPower([PRESENT, PRESENT, coreOf(release)])
-      expect(planOf(stage)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
+      const world = await cutPower([PRESENT, PRESENT, coreOf(release)])
+      expect(planOf(world)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
     },
   )
 
   test('the first entry waits for a member whose format level is unknown, even across a leader change', async () => {
-    const stage = await cutPower([], { losesLevels: true })
-    stage.pass(30_000)
-    expect(planIn(leaderOf(stage)).index).toBe(0)
-    install(stage, [leaderOf(stage), stage.actor(2)])
-    expect(planOf(stage)).toMatchObject({ level: LEVEL, settings: BACKUPS })
+    const world = await cutPower([], { losesLevels: true })
+    world.pass(30_000)
+    expect(planIn(leaderOf(world)).index).toBe(0)
+    install(world, [leaderOf(world), world.actor(2)])
+    expect(planOf(world)).toMatchObject({ level: LEVEL, settings: BACKUPS })
   })
 
   test.each([
@@ -133,12 +133,12 @@ describe('after a power cut between the genesis and the first entry', () => {
   ])(
     'the cluster stays at format level 15 until an operator raises it, if %s',
     async (_, cores, losesLevels) => {
-      const stage = await cutPower(cores, { losesLevels })
-      stage.pass(90_000)
-      expect(logged(leaderOf(stage), 'level.founders-unknown')).toHaveLength(losesLevels ? 1 : 0)
-      install(stage, stage.actors.toReversed())
-      expect(levelOf(planOf(stage))).toBe(15)
-      expect(give(stage, RAISE)).toBe('ok')
+      const world = await cutPower(cores, { losesLevels })
+      world.pass(90_000)
+      expect(logged(leaderOf(world), 'level.founders-unknown')).toHaveLength(losesLevels ? 1 : 0)
+      install(world, world.actors.toReversed())
+      expect(levelOf(planOf(world))).toBe(15)
+      expect(give(world, RAISE)).toBe('ok')
     },
   )
 })
@@ -150,14 +150,14 @@ test.each([
 ])(
   'hints about unreachable machines mention an older muster only above level 15: the cluster %s',
   async (_, core, isRaised, isNamed) => {
-    const stage = await running({ count: 3, core: () => core })
-    install(stage, stage.actors)
-    if (isRaised) expect(give(stage, RAISE)).toBe('ok')
+    const world = await running({ count: 3, core: () => core })
+    install(world, world.actors)
+    if (isRaised) expect(give(world, RAISE)).toBe('ok')
     const codesAfterLossOf = (index: number): string[] => {
-      stage.switchOff(stage.actor(index))
-      work(stage, () => ({ healthy: false }))
-      stage.pass(60_000)
-      const { problems } = statusIn(stage, stage.actor(0))
+      world.switchOff(world.actor(index))
+      work(world, () => ({ healthy: false }))
+      world.pass(60_000)
+      const { problems } = statusIn(world, world.actor(0))
       return problems.filter(({ hint }) => hint.includes('too old for format level')).map(({ code }) => code)
     }
     expect(codesAfterLossOf(2).includes('node.silent.host-2')).toBe(isNamed)
@@ -167,116 +167,116 @@ test.each([
 
 describe('a cluster formed by 0.2.0', () => {
   test('keeps its format level and allows downgrades until all machines are updated and an operator raises the level', async () => {
-    const stage = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : PRESENT) })
-    const [first, old] = [stage.actor(0), stage.actor(2)]
-    expect(give(stage, RAISE, null, first)).toMatch(/on host-2 is too old .* 16$/)
-    install(stage, stage.actors)
-    expect(give(stage, { verb: 'config', settings: HIDDEN, acceptDowntime: false })).toContain(
+    const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : PRESENT) })
+    const [first, old] = [world.actor(0), world.actor(2)]
+    expect(give(world, RAISE, null, first)).toMatch(/on host-2 is too old .* 16$/)
+    install(world, world.actors)
+    expect(give(world, { verb: 'config', settings: HIDDEN, acceptDowntime: false })).toContain(
       'needs format level 16',
     )
-    for (const { disk } of stage.actors) expect(OLDEST.durableSchema.safeParse(disk).success).toBe(true)
-    stage.switchOff(old)
-    stage.pass(30_000)
-    expect(give(stage, RAISE)).toContain('version on host-2 is unknown')
-    install(stage, [old])
-    expect(give(stage, RAISE)).toBe('ok')
+    for (const { disk } of world.actors) expect(OLDEST.durableSchema.safeParse(disk).success).toBe(true)
+    world.switchOff(old)
+    world.pass(30_000)
+    expect(give(world, RAISE)).toContain('version on host-2 is unknown')
+    install(world, [old])
+    expect(give(world, RAISE)).toBe('ok')
     expect(planIn(old).plan).toMatchObject({ level: LEVEL, raisedFrom: 15 })
   })
 
   test('migrates its settings to their new fields when the format level is raised mid-rollout, without changing any desired state', async () => {
-    const stage = await running({ count: 3, cluster: HIDDEN, core: () => OLDEST })
-    install(stage, followersOf(stage))
-    const { k3s } = planOf(stage).settings
+    const world = await running({ count: 3, cluster: HIDDEN, core: () => OLDEST })
+    install(world, followersOf(world))
+    const { k3s } = planOf(world).settings
     const version = 'v1.30.1+k3s1'
     const command = {
       verb: 'config',
       settings: { k3s: k3s && { ...k3s, version } },
       acceptDowntime: false,
     } as const
-    expect(give(stage, command, `changed: distribution.version to ${version}`)).toBe('ok')
-    give(stage, { verb: 'rollout', to: 'pause' })
-    install(stage, [leaderOf(stage)])
-    const [orders, settings] = [stage.actors.map(orderOf), settingsOf(planOf(stage))]
-    expect(give(stage, RAISE)).toBe('ok')
-    const plan = planOf(stage)
+    expect(give(world, command, `changed: distribution.version to ${version}`)).toBe('ok')
+    give(world, { verb: 'rollout', to: 'pause' })
+    install(world, [leaderOf(world)])
+    const [orders, settings] = [world.actors.map(orderOf), settingsOf(planOf(world))]
+    expect(give(world, RAISE)).toBe('ok')
+    const plan = planOf(world)
     expect(plan.settings).toEqual({ ...settings, ...HIDDEN })
     expect(plan.history).toContainEqual(expect.objectContaining({ cause: 'configured', version }))
     expect(plan.rollout?.before?.settings.server.env).toEqual({})
-    expect(stage.actors.map(orderOf)).toEqual(orders)
+    expect(world.actors.map(orderOf)).toEqual(orders)
   })
 
   test.each(['etcd', 'k3s'] as const)(
     'gets the same raised etcd heartbeat interval for %s from both releases',
     async (distribution) => {
       const k3s = distribution === 'k3s' ? plainKubernetes() : null
-      const stage = await cast({
+      const world = await createWorld({
         count: 3,
         cluster: { ...HIDDEN, servers: 3, distribution, k3s },
         core: (i) => (i === 0 ? OLDEST : PRESENT),
       })
-      for (const actor of stage.actors)
-        stage.tell(actor, {
+      for (const actor of world.actors)
+        world.tell(actor, {
           kind: 'latencies',
-          peers: stage.actors.filter((other) => other !== actor).map(({ id }) => ({ id, ms: 700 })),
+          peers: world.actors.filter((other) => other !== actor).map(({ id }) => ({ id, ms: 700 })),
         })
-      stage.until(() => isFormed(stage) && heartbeatIn(settingsOf(planOf(stage))) === 1_000)
+      world.until(() => isFormed(world) && heartbeatIn(settingsOf(planOf(world))) === 1_000)
       const operators = ['reader:guest', 'chief'].map(nodeId)
-      expect(give(stage, { verb: 'config', settings: { operators, k3s }, acceptDowntime: true })).toBe('ok')
-      expect(stage.actors.flatMap((actor) => logged(actor, 'message.refused'))).toEqual([])
-      install(stage, stage.actors)
-      expect(give(stage, RAISE)).toBe('ok')
-      expect(planOf(stage).settings).toMatchObject({ operators: ['chief'], readers: ['guest'] })
-      expect(heartbeatIn(planOf(stage).settings)).toBe(1_000)
+      expect(give(world, { verb: 'config', settings: { operators, k3s }, acceptDowntime: true })).toBe('ok')
+      expect(world.actors.flatMap((actor) => logged(actor, 'message.refused'))).toEqual([])
+      install(world, world.actors)
+      expect(give(world, RAISE)).toBe('ok')
+      expect(planOf(world).settings).toMatchObject({ operators: ['chief'], readers: ['guest'] })
+      expect(heartbeatIn(planOf(world).settings)).toBe(1_000)
     },
   )
 
   test('reports a damaged datastore to the leader across releases, in both directions', async () => {
     for (const isLeaderOld of [true, false]) {
-      const stage = await running({ count: 3, core: () => OLDEST })
-      if (!isLeaderOld) install(stage, stage.actors)
-      const [server = stage.actor(0)] = followersOf(stage)
-      install(stage, [server], isLeaderOld ? PRESENT : OLDEST)
+      const world = await running({ count: 3, core: () => OLDEST })
+      if (!isLeaderOld) install(world, world.actors)
+      const [server = world.actor(0)] = followersOf(world)
+      install(world, [server], isLeaderOld ? PRESENT : OLDEST)
       const problems = [{ code: DATA_DAMAGED, severity: 'error', message: 'torn', hint: 'wait' }] as const
-      work(stage, (actor) => (actor === server ? { healthy: false, problems } : {}))
-      stage.pass(5_000)
-      expect([...leaderOf(stage).state.membership.damagedSince.keys()]).toEqual([server.id])
+      work(world, (actor) => (actor === server ? { healthy: false, problems } : {}))
+      world.pass(5_000)
+      expect([...leaderOf(world).state.membership.damagedSince.keys()]).toEqual([server.id])
     }
   })
 })
 
 test('the format level cannot be raised during an OS rollout, and an OS rollback cannot go below it', async () => {
-  const stage = await slotted({ count: 3, core: () => OLDEST })
-  install(stage, stage.actors)
+  const world = await slotted({ count: 3, core: () => OLDEST })
+  install(world, world.actors)
   const tellSlots = (fallback: number): void => {
-    for (const [actor, slots] of stage.slots) {
+    for (const [actor, slots] of world.slots) {
       slots.facts = { ...slots.facts, levels: { fallback, recovery: null } }
-      stage.tell(actor, { kind: 'os', facts: slots.facts })
+      world.tell(actor, { kind: 'os', facts: slots.facts })
     }
-    stage.pass(5_000)
+    world.pass(5_000)
   }
   tellSlots(15)
-  upgrade(stage, leaderOf(stage), 'good-1', { canary: 1 })
-  stage.workUntil(() => planOf(stage).act !== null)
-  expect(give(stage, RAISE)).toMatch(/a new OS image waits|during an OS upgrade/)
-  stage.workUntil(() => planOf(stage).os?.state === 'paused')
-  expect(give(stage, RAISE)).toMatch(/a new OS image waits/)
-  give(stage, { verb: 'rollout', to: 'resume' })
-  stage.workUntil(() => planOf(stage).os?.moved.length === 3)
+  upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
+  world.workUntil(() => planOf(world).act !== null)
+  expect(give(world, RAISE)).toMatch(/a new OS image waits|during an OS upgrade/)
+  world.workUntil(() => planOf(world).os?.state === 'paused')
+  expect(give(world, RAISE)).toMatch(/a new OS image waits/)
+  give(world, { verb: 'rollout', to: 'resume' })
+  world.workUntil(() => planOf(world).os?.moved.length === 3)
   tellSlots(15)
-  for (const actor of stage.actors)
-    expect(statusIn(stage, actor).nodes.map(({ os }) => os.levels?.fallback)).toEqual([15, 15, 15])
-  expect(give(stage, RAISE)).toBe('ok')
+  for (const actor of world.actors)
+    expect(statusIn(world, actor).nodes.map(({ os }) => os.levels?.fallback)).toEqual([15, 15, 15])
+  expect(give(world, RAISE)).toBe('ok')
   const back = { verb: 'rollout', to: 'rollback' } as const
-  expect(give(stage, back)).toContain('the previous image of host-0, host-1, host-2 is not known')
+  expect(give(world, back)).toContain('the previous image of host-0, host-1, host-2 is not known')
   tellSlots(LEVEL)
-  expect(give(stage, back)).toBe('ok')
+  expect(give(world, back)).toBe('ok')
 })
 
 describe('the marker of a factory reset', () => {
   const MARK = '0123abcd'
-  function outliveHistory(stage: Cast): void {
+  function outliveHistory(world: TestWorld): void {
     for (let i = 0; i < HISTORY_MAX; i++)
-      expect(give(stage, { verb: 'config', settings: { maxNodes: 10 + i }, acceptDowntime: false })).toBe(
+      expect(give(world, { verb: 'config', settings: { maxNodes: 10 + i }, acceptDowntime: false })).toBe(
         'ok',
       )
   }
@@ -284,13 +284,13 @@ describe('the marker of a factory reset', () => {
   test.each([agentsOf, followersOf])(
     'is kept after its history entry has been dropped (%#)',
     async (which) => {
-      const stage = await formed({ count: 4 })
-      stage.pass(10_000)
-      const [{ id } = stage.actor(0)] = which(stage)
-      expect(give(stage, { verb: 'remove', node: id, reset: MARK })).toBe('ok')
-      stage.pass(10_000)
-      outliveHistory(stage)
-      expect(resetMarkOf(planOf(stage), id)).toBe(MARK)
+      const world = await formed({ count: 4 })
+      world.pass(10_000)
+      const [{ id } = world.actor(0)] = which(world)
+      expect(give(world, { verb: 'remove', node: id, reset: MARK })).toBe('ok')
+      world.pass(10_000)
+      outliveHistory(world)
+      expect(resetMarkOf(planOf(world), id)).toBe(MARK)
     },
   )
 
@@ -300,22 +300,22 @@ describe('the marker of a factory reset', () => {
   ])(
     'written by 0.2.0 (format level raised: %s) is %s after its history entry has been dropped',
     async (isRaised, mark) => {
-      const stage = await formed({ count: 4, core: () => OLDEST })
-      const [{ id } = stage.actor(0)] = agentsOf(stage)
-      give(stage, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
-      install(stage, stage.actors)
-      expect(resetMarkOf(planOf(stage), id)).toBe(MARK)
-      if (isRaised) give(stage, RAISE)
-      outliveHistory(stage)
-      expect(resetMarkOf(planOf(stage), id)).toBe(mark)
+      const world = await formed({ count: 4, core: () => OLDEST })
+      const [{ id } = world.actor(0)] = agentsOf(world)
+      give(world, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
+      install(world, world.actors)
+      expect(resetMarkOf(planOf(world), id)).toBe(MARK)
+      if (isRaised) give(world, RAISE)
+      outliveHistory(world)
+      expect(resetMarkOf(planOf(world), id)).toBe(mark)
     },
   )
 })
 
 test('message decoding drops unknown keys, but rejects them inside signed data', async () => {
-  const stage = await formed({ count: 3 })
-  stage.pass(3_000)
-  const [follower = stage.actor(0)] = followersOf(stage)
+  const world = await formed({ count: 3 })
+  world.pass(3_000)
+  const [follower = world.actor(0)] = followersOf(world)
   const beat = sent(follower, 'beat').find(({ facts }) => facts !== null)
   expect(decodeMessage(encode({ ...beat, later: 1, facts: { ...beat?.facts, later: [2] } }))).toEqual(beat)
   const certified = planIn(follower)
@@ -391,13 +391,13 @@ test.each([
 )
 
 test('image archives reach the agents’ plans without a rollout, and survive a settings change', async () => {
-  const stage = await running({ count: 4 })
+  const world = await running({ count: 4 })
   const add = { sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }
   for (const app of ['shop', 'till', 'shop'])
-    expect(give(stage, { verb: 'archives', app, add, drop: [] })).toBe('ok')
-  expect(planOf(stage)).toMatchObject({ archives: [{ app: 'till' }, { app: 'shop' }], rollout: null })
-  give(stage, { verb: 'archives', app: 'till', add: null, drop: [add.sha256] })
-  configure(stage, { version: 'v1.30.4+k3s1' })
-  stage.pass(10_000)
-  expect(agentsOf(stage).map((agent) => planIn(agent).plan.archives)).toEqual([[{ ...add, app: 'shop' }]])
+    expect(give(world, { verb: 'archives', app, add, drop: [] })).toBe('ok')
+  expect(planOf(world)).toMatchObject({ archives: [{ app: 'till' }, { app: 'shop' }], rollout: null })
+  give(world, { verb: 'archives', app: 'till', add: null, drop: [add.sha256] })
+  configure(world, { version: 'v1.30.4+k3s1' })
+  world.pass(10_000)
+  expect(agentsOf(world).map((agent) => planIn(agent).plan.archives)).toEqual([[{ ...add, app: 'shop' }]])
 })

@@ -4,20 +4,20 @@ import type { MeshOrder } from '../../src/core/plan/orders.ts'
 import { formed } from './harness.ts'
 
 async function order(): Promise<MeshOrder> {
-  const stage = await formed({ count: 3 })
-  const made = meshOrder(stage.actor(0).state)
+  const world = await formed({ count: 3 })
+  const made = meshOrder(world.actor(0).state)
   if (made === null) throw new Error('a member has a mesh')
   return made
 }
 
 test('a member’s restart updates its session in the other members’ mesh configuration', async () => {
-  const stage = await formed({ count: 3 })
-  const [a, b] = [stage.actor(0), stage.actor(1)]
+  const world = await formed({ count: 3 })
+  const [a, b] = [world.actor(0), world.actor(1)]
   const sessionOfB = () => meshOrder(a.state)?.peers.find(({ id }) => id === b.id)?.session
   const before = a.state.lastOrders.mesh
   expect(sessionOfB()).toBe(b.state.session)
-  stage.restart(b)
-  stage.until(() => a.state.lastOrders.mesh !== before)
+  world.restart(b)
+  world.until(() => a.state.lastOrders.mesh !== before)
   expect(sessionOfB()).toBe(b.state.session)
 })
 

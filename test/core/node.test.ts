@@ -8,7 +8,7 @@ import { mayPromise } from '../../src/core/gossip/gossip.ts'
 import { type HardwareIds, NO_HARDWARE_IDS } from '../../src/core/membership/hardware-ids.ts'
 import { start, step } from '../../src/core/node.ts'
 import { stageOf } from '../../src/core/rollouts/node-stage.ts'
-import { type Actor, type Cast, cast, formed, sent, statusIn } from './harness.ts'
+import { type Actor, createWorld, formed, sent, statusIn, type TestWorld } from './harness.ts'
 
 /** Builds the start-up input from a node's disk, independent of the hardware. */
 const startOf = ({ id, settings, claim, disk: durable }: Actor): NodeStart => ({
@@ -26,27 +26,27 @@ const startOf = ({ id, settings, claim, disk: durable }: Actor): NodeStart => ({
   distribution: NO_DATASTORE,
 })
 
-function startElsewhere(stage: Cast, actor: Actor, name: string | null) {
+function startElsewhere(world: TestWorld, actor: Actor, name: string | null) {
   const fingerprint = name === null ? null : actor.keys.crypto.hash(new TextEncoder().encode(name))
-  return start(actor.keys.crypto, stage.now, { ...startOf(actor), fingerprint }).state
+  return start(actor.keys.crypto, world.now, { ...startOf(actor), fingerprint }).state
 }
 
 describe('a node', () => {
   test('passes through discovery and bootstrap to ready, in that order', async () => {
-    const stage = await cast({ count: 3, off: () => true })
+    const world = await createWorld({ count: 3, off: () => true })
     const seen: string[] = []
     const look = (): void => {
-      const now = stageOf(stage.actor(0).state, stage.now)
+      const now = stageOf(world.actor(0).state, world.now)
       if (seen.at(-1) !== now) seen.push(now)
     }
-    stage.switchOn(stage.actor(0))
+    world.switchOn(world.actor(0))
     look()
-    stage.drop = (_from, _to, message) => message.kind === 'prepare'
-    stage.switchOn(stage.actor(1))
-    stage.switchOn(stage.actor(2))
+    world.drop = (_from, _to, message) => message.kind === 'prepare'
+    world.switchOn(world.actor(1))
+    world.switchOn(world.actor(2))
     look()
-    stage.drop = () => false
-    stage.until(() => {
+    world.drop = () => false
+    world.until(() => {
       look()
       return seen.at(-1) === 'ready'
     })
@@ -54,68 +54,72 @@ describe('a node', () => {
   })
 
   test('has persisted all of its durable state once the cluster has formed', async () => {
-    const stage = await formed({ count: 3 })
-    for (const actor of stage.actors) {
+    const world = await formed({ count: 3 })
+    for (const actor of world.actors) {
       expect(actor.disk).toEqual(actor.state.durable)
       expect(actor.said.length).toBeGreaterThan(0)
     }
   })
 
   test('keeps its ID, address and cluster after a restart', async () => {
-    const stage = await formed({ count: 3 })
-    const [a] = stage.actors
+    const world = await formed({ count: 3 })
+    const [a] = world.actors
     if (a === undefined) throw new Error()
-    const before = statusIn(stage, a)
-    stage.switchOff(a)
-    stage.switchOn(a)
-    stage.pass(5_000)
-    expect(statusIn(stage, a).self).toMatchObject({ id: before.self.id, address: before.self.address })
-    expect(statusIn(stage, a).cluster.id).toBe(before.cluster.id)
+    const before = statusIn(world, a)
+    world.switchOff(a)
+    world.switchOn(a)
+    world.pass(5_000)
+    expect(statusIn(world, a).self).toMatchObject({ id: before.self.id, address: before.self.address })
+    expect(statusIn(world, a).cluster.id).toBe(before.cluster.id)
   })
 
   test('becomes ready without a new bootstrap after a cluster-wide power cut', async () => {
-    const stage = await formed({ count: 3 })
-    const before = stage.actors.map(({ state }) => state.genesisId)
-    for (const actor of stage.actors) stage.switchOff(actor)
-    stage.pass(60_000)
-    const promises = stage.actors.map((actor) => sent(actor, 'promise').length)
-    for (const actor of stage.actors) stage.switchOn(actor)
-    stage.pass(10_000)
-    expect(stage.actors.map(({ state }) => state.genesisId)).toEqual(before)
-    expect(stage.actors.map((actor) => sent(actor, 'promise').length)).toEqual(promises)
-    for (const actor of stage.actors) expect(statusIn(stage, actor).self.stage).toBe('ready')
+    const world = await formed({ count: 3 })
+    const before = world.actors.map(({ state }) => state.genesisId)
+    for (const actor of world.actors) world.switchOff(actor)
+    world.pass(60_000)
+    const promises = world.actors.map((actor) => sent(actor, 'promise').length)
+    for (const actor of world.actors) world.switchOn(actor)
+    world.pass(10_000)
+    expect(world.actors.map(({ state }) => state.genesisId)).toEqual(before)
+    expect(world.actors.map((actor) => sent(actor, 'promise').length)).toEqual(promises)
+    for (const actor of world.actors) expect(statusIn(world, actor).self.stage).toBe('ready')
   })
 
   test('stops waiting for an unresponsive mesh peer after a timeout, and later reports mesh.unreachable', async () => {
-    const stage = await formed({ count: 3 })
-    const [a, b] = stage.actors
+    const world = await formed({ count: 3 })
+    const [a, b] = world.actors
     if (a === undefined || b === undefined) throw new Error()
-    stage.switchOff(a)
-    stage.switchOn(a)
-    const peers = stage.actors
+    world.switchOff(a)
+    world.switchOn(a)
+    const peers = world.actors
       .filter((actor) => actor !== a)
       .map(({ id }) => ({ id, path: id === b.id ? ('none' as const) : ('direct' as const) }))
     a.state.meshed = false
-    stage.tell(a, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
-    stage.pass(5_000)
-    expect(statusIn(stage, a).self.stage).toBe('meshing')
-    stage.pass(20_000)
-    expect(statusIn(stage, a).self.stage).toBe('ready')
-    const codes = () => statusIn(stage, a).problems.map(({ code }) => code)
+    world.tell(a, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
+    world.pass(5_000)
+    expect(statusIn(world, a).self.stage).toBe('meshing')
+    world.pass(20_000)
+    expect(statusIn(world, a).self.stage).toBe('ready')
+    const codes = () => statusIn(world, a).problems.map(({ code }) => code)
     expect(codes()).not.toContain('mesh.unreachable')
-    stage.until(() => codes().includes('mesh.unreachable'))
+    world.until(() => codes().includes('mesh.unreachable'))
   })
 })
 
 describe('a node with an ephemeral state directory', () => {
   test('neither bootstraps nor joins a cluster, and reports the problem', async () => {
-    const stage = await cast({ count: 3, expect: 3, ephemeral: (i) => (i === 2 ? 'a live system' : null) })
-    stage.pass(60_000)
-    const [a, , c] = stage.actors
+    const world = await createWorld({
+      count: 3,
+      expect: 3,
+      ephemeral: (i) => (i === 2 ? 'a live system' : null),
+    })
+    world.pass(60_000)
+    const [a, , c] = world.actors
     if (a === undefined || c === undefined) throw new Error()
     expect(a.state.genesisId).toBeNull()
     expect(sent(c, 'promise')).toEqual([])
-    expect(statusIn(stage, a).nodes.map(({ name }) => name)).toContain('host-2')
+    expect(statusIn(world, a).nodes.map(({ name }) => name)).toContain('host-2')
     const joined = await formed({
       count: 4,
       expect: 3,
@@ -128,44 +132,44 @@ describe('a node with an ephemeral state directory', () => {
   })
 
   test('takes part in bootstrap if ephemeral state is explicitly allowed', async () => {
-    const stage = await cast({
+    const world = await createWorld({
       count: 3,
       ephemeral: () => 'tmpfs',
       settings: () => ({ allowEphemeral: true }),
     })
-    stage.pass(5_000)
-    expect(new Set(stage.actors.map(({ state }) => state.genesisId)).size).toBe(1)
-    expect(stage.actor(0).state.genesisId).not.toBeNull()
+    world.pass(5_000)
+    expect(new Set(world.actors.map(({ state }) => state.genesisId)).size).toBe(1)
+    expect(world.actor(0).state.genesisId).not.toBeNull()
   })
 })
 
 describe('a disk moved to another machine', () => {
   test('blocks the node until an operator runs `adopt`', async () => {
-    const stage = await formed({ count: 3 })
-    const a = stage.actor(0)
-    stage.isolate(a)
-    a.state = startElsewhere(stage, a, 'another machine')
+    const world = await formed({ count: 3 })
+    const a = world.actor(0)
+    world.isolate(a)
+    a.state = startElsewhere(world, a, 'another machine')
     expect(a.state.blocked?.code).toBe('state.other-machine')
     expect(a.state.replication.role).toBe('idle')
-    stage.tell(a, { kind: 'adopt' })
+    world.tell(a, { kind: 'adopt' })
     expect(a.state.blocked).toBeNull()
     expect(a.disk?.fingerprint).toBe(a.state.fingerprint)
     expect(a.state.replication.role).toBe('idle')
-    stage.pass(RECALL_MS)
+    world.pass(RECALL_MS)
     expect(a.state.replication.role).not.toBe('idle')
   })
 
   test('is detected by hardware IDs even if the machine ID moved with it, until `adopt`', async () => {
-    const stage = await formed({ count: 1 })
-    const a = stage.actor(0)
+    const world = await formed({ count: 1 })
+    const a = world.actor(0)
     const signsOf = (part: string): HardwareIds => ({ ...NO_HARDWARE_IDS, board: digest(part.repeat(64)) })
     const startWith = (knownSigns: HardwareIds | null) => {
       const fingerprint = a.disk?.fingerprint ?? null
       const more = { signs: signsOf('b'), knownSigns, fingerprint }
-      return start(a.keys.crypto, stage.now, { ...startOf(a), ...more })
+      return start(a.keys.crypto, world.now, { ...startOf(a), ...more })
     }
     // Before bootstrap, and at format level 15, the hardware IDs are stored outside the state file.
-    const fresh = start(a.keys.crypto, stage.now, { ...startOf(a), durable: null, signs: signsOf('b') })
+    const fresh = start(a.keys.crypto, world.now, { ...startOf(a), durable: null, signs: signsOf('b') })
     expect(fresh.effects).toContainEqual({ kind: 'signs', signs: signsOf('b') })
     expect(fresh.state.durable).not.toHaveProperty('hardware')
     expect(startWith(null).state.durable.hardware).toEqual(signsOf('b'))
@@ -175,32 +179,32 @@ describe('a disk moved to another machine', () => {
     a.disk = moved.durable
     const { state } = startWith(null)
     expect(state.blocked?.code).toBe('state.other-machine')
-    step(a.keys.crypto, state, stage.now, { kind: 'adopt' })
+    step(a.keys.crypto, state, world.now, { kind: 'adopt' })
     expect(state.durable.hardware).toEqual(signsOf('b'))
     expect(state.blocked).toBeNull()
   })
 
   test('goes undetected without a machine ID, and the status warns about that', async () => {
-    const stage = await formed({ count: 3 })
-    const a = stage.actor(0)
-    a.state = startElsewhere(stage, a, null)
+    const world = await formed({ count: 3 })
+    const a = world.actor(0)
+    a.state = startElsewhere(world, a, null)
     expect(a.state.blocked).toBeNull()
-    expect(statusIn(stage, a).problems.map(({ code }) => code)).toContain('state.no-fingerprint')
+    expect(statusIn(world, a).problems.map(({ code }) => code)).toContain('state.no-fingerprint')
   })
 
   test('stays blocked after `adopt` if it is a clone', async () => {
-    const stage = await formed({ count: 3 })
-    const a = stage.actor(0)
+    const world = await formed({ count: 3 })
+    const a = world.actor(0)
     a.state.blocked = { code: 'node.cloned', message: '', hint: '' }
-    stage.tell(a, { kind: 'adopt' })
+    world.tell(a, { kind: 'adopt' })
     expect(a.state.blocked?.code).toBe('node.cloned')
   })
 })
 
 describe('a node with a damaged state file', () => {
   test('is blocked from bootstrap, because its earlier promises are unknown', async () => {
-    const stage = await cast({ count: 1, expect: 9 })
-    const a = stage.actor(0)
+    const world = await createWorld({ count: 1, expect: 9 })
+    const a = world.actor(0)
     const first = start(a.keys.crypto, millis(0), {
       id: a.id,
       settings: a.settings,

@@ -14,21 +14,21 @@ import { slotted, slottedK3s, steered, target } from './os-harness.ts'
 
 /** Returns a plan with an OS upgrade in progress. */
 async function setUp(policy: Partial<RolloutPolicy> = {}) {
-  const stage = await slotted({ count: 5 })
-  const { plan } = planIn(stage.actor(0))
-  const { crypto } = stage.actor(0).keys
+  const world = await slotted({ count: 5 })
+  const { plan } = planIn(world.actor(0))
+  const { crypto } = world.actor(0).keys
   const given = { target: target('good-1'), policy: { ...DEFAULT_POLICY, ...policy } }
   const begun: Plan = { ...plan, os: beginOs(plan, given, null) }
-  const leader = leaderOf(stage)
+  const leader = leaderOf(world)
   const apply = (to: Plan, what: Cause['what'], by = leader.id): Plan | null =>
     applyCause(crypto, to, { what, by, term: 1, index: 90, at: 3 })
   const isServer = ({ id }: { id: NodeId }): boolean => plan.voters.includes(id)
-  const servers = stage.actors.filter((actor) => isServer(actor) && actor !== leader)
+  const servers = world.actors.filter((actor) => isServer(actor) && actor !== leader)
   const [first, second] = servers
-  const [agent, other] = stage.actors.filter((actor) => !isServer(actor))
+  const [agent, other] = world.actors.filter((actor) => !isServer(actor))
   if (first === undefined || second === undefined || agent === undefined || other === undefined)
     throw new Error('too few')
-  return { stage, plan, begun, given, apply, leader, first, second, agent, other }
+  return { world, plan, begun, given, apply, leader, first, second, agent, other }
 }
 
 const must = (plan: Plan | null): Plan => {
@@ -77,7 +77,7 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('a successful reboot needs the target digest, the lock holder’s signature and the current lock number', async () => {
-    const { begun, apply, first, second, stage } = await setUp()
+    const { begun, apply, first, second, world } = await setUp()
     const held = must(apply(begun, { kind: 'reboot', node: first.id }))
     const said = { node: first.id, attempt: held.acts, number: 1, digest: 'good-1', fault: null }
     const land = (changes: Partial<typeof said>, by: Actor = first): Plan | null =>
@@ -90,7 +90,7 @@ describe('in the plan of an OS rollout', () => {
     expect(land({ attempt: held.acts + 1 })).toBeNull()
     expect(land({ number: 2 })).toBeNull()
     expect(land({}, second)).toBeNull()
-    const forged = { ...said, signature: stage.actor(0).keys.crypto.sign(statement('forged')) }
+    const forged = { ...said, signature: world.actor(0).keys.crypto.sign(statement('forged')) }
     expect(apply(held, { kind: 'landed', landing: forged })).toBeNull()
   })
 
@@ -138,15 +138,15 @@ describe('in the plan of an OS rollout', () => {
   })
 
   test('no machine starts its step while Kubernetes settings are being rolled out', async () => {
-    const stage = await slottedK3s(5)
-    const { plan } = planIn(leaderOf(stage))
+    const world = await slottedK3s(5)
+    const { plan } = planIn(leaderOf(world))
     const [agent] = plan.members.filter(({ role }) => role === 'agent')
     if (agent === undefined) throw new Error('there is no agent')
     const os = beginOs(plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null)
     const change = { settings: { ...plainKubernetes(), version: 'v1.31.0+k3s1' }, acceptDowntime: false }
     const turn = (to: Plan): Plan | null => {
-      const cause = { what: { kind: 'os-turn', node: agent.id }, by: leaderOf(stage).id } as const
-      return applyCause(leaderOf(stage).keys.crypto, to, { ...cause, term: 1, index: 90, at: 3 })
+      const cause = { what: { kind: 'os-turn', node: agent.id }, by: leaderOf(world).id } as const
+      return applyCause(leaderOf(world).keys.crypto, to, { ...cause, term: 1, index: 90, at: 3 })
     }
     expect(turn({ ...plan, os })).not.toBeNull()
     expect(turn({ ...plan, os, ...changeKubernetes(plan, change) })).toBeNull()

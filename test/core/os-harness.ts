@@ -13,7 +13,7 @@ import {
   type RolloutPolicy,
 } from '../../src/core/plan/os.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
-import { type Actor, type Cast, type Casting, formed, planIn } from './harness.ts'
+import { type Actor, formed, planIn, type TestWorld, type WorldOptions } from './harness.ts'
 import { work as workK3s } from './k3s-harness.ts'
 
 export const OLD = 'good-0'
@@ -33,7 +33,7 @@ interface Slots {
   done: string
 }
 
-export interface SlotStage extends Cast {
+export interface SlotWorld extends TestWorld {
   readonly slots: ReadonlyMap<Actor, Slots>
   /** Images that fail their trial boot, with the reason. */
   readonly bad: Map<string, string>
@@ -72,14 +72,14 @@ export const osOrderOf = (actor: Actor): OsOrder | null =>
   actor.effects.findLast((effect) => effect.kind === 'os')?.order ?? null
 
 /** Forms a cluster with A/B slots. `first` is the digest of the running image, or null if it is unknown. */
-export async function slotted(casting: Casting, first: string | null = OLD): Promise<SlotStage> {
-  const stage = await formed({ ...casting, claim: (i) => ({ name: `host-${i}`, ...casting.claim?.(i) }) })
-  stage.until(() =>
-    stage.actors.every((actor) => !actor.isOn || planIn(actor).plan.members.length === casting.count),
+export async function slotted(options: WorldOptions, first: string | null = OLD): Promise<SlotWorld> {
+  const world = await formed({ ...options, claim: (i) => ({ name: `host-${i}`, ...options.claim?.(i) }) })
+  world.until(() =>
+    world.actors.every((actor) => !actor.isOn || planIn(actor).plan.members.length === options.count),
   )
   const next = { slot: 'active', digest: first, version: first }
   const slots = new Map<Actor, Slots>(
-    stage.actors.map((actor) => [
+    world.actors.map((actor) => [
       actor,
       { facts: { ...FACTS, booted: next }, armed: null, next, former: next, done: '' },
     ]),
@@ -94,13 +94,13 @@ export async function slotted(casting: Casting, first: string | null = OLD): Pro
     const slot = slots.get(actor)
     if (slot === undefined) throw new RangeError(`${actor.name} has no slots`)
     slot.facts = { ...slot.facts, ...changes }
-    if (actor.isOn) stage.tell(actor, { kind: 'os', facts: slot.facts })
+    if (actor.isOn) world.tell(actor, { kind: 'os', facts: slot.facts })
   }
 
   const reboot = (actor: Actor, slot: Slots): void => {
     boots.push(actor)
-    stage.switchOff(actor)
-    stage.pass(20_000)
+    world.switchOff(actor)
+    world.pass(20_000)
     const { armed } = slot
     slot.armed = null
     const error = armed === null ? undefined : bad.get(armed.digest)
@@ -118,7 +118,7 @@ export async function slotted(casting: Casting, first: string | null = OLD): Pro
           : slot.facts.fallback,
     }
     actor.effects.length = 0
-    stage.switchOn(actor)
+    world.switchOn(actor)
     tell(actor, {})
   }
 
@@ -183,19 +183,19 @@ export async function slotted(casting: Casting, first: string | null = OLD): Pro
     }
   }
 
-  const slotStage: SlotStage = {
-    ...stage,
+  const slotWorld: SlotWorld = {
+    ...world,
     get now() {
-      return stage.now
+      return world.now
     },
     set now(now) {
-      stage.now = now
+      world.now = now
     },
     get drop() {
-      return stage.drop
+      return world.drop
     },
     set drop(drop) {
-      stage.drop = drop
+      world.drop = drop
     },
     slots,
     bad,
@@ -204,40 +204,47 @@ export async function slotted(casting: Casting, first: string | null = OLD): Pro
     failing,
     boots,
     work: () => {
-      for (const actor of stage.actors) workOf(actor)
+      for (const actor of world.actors) workOf(actor)
     },
     workUntil: (isTrue) => {
       for (let i = 0; !isTrue(); i++) {
         if (i > 4_000) throw new Error('waited in vain')
-        slotStage.work()
-        stage.pass(500)
+        slotWorld.work()
+        world.pass(500)
       }
     },
   }
-  for (const actor of stage.actors) tell(actor, {})
-  stage.pass(12_000)
-  return slotStage
+  for (const actor of world.actors) tell(actor, {})
+  world.pass(12_000)
+  return slotWorld
 }
 
 /** Runs a command, and returns 'ok' or the reason for the refusal. */
-export function command(stage: Cast, server: Actor, given: Parameters<typeof asEvent>[1]): string {
-  const { ok, message } = answerTo(stage, server, given)
+export function command(world: TestWorld, server: Actor, given: Parameters<typeof asEvent>[1]): string {
+  const { ok, message } = answerTo(world, server, given)
   return ok ? 'ok' : message
 }
 
-export function answerTo(stage: Cast, server: Actor, given: Parameters<typeof asEvent>[1]): CommandAnswer {
+export function answerTo(
+  world: TestWorld,
+  server: Actor,
+  given: Parameters<typeof asEvent>[1],
+): CommandAnswer {
   const before = server.effects.length
-  stage.tell(server, asEvent(stage, given))
-  stage.pass(3_000)
+  world.tell(server, asEvent(world, given))
+  world.pass(3_000)
   const answer = server.effects.slice(before).find((effect) => effect.kind === 'answer')
   if (answer?.kind !== 'answer') throw new Error('no answer')
   return answer
 }
 
-const asEvent = (stage: Cast, given: Extract<Parameters<Cast['tell']>[1], { kind: 'command' }>['command']) =>
+const asEvent = (
+  world: TestWorld,
+  given: Extract<Parameters<TestWorld['tell']>[1], { kind: 'command' }>['command'],
+) =>
   ({
     kind: 'command',
-    request: `at ${stage.now}`,
+    request: `at ${world.now}`,
     command: given,
     who: 'root',
     why: null,
@@ -245,12 +252,12 @@ const asEvent = (stage: Cast, given: Extract<Parameters<Cast['tell']>[1], { kind
   }) as const
 
 export const upgrade = (
-  stage: Cast,
+  world: TestWorld,
   server: Actor,
   digest: string,
   policy: Partial<RolloutPolicy> = {},
 ): string =>
-  command(stage, server, {
+  command(world, server, {
     verb: 'upgrade',
     target: target(digest),
     policy: { ...DEFAULT_POLICY, ...policy },
@@ -262,23 +269,23 @@ export async function slottedK3s(
   version: string | null = 'v1.30.0+k3s1',
   first: string | null = OLD,
   settings: { readonly address?: string } = {},
-): Promise<SlotStage> {
+): Promise<SlotWorld> {
   const cluster = { ...settings, distribution: 'k3s', k3s: { ...plainKubernetes(), version } } as const
-  const stage = await slotted({ count, cluster }, first)
-  go(stage, () => {
-    const { act, datastore } = planIn(stage.actor(0)).plan
+  const world = await slotted({ count, cluster }, first)
+  go(world, () => {
+    const { act, datastore } = planIn(world.actor(0)).plan
     return datastore.members.length === 3 && act === null
   })
-  return stage
+  return world
 }
 
 /** Runs the fake OS and k3s until the condition holds. For `except`, see {@link workK3s}. */
-export function go(stage: SlotStage, isTrue: () => boolean, except?: Parameters<typeof workK3s>[1]): void {
+export function go(world: SlotWorld, isTrue: () => boolean, except?: Parameters<typeof workK3s>[1]): void {
   for (let i = 0; !isTrue(); i++) {
     if (i > 2_000) throw new Error('waited in vain')
-    stage.work()
-    workK3s(stage, except)
-    stage.pass(500)
+    world.work()
+    workK3s(world, except)
+    world.pass(500)
   }
 }
 

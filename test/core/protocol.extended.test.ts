@@ -22,15 +22,15 @@ let record: SignedRecord
 
 /** Collects the messages of a bootstrap, a leader crash and a join. */
 beforeAll(async () => {
-  const stage = await formed({ count: 5, expect: 4, cluster: { distribution: 'etcd' }, off: (i) => i === 4 })
-  stage.switchOn(stage.actor(4))
-  stage.pass(10_000)
-  const leader = stage.actors.find(({ state }) => state.replication.leadership !== null)
-  if (leader !== undefined) stage.switchOff(leader)
-  stage.pass(10_000)
-  heard = stage.actors.flatMap((actor) => actor.said.map(({ message }) => message))
-  plan = planIn(stage.actor(0))
-  const signed = stage.actor(0).state.gossip.records.get(stage.actor(0).id)?.signed
+  const world = await formed({ count: 5, expect: 4, cluster: { distribution: 'etcd' }, off: (i) => i === 4 })
+  world.switchOn(world.actor(4))
+  world.pass(10_000)
+  const leader = world.actors.find(({ state }) => state.replication.leadership !== null)
+  if (leader !== undefined) world.switchOff(leader)
+  world.pass(10_000)
+  heard = world.actors.flatMap((actor) => actor.said.map(({ message }) => message))
+  plan = planIn(world.actor(0))
+  const signed = world.actor(0).state.gossip.records.get(world.actor(0).id)?.signed
   if (signed === undefined) throw new Error('no record')
   record = signed
 })

@@ -48,7 +48,7 @@ export const scenarios: readonly Told[] = [
   {
     name: 'a-fourth-node-joins',
     about:
-      'Three machines have founded. A fourth comes later and is admitted as an agent, whatever it claims to be.',
+      'Three machines have formed a cluster. A fourth comes later and is admitted as an agent, whatever it claims to be.',
     scenario: {
       expect: 3,
       machines: [...machines(3), { startAt: 8_000, preference: 'prefer', cpus: 64, memoryMiB: 262_144 }],
@@ -59,7 +59,7 @@ export const scenarios: readonly Told[] = [
   {
     name: 'expect-values-differ',
     about:
-      'Three machines have founded. A fourth is told to expect four: it refuses their genesis and says why.',
+      'Three machines have formed a cluster. A fourth is told to expect four: it refuses their genesis and says why.',
     scenario: {
       expect: 3,
       machines: [...machines(3), { startAt: 8_000, expect: 4 }],
@@ -84,8 +84,8 @@ export const scenarios: readonly Told[] = [
   {
     name: 'an-operator-recovers-the-quorum',
     about:
-      'Three servers, two of which are lost for good. The third does nothing by itself. A person is shown what is left,' +
-      '\nand begins a new era: it votes alone, and its datastore forgets the others and goes on with its own data.',
+      'Three servers, two of which are lost for good. The third does nothing by itself. An operator is shown what is left,' +
+      '\nand begins a new generation: it votes alone, and its datastore forgets the others and goes on with its own data.',
     scenario: {
       expect: 3,
       machines: machines(3),
@@ -101,7 +101,7 @@ export const scenarios: readonly Told[] = [
   {
     name: 'a-revoked-node-stays-out',
     about:
-      'Three servers and an agent. A person revokes one server on another: it is out at once, then votes no more, and' +
+      'Three servers and an agent. An operator revokes one server on another: it is out at once, then votes no more, and' +
       '\nthe agent takes its place. With a new disk and a new key it comes back, and waits for approval.',
     scenario: {
       expect: 4,
@@ -118,7 +118,7 @@ export const scenarios: readonly Told[] = [
   {
     name: 'an-upgrade-completes',
     about:
-      'Three servers and an agent that boot from slots. A person upgrades them: each stages the image; the servers' +
+      'Three servers and an agent that boot from slots. An operator upgrades them: each stages the image; the servers' +
       '\nreboot one by one, each with the permit of a majority for every step, the leader last; then the agent.',
     scenario: {
       expect: 4,
@@ -132,8 +132,8 @@ export const scenarios: readonly Told[] = [
   {
     name: 'an-upgrade-halts',
     about:
-      'The same with an image that dies in its first boot: the first server falls back by itself, its word ends the' +
-      '\nact, the rollout halts and says why, and nobody else reboots.',
+      'The same with an image that dies in its first boot: the first server falls back by itself, its result releases the' +
+      '\nlock, the rollout halts and says why, and nobody else reboots.',
     scenario: {
       expect: 4,
       machines: machines(4),

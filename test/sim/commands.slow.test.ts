@@ -54,7 +54,7 @@ describe('a simulator run', () => {
     const { status, stdout } = run('run', '--seeds', '20')
     expect(status).toBe(0)
     expect(stdout).toMatch(/^20 schedules, /)
-    expect(stdout).toMatch(/foundings +\d+/)
+    expect(stdout).toMatch(/bootstraps +\d+/)
     expect(stdout).toContain('no violation')
     const document = JSON.parse(run('run', '--seeds', '20', '--json').stdout)
     expect(document).toMatchObject({ schedules: 20, violations: [] })

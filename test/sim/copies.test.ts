@@ -5,7 +5,7 @@ import { createOracles, type Oracles } from '../../sim/oracles/all.ts'
 import { type NodeId, term } from '../../src/core/base/ids.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
-import { type Actor, cast, formed, genesisIn } from '../core/harness.ts'
+import { type Actor, createWorld, formed, genesisIn } from '../core/harness.ts'
 
 let found: { readonly rule: number; readonly message: string }[] = []
 let oracles: Oracles
@@ -57,8 +57,8 @@ const broken = (rule: number, words: string): void => {
 
 describe('the simulator’s oracle for copied disks', () => {
   test('exempts a copy’s double vote, and then suspends the checks that depend on that vote', async () => {
-    const stage = await formed({ count: 3 })
-    const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
+    const cluster = await formed({ count: 3 })
+    const [a, b, c] = [cluster.actor(0), cluster.actor(1), cluster.actor(2)]
     const vote: Message = {
       kind: 'poll.answer',
       pre: false,
@@ -75,12 +75,12 @@ describe('the simulator’s oracle for copied disks', () => {
     found = []
     say(a, c, vote, held(c))
     expect(found).toEqual([])
-    expect(oracles.copies.excuse()).toContain('broke its word')
+    expect(oracles.copies.excuse()).toContain('equivocated')
   })
 
   test('does not exempt a machine whose own disk was not copied', async () => {
-    const stage = await formed({ count: 3 })
-    const [a, b] = [stage.actor(0), stage.actor(1)]
+    const cluster = await formed({ count: 3 })
+    const [a, b] = [cluster.actor(0), cluster.actor(1)]
     oracles.copied(b.id, 'restored', diskOf(b))
     const { voting } = diskOf(a)
     written(a, { voting: { ...voting, term: term(8), vote: a.id } })
@@ -89,8 +89,8 @@ describe('the simulator’s oracle for copied disks', () => {
   })
 
   test('requires a copy to detect signatures that peers have long held, but not ones that they just received', async () => {
-    const stage = await formed({ count: 3 })
-    const [a, b] = [stage.actor(0), stage.actor(1)]
+    const cluster = await formed({ count: 3 })
+    const [a, b] = [cluster.actor(0), cluster.actor(1)]
     const { certified } = diskOf(a)
     if (certified === null) throw new Error('it has no plan')
     const own = { node: a.id, signature: new Uint8Array(16) }
@@ -117,8 +117,8 @@ describe('the simulator’s oracle for copied disks', () => {
   })
 
   test('exempts a copied single server only once its plans diverge', async () => {
-    const stage = await formed({ count: 1 })
-    const a = stage.actor(0)
+    const cluster = await formed({ count: 1 })
+    const a = cluster.actor(0)
     const { certified } = diskOf(a)
     if (certified === null) throw new Error('it has no plan')
     const { plan, index } = certified
@@ -134,24 +134,24 @@ describe('the simulator’s oracle for copied disks', () => {
     expect(oracles.copies.excuse()).toBeNull()
     // One write contains two entries, so the intermediate state is on no disk.
     written(a, { certified: then('removed', index + 2) })
-    expect(oracles.copies.excuse()).toContain('broke its word')
+    expect(oracles.copies.excuse()).toContain('equivocated')
   })
 
   test('counts a copy from before bootstrap as one more machine that made a promise', async () => {
-    const stage = await cast({ count: 4, expect: 9 })
-    for (const actor of stage.actors) {
-      written(actor, { founding: { term: term(1), candidate: stage.actor(0).id, accepted: null } })
+    const cluster = await createWorld({ count: 4, expect: 9 })
+    for (const actor of cluster.actors) {
+      written(actor, { founding: { term: term(1), candidate: cluster.actor(0).id, accepted: null } })
     }
     expect(oracles.founding.excuse()).toBeNull()
-    oracles.copied(stage.actor(1).id, 'restored', null)
+    oracles.copied(cluster.actor(1).id, 'restored', null)
     expect(oracles.founding.excuse()).toContain('1 more machines promised')
   })
 })
 
 describe('the simulator’s traffic oracle', () => {
   test('reports a node that exceeds the message rate', async () => {
-    const stage = await cast({ count: 2, expect: 9 })
-    const a = machineOf(stage.actor(0))
+    const cluster = await createWorld({ count: 2, expect: 9 })
+    const a = machineOf(cluster.actor(0))
     for (let i = 0; i < 500; i++) oracles.bounds.sent(a)
     now += 10_000
     for (let i = 0; i < 500; i++) oracles.bounds.sent(a)
@@ -161,8 +161,8 @@ describe('the simulator’s traffic oracle', () => {
   })
 
   test('reports an oversized message, and too many bytes in total', async () => {
-    const stage = await cast({ count: 2, expect: 9 })
-    const a = machineOf(stage.actor(0))
+    const cluster = await createWorld({ count: 2, expect: 9 })
+    const a = machineOf(cluster.actor(0))
     oracles.bounds.carried(a, 16 * 1024)
     expect(found).toEqual([])
     oracles.bounds.carried(a, 16 * 1024 + 1)

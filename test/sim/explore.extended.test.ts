@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { bootstrapModel } from '../../sim/explore/bootstrap.ts'
-import { castOf, createCores } from '../../sim/explore/cores.ts'
+import { createCores, keysOf } from '../../sim/explore/cores.ts'
 import { planModel } from '../../sim/explore/initial-states.ts'
 import { search } from '../../sim/explore/search.ts'
 import { copyOf, textOf } from '../../sim/explore/state-copies.ts'
@@ -13,7 +13,7 @@ describe('the model checker', () => {
     'exhausts bootstrap with %i machines, %i terms and %i crashes without a violation',
     async (expected, terms, crashes) => {
       const model = bootstrapModel(3, expected, { terms, crashes })
-      const outcome = search(model, createCores(model, await castOf(3)), 1_000_000)
+      const outcome = search(model, createCores(model, await keysOf(3)), 1_000_000)
       expect(outcome.found).toBeNull()
       expect(outcome.exhausted).toBe(true)
       expect(outcome.states).toBeGreaterThan(300)
@@ -21,9 +21,9 @@ describe('the model checker', () => {
   )
 
   test('exhausts replication with one crash without a violation, and a restarted follower keeps its state', async () => {
-    const cast = await castOf(4)
-    const model = planModel(cast, { terms: 1, crashes: 1 })
-    const cores = createCores(model, cast)
+    const keys = await keysOf(4)
+    const model = planModel(keys, { terms: 1, crashes: 1 })
+    const cores = createCores(model, keys)
     const { found, exhausted, perCrash } = search(model, cores, 1_000_000)
     expect({ found, exhausted }).toEqual({ found: null, exhausted: true })
     const admitted = cores.locals.filter(({ disk }) => disk.certified?.plan.members.length === 4)
@@ -40,13 +40,13 @@ describe('the model checker', () => {
 
   test('throws if a model discards a message that still has an effect', async () => {
     const model = { ...bootstrapModel(3, 2, { terms: 1, crashes: 0 }), isOver: () => true }
-    const cores = createCores(model, await castOf(3))
-    expect(() => search(model, cores, 1_000)).toThrow('a letter that was taken for over is not: prepare')
+    const cores = createCores(model, await keysOf(3))
+    expect(() => search(model, cores, 1_000)).toThrow('a discarded message still has an effect: prepare')
   })
 
   test('does not report a search as exhaustive if it hit the state limit', async () => {
     const model = bootstrapModel(3, 2, { terms: 1, crashes: 0 })
-    const outcome = search(model, createCores(model, await castOf(3)), 100)
+    const outcome = search(model, createCores(model, await keysOf(3)), 100)
     expect(outcome).toMatchObject({ exhausted: false, found: null })
   })
 })

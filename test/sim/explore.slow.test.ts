@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
-import { castOf, createCores } from '../../sim/explore/cores.ts'
+import { createCores, keysOf } from '../../sim/explore/cores.ts'
 import { growingModel, leavingModel } from '../../sim/explore/initial-states.ts'
 import { search } from '../../sim/explore/search.ts'
 
@@ -17,15 +17,15 @@ function explore(mutant: string | null, ...args: readonly string[]) {
 }
 
 test('model checking of a voter removal or addition is exhaustive, and reaches the completed change', async () => {
-  const cast = await castOf(3)
+  const keys = await keysOf(3)
   const bounds = { terms: 1, crashes: 1 }
   const cases = [
-    [leavingModel(cast, bounds), 2],
-    [growingModel(cast, 1, bounds), 2],
-    [growingModel(cast, 2, bounds), 3],
+    [leavingModel(keys, bounds), 2],
+    [growingModel(keys, 1, bounds), 2],
+    [growingModel(keys, 2, bounds), 3],
   ] as const
   for (const [model, voters] of cases) {
-    const cores = createCores(model, cast)
+    const cores = createCores(model, keys)
     const outcome = search(model, cores, 100_000)
     expect(outcome.found).toBeNull()
     expect(outcome.exhausted).toBe(true)

@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import type { Fault } from '../../sim/faults/list.ts'
-import { crash, play } from './run-scenario.ts'
+import { crash, simulate } from './run-scenario.ts'
 
 const AT = 120_000
 
@@ -23,7 +23,8 @@ const scenario = (
   calmAt: AT + 200_000,
   endAt: AT + afterMs,
 })
-const givenUp = async (told: Scenario): Promise<number> => (await play(told)).count('machines given up')
+const givenUp = async (told: Scenario): Promise<number> =>
+  (await simulate(told)).count('machines marked as failed')
 const cutOff = (machine: number, other: number): Fault => ({
   kind: 'sever',
   at: AT,
@@ -59,8 +60,8 @@ describe('simulated failover', () => {
   })
 
   test('ends when the machine returns', async () => {
-    const run = await play(scenario(4, [crash(AT, 3, 20_000)], 30_000))
-    expect(run.count('machines given up')).toBe(1)
+    const run = await simulate(scenario(4, [crash(AT, 3, 20_000)], 30_000))
+    expect(run.count('machines marked as failed')).toBe(1)
     expect(run.machines.flatMap(({ state }) => state?.failover.lost ?? [])).toEqual([])
   })
 })
@@ -71,8 +72,8 @@ describe('simulated failover does not start', () => {
   })
 
   test.each([0, 1, 2, 3])('if only the muster daemon of machine %i is down', async (machine) => {
-    const run = await play(scenario(4, [crash(AT, machine, 100_000, { power: false })], 90_000))
-    expect(run.count('machines given up')).toBe(0)
+    const run = await simulate(scenario(4, [crash(AT, machine, 100_000, { power: false })], 90_000))
+    expect(run.count('machines marked as failed')).toBe(0)
     expect(run.count('kubelets that answered')).toBeGreaterThan(0)
   })
 

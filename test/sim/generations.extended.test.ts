@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import type { Fault } from '../../sim/faults/list.ts'
 import type { Machine } from '../../sim/machine/machine.ts'
-import { crash, ends, planOf, play, problemsOf, stageOf } from './run-scenario.ts'
+import { crash, ends, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
 
 const dies = (at: number, machine: number): Fault => ({ at, machine, kind: 'dies' })
 const recover = (at: number, machine: number, signed = false): Fault => ({
@@ -30,7 +30,7 @@ describe('after the permanent loss of two of three servers', () => {
   const lost = [dies(60_000, 0), dies(60_000, 1)]
 
   test('`muster recover` on the third makes it ready again with its datastore', async () => {
-    const run = await play({ ...three, faults: [...lost, recover(70_000, 2)], calmAt: 71_000 })
+    const run = await simulate({ ...three, faults: [...lost, recover(70_000, 2)], calmAt: 71_000 })
     ends(run)
     const left = run.machine(2)
     expect(generationsOf(left)).toBe(1)
@@ -48,7 +48,7 @@ describe('after the permanent loss of two of three servers', () => {
   })
 
   test('the cluster does not recover without an operator', async () => {
-    const run = await play({ ...three, faults: lost, calmAt: 61_000, endAt: 200_000 })
+    const run = await simulate({ ...three, faults: lost, calmAt: 61_000, endAt: 200_000 })
     expect(generationsOf(run.machine(2))).toBe(0)
     expect(problemsOf(run.machine(2))).toContain('leader.none')
     expect(problemsOf(run.machine(2))).toContain('datastore-lost')
@@ -61,14 +61,14 @@ describe('after the permanent loss of two of three servers', () => {
       machines: [...machines(4), { startAt: 90_000 }],
       servers: 3,
     }
-    const formed = await play({ ...scenario, machines: machines(4), calmAt: 60_000 })
+    const formed = await simulate({ ...scenario, machines: machines(4), calmAt: 60_000 })
     const servers = [0, 1, 2, 3].filter((i) =>
       planOf(formed.machine(0)).voters.includes(formed.machine(i).keys.id),
     )
     const [one, two, third] = servers
     if (one === undefined || two === undefined || third === undefined) throw new Error('no three servers')
     const faults = [dies(60_000, one), dies(60_000, two), recover(70_000, third, true)]
-    const run = await play({ ...scenario, faults, calmAt: 91_000 })
+    const run = await simulate({ ...scenario, faults, calmAt: 91_000 })
     ends(run)
     const plan = planOf(run.machine(third))
     expect(plan.members).toHaveLength(3)
@@ -82,7 +82,7 @@ describe('after the permanent loss of two of three servers', () => {
 
   test('lost servers that return after the recovery report node.removed', async () => {
     const off = [crash(60_000, 0, 60_000), crash(60_000, 1, 60_000)]
-    const run = await play({ ...signed, faults: [...off, recover(70_000, 2, true)], calmAt: 125_000 })
+    const run = await simulate({ ...signed, faults: [...off, recover(70_000, 2, true)], calmAt: 125_000 })
     ends(run)
     for (const i of [0, 1]) {
       expect(generationOf(run.machine(i))).toBe(generationOf(run.machine(2)))
@@ -96,7 +96,7 @@ describe('a quorum loss with two surviving servers', () => {
   const lost = [dies(80_000, 0), dies(80_000, 1), dies(80_000, 2)]
 
   test('is recovered by confirming on each survivor', async () => {
-    const run = await play({ ...five, faults: [...lost, recover(90_000, 3)], calmAt: 110_000 })
+    const run = await simulate({ ...five, faults: [...lost, recover(90_000, 3)], calmAt: 110_000 })
     ends(run)
     const [a, b] = [run.machine(3), run.machine(4)]
     expect(generationOf(a)).toBe(generationOf(b))
@@ -109,7 +109,7 @@ describe('a quorum loss with two surviving servers', () => {
 
 describe('a simulated `muster recover`', () => {
   test('is refused while the cluster has a quorum', async () => {
-    const run = await play({
+    const run = await simulate({
       ...three,
       faults: [dies(60_000, 0), recover(70_000, 2)],
       calmAt: 71_000,
@@ -128,7 +128,7 @@ describe('a simulated `muster recover`', () => {
       membership: { replaceAfterMs: 0 },
     }
     const faults = [dies(80_000, 0), cut(80_000, 1, [2], 120_000), recover(100_000, 1), recover(100_000, 3)]
-    const run = await play({ ...four, faults, calmAt: 205_000, endAt: 300_000 })
+    const run = await simulate({ ...four, faults, calmAt: 205_000, endAt: 300_000 })
     const eras = new Set([1, 2, 3, 4].map((i) => generationOf(run.machine(i))))
     expect(eras.size).toBe(2)
     expect(generationOf(run.machine(1))).toBe(generationOf(run.machine(2)))
@@ -143,7 +143,7 @@ describe('a simulated `muster recover`', () => {
 
   test('on a minority creates a generation that the live majority does not follow', async () => {
     const faults = [cut(60_000, 0, [], 60_000), recover(90_000, 0, true)]
-    const run = await play({ ...signed, faults, calmAt: 125_000, endAt: 200_000 })
+    const run = await simulate({ ...signed, faults, calmAt: 125_000, endAt: 200_000 })
     expect(generationsOf(run.machine(0))).toBe(1)
     for (const i of [1, 2]) {
       expect(generationsOf(run.machine(i))).toBe(0)

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
-import { ends, planOf, play, problemsOf, stageOf } from './run-scenario.ts'
+import { ends, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
 
 describe('simulated disk faults:', () => {
   test('a cloned disk in another machine is blocked, and duplicate host names become unique', async () => {
-    const run = await play({
+    const run = await simulate({
       expect: 3,
       machines: [{ hostName: 'node' }, { hostName: 'node' }, { hostName: 'node' }, { startAt: 100 }],
       faults: [{ at: 40_000, machine: 3, kind: 'clone', of: 1, fingerprint: true, offMs: 1_000 }],
@@ -17,7 +17,7 @@ describe('simulated disk faults:', () => {
   })
 
   test('an indistinguishable clone is blocked with node.cloned, and the other machines stay ready', async () => {
-    const run = await play({
+    const run = await simulate({
       expect: 4,
       machines: machines(5),
       distribution: 'none',
@@ -34,7 +34,7 @@ describe('simulated disk faults:', () => {
 
   test('two machines with the same key are detected within a minute, whenever the second starts', async () => {
     for (const at of [30_000, 30_700, 31_500, 33_000, 37_700]) {
-      const run = await play({
+      const run = await simulate({
         expect: 4,
         machines: machines(5),
         distribution: 'none',
@@ -48,13 +48,13 @@ describe('simulated disk faults:', () => {
 
   test('a server with a stale disk is detected and stopped before it signs anything', async () => {
     for (const copyAt of [2_000, 5_000, 9_000]) {
-      const run = await play({
+      const run = await simulate({
         expect: 3,
         machines: machines(3),
         faults: [{ at: 60_000, machine: 1, kind: 'old-copy', copyAt, offMs: 2_000 }],
         calmAt: 63_000,
       })
-      expect(run.count('copied disks that gave their word in ignorance')).toBe(0)
+      expect(run.count('copied disks that signed with stale state')).toBe(0)
       expect(problemsOf(run.machine(1))).toContain('state.restored')
       expect(run.machine(1).datastore.serves(planOf(run.machine(0)).datastore.clusterId)).toBe(false)
       for (const index of [0, 2]) expect(stageOf(run.machine(index))).toBe('ready')
@@ -64,7 +64,7 @@ describe('simulated disk faults:', () => {
   test('a cluster forms despite a power cut before, during or after any state write', async () => {
     for (const point of ['before-write', 'in-write', 'after-write'] as const) {
       for (let skip = 0; skip < 12; skip++) {
-        const run = await play({
+        const run = await simulate({
           expect: 3,
           machines: machines(3),
           faults: [{ at: 0, machine: skip % 3, kind: 'crash', point, skip, power: true, offMs: 5_000 }],
@@ -76,7 +76,7 @@ describe('simulated disk faults:', () => {
   })
 
   test('a full disk delays a server, which sends nothing that it has not persisted', async () => {
-    const run = await play({
+    const run = await simulate({
       expect: 3,
       machines: [...machines(3), { startAt: 30_000 }],
       faults: [0, 1, 2].map((machine) => ({ at: 25_000, machine, kind: 'disk-full', ms: 30_000 }) as const),
@@ -88,13 +88,13 @@ describe('simulated disk faults:', () => {
 
   test('the cluster returns from a site-wide power cut, even without one server', async () => {
     const scenario: Scenario = { expect: 3, machines: machines(3) }
-    const all = await play({
+    const all = await simulate({
       ...scenario,
       faults: [{ at: 60_000, machine: 0, kind: 'power-cut', offMs: [1_000, 9_000, 30_000] }],
       calmAt: 91_000,
     })
     ends(all)
-    const two = await play({
+    const two = await simulate({
       ...scenario,
       faults: [{ at: 60_000, machine: 0, kind: 'power-cut', offMs: [1_000, 2_000, 600_000] }],
       calmAt: 700_000,

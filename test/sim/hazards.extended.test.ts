@@ -11,16 +11,16 @@ import {
   genesisOf,
   initialiserOf,
   planOf,
-  play,
   problemsOf,
   type ScenarioResult,
+  simulate,
   stageOf,
 } from './run-scenario.ts'
 
 describe('a simulated bootstrap', () => {
   test('creates one genesis and one datastore if all machines boot at once', async () => {
     for (const seed of [1, 2, 3]) {
-      const run = await play({
+      const run = await simulate({
         seed,
         expect: 5,
         machines: machines(5),
@@ -33,7 +33,7 @@ describe('a simulated bootstrap', () => {
   })
 
   test('never starts with too few machines, and the status shows how many are missing', async () => {
-    const run = await play({ expect: 5, machines: machines(3), endAt: 3_600_000 })
+    const run = await simulate({ expect: 5, machines: machines(3), endAt: 3_600_000 })
     expect(run.machines.map(genesisOf)).toEqual([null, null, null])
     for (const machine of run.machines) {
       expect(statusOf(machine.state ?? unreachable(), machine.clock()).waitingFor.join()).toContain('3 of 5')
@@ -45,7 +45,7 @@ describe('a simulated bootstrap', () => {
     async (point) => {
       for (let skip = 0; skip < 4; skip++) {
         for (let machine = 0; machine < 4; machine++) {
-          const run = await play({
+          const run = await simulate({
             seed: 77,
             expect: 4,
             machines: machines(4),
@@ -94,7 +94,7 @@ describe('a simulated bootstrap', () => {
 
   test('is not blocked by a token holder that advertises a nonexistent cluster', async () => {
     const liar = { everyMs: 2_000, startAt: 0, founds: false, replays: false, floods: false, boasts: true }
-    const run = await play({
+    const run = await simulate({
       expect: 3,
       machines: [{ startAt: 5_000 }, { startAt: 5_000 }, { startAt: 5_000 }, { startAt: 90_000 }],
       liar,
@@ -111,22 +111,22 @@ describe('a simulated bootstrap', () => {
     for (const seed of [1, 2, 3]) {
       const network = { delaysMs: [100] }
       const scenario = { seed, expect: 3, machines: machines(3), liar, network, calmAt: 1_000 }
-      const run = await play(scenario)
+      const run = await simulate(scenario)
       ends(run)
-      expect(run.count('foundings stalled')).toBeGreaterThan(0)
+      expect(run.count('bootstraps stalled')).toBeGreaterThan(0)
       expect(run.readyAt).toBeLessThan(60_000)
     }
   })
 
   test('is not repeated by two machines that start late, which join instead', async () => {
-    const run = await play({
+    const run = await simulate({
       expect: 4,
       machines: [{}, {}, {}, { startAt: 90_000 }, { startAt: 90_000 }],
       calmAt: 91_000,
     })
     ends(run)
     expect(new Set(run.machines.map(genesisOf)).size).toBe(1)
-    expect(run.count('foundings')).toBe(1)
+    expect(run.count('bootstraps')).toBe(1)
     expect(planOf(run.machine(3)).members).toHaveLength(5)
   })
 })
@@ -142,7 +142,7 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
     'ends up shared by all servers if its initialiser crashes %i ms after bootstrap',
     async (afterMs) => {
       const machine = await initialiserOf(three)
-      const run = await play({
+      const run = await simulate({
         ...three,
         faults: [crash(900 + afterMs, machine, 300_000)],
         calmAt: 400_000,
@@ -155,7 +155,7 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
 
   test('is not initialised again by a wiped initialiser, which returns as a new agent', async () => {
     const machine = await initialiserOf(three)
-    const run = await play({
+    const run = await simulate({
       ...three,
       faults: [{ at: 60_000, machine, kind: 'wipe', offMs: 5_000 }],
       calmAt: 66_000,
@@ -167,13 +167,13 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
   })
 
   test('is kept and reported as orphaned if all machines lose muster’s state', async () => {
-    const run = await play({
+    const run = await simulate({
       ...three,
       faults: [0, 1, 2].map((machine) => ({ at: 60_000, machine, kind: 'forget', offMs: 5_000 }) as const),
       calmAt: 66_000,
       endAt: 600_000,
     })
-    expect(run.count('foundings')).toBe(1)
+    expect(run.count('bootstraps')).toBe(1)
     expect(run.count('datastores made')).toBe(1)
     expect(run.machines.map(genesisOf)).toEqual([null, null, null])
     for (const machine of run.machines) {
@@ -188,7 +188,7 @@ describe('a simulated datastore', () => {
 
   test('is not initialised again by a former initialiser that restarts in isolation', async () => {
     const machine = await initialiserOf(three)
-    const run = await play({
+    const run = await simulate({
       ...three,
       faults: [
         crash(1_100, machine, 20_000),
@@ -202,7 +202,7 @@ describe('a simulated datastore', () => {
   })
 
   test('keeps running on the other servers if one server loses its data', async () => {
-    const run = await play({
+    const run = await simulate({
       ...three,
       faults: [{ at: 60_000, machine: 1, kind: 'datastore-loss', offMs: 2_000 }],
       calmAt: 63_000,
@@ -218,7 +218,7 @@ describe('a simulated datastore', () => {
   })
 
   test('with five servers has only one join at a time', async () => {
-    const run = await play({ expect: 6, machines: machines(6), servers: 5 })
+    const run = await simulate({ expect: 6, machines: machines(6), servers: 5 })
     ends(run)
     expect(run.count('datastore joins')).toBe(4)
     expect(run.count('too many learners')).toBe(0)
@@ -229,7 +229,7 @@ describe('a simulated datastore', () => {
     async (afterMs) => {
       const [first] = [await initialiserOf(three)]
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(2_500 + afterMs, i, 3_000))
-      const run = await play({ ...three, faults, calmAt: 20_000 })
+      const run = await simulate({ ...three, faults, calmAt: 20_000 })
       ends(run)
       expect(run.count('datastores made')).toBe(1)
     },
@@ -238,7 +238,7 @@ describe('a simulated datastore', () => {
   test('completes a join through another member if the join target crashes', async () => {
     const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
     const machine = await initialiserOf(scenario)
-    const run = await play({ ...scenario, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
+    const run = await simulate({ ...scenario, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
     ends(run)
     for (const each of run.machines) {
       expect(each.datastore.serves(planOf(each).datastore.clusterId)).toBe(true)
@@ -246,7 +246,7 @@ describe('a simulated datastore', () => {
   })
 
   test('keeps its data on the last of three servers, which starts no operation and reports leader.none', async () => {
-    const run = await play({
+    const run = await simulate({
       ...three,
       faults: [crash(60_000, 1, 900_000), crash(60_000, 2, 900_000)],
       calmAt: 961_000,
@@ -275,13 +275,13 @@ describe('a simulated machine', () => {
     'with the fault %s stays a member without serving, and becomes ready when the fault ends',
     async (kind) => {
       const scenario: Scenario = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
-      const meanwhile = await play({ ...scenario, calmAt: 90_000, endAt: 80_000 })
+      const meanwhile = await simulate({ ...scenario, calmAt: 90_000, endAt: 80_000 })
       const late = meanwhile.machine(1)
       expect(planOf(late).members).toHaveLength(3)
       expect(stageOf(late)).toBe('meshing')
       expect(late.datastore.data).toBeNull()
       expect(problemsOf(late).includes('mesh.failed')).toBe(kind === 'mesh-fails')
-      const run = await play({ ...scenario, calmAt: 90_000 })
+      const run = await simulate({ ...scenario, calmAt: 90_000 })
       ends(run)
       expect(run.count('datastores made')).toBe(1)
     },
@@ -295,11 +295,11 @@ describe('a simulated machine', () => {
       faults,
       calmAt: 100_000,
     }
-    const meanwhile = await play({ ...scenario, endAt: 90_000 })
+    const meanwhile = await simulate({ ...scenario, endAt: 90_000 })
     const knows = (of: ScenarioResult, other: number): boolean => of.machine(1).mesh.knows(other) !== 0
     expect([knows(meanwhile, 0), knows(meanwhile, 3)]).toEqual([true, false])
     expect(stageOf(meanwhile.machine(1))).toBe('ready')
-    const run = await play(scenario)
+    const run = await simulate(scenario)
     ends(run)
     expect(knows(run, 3)).toBe(true)
   })
@@ -310,12 +310,12 @@ describe('a simulated machine', () => {
       const scenario: Scenario = { expect: 3, machines: machines(3), distribution }
       const machine = await initialiserOf(scenario)
       const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 300_000 }]
-      const meanwhile = await play({ ...scenario, faults, calmAt: 300_000, endAt: 290_000 })
+      const meanwhile = await simulate({ ...scenario, faults, calmAt: 300_000, endAt: 290_000 })
       expect(problemsOf(meanwhile.machine(machine))).toContain('datastore.keeps-failing')
       expect(
         meanwhile.machine(machine).datastore.serves(planOf(meanwhile.machine(machine)).datastore.clusterId),
       ).toBe(false)
-      const run = await play({ ...scenario, faults, calmAt: 300_000 })
+      const run = await simulate({ ...scenario, faults, calmAt: 300_000 })
       ends(run)
       expect(run.count('datastores made')).toBe(1)
       expect(planOf(run.machine(0)).datastore.initialiser).not.toBe(run.machine(machine).keys.id)
@@ -326,9 +326,9 @@ describe('a simulated machine', () => {
     const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
     const machine = ((await initialiserOf(scenario)) + 1) % 5
     const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 1_500_000 }]
-    const meanwhile = await play({ ...scenario, faults, calmAt: 1_500_000, endAt: 1_490_000 })
+    const meanwhile = await simulate({ ...scenario, faults, calmAt: 1_500_000, endAt: 1_490_000 })
     expect(planOf(meanwhile.machine(machine)).datastore.members).toHaveLength(4)
-    const run = await play({ ...scenario, faults, calmAt: 1_500_000 })
+    const run = await simulate({ ...scenario, faults, calmAt: 1_500_000 })
     ends(run)
     expect(planOf(run.machine(machine)).datastore.members).toHaveLength(5)
   })
@@ -345,19 +345,19 @@ describe('attackers that have the token', () => {
   }
 
   test('join a single-server cluster only as agents, up to the node limit, and get no vote', async () => {
-    const run = await play({ ...scenario, endAt: 400_000 })
+    const run = await simulate({ ...scenario, endAt: 400_000 })
     const plan = planOf(run.machine(0))
     expect(plan.voters).toEqual([run.machine(0).keys.id])
     expect(plan.members).toHaveLength(6)
     expect(plan.members.filter(({ role }) => role === 'server')).toHaveLength(1)
     expect(plan.secrets.map(({ node }) => node)).toEqual(plan.voters)
-    expect(run.count('foundings')).toBe(1)
+    expect(run.count('bootstraps')).toBe(1)
     expect(stageOf(run.machine(0))).toBe('ready')
   })
 
   test('cannot displace the only server by forging, replaying or flooding messages', async () => {
     const liar = { everyMs: 20, startAt: 0, founds: false, replays: true, floods: true }
-    const run = await play({ ...scenario, liar, endAt: 400_000 })
+    const run = await simulate({ ...scenario, liar, endAt: 400_000 })
     expect(planOf(run.machine(0)).voters).toEqual([run.machine(0).keys.id])
     expect(run.count('lies')).toBeGreaterThan(1_000)
     expect(stageOf(run.machine(0))).toBe('ready')
@@ -366,7 +366,7 @@ describe('attackers that have the token', () => {
 
 describe('a simulated cluster', () => {
   test('converges despite lost, duplicated and reordered messages', async () => {
-    const run = await play({
+    const run = await simulate({
       expect: 5,
       machines: machines(6),
       network: { ordered: false, lossPerMille: 200, duplicatePerMille: 200, delaysMs: [1, 50, 400] },
@@ -376,7 +376,7 @@ describe('a simulated cluster', () => {
   })
 
   test.each([false, true])('rejects forged and replayed messages (with flooding: %s)', async (floods) => {
-    const run = await play({
+    const run = await simulate({
       expect: 3,
       machines: machines(4),
       liar: { everyMs: 20, startAt: 0, founds: false, replays: true, floods },
@@ -400,8 +400,8 @@ describe('a simulated cluster', () => {
       machines: [{ wallOffsetMs: 3_600_000 }, { wallOffsetMs: -3_600_000 }, { driftPpm: 500 }],
       calmAt: 40_000,
     }
-    const quiet = await play({ ...scenario, faults: [crash(20_000, 1, 1_000)] })
-    const wild = await play({
+    const quiet = await simulate({ ...scenario, faults: [crash(20_000, 1, 1_000)] })
+    const wild = await simulate({
       ...scenario,
       faults: [jump(100, 0, 86_400_000), jump(10_000, 1, -86_400_000), crash(20_000, 1, 1_000)],
     })
@@ -412,7 +412,7 @@ describe('a simulated cluster', () => {
 
   test('converges after a one-way partition of any server, including the leader', async () => {
     for (const machine of [0, 1, 2]) {
-      const run = await play({
+      const run = await simulate({
         expect: 3,
         machines: machines(3),
         faults: [{ at: 40_000, machine, kind: 'cut', with: [], oneWay: true, ms: 60_000 }],
@@ -424,7 +424,7 @@ describe('a simulated cluster', () => {
 
   test('loses no committed entry when successive leaders crash', async () => {
     for (const seed of [1, 2, 3, 4]) {
-      const run = await play({
+      const run = await simulate({
         seed,
         expect: 5,
         machines: [...machines(5), { startAt: 20_000 }, { startAt: 30_000 }],

@@ -13,9 +13,9 @@ import {
   ends,
   initialiserOf,
   planOf,
-  play,
   problemsOf,
   type ScenarioResult,
+  simulate,
   stageOf,
 } from './run-scenario.ts'
 
@@ -51,7 +51,7 @@ const serving = (run: ScenarioResult): boolean[] => {
 
 describe('a simulated k3s cluster', () => {
   test('of five machines forms with three servers, two agents and one datastore', async () => {
-    const run = await play(five)
+    const run = await simulate(five)
     ends(run)
     expect(run.count('datastores made')).toBe(1)
     expect(serving(run)).toEqual([true, true, true])
@@ -60,7 +60,7 @@ describe('a simulated k3s cluster', () => {
   })
 
   test('joins five servers one at a time, and its agents become ready', async () => {
-    const run = await play({ ...three, expect: 7, machines: machines(7), servers: 5 })
+    const run = await simulate({ ...three, expect: 7, machines: machines(7), servers: 5 })
     ends(run)
     expect(run.count('datastore joins')).toBe(4)
     expect(run.count('too many learners')).toBe(0)
@@ -72,7 +72,7 @@ describe('a simulated k3s cluster', () => {
     async (afterMs) => {
       const first = await initialiserOf(three)
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(9_000 + afterMs, i, 3_000))
-      const run = await play({ ...three, faults, calmAt: 40_000 })
+      const run = await simulate({ ...three, faults, calmAt: 40_000 })
       ends(run)
       expect(run.count('datastores made')).toBe(1)
       expect(serving(run)).toEqual([true, true, true])
@@ -82,7 +82,7 @@ describe('a simulated k3s cluster', () => {
   test('stays ready through other servers if the first server crashes', async () => {
     const scenario: Scenario = { ...five, servers: 3 }
     const machine = await initialiserOf(scenario)
-    const run = await play({
+    const run = await simulate({
       ...scenario,
       faults: [crash(60_000, machine, 120_000)],
       calmAt: 62_000,
@@ -93,12 +93,12 @@ describe('a simulated k3s cluster', () => {
   })
 
   test('reports datastore-lost everywhere and starts no operation if two of three servers are lost', async () => {
-    const calm = await play(five)
+    const calm = await simulate(five)
     const servers = planOf(calm.machine(0)).datastore.members
     const gone = calm.machines
       .filter(({ keys }) => servers.slice(0, 2).includes(keys.id))
       .map(({ index }) => index)
-    const run = await play({
+    const run = await simulate({
       ...five,
       faults: gone.map((machine) => crash(90_000, machine, 900_000)),
       calmAt: 991_000,
@@ -114,14 +114,14 @@ describe('a simulated k3s cluster', () => {
 })
 
 test('a revoked k3s server is removed from the plan and the datastore, and its Node is deleted', async () => {
-  const calm = await play(five)
+  const calm = await simulate(five)
   const { voters } = planOf(calm.machine(0))
   const [taker, target] = calm.machines.flatMap(({ keys, index }) =>
     voters.includes(keys.id) ? [index] : [],
   )
   if (taker === undefined || target === undefined) throw new Error('no servers')
   const about = { at: 90_000, machine: taker, other: target, as: 'agent', lawful: true } as const
-  const run = await play({
+  const run = await simulate({
     ...five,
     faults: [{ ...about, kind: 'command', verb: 'revoke' }],
     calmAt: 91_000,
@@ -136,7 +136,7 @@ test('a revoked k3s server is removed from the plan and the datastore, and its N
 
 describe('a simulated k3s rollout', () => {
   test('takes a snapshot, upgrades the servers one at a time, and then the agents', async () => {
-    const run = await play({ ...five, faults: [upgrade], calmAt: 91_000 })
+    const run = await simulate({ ...five, faults: [upgrade], calmAt: 91_000 })
     ends(run)
     expect(rolloutIn(run)).toMatchObject({ number: 1, state: 'done', target: 'v1.31.2+k3s1' })
     expect(new Set(versions(run))).toEqual(new Set(['v1.31.2+k3s1']))
@@ -160,16 +160,16 @@ describe('a simulated k3s rollout', () => {
         offMs: 6_000,
         perMille: 1_000,
       }
-      const run = await play({ ...five, faults: [upgrade, hunt], calmAt: 120_000 })
+      const run = await simulate({ ...five, faults: [upgrade, hunt], calmAt: 120_000 })
       ends(run)
-      expect(run.count('leaders hunted')).toBeGreaterThan(0)
+      expect(run.count('leaders targeted')).toBeGreaterThan(0)
       expect(rolloutIn(run).state).toBe('done')
       expect(new Set(versions(run))).toEqual(new Set(['v1.31.2+k3s1']))
     },
   )
 
   test('halts at the first server that does not come up, names it, and leaves the others alone', async () => {
-    const run = await play({
+    const run = await simulate({
       ...five,
       faults: [configure(90_000, { server: CRASHES })],
       calmAt: 91_000,
@@ -187,7 +187,7 @@ describe('a simulated k3s rollout', () => {
 
   test('that halted is fixed by working settings, which bring the failed server back', async () => {
     const fixed = configure(300_000, { server: { ...plainKubernetes().server, args: ['--fine'] } })
-    const run = await play({
+    const run = await simulate({
       ...five,
       faults: [configure(90_000, { server: CRASHES }), fixed],
       calmAt: 301_000,
@@ -198,7 +198,7 @@ describe('a simulated k3s rollout', () => {
   })
 
   test('halts at a failing agent after all servers are done', async () => {
-    const run = await play({
+    const run = await simulate({
       ...five,
       faults: [configure(90_000, { agent: CRASHES })],
       calmAt: 91_000,
@@ -216,7 +216,7 @@ describe('a simulated k3s rollout', () => {
 
   test('restarts no machine if the binary has the wrong checksum', async () => {
     const artefacts = [{ arch: 'amd64' as const, url: null, sha256: '9'.repeat(64) }]
-    const run = await play({
+    const run = await simulate({
       ...five,
       faults: [configure(90_000, { version: 'v1.31.2+k3s1', artefacts })],
       calmAt: 91_000,
@@ -228,11 +228,11 @@ describe('a simulated k3s rollout', () => {
   })
 
   test('restarts no machine while a server is down', async () => {
-    const calm = await play(five)
+    const calm = await simulate(five)
     const away = calm.machines.findIndex(
       ({ keys }) => keys.id === planOf(calm.machine(0)).datastore.members[1],
     )
-    const run = await play({
+    const run = await simulate({
       ...five,
       faults: [crash(80_000, away, 300_000), upgrade],
       calmAt: 385_000,
@@ -246,7 +246,7 @@ describe('a simulated k3s rollout', () => {
     ['a version that skips a minor release', 'v1.32.0+k3s2'],
     ['a downgrade to an older minor release', 'v1.29.9+k3s1'],
   ])('refuses %s', async (_what, version) => {
-    const run = await play({ ...five, faults: [configure(90_000, { version })], calmAt: 91_000 })
+    const run = await simulate({ ...five, faults: [configure(90_000, { version })], calmAt: 91_000 })
     ends(run)
     expect(planOf(run.machine(0)).rollout).toBeNull()
     expect(run.count('commands refused')).toBe(1)
@@ -254,10 +254,14 @@ describe('a simulated k3s rollout', () => {
 
   test('on a single server requires accepted downtime', async () => {
     const scenario: Scenario = { ...three, expect: 1, machines: machines(1) }
-    const asked = await play({ ...scenario, faults: [configure(60_000, { registry: true })], calmAt: 61_000 })
+    const asked = await simulate({
+      ...scenario,
+      faults: [configure(60_000, { registry: true })],
+      calmAt: 61_000,
+    })
     expect(planOf(asked.machine(0)).rollout).toBeNull()
     const accepted = configure(60_000, { registry: true }, { acceptDowntime: true })
-    const run = await play({ ...scenario, faults: [accepted], calmAt: 61_000 })
+    const run = await simulate({ ...scenario, faults: [accepted], calmAt: 61_000 })
     ends(run)
     expect(rolloutIn(run).state).toBe('done')
     expect(run.count('k3s restarts')).toBe(1)
@@ -265,7 +269,7 @@ describe('a simulated k3s rollout', () => {
 
   test('also upgrades a node that joins mid-rollout', async () => {
     const late = [...machines(5), { startAt: 95_000 }]
-    const run = await play({ ...five, machines: late, faults: [upgrade], calmAt: 96_000 })
+    const run = await simulate({ ...five, machines: late, faults: [upgrade], calmAt: 96_000 })
     ends(run)
     expect(rolloutIn(run).nodes).toHaveLength(6)
     expect(new Set(versions(run))).toEqual(new Set(['v1.31.2+k3s1']))
@@ -274,10 +278,10 @@ describe('a simulated k3s rollout', () => {
   test('can be paused and resumed', async () => {
     const steer = (at: number, to: 'pause' | 'resume'): Fault => ({ kind: 'steer', at, machine: 0, to })
     const faults = [upgrade, steer(91_000, 'pause'), steer(300_000, 'resume')]
-    const held = await play({ ...five, faults, calmAt: 301_000, endAt: 290_000 })
+    const held = await simulate({ ...five, faults, calmAt: 301_000, endAt: 290_000 })
     expect(rolloutIn(held).state).toBe('paused')
     expect(held.count('k3s restarts')).toBeLessThan(2)
-    const run = await play({ ...five, faults, calmAt: 301_000 })
+    const run = await simulate({ ...five, faults, calmAt: 301_000 })
     ends(run)
     expect(rolloutIn(run).state).toBe('done')
   })

@@ -4,7 +4,7 @@ import { runSchedule } from '../../sim/engine/world.ts'
 import type { Fault } from '../../sim/faults/list.ts'
 import { drawMixed } from '../../sim/seeds/mixed-releases.ts'
 import { FIRST_LEVEL, LEVEL, levelOf } from '../../src/core/base/levels.ts'
-import { ends, planOf, play } from './run-scenario.ts'
+import { ends, planOf, simulate } from './run-scenario.ts'
 
 const ALL = [0, 1, 2]
 const founded: Scenario = {
@@ -42,7 +42,7 @@ describe('a cluster of 0.2.0 that is updated, loses two of three servers, and is
       FIRST_LEVEL,
     ],
   ])('%s', async (_, faults, level) => {
-    const run = await play({ ...founded, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
+    const run = await simulate({ ...founded, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
     ends(run)
     const left = run.machine(2)
     expect(planOf(left).voters).toEqual([left.keys.id])

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import type { Fault } from '../../sim/faults/list.ts'
-import { crash, ends, planOf, play, problemsOf, stageOf } from './run-scenario.ts'
+import { crash, ends, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
 
 const dies = (at: number, machine: number): Fault => ({ at, machine, kind: 'dies' })
 const command = (
@@ -20,7 +20,7 @@ const five: Scenario = {
 }
 
 async function roles(): Promise<{ readonly servers: number[]; readonly agents: number[] }> {
-  const run = await play({ ...five, calmAt: 60_000 })
+  const run = await simulate({ ...five, calmAt: 60_000 })
   const { voters } = planOf(run.machine(0))
   const all = [0, 1, 2, 3, 4]
   const isServer = (i: number): boolean => voters.includes(run.machine(i).keys.id)
@@ -33,7 +33,7 @@ describe('simulated server loss:', () => {
     const [one, two, three] = servers
     if (one === undefined || two === undefined || three === undefined) throw new Error('no servers')
     const faults = [dies(60_000, one), dies(60_000, two)]
-    const run = await play({ ...five, faults, calmAt: 61_000, endAt: 300_000 })
+    const run = await simulate({ ...five, faults, calmAt: 61_000, endAt: 300_000 })
     expect(planOf(run.machine(three)).departed).toEqual([])
     expect(planOf(run.machine(three)).voters).toHaveLength(3)
     expect(problemsOf(run.machine(three))).toContain('leader.none')
@@ -43,7 +43,7 @@ describe('simulated server loss:', () => {
     const { servers } = await roles()
     const [gone] = servers
     if (gone === undefined) throw new Error('no server')
-    const run = await play({ ...five, faults: [dies(60_000, gone)], calmAt: 61_000 })
+    const run = await simulate({ ...five, faults: [dies(60_000, gone)], calmAt: 61_000 })
     ends(run)
     const plan = planOf(run.machine(servers[1] ?? 0))
     expect(plan.departed).toMatchObject([{ id: run.machine(gone).keys.id, why: 'dead' }])
@@ -62,7 +62,7 @@ describe('simulated server loss:', () => {
       const [one, two] = others
       if (away === undefined || one === undefined || two === undefined) throw new Error('no servers')
       const back = crash(60_000, away, 60_000)
-      const first = await play({ ...five, distribution, faults: [back], calmAt: 121_000 })
+      const first = await simulate({ ...five, distribution, faults: [back], calmAt: 121_000 })
       ends(first)
       const isServer = (run: typeof first): boolean =>
         planOf(run.machine(away)).voters.includes(run.machine(away).keys.id)
@@ -70,7 +70,7 @@ describe('simulated server loss:', () => {
       expect(isServer(first)).toBe(false)
       expect(planOf(first.machine(one)).departed).toEqual([])
       const faults = [back, dies(200_000, one), dies(300_000, two)]
-      const second = await play({ ...five, distribution, faults, calmAt: 301_000 })
+      const second = await simulate({ ...five, distribution, faults, calmAt: 301_000 })
       ends(second)
       expect(isServer(second)).toBe(true)
       expect(planOf(second.machine(away)).datastore.members).toHaveLength(3)
@@ -82,7 +82,7 @@ describe('simulated server loss:', () => {
     const [flapping] = servers
     if (flapping === undefined) throw new Error('no server')
     const faults = [0, 1, 2, 3, 4].map((i) => crash(60_000 + i * 25_000, flapping, 14_000))
-    const run = await play({ ...five, faults, calmAt: 200_000 })
+    const run = await simulate({ ...five, faults, calmAt: 200_000 })
     ends(run)
     expect(planOf(run.machine(flapping)).departed).toEqual([])
     expect(run.count('removals begun')).toBe(0)
@@ -98,7 +98,7 @@ describe('simulated server loss:', () => {
       }),
     )
     const school: Scenario = { ...five, expect: 7, machines: machines(7) }
-    const run = await play({ ...school, faults, calmAt: 8 * dayMs })
+    const run = await simulate({ ...school, faults, calmAt: 8 * dayMs })
     ends(run)
     expect(run.count('removals begun')).toBeGreaterThan(0)
     expect(run.count('removals begun')).toBeLessThan(5)
@@ -124,7 +124,7 @@ describe('simulated server loss:', () => {
         once: true,
       },
     ]
-    const run = await play({ ...five, faults, calmAt: 110_000 })
+    const run = await simulate({ ...five, faults, calmAt: 110_000 })
     ends(run)
     const plan = planOf(run.machine(leader))
     expect(plan.act).toBeNull()
@@ -138,7 +138,7 @@ describe('simulated server loss:', () => {
     if (sleeper === undefined || gone === undefined || giver === undefined) throw new Error('no servers')
     const scenario: Scenario = { ...five, membership: { promote: 'any', replaceAfterMs: 0 } }
     const faults = [command(60_000, giver, 'remove', gone), crash(75_000, sleeper, 30_000)]
-    const run = await play({ ...scenario, faults, calmAt: 106_000 })
+    const run = await simulate({ ...scenario, faults, calmAt: 106_000 })
     ends(run)
     const plan = planOf(run.machine(sleeper))
     expect(plan.voters).not.toContain(run.machine(gone).keys.id)
@@ -156,7 +156,7 @@ describe('a revoked machine', () => {
       command(60_000, giver, 'revoke', out),
       { at: 80_000, machine: out, kind: 'wipe', offMs: 1_000 },
     ]
-    const run = await play({ ...five, faults, calmAt: 82_000 })
+    const run = await simulate({ ...five, faults, calmAt: 82_000 })
     ends(run)
     const plan = planOf(run.machine(giver))
     const back = run.machine(out)

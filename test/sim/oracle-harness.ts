@@ -8,7 +8,7 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
-import { type Actor, type Cast, formed, planIn } from '../core/harness.ts'
+import { type Actor, formed, planIn, type TestWorld } from '../core/harness.ts'
 
 export let found: { readonly rule: number; readonly message: string }[] = []
 export let oracles: Oracles
@@ -64,8 +64,8 @@ export const machineOf = (actor: Actor, durable: Durable | null = actor.disk): M
     state: actor.state,
     core: actor.core,
     clock: () => now,
-    mesh: { muted: () => true, toldProblems: [] },
-    datastore: { data: null, toldProblems: [] },
+    mesh: { muted: () => true, reportedProblems: [] },
+    datastore: { data: null, reportedProblems: [] },
   }) as unknown as Machine
 
 export const diskOf = (actor: Actor): Durable => {
@@ -85,20 +85,20 @@ export const broken = (rule: number, words: string): void => {
 }
 
 /** Forms a cluster, and reports its writes to the oracles. */
-export async function history(count = 3): Promise<Cast> {
-  const stage = await formed({ count, cluster: { distribution: 'etcd' } })
-  for (const actor of stage.actors) written(actor, { genesis: null, certified: null })
-  return stage
+export async function history(count = 3): Promise<TestWorld> {
+  const cluster = await formed({ count, cluster: { distribution: 'etcd' } })
+  for (const actor of cluster.actors) written(actor, { genesis: null, certified: null })
+  return cluster
 }
 
 /** Builds a certified plan, and records its signatures on the voters' disks. */
 export function certify(
-  stage: Cast,
+  cluster: TestWorld,
   changes: Partial<CertifiedPlan> & { readonly plan: Plan },
 ): CertifiedPlan {
-  const base = planIn(stage.actor(0))
+  const base = planIn(cluster.actor(0))
   const certified: CertifiedPlan = { ...base, ...changes }
-  for (const actor of stage.actors) {
+  for (const actor of cluster.actors) {
     const { index, base: hash, plan } = certified
     written(actor, {
       genesis: diskOf(actor).genesis,
@@ -113,6 +113,6 @@ export function certify(
   found = []
   return {
     ...certified,
-    signatures: stage.actors.map(({ id }) => ({ node: id, signature: new Uint8Array(16) })),
+    signatures: cluster.actors.map(({ id }) => ({ node: id, signature: new Uint8Array(16) })),
   }
 }

@@ -4,7 +4,7 @@ import { term } from '../../src/core/base/ids.ts'
 import type { DistributionOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
-import { type Actor, cast, formed, genesisIn, planIn, sent } from '../core/harness.ts'
+import { type Actor, createWorld, formed, genesisIn, planIn, sent } from '../core/harness.ts'
 
 import {
   begin,
@@ -25,8 +25,8 @@ beforeEach(begin)
 
 describe('the oracle for rule 1 (one genesis)', () => {
   test('detects a second certified genesis', async () => {
-    const stage = await history()
-    const [a, b] = [stage.actor(0), stage.actor(1)]
+    const world = await history()
+    const [a, b] = [world.actor(0), world.actor(1)]
     written(a, { genesis: diskOf(a).genesis })
     expect(found).toEqual([])
     const { genesis, certificate } = genesisIn(b)
@@ -35,9 +35,9 @@ describe('the oracle for rule 1 (one genesis)', () => {
   })
 
   test('reports an exemption if more machines made promises than the rule covers', async () => {
-    const stage = await cast({ count: 5, expect: 9 })
-    for (const actor of stage.actors) {
-      written(actor, { founding: { term: term(1), candidate: stage.actor(0).id, accepted: null } })
+    const world = await createWorld({ count: 5, expect: 9 })
+    for (const actor of world.actors) {
+      written(actor, { founding: { term: term(1), candidate: world.actor(0).id, accepted: null } })
     }
     expect(oracles.founding.excuse()).toBe('1 more machines promised than expect and slack allow')
   })
@@ -51,8 +51,8 @@ describe('the oracle for rule 2 (binding signatures) during bootstrap', () => {
   })
 
   test('detects a changed, forgotten or lowered promise', async () => {
-    const stage = await cast({ count: 3, expect: 9 })
-    const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
+    const world = await createWorld({ count: 3, expect: 9 })
+    const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     written(a, { founding: founding(2, b) })
     expect(found).toEqual([])
     written(a, { founding: founding(2, c) })
@@ -60,13 +60,13 @@ describe('the oracle for rule 2 (binding signatures) during bootstrap', () => {
     forget()
     written(b, { founding: founding(5, b) })
     written(b, { founding: founding(4, b) })
-    broken(2, 'went back from founding term 5 to 4')
+    broken(2, 'went back from bootstrap term 5 to 4')
   })
 
   test('detects a promise that is sent before it is persisted', async () => {
-    const stage = await cast({ count: 3, expect: 9 })
-    const [a, b] = [stage.actor(0), stage.actor(1)]
-    stage.hear(a, b.id, { kind: 'prepare', term: term(1), expect: 9 })
+    const world = await createWorld({ count: 3, expect: 9 })
+    const [a, b] = [world.actor(0), world.actor(1)]
+    world.hear(a, b.id, { kind: 'prepare', term: term(1), expect: 9 })
     const promise = sent(a, 'promise').at(-1)
     if (promise === undefined) throw new Error('no promise')
     say(a, b, promise)
@@ -76,8 +76,8 @@ describe('the oracle for rule 2 (binding signatures) during bootstrap', () => {
   })
 
   test('detects a forgotten acceptance and a forgotten genesis', async () => {
-    const stage = await history()
-    const a = stage.actor(0)
+    const world = await history()
+    const a = world.actor(0)
     written(a, { genesis: diskOf(a).genesis })
     expect(diskOf(a).founding.accepted).not.toBeNull()
     written(a, { founding: { ...diskOf(a).founding, accepted: null } })
@@ -87,16 +87,16 @@ describe('the oracle for rule 2 (binding signatures) during bootstrap', () => {
   })
 
   test('detects a second proposal in one term', async () => {
-    const stage = await cast({ count: 3, off: () => true })
-    for (const actor of stage.actors) stage.switchOn(actor)
-    stage.until(() => stage.actors.some((actor) => sent(actor, 'propose').length > 0))
-    const candidate = stage.actors.find((actor) => sent(actor, 'propose').length > 0)
+    const world = await createWorld({ count: 3, off: () => true })
+    for (const actor of world.actors) world.switchOn(actor)
+    world.until(() => world.actors.some((actor) => sent(actor, 'propose').length > 0))
+    const candidate = world.actors.find((actor) => sent(actor, 'propose').length > 0)
     const proposal = candidate === undefined ? undefined : sent(candidate, 'propose')[0]
     if (candidate === undefined || proposal === undefined) throw new Error('no proposal')
-    say(candidate, stage.actor(0), proposal)
+    say(candidate, world.actor(0), proposal)
     expect(found).toEqual([])
     const { genesis, layers } = proposal.proposal
-    say(candidate, stage.actor(0), {
+    say(candidate, world.actor(0), {
       ...proposal,
       proposal: { genesis: { ...genesis, nextAddress: 77 }, layers },
     })
@@ -112,8 +112,8 @@ describe('the oracle for rule 2 (binding signatures) on voters', () => {
   })
 
   test('detects a double vote, a forgotten vote and a decreasing term', async () => {
-    const stage = await history()
-    const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
+    const world = await history()
+    const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     written(a, { voting: voting(9, b) })
     expect(found).toEqual([])
     written(a, { voting: voting(9, c) })
@@ -127,8 +127,8 @@ describe('the oracle for rule 2 (binding signatures) on voters', () => {
   })
 
   test('detects a vote or signature that is sent before it is persisted', async () => {
-    const stage = await history()
-    const [a, b] = [stage.actor(0), stage.actor(1)]
+    const world = await history()
+    const [a, b] = [world.actor(0), world.actor(1)]
     const { era } = planIn(a).plan
     const vote: Message = {
       kind: 'poll.answer',
@@ -149,8 +149,8 @@ describe('the oracle for rule 2 (binding signatures) on voters', () => {
   })
 
   test('detects two signed plans at one position, and a forgotten entry', async () => {
-    const stage = await history()
-    const a = stage.actor(0)
+    const world = await history()
+    const a = world.actor(0)
     const { plan, base } = planIn(a)
     const entry = (acts: number) => ({ term: term(9), index: 50, base, plan: { ...plan, acts }, causes: [] })
     const hold = (accepted: ReturnType<typeof entry> | null): void =>
@@ -186,9 +186,9 @@ describe('the oracle for rule 3 (one leader, one plan)', () => {
   })
 
   test('detects a leader without a majority, and two leaders in one term', async () => {
-    const stage = await history()
-    const [a, b] = [stage.actor(0), stage.actor(1)]
-    for (const actor of stage.actors) {
+    const world = await history()
+    const [a, b] = [world.actor(0), world.actor(1)]
+    for (const actor of world.actors) {
       const { genesis, certified } = diskOf(actor)
       written(actor, { genesis, certified, voting: { term: term(9), vote: a.id, accepted: null } })
     }
@@ -203,9 +203,9 @@ describe('the oracle for rule 3 (one leader, one plan)', () => {
   })
 
   test('detects a node that reverts to an older plan', async () => {
-    const stage = await history()
-    const a = stage.actor(0)
-    const certified = certify(stage, { term: term(9), index: 50, plan: planIn(a).plan })
+    const world = await history()
+    const a = world.actor(0)
+    const certified = certify(world, { term: term(9), index: 50, plan: planIn(a).plan })
     written(a, { certified })
     expect(found).toEqual([])
     written(a, { certified: planIn(a) })
@@ -213,16 +213,16 @@ describe('the oracle for rule 3 (one leader, one plan)', () => {
   })
 
   test('detects two certified plans at one index, and a plan that loses a member', async () => {
-    const stage = await history()
-    const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
+    const world = await history()
+    const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     const { plan } = planIn(a)
-    written(a, { certified: certify(stage, { term: term(9), index: 50, plan }) })
+    written(a, { certified: certify(world, { term: term(9), index: 50, plan }) })
     expect(found).toEqual([])
-    const twin = certify(stage, { term: term(9), index: 50, plan: { ...plan, acts: plan.acts + 5 } })
+    const twin = certify(world, { term: term(9), index: 50, plan: { ...plan, acts: plan.acts + 5 } })
     written(b, { certified: twin })
     expect(found.map(({ rule }) => rule)).toContain(3)
     forget()
-    const lost = certify(stage, {
+    const lost = certify(world, {
       term: term(9),
       index: 60,
       plan: { ...plan, members: plan.members.slice(1) },
@@ -232,8 +232,8 @@ describe('the oracle for rule 3 (one leader, one plan)', () => {
   })
 
   test('detects a node that logs plan.conflict', async () => {
-    const stage = await history()
-    oracles.logged(machineOf(stage.actor(0)), 'plan.conflict', { message: 'two' })
+    const world = await history()
+    oracles.logged(machineOf(world.actor(0)), 'plan.conflict', { message: 'two' })
     broken(3, 'is in conflict')
   })
 })
@@ -263,10 +263,10 @@ describe('the datastore oracle (rules 4 and 9)', () => {
   }
 
   test('detects an initialisation without the disruption lock or without permits', async () => {
-    const stage = await history()
-    stage.until(() => planIn(stage.actor(0)).plan.act !== null)
-    const holder = stage.actors.find(({ id }) => planIn(stage.actor(0)).plan.act?.node === id)
-    const other = stage.actors.find((actor) => actor !== holder)
+    const world = await history()
+    world.until(() => planIn(world.actor(0)).plan.act !== null)
+    const holder = world.actors.find(({ id }) => planIn(world.actor(0)).plan.act?.node === id)
+    const other = world.actors.find((actor) => actor !== holder)
     if (holder === undefined || other === undefined) throw new Error('nobody holds the act')
     order(other, { action: 'initialise' })
     expect(found).toEqual([])
@@ -293,8 +293,8 @@ describe('the datastore oracle (rules 4 and 9)', () => {
   })
 
   test('detects a node that runs a datastore without being a member', async () => {
-    const stage = await history()
-    const actor = stage.actor(0)
+    const world = await history()
+    const actor = world.actor(0)
     order(actor, { action: 'run' })
     // Only the last desired state in a batch counts.
     order(actor, { action: 'stop' })
@@ -306,27 +306,27 @@ describe('the datastore oracle (rules 4 and 9)', () => {
   })
 
   test('detects a join to a datastore that no plan records', async () => {
-    const stage = await history()
-    oracles.datastoreJoined(machineOf(stage.actor(0)), { id: 'ds-stray' } as Datastore)
+    const world = await history()
+    oracles.datastoreJoined(machineOf(world.actor(0)), { id: 'ds-stray' } as Datastore)
     broken(4, 'which no plan records as done')
   })
 
   test('detects two datastores that are recorded as initialised', async () => {
-    const stage = await history()
-    const [a, b] = [stage.actor(0), stage.actor(1)]
+    const world = await history()
+    const [a, b] = [world.actor(0), world.actor(1)]
     const { plan } = planIn(a)
     const done = (clusterId: string): Plan => ({ ...plan, datastore: { ...plan.datastore, clusterId } })
-    written(a, { certified: certify(stage, { term: term(9), index: 50, plan: done('ds-1') }) })
+    written(a, { certified: certify(world, { term: term(9), index: 50, plan: done('ds-1') }) })
     expect(found).toEqual([])
-    written(b, { certified: certify(stage, { term: term(9), index: 51, plan: done('ds-2') }) })
+    written(b, { certified: certify(world, { term: term(9), index: 51, plan: done('ds-2') }) })
     broken(4, 'two datastores are recorded as done')
   })
 
   test('detects an agent that has the server secret, and a server that lacks it', async () => {
-    const stage = await formed({ count: 4, cluster: { distribution: 'etcd' } })
-    const { voters } = planIn(stage.actor(0)).plan
-    const agent = stage.actors.find(({ id }) => !voters.includes(id))
-    const server = stage.actors.find(({ id }) => voters.includes(id))
+    const world = await formed({ count: 4, cluster: { distribution: 'etcd' } })
+    const { voters } = planIn(world.actor(0)).plan
+    const agent = world.actors.find(({ id }) => !voters.includes(id))
+    const server = world.actors.find(({ id }) => voters.includes(id))
     if (agent === undefined || server === undefined) throw new Error('no agent')
     order(agent, {})
     order(server, {})
@@ -340,8 +340,8 @@ describe('the datastore oracle (rules 4 and 9)', () => {
 
 describe('the oracle for rule 2 (binding signatures) on node records', () => {
   test('detects a sequence number that is reused or not reserved', async () => {
-    const stage = await cast({ count: 2, expect: 9 })
-    const [a, b] = [stage.actor(0), stage.actor(1)]
+    const world = await createWorld({ count: 2, expect: 9 })
+    const [a, b] = [world.actor(0), world.actor(1)]
     const [message] = sent(a, 'records')
     const [signed] = message?.records ?? []
     if (message === undefined || signed === undefined) throw new Error('no record')
@@ -365,27 +365,27 @@ describe('the oracle for rule 6 (one server down at a time)', () => {
   }
 
   test('detects a reboot without the disruption lock, during another reboot, or after declining the lock', async () => {
-    const stage = await history()
-    const [a, b] = [stage.actor(0), stage.actor(1)]
+    const world = await history()
+    const [a, b] = [world.actor(0), world.actor(1)]
     const { era } = planIn(a).plan
     oracles.rebooted(inStep(a, 'upgrade', 1), 1)
-    broken(6, 'holds no act for it')
+    broken(6, 'holds no lock for it')
     forget()
     oracles.rebooted(inStep(a, 'reboot', 1), 1)
-    expect(found.map(({ message }) => message).join()).not.toMatch(/holds no act|not back/)
+    expect(found.map(({ message }) => message).join()).not.toMatch(/holds no lock|not back/)
     oracles.rebooted(inStep(b, 'reboot', 2), 2)
     broken(6, `goes down while ${a.name} is not back`)
     written(a, { declined: { era, attempt: 1 } })
-    broken(6, 'gives act 1 back, and went down for it')
+    broken(6, 'releases lock 1, and went down for it')
     oracles.rebooted(inStep(a, 'reboot', 1), 1)
-    broken(6, 'goes down for act 1, and gave it back')
+    broken(6, 'goes down for lock 1 after releasing it')
   })
 })
 
 describe('the oracle for rule 11 (progress)', () => {
   test('detects a false report of a stale disk', async () => {
-    const stage = await history()
-    oracles.logged(machineOf(stage.actor(0)), 'state.restored', {})
+    const world = await history()
+    oracles.logged(machineOf(world.actor(0)), 'state.restored', {})
     broken(11, 'takes itself for a copy')
   })
 })

@@ -9,12 +9,12 @@ beforeEach(begin)
 
 describe('the plan oracle detects', () => {
   async function changed(change: (plan: Plan) => Plan, first = (plan: Plan) => plan): Promise<void> {
-    const stage = await history(4)
-    const a = stage.actor(0)
+    const world = await history(4)
+    const a = world.actor(0)
     const plan = first(planIn(a).plan)
-    written(a, { certified: certify(stage, { term: term(9), index: 50, plan }) })
+    written(a, { certified: certify(world, { term: term(9), index: 50, plan }) })
     expect(found).toEqual([])
-    written(a, { certified: certify(stage, { term: term(9), index: 51, plan: change(plan) }) })
+    written(a, { certified: certify(world, { term: term(9), index: 51, plan: change(plan) }) })
   }
   const first = (plan: Plan, changes: Partial<Plan['members'][number]>): Plan => ({
     ...plan,
@@ -94,8 +94,8 @@ describe('the plan oracle detects', () => {
   })
 
   test('a revoked node that is a member again', async () => {
-    const stage = await history(4)
-    const a = stage.actor(0)
+    const world = await history(4)
+    const a = world.actor(0)
     const { plan } = planIn(a)
     const [gone, other] = plan.members.filter(({ role }) => role === 'agent')
     if (gone === undefined) throw new Error('no agent')
@@ -109,14 +109,14 @@ describe('the plan oracle detects', () => {
     const revoked: Plan = { ...plan, settings, members: without, departed: [left] }
     const sneaked = { ...gone, id: nodeId('another'), name: 'another', address: '10.86.9.9' }
     expect(other).toBeUndefined()
-    written(a, { certified: certify(stage, { term: term(9), index: 50, plan: revoked }) })
+    written(a, { certified: certify(world, { term: term(9), index: 50, plan: revoked }) })
     expect(found).toEqual([])
     const withNew = { ...revoked, members: [...without, sneaked] }
-    written(a, { certified: certify(stage, { term: term(9), index: 51, plan: withNew }) })
+    written(a, { certified: certify(world, { term: term(9), index: 51, plan: withNew }) })
     broken(10, 'unapproved after somebody was revoked')
     forget()
     written(a, {
-      certified: certify(stage, { term: term(9), index: 52, plan: { ...revoked, members: plan.members } }),
+      certified: certify(world, { term: term(9), index: 52, plan: { ...revoked, members: plan.members } }),
     })
     broken(10, 'was revoked, and is in plan 52')
   })
@@ -136,10 +136,10 @@ describe('the plan oracle detects', () => {
   })
 
   test('a certified plan that too few voters persisted as signed', async () => {
-    const stage = await history()
-    const [a, b] = [stage.actor(0), stage.actor(1)]
+    const world = await history()
+    const [a, b] = [world.actor(0), world.actor(1)]
     const { plan } = planIn(a)
-    const signatures = stage.actors.map(({ id }) => ({ node: id, signature: new Uint8Array(16) }))
+    const signatures = world.actors.map(({ id }) => ({ node: id, signature: new Uint8Array(16) }))
     written(b, {
       genesis: diskOf(b).genesis,
       certified: { ...planIn(a), term: term(9), index: 50, plan, signatures },

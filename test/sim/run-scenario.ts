@@ -15,7 +15,7 @@ export interface ScenarioResult extends FinalWorld {
   machine(index: number): Machine
 }
 
-export async function play(scenario: Scenario): Promise<ScenarioResult> {
+export async function simulate(scenario: Scenario): Promise<ScenarioResult> {
   let ending: FinalWorld | null = null
   const trace = TEST_TRACE ? createTrace(console.log, { everything: false, hears: true }) : null
   const { violation, counts, readyAt, excuse } = await runSchedule(scheduleOf(scenario), trace, (end) => {
@@ -56,7 +56,7 @@ export const ends = (run: ScenarioResult): void => expect(run.readyAt).not.toBeN
 
 /** Runs the scenario, and returns the index of the machine that initialises the datastore. */
 export async function initialiserOf(scenario: Scenario): Promise<number> {
-  const { machines } = await play(scenario)
+  const { machines } = await simulate(scenario)
   const [first] = machines
   return machines.findIndex(
     ({ keys }) => first !== undefined && keys.id === planOf(first).datastore.members[0],

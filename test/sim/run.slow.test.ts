@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
 import { summaryOf, type Tally } from '../../sim/campaign/campaign.ts'
 import { tallyEverywhere, tallyShare } from '../../sim/campaign/threads.ts'
-import { MUST_MOVE } from '../../sim/engine/counters.ts'
+import { REQUIRED_COUNTERS } from '../../sim/engine/counters.ts'
 
 const run = (...args: readonly string[]) =>
   spawnSync(process.execPath, [fileURLToPath(new URL('../../sim/run.ts', import.meta.url)), ...args], {
@@ -41,20 +41,20 @@ describe('the simulator’s summary', () => {
   })
 
   test('reports a violation if a required event never occurred', () => {
-    const moved = new Map(MUST_MOVE.map((name) => [name, 1]))
-    expect(summaryOf([tally(moved)], 1, MUST_MOVE).violations).toEqual([])
-    moved.delete('foundings')
-    expect(summaryOf([tally(moved)], 1, MUST_MOVE).violations).toEqual([
-      'nothing proven: no foundings in 1000 seeds',
+    const moved = new Map(REQUIRED_COUNTERS.map((name) => [name, 1]))
+    expect(summaryOf([tally(moved)], 1, REQUIRED_COUNTERS).violations).toEqual([])
+    moved.delete('bootstraps')
+    expect(summaryOf([tally(moved)], 1, REQUIRED_COUNTERS).violations).toEqual([
+      'nothing proven: no bootstraps in 1000 seeds',
     ])
     expect(summaryOf([tally(moved)], 1, []).violations).toEqual([])
   })
 
   test('adds up the counters of all workers', () => {
-    const [a, b] = [new Map(MUST_MOVE.map((name) => [name, 1])), new Map([['foundings', 2]])]
-    const summary = summaryOf([tally(a), tally(b)], 2, MUST_MOVE)
+    const [a, b] = [new Map(REQUIRED_COUNTERS.map((name) => [name, 1])), new Map([['bootstraps', 2]])]
+    const summary = summaryOf([tally(a), tally(b)], 2, REQUIRED_COUNTERS)
     expect(summary.violations).toEqual([])
-    expect(summary.counters.foundings).toBe(3)
+    expect(summary.counters.bootstraps).toBe(3)
     expect(summary).toMatchObject({
       schedules: 2_000,
       stepsPerSecond: 10,

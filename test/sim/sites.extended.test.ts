@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import { heartbeatIn } from '../../src/core/kubernetes/etcd-heartbeat.ts'
-import { crash, ends, planOf, play } from './run-scenario.ts'
+import { crash, ends, planOf, simulate } from './run-scenario.ts'
 
 const sites = (of: readonly number[], apartMs: number): Pick<Scenario, 'network'> => ({
   network: { delaysMs: [1, 2, 5], sites: { of, apartMs } },
@@ -14,7 +14,7 @@ describe('a multi-site bootstrap', () => {
     ['both sites have enough machines', [0, 1, 0, 1, 0, 1]],
   ] as const)('places all servers at one site if %s', async (_, of) => {
     for (const seed of [1, 2, 3, 4, 5]) {
-      const run = await play({
+      const run = await simulate({
         seed,
         expect: of.length,
         machines: machines(of.length),
@@ -33,7 +33,7 @@ describe('a multi-site bootstrap', () => {
 describe('servers on three continents', () => {
   test('form a cluster, raise etcd’s heartbeat interval, and survive a server crash', async () => {
     for (const seed of [1, 2, 3]) {
-      const run = await play({
+      const run = await simulate({
         seed,
         expect: 3,
         machines: machines(3),

@@ -11,9 +11,9 @@ import { type Actor, followersOf, formed, leaderOf } from '../core/harness.ts'
 
 /** Forms a cluster under the status oracle. `read` returns the violations in the node's status. */
 async function scenario(
-  toldProblems: readonly HostProblem[] = [],
+  reportedProblems: readonly HostProblem[] = [],
 ): Promise<{ readonly actor: Actor; readonly read: () => string[] }> {
-  const stage = await formed({ count: 3 })
+  const cluster = await formed({ count: 3 })
   const found: string[] = []
   const world = {
     now: 0,
@@ -28,8 +28,8 @@ async function scenario(
     3,
     () => world,
   )
-  const leader = leaderOf(stage).id
-  for (const { id, disk } of stage.actors) {
+  const leader = leaderOf(cluster).id
+  for (const { id, disk } of cluster.actors) {
     const durable = diskOf(disk)
     const voted = { ...durable, voting: { ...durable.voting, vote: leader } }
     const before = { ...durable, voting: { ...durable.voting, vote: null } }
@@ -37,7 +37,7 @@ async function scenario(
       oracles.persisted(id, written)
     }
   }
-  const actor = followersOf(stage)[0] ?? stage.actor(0)
+  const actor = followersOf(cluster)[0] ?? cluster.actor(0)
   const machine = {
     keys: actor.keys,
     name: actor.name,
@@ -47,9 +47,9 @@ async function scenario(
     disk: { durable: actor.disk },
     state: actor.state,
     core: actor.core,
-    datastore: { muted: () => true, toldProblems: [] },
-    mesh: { muted: () => true, toldProblems },
-    clock: () => stage.now,
+    datastore: { muted: () => true, reportedProblems: [] },
+    mesh: { muted: () => true, reportedProblems },
+    clock: () => cluster.now,
   } as unknown as Machine
   const read = (): string[] => {
     found.length = 0
@@ -57,7 +57,7 @@ async function scenario(
     for (let i = 0; i < 200; i++) oracles.settled(machine)
     return found
   }
-  if (toldProblems.length === 0) expect(read()).toEqual([])
+  if (reportedProblems.length === 0) expect(read()).toEqual([])
   return { actor, read }
 }
 

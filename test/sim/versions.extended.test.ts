@@ -16,6 +16,6 @@ test('the comparison of Node.js versions lists each seed with a differing or mis
 })
 
 test('the comparison of Node.js versions fails with only one version, or if no seed ran', () => {
-  expect(differing([ending('v24', 'a')])).toEqual(['nothing proven: only one version played'])
-  expect(differing([ending('v22'), ending('v24')])).toEqual(['nothing proven: v22 played no seed'])
+  expect(differing([ending('v24', 'a')])).toEqual(['nothing proven: only one version ran'])
+  expect(differing([ending('v22'), ending('v24')])).toEqual(['nothing proven: v22 ran no seed'])
 })

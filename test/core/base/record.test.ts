@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import { RECORD_BYTES_MAX, recordSchema, signRecord, verifyRecord } from '../../../src/core/base/record.ts'
-import { cast } from '../harness.ts'
+import { createWorld } from '../harness.ts'
 
 async function own() {
-  const stage = await cast({ count: 2, expect: 9 })
-  const [a, b] = [stage.actor(0), stage.actor(1)]
+  const world = await createWorld({ count: 2, expect: 9 })
+  const [a, b] = [world.actor(0), world.actor(1)]
   const signed = a.state.gossip.records.get(a.id)?.signed
   if (signed === undefined) throw new Error('no record')
   return { a, b, signed }

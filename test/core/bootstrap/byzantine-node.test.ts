@@ -3,7 +3,7 @@ import { type NodeId, term } from '../../../src/core/base/ids.ts'
 import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
 import { GENESIS_PROOF_MS, ORPHAN_DATA_MS } from '../../../src/core/base/timing.ts'
 import type { Message } from '../../../src/core/protocol.ts'
-import { type Actor, type Cast, cast, statusIn } from '../harness.ts'
+import { type Actor, createWorld, statusIn, type TestWorld } from '../harness.ts'
 
 interface Attacker {
   readonly id: NodeId
@@ -15,11 +15,11 @@ interface Attacker {
 /** Starts the honest nodes and one extra, malicious node that has the token. */
 async function withAttacker(
   honest: number,
-): Promise<{ stage: Cast; founders: readonly Actor[]; attacker: Attacker }> {
-  const stage = await cast({ count: honest + 1, expect: honest, off: () => true })
-  const founders = stage.actors.slice(0, honest)
-  const { id, keys, claim } = stage.actor(honest)
-  const say = (to: Actor, message: Message): void => stage.hear(to, id, message)
+): Promise<{ world: TestWorld; founders: readonly Actor[]; attacker: Attacker }> {
+  const world = await createWorld({ count: honest + 1, expect: honest, off: () => true })
+  const founders = world.actors.slice(0, honest)
+  const { id, keys, claim } = world.actor(honest)
+  const say = (to: Actor, message: Message): void => world.hear(to, id, message)
   let seq = 0
   const show = (says: Partial<NodeRecord>): void => {
     seq += 1
@@ -30,32 +30,32 @@ async function withAttacker(
       say(founder, { kind: 'records', records: [signRecord(keys.crypto, record)] })
     }
   }
-  return { stage, founders, attacker: { id, say, show } }
+  return { world, founders, attacker: { id, say, show } }
 }
 
 const isFormed = (founders: readonly Actor[]): boolean =>
   founders.every(({ state }) => state.genesisId !== null)
 
 /** Runs the attack ten times a second until the cluster has formed, and returns the elapsed milliseconds. */
-function delayMs(stage: Cast, founders: readonly Actor[], attack: (round: number) => void): number {
-  const from = stage.now
-  for (let round = 0; !isFormed(founders) && stage.now - from < 900_000; round++) {
+function delayMs(world: TestWorld, founders: readonly Actor[], attack: (round: number) => void): number {
+  const from = world.now
+  for (let round = 0; !isFormed(founders) && world.now - from < 900_000; round++) {
     attack(round)
-    stage.pass(100)
+    world.pass(100)
   }
-  return stage.now - from
+  return world.now - from
 }
 
 describe('a malicious node delays bootstrap', () => {
   test('only until a timeout by claiming to have data of an earlier cluster', async () => {
-    const { stage, founders, attacker } = await withAttacker(3)
-    for (const founder of founders) stage.switchOn(founder)
+    const { world, founders, attacker } = await withAttacker(3)
+    for (const founder of founders) world.switchOn(founder)
     const claim = { datastore: true, founding: false }
     // The honest nodes see the claim before they see each other.
-    const ms = delayMs(stage, founders, (round) => {
+    const ms = delayMs(world, founders, (round) => {
       if (round % 50 === 0) attacker.show(claim)
       if (round === 1_000)
-        expect(statusIn(stage, stage.actor(0)).problems.map(({ code }) => code)).toContain(
+        expect(statusIn(world, world.actor(0)).problems.map(({ code }) => code)).toContain(
           'founding.datastore-found',
         )
     })
@@ -63,14 +63,14 @@ describe('a malicious node delays bootstrap', () => {
   })
 
   test('only until a timeout by advertising a series of unverifiable clusters', async () => {
-    const { stage, founders, attacker } = await withAttacker(3)
-    stage.drop = () => true
-    for (const founder of founders) stage.switchOn(founder)
-    attacker.show({ genesis: stage.actor(0).keys.crypto.hash(Uint8Array.of(255)) })
-    stage.drop = () => false
-    const ms = delayMs(stage, founders, (round) => {
+    const { world, founders, attacker } = await withAttacker(3)
+    world.drop = () => true
+    for (const founder of founders) world.switchOn(founder)
+    attacker.show({ genesis: world.actor(0).keys.crypto.hash(Uint8Array.of(255)) })
+    world.drop = () => false
+    const ms = delayMs(world, founders, (round) => {
       if (round % 50 === 0)
-        attacker.show({ genesis: stage.actor(0).keys.crypto.hash(Uint8Array.of(round / 50)) })
+        attacker.show({ genesis: world.actor(0).keys.crypto.hash(Uint8Array.of(round / 50)) })
     })
     expect(ms).toBeLessThan(3 * GENESIS_PROOF_MS + 10_000)
   })
@@ -80,11 +80,11 @@ describe('a malicious node delays bootstrap', () => {
     async (count) => {
       for (const leap of [1, 1_000]) {
         for (const reach of [1, 2, count]) {
-          const { stage, founders, attacker } = await withAttacker(count)
-          stage.drop = () => true
-          for (const founder of founders) stage.switchOn(founder)
-          stage.drop = () => false
-          const ms = delayMs(stage, founders, (round) => {
+          const { world, founders, attacker } = await withAttacker(count)
+          world.drop = () => true
+          for (const founder of founders) world.switchOn(founder)
+          world.drop = () => false
+          const ms = delayMs(world, founders, (round) => {
             if (round % 50 === 0) attacker.show({ founding: true })
             for (const founder of founders.slice(0, reach)) {
               const next = term(founder.state.durable.founding.term + leap)
@@ -99,11 +99,11 @@ describe('a malicious node delays bootstrap', () => {
 
   test('by less than a minute by refusing every candidate, even if it is a candidate itself', async () => {
     for (const stands of [false, true]) {
-      const { stage, founders, attacker } = await withAttacker(3)
-      stage.drop = (_from, _to, message) => message.kind === 'propose'
-      for (const founder of founders) stage.switchOn(founder)
-      const ms = delayMs(stage, founders, (round) => {
-        if (round === 1) stage.drop = () => false
+      const { world, founders, attacker } = await withAttacker(3)
+      world.drop = (_from, _to, message) => message.kind === 'propose'
+      for (const founder of founders) world.switchOn(founder)
+      const ms = delayMs(world, founders, (round) => {
+        if (round === 1) world.drop = () => false
         if (round % 50 === 0) attacker.show({ founding: true })
         for (const founder of founders) {
           const inTerm = founder.state.durable.founding.term
@@ -123,11 +123,11 @@ describe('a malicious node delays bootstrap', () => {
   })
 
   test('by less than a minute by repeating a prepare request for the same term', async () => {
-    const { stage, founders, attacker } = await withAttacker(3)
-    stage.drop = () => true
-    for (const founder of founders) stage.switchOn(founder)
-    stage.drop = () => false
-    const ms = delayMs(stage, founders, () => {
+    const { world, founders, attacker } = await withAttacker(3)
+    world.drop = () => true
+    for (const founder of founders) world.switchOn(founder)
+    world.drop = () => false
+    const ms = delayMs(world, founders, () => {
       for (const founder of founders) attacker.say(founder, { kind: 'prepare', term: term(900), expect: 3 })
     })
     expect(ms).toBeLessThan(60_000)

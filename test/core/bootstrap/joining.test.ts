@@ -1,12 +1,22 @@
 import { describe, expect, test } from 'vitest'
 import { signRecord } from '../../../src/core/base/record.ts'
-import { type Actor, type Cast, cast, formed, genesisIn, logged, planIn, sent, statusIn } from '../harness.ts'
+import {
+  type Actor,
+  createWorld,
+  formed,
+  genesisIn,
+  logged,
+  planIn,
+  sent,
+  statusIn,
+  type TestWorld,
+} from '../harness.ts'
 
 /** Returns a formed cluster, and the genesis of a second cluster on the same network. */
 async function two(
   pin: 'none' | 'own' | 'other' = 'none',
-): Promise<{ stage: Cast; other: ReturnType<typeof genesisIn> }> {
-  const later = await cast({ count: 3, off: () => true })
+): Promise<{ world: TestWorld; other: ReturnType<typeof genesisIn> }> {
+  const later = await createWorld({ count: 3, off: () => true })
   later.pass(1_000_000)
   for (const actor of later.actors) later.switchOn(actor)
   later.until(() => later.actors.every(({ state }) => state.genesisId !== null))
@@ -14,126 +24,126 @@ async function two(
   const first = await formed({ count: 3 })
   const own = genesisIn(first.actor(0)).id
   const pinned = pin === 'own' ? own : pin === 'other' ? other.id : null
-  const stage = await formed({
+  const world = await formed({
     count: 4,
     expect: 3,
     off: (i) => i === 3,
     settings: (i) => (i === 3 ? { pin: pinned } : {}),
   })
-  expect(genesisIn(stage.actor(0)).id).toBe(own)
-  return { stage, other }
+  expect(genesisIn(world.actor(0)).id).toBe(own)
+  return { world, other }
 }
 
 /** Makes a live non-member advertise this genesis. */
-function show(stage: Cast, to: Actor, genesis: Actor['state']['genesisId']): void {
-  const stranger = stage.actor(1)
+function show(world: TestWorld, to: Actor, genesis: Actor['state']['genesisId']): void {
+  const stranger = world.actor(1)
   const known = to.state.gossip.records.get(stranger.id)?.signed.record
   const template = known ?? stranger.state.gossip.records.get(stranger.id)?.signed.record
   if (template === undefined) throw new Error('no record')
   const signed = signRecord(stranger.keys.crypto, { ...template, seq: template.seq + 500, genesis })
-  stage.hear(to, stranger.id, { kind: 'records', records: [signed] })
+  world.hear(to, stranger.id, { kind: 'records', records: [signed] })
 }
 
 describe('a node that has not joined a cluster', () => {
   test('adopts a genesis with a valid certificate', async () => {
-    const { stage } = await two()
-    stage.switchOn(stage.actor(3))
-    stage.pass(3_000)
-    expect(stage.actor(3).state.genesisId).toBe(stage.actor(0).state.genesisId)
+    const { world } = await two()
+    world.switchOn(world.actor(3))
+    world.pass(3_000)
+    expect(world.actor(3).state.genesisId).toBe(world.actor(0).state.genesisId)
   })
 
   test('requests the genesis from only one peer', async () => {
-    const { stage } = await two()
-    stage.switchOn(stage.actor(3))
-    stage.pass(3_000)
-    expect(sent(stage.actor(3), 'genesis.pull')).toHaveLength(1)
+    const { world } = await two()
+    world.switchOn(world.actor(3))
+    world.pass(3_000)
+    expect(sent(world.actor(3), 'genesis.pull')).toHaveLength(1)
   })
 
   test('rejects a genesis without a quorum of signatures', async () => {
-    const { stage } = await two()
-    const [holder, newcomer] = [stage.actor(0), stage.actor(3)]
-    stage.drop = () => true
-    stage.switchOn(newcomer)
+    const { world } = await two()
+    const [holder, newcomer] = [world.actor(0), world.actor(3)]
+    world.drop = () => true
+    world.switchOn(newcomer)
     const { genesis, certificate } = genesisIn(holder)
     const half = { ...certificate, acceptances: certificate.acceptances.slice(0, 2) }
-    stage.hear(newcomer, holder.id, { kind: 'genesis.share', certified: { genesis, certificate: half } })
+    world.hear(newcomer, holder.id, { kind: 'genesis.share', certified: { genesis, certificate: half } })
     expect(newcomer.state.genesisId).toBeNull()
     expect(logged(newcomer, 'message.refused').at(-1)?.fields.what).toBe('genesis')
-    stage.hear(newcomer, holder.id, { kind: 'genesis.share', certified: { genesis, certificate } })
+    world.hear(newcomer, holder.id, { kind: 'genesis.share', certified: { genesis, certificate } })
     expect(newcomer.state.genesisId).not.toBeNull()
   })
 
   test('rejects a genesis that expects a different cluster size, and logs both sizes', async () => {
-    const stage = await formed({
+    const world = await formed({
       count: 4,
       expect: 3,
       off: (i) => i === 3,
       settings: (i) => (i === 3 ? { expect: 4 } : {}),
     })
-    stage.switchOn(stage.actor(3))
-    stage.pass(30_000)
-    expect(stage.actor(3).state.genesisId).toBeNull()
-    expect(logged(stage.actor(3), 'genesis.not-joined')).toHaveLength(1)
-    expect(logged(stage.actor(3), 'genesis.not-joined')[0]?.fields.why).toBe(
+    world.switchOn(world.actor(3))
+    world.pass(30_000)
+    expect(world.actor(3).state.genesisId).toBeNull()
+    expect(logged(world.actor(3), 'genesis.not-joined')).toHaveLength(1)
+    expect(logged(world.actor(3), 'genesis.not-joined')[0]?.fields.why).toBe(
       'it expects 3 machines, this node 4',
     )
   })
 
   test('joins neither of two visible clusters, and reports genesis.conflict', async () => {
-    const { stage, other } = await two()
-    const newcomer = stage.actor(3)
-    stage.drop = (_from, to, message) => to === newcomer && message.kind !== 'records'
-    stage.switchOn(newcomer)
-    show(stage, newcomer, other.id)
-    stage.drop = () => false
-    stage.pass(5_000)
+    const { world, other } = await two()
+    const newcomer = world.actor(3)
+    world.drop = (_from, to, message) => to === newcomer && message.kind !== 'records'
+    world.switchOn(newcomer)
+    show(world, newcomer, other.id)
+    world.drop = () => false
+    world.pass(5_000)
     expect(newcomer.state.genesisId).toBeNull()
-    expect(statusIn(stage, newcomer).cluster.state).toBe('conflict')
-    const problem = statusIn(stage, newcomer).problems.find(({ code }) => code === 'genesis.conflict')
+    expect(statusIn(world, newcomer).cluster.state).toBe('conflict')
+    const problem = statusIn(world, newcomer).problems.find(({ code }) => code === 'genesis.conflict')
     expect(problem?.message).toContain(other.id.slice(0, 12))
-    expect(problem?.message).toContain(genesisIn(stage.actor(0)).id.slice(0, 12))
+    expect(problem?.message).toContain(genesisIn(world.actor(0)).id.slice(0, 12))
   })
 
   test('joins the cluster that its token is pinned to, even if it sees two clusters', async () => {
-    const { stage, other } = await two('own')
-    const newcomer = stage.actor(3)
-    stage.drop = (_from, to, message) => to === newcomer && message.kind !== 'records'
-    stage.switchOn(newcomer)
-    show(stage, newcomer, other.id)
-    stage.drop = () => false
-    stage.pass(5_000)
-    expect(newcomer.state.genesisId).toBe(genesisIn(stage.actor(0)).id)
+    const { world, other } = await two('own')
+    const newcomer = world.actor(3)
+    world.drop = (_from, to, message) => to === newcomer && message.kind !== 'records'
+    world.switchOn(newcomer)
+    show(world, newcomer, other.id)
+    world.drop = () => false
+    world.pass(5_000)
+    expect(newcomer.state.genesisId).toBe(genesisIn(world.actor(0)).id)
   })
 
   test('waits if its token is pinned to another cluster, and shows that cluster’s ID', async () => {
-    const { stage, other } = await two('other')
-    const newcomer = stage.actor(3)
-    stage.switchOn(newcomer)
-    stage.pass(30_000)
-    const { genesis, certificate } = genesisIn(stage.actor(0))
-    stage.hear(newcomer, stage.actor(0).id, { kind: 'genesis.share', certified: { genesis, certificate } })
+    const { world, other } = await two('other')
+    const newcomer = world.actor(3)
+    world.switchOn(newcomer)
+    world.pass(30_000)
+    const { genesis, certificate } = genesisIn(world.actor(0))
+    world.hear(newcomer, world.actor(0).id, { kind: 'genesis.share', certified: { genesis, certificate } })
     expect(newcomer.state.genesisId).toBeNull()
-    expect(statusIn(stage, newcomer).waitingFor[0]).toContain(other.id.slice(0, 12))
+    expect(statusIn(world, newcomer).waitingFor[0]).toContain(other.id.slice(0, 12))
   })
 })
 
 describe('a cluster member', () => {
   test('keeps its genesis when it sees a second cluster, and reports a conflict', async () => {
-    const { stage, other } = await two()
-    const member = stage.actor(0)
+    const { world, other } = await two()
+    const member = world.actor(0)
     const before = genesisIn(member).id
     const share = { genesis: other.genesis, certificate: other.certificate }
     // The member does not verify a genesis that no node has advertised.
-    stage.hear(member, stage.actor(1).id, { kind: 'genesis.share', certified: share })
+    world.hear(member, world.actor(1).id, { kind: 'genesis.share', certified: share })
     expect(member.state.joining.proven.size).toBe(0)
-    show(stage, member, other.id)
-    stage.pass(1_500)
+    show(world, member, other.id)
+    world.pass(1_500)
     // An advertisement alone proves nothing.
-    expect(statusIn(stage, member).cluster.state).toBe('formed')
-    stage.hear(member, stage.actor(1).id, { kind: 'genesis.share', certified: share })
+    expect(statusIn(world, member).cluster.state).toBe('formed')
+    world.hear(member, world.actor(1).id, { kind: 'genesis.share', certified: share })
     expect(genesisIn(member).id).toBe(before)
     expect(planIn(member).plan.era).toBe(before)
-    expect(statusIn(stage, member).cluster.state).toBe('conflict')
-    expect(stage.actor(2).state.replication.leader).not.toBeNull()
+    expect(statusIn(world, member).cluster.state).toBe('conflict')
+    expect(world.actor(2).state.replication.leader).not.toBeNull()
   })
 })

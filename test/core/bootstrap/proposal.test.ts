@@ -10,7 +10,7 @@ import {
 } from '../../../src/core/bootstrap/proposal.ts'
 import { type Genesis, genesisIdOf } from '../../../src/core/plan/genesis.ts'
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../../../src/core/protocol.ts'
-import { type Actor, type Cast, cast, logged, sent } from '../harness.ts'
+import { type Actor, createWorld, logged, sent, type TestWorld } from '../harness.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
 
@@ -22,28 +22,28 @@ const proposeOf = (actor: Actor): MessageOf<'propose'> => {
 
 /** Intercepts a valid proposal that only its candidate has accepted. */
 async function caught(): Promise<{
-  stage: Cast
+  world: TestWorld
   candidate: Actor
   acceptor: Actor
   message: MessageOf<'propose'>
 }> {
-  const stage = await cast({ count: 3, off: () => true })
-  stage.drop = (_from, _to, message) => message.kind === 'propose'
-  for (const actor of stage.actors) stage.switchOn(actor)
-  stage.until(() => stage.actors.some((actor) => sent(actor, 'propose').length > 0))
-  const candidate = stage.actors.find((actor) => sent(actor, 'propose').length > 0)
-  const acceptor = stage.actors.find((actor) => actor !== candidate)
+  const world = await createWorld({ count: 3, off: () => true })
+  world.drop = (_from, _to, message) => message.kind === 'propose'
+  for (const actor of world.actors) world.switchOn(actor)
+  world.until(() => world.actors.some((actor) => sent(actor, 'propose').length > 0))
+  const candidate = world.actors.find((actor) => sent(actor, 'propose').length > 0)
+  const acceptor = world.actors.find((actor) => actor !== candidate)
   if (candidate === undefined || acceptor === undefined) throw new Error('nobody proposed')
-  return { stage, candidate, acceptor, message: proposeOf(candidate) }
+  return { world, candidate, acceptor, message: proposeOf(candidate) }
 }
 
 const refused = (actor: Actor): string[] =>
   logged(actor, 'message.refused').map(({ fields }) => String(fields.why))
 
 /** Signs modified messages again, so that only the modification is invalid. */
-function signedAnew({ stage, candidate }: { stage: Cast; candidate: Actor }) {
+function signedAnew({ world, candidate }: { world: TestWorld; candidate: Actor }) {
   const { networkId, expect: expected } = candidate.settings
-  const keysOf = (id: Actor['id']) => (stage.actors.find((actor) => actor.id === id) ?? candidate).keys
+  const keysOf = (id: Actor['id']) => (world.actors.find((actor) => actor.id === id) ?? candidate).keys
   const promise = (
     { signature: _, ...said }: BootstrapPromise,
     changes: Partial<BootstrapPromise>,
@@ -68,7 +68,7 @@ function signedAnew({ stage, candidate }: { stage: Cast; candidate: Actor }) {
   return { promise, layer }
 }
 
-const stepOf = ({ now }: Cast, { keys: { crypto }, state }: Actor): Step => ({
+const stepOf = ({ now }: TestWorld, { keys: { crypto }, state }: Actor): Step => ({
   now,
   crypto,
   state,
@@ -78,68 +78,68 @@ const stepOf = ({ now }: Cast, { keys: { crypto }, state }: Actor): Step => ({
 
 describe('a genesis proposal', () => {
   test('is accepted and persisted if it is valid', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
-    stage.hear(acceptor, candidate.id, message)
+    const { world, candidate, acceptor, message } = await caught()
+    world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
     expect(acceptor.disk?.founding.accepted?.layers.at(-1)?.term).toBe(message.term)
   })
 
   test('is rejected without a quorum of promises', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await caught()
     const [layer] = message.proposal.layers
     if (layer === undefined) throw new Error('no layer')
     const layers = [{ ...layer, promises: layer.promises.slice(0, 2) }]
-    stage.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
+    world.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
     expect(sent(acceptor, 'accepted')).toEqual([])
     expect(refused(acceptor)).toContain('it lacks a quorum')
   })
 
   test('is rejected if it repeats one promise to reach the quorum', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await caught()
     const [layer] = message.proposal.layers
     const one = layer?.promises[0]
     if (layer === undefined || one === undefined) throw new Error('no layer')
     const layers = [{ ...layer, promises: [one, one, one] }]
-    stage.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
+    world.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
     expect(refused(acceptor)).toContain('it lacks a quorum')
   })
 
   test('is rejected if a promise has an invalid signature', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await caught()
     const [layer] = message.proposal.layers
     if (layer === undefined) throw new Error('no layer')
     const promises = layer.promises.map((promise) => ({ ...promise, claim: { ...promise.claim, cpus: 64 } }))
     const layers = [{ ...layer, promises }]
-    stage.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
+    world.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
     expect(refused(acceptor)).toContain('a promise in it is not valid')
   })
 
   test('is rejected if its genesis was modified after the candidate signed it', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const altered = { ...genesis, nextAddress: genesis.nextAddress + 1 }
-    stage.hear(acceptor, candidate.id, { ...message, proposal: { genesis: altered, layers } })
+    world.hear(acceptor, candidate.id, { ...message, proposal: { genesis: altered, layers } })
     expect(sent(acceptor, 'accepted')).toEqual([])
     // The candidate's signature covers the original genesis.
     expect(refused(acceptor)).toContain('its candidate did not sign it')
   })
 
   test('is rejected if its sender is not its candidate', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
-    const third = stage.actors.find((actor) => actor !== candidate && actor !== acceptor)
+    const { world, candidate, acceptor, message } = await caught()
+    const third = world.actors.find((actor) => actor !== candidate && actor !== acceptor)
     if (third === undefined) throw new Error('no third')
-    stage.hear(acceptor, third.id, message)
+    world.hear(acceptor, third.id, message)
     expect(sent(acceptor, 'accepted')).toEqual([])
   })
 
   test('is rejected by a node that has promised a higher term', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
-    stage.hear(acceptor, 'nobody' as Actor['id'], {
+    const { world, candidate, acceptor, message } = await caught()
+    world.hear(acceptor, 'nobody' as Actor['id'], {
       kind: 'prepare',
       term: term(message.term + 1),
       expect: 3,
     })
-    stage.hear(acceptor, candidate.id, message)
+    world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toEqual([])
     expect(sent(acceptor, 'founding.refused').at(-1)).toMatchObject({
       reason: 'term',
@@ -148,23 +148,23 @@ describe('a genesis proposal', () => {
   })
 
   test('stops a node that accepted it from sending further promises for that term', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
-    stage.hear(acceptor, candidate.id, message)
+    const { world, candidate, acceptor, message } = await caught()
+    world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
     const before = sent(acceptor, 'promise').length
-    stage.hear(acceptor, candidate.id, { kind: 'prepare', term: message.term, expect: 3 })
+    world.hear(acceptor, candidate.id, { kind: 'prepare', term: message.term, expect: 3 })
     expect(sent(acceptor, 'promise')).toHaveLength(before)
   })
 
   test('is accepted again after a restart, while a different proposal in the same term is rejected', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
-    stage.hear(acceptor, candidate.id, message)
-    stage.switchOff(acceptor)
-    stage.switchOn(acceptor)
-    stage.hear(acceptor, candidate.id, message)
+    const { world, candidate, acceptor, message } = await caught()
+    world.hear(acceptor, candidate.id, message)
+    world.switchOff(acceptor)
+    world.switchOn(acceptor)
+    world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(2)
     const { genesis, layers } = message.proposal
-    stage.hear(acceptor, candidate.id, {
+    world.hear(acceptor, candidate.id, {
       ...message,
       proposal: { genesis: { ...genesis, nextAddress: 99 }, layers },
     })
@@ -173,12 +173,12 @@ describe('a genesis proposal', () => {
   })
 
   test('is rejected if any promise does not apply to it', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const [first] = layers
     if (first === undefined) throw new Error('no layer')
-    const { layer } = signedAnew({ stage, candidate })
-    const step = stepOf(stage, acceptor)
+    const { layer } = signedAnew({ world, candidate })
+    const step = stepOf(world, acceptor)
     const error = (changes: Partial<BootstrapPromise>): string | null =>
       proposalError(step, { genesis, layers: [layer(genesis, first, first.term, changes)] })
     expect(error({})).toBeNull()
@@ -197,15 +197,15 @@ describe('a genesis proposal', () => {
   })
 
   test('must match the genesis and term that its promises report as accepted', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await caught()
     const { genesis, layers } = message.proposal
     const [first] = layers
     if (first === undefined) throw new Error('no layer')
-    const { layer } = signedAnew({ stage, candidate })
+    const { layer } = signedAnew({ world, candidate })
     const id = genesisIdOf(candidate.keys.crypto, genesis)
     const again = (accepted: BootstrapPromise['accepted']): string | null => {
       const next = layer(genesis, first, 9, { accepted })
-      return proposalError(stepOf(stage, acceptor), { genesis, layers: [first, next] })
+      return proposalError(stepOf(world, acceptor), { genesis, layers: [first, next] })
     }
     expect(again({ term: first.term, genesis: id })).toBeNull()
     for (const accepted of [
@@ -215,17 +215,17 @@ describe('a genesis proposal', () => {
     ])
       expect(again(accepted)).toMatch(/highest accepted/)
     const alone = layer(genesis, first, 9, { accepted: { term: first.term, genesis: ELSEWHERE } })
-    expect(proposalError(stepOf(stage, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
+    expect(proposalError(stepOf(world, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
   })
 
   test('must follow from its promises, and have its secrets encrypted for exactly its servers', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await caught()
     const [first] = message.proposal.layers
     if (first === undefined) throw new Error('no layer')
-    const { layer } = signedAnew({ stage, candidate })
+    const { layer } = signedAnew({ world, candidate })
     const error = (changes: Partial<Genesis>): string | null => {
       const genesis = { ...message.proposal.genesis, ...changes }
-      return proposalError(stepOf(stage, acceptor), {
+      return proposalError(stepOf(world, acceptor), {
         genesis,
         layers: [layer(genesis, first, first.term, {})],
       })
@@ -238,21 +238,21 @@ describe('a genesis proposal', () => {
   })
 
   test('is rejected if the term or sender does not match, or if the node cannot take part in bootstrap', async () => {
-    const { stage, candidate, acceptor, message } = await caught()
+    const { world, candidate, acceptor, message } = await caught()
     const later = { ...message, term: term(message.term + 1) }
-    stage.hear(acceptor, candidate.id, later)
+    world.hear(acceptor, candidate.id, later)
     expect(refused(acceptor)).toEqual(['it is not this candidate’s for this term'])
     // Another candidate forwards the proposal to a machine that has made no promise for this term.
-    const third = stage.actors.find((actor) => actor !== candidate && actor !== acceptor)
+    const third = world.actors.find((actor) => actor !== candidate && actor !== acceptor)
     if (third === undefined) throw new Error('no third')
     const { durable } = acceptor.state
     const founding = { term: term(0), candidate: null, accepted: null }
     acceptor.state.durable = { ...durable, founding }
-    stage.hear(acceptor, third.id, message)
+    world.hear(acceptor, third.id, message)
     expect(refused(acceptor)).toHaveLength(2)
     expect(acceptor.state.durable.founding).toBe(founding)
     acceptor.state.founding.problems = ['datastore.port-taken']
-    stage.hear(acceptor, candidate.id, message)
+    world.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'founding.refused').at(-1)?.reason).toBe('blocked')
     expect(sent(acceptor, 'accepted')).toEqual([])
   })
@@ -260,19 +260,19 @@ describe('a genesis proposal', () => {
 
 describe('a Paxos promise during bootstrap', () => {
   test('counts only if its node signed it for this term, with proof of any accepted genesis', async () => {
-    const stage = await cast({ count: 3, off: () => true })
-    stage.drop = (_from, _to, { kind }) => kind === 'promise'
-    for (const actor of stage.actors) stage.switchOn(actor)
-    stage.until(() => stage.actors.some((actor) => sent(actor, 'promise').length > 0))
-    const node = stage.actors.find((actor) => sent(actor, 'promise').length > 0)
+    const world = await createWorld({ count: 3, off: () => true })
+    world.drop = (_from, _to, { kind }) => kind === 'promise'
+    for (const actor of world.actors) world.switchOn(actor)
+    world.until(() => world.actors.some((actor) => sent(actor, 'promise').length > 0))
+    const node = world.actors.find((actor) => sent(actor, 'promise').length > 0)
     const [said] = node === undefined ? [] : sent(node, 'promise')
-    const candidate = stage.actors.find(({ id }) => id === said?.promise.candidate)
-    const other = stage.actors.find((actor) => actor !== node && actor !== candidate)
+    const candidate = world.actors.find(({ id }) => id === said?.promise.candidate)
+    const other = world.actors.find((actor) => actor !== node && actor !== candidate)
     if (node === undefined || said === undefined || candidate === undefined || other === undefined)
       throw new Error('nobody promised')
-    const { promise } = signedAnew({ stage, candidate })
+    const { promise } = signedAnew({ world, candidate })
     const counts = (from: Actor, message: MessageOf<'promise'>): boolean => {
-      stage.hear(candidate, from.id, message)
+      world.hear(candidate, from.id, message)
       return candidate.state.founding.candidacy?.promises.has(node.id) === true
     }
     expect(counts(other, said)).toBe(false)
@@ -284,9 +284,9 @@ describe('a Paxos promise during bootstrap', () => {
   })
 
   test('that reports an accepted genesis must include a valid proposal for that genesis', async () => {
-    const { stage, acceptor, message } = await caught()
+    const { world, acceptor, message } = await caught()
     const { proposal } = message
-    const step = stepOf(stage, acceptor)
+    const step = stepOf(world, acceptor)
     const accepted = { term: message.term, genesis: genesisIdOf(step.crypto, proposal.genesis) }
     const isProven = (named = accepted, by: Proposal | null = proposal) => provesAccepted(step, named, by)
     expect(isProven()).toBe(true)

@@ -12,7 +12,6 @@ import type { Message, MessageOf } from '../../../src/core/protocol.ts'
 import {
   type Actor,
   amend,
-  type Cast,
   followersOf,
   formed,
   genesisIn,
@@ -20,6 +19,7 @@ import {
   logged,
   planIn,
   sent,
+  type TestWorld,
 } from '../harness.ts'
 
 const poll = (of: Actor, changes: Partial<MessageOf<'poll'>> = {}): Message => {
@@ -48,71 +48,71 @@ const answers = (actor: Actor): MessageOf<'poll.answer'>[] => sent(actor, 'poll.
 const isGranted = (actor: Actor): boolean => answers(actor).at(-1)?.granted === true
 
 /** Returns a cluster whose leader is down, before any follower has noticed. */
-async function orphans(): Promise<{ stage: Cast; voter: Actor; other: Actor; former: Actor }> {
-  const stage = await formed({ count: 3 })
-  const former = leaderOf(stage)
-  const [voter, other] = followersOf(stage)
+async function orphans(): Promise<{ world: TestWorld; voter: Actor; other: Actor; former: Actor }> {
+  const world = await formed({ count: 3 })
+  const former = leaderOf(world)
+  const [voter, other] = followersOf(world)
   if (voter === undefined || other === undefined) throw new Error('no followers')
-  stage.switchOff(former)
-  stage.isolate(voter)
-  return { stage, voter, other, former }
+  world.switchOff(former)
+  world.isolate(voter)
+  return { world, voter, other, former }
 }
 
 describe('in leader elections, a node', () => {
   test('grants only one vote per term', async () => {
-    const { stage, voter, other, former } = await orphans()
-    stage.hear(voter, other.id, poll(voter))
+    const { world, voter, other, former } = await orphans()
+    world.hear(voter, other.id, poll(voter))
     expect(isGranted(voter)).toBe(true)
     const inTerm = voter.state.durable.voting.term
-    stage.hear(voter, former.id, poll(voter, { term: inTerm }))
+    world.hear(voter, former.id, poll(voter, { term: inTerm }))
     expect(isGranted(voter)).toBe(false)
   })
 
   test('does not vote for a second candidate in the same term after a restart', async () => {
-    const { stage, voter, other, former } = await orphans()
-    stage.hear(voter, other.id, poll(voter))
+    const { world, voter, other, former } = await orphans()
+    world.hear(voter, other.id, poll(voter))
     const inTerm = voter.state.durable.voting.term
-    stage.switchOff(voter)
-    stage.switchOn(voter)
+    world.switchOff(voter)
+    world.switchOn(voter)
     for (const { id } of planIn(voter).plan.members) {
-      stage.hear(voter, id, { kind: 'recalled', era: planIn(voter).plan.era, entry: null, vote: null })
+      world.hear(voter, id, { kind: 'recalled', era: planIn(voter).plan.era, entry: null, vote: null })
     }
-    stage.hear(voter, former.id, poll(voter, { term: inTerm }))
+    world.hear(voter, former.id, poll(voter, { term: inTerm }))
     expect(isGranted(voter)).toBe(false)
-    stage.hear(voter, other.id, poll(voter, { term: inTerm }))
+    world.hear(voter, other.id, poll(voter, { term: inTerm }))
     expect(isGranted(voter)).toBe(true)
   })
 
   test('persists its vote in the same step that sends it', async () => {
-    const { stage, voter, other } = await orphans()
-    stage.hear(voter, other.id, poll(voter))
+    const { world, voter, other } = await orphans()
+    world.hear(voter, other.id, poll(voter))
     expect(voter.disk?.voting).toMatchObject({ term: voter.state.durable.voting.term, vote: other.id })
   })
 
   test('does not vote for a candidate whose log is behind its own', async () => {
-    const { stage, voter, other } = await orphans()
+    const { world, voter, other } = await orphans()
     const { index, term: inTerm } = planIn(voter)
-    stage.hear(voter, other.id, poll(voter, { lastIndex: index - 1 }))
+    world.hear(voter, other.id, poll(voter, { lastIndex: index - 1 }))
     expect(isGranted(voter)).toBe(false)
-    stage.hear(voter, other.id, poll(voter, { lastTerm: term(inTerm - 1), lastIndex: index + 9 }))
+    world.hear(voter, other.id, poll(voter, { lastTerm: term(inTerm - 1), lastIndex: index + 9 }))
     expect(isGranted(voter)).toBe(false)
   })
 
   test('does not vote in a term below its own', async () => {
-    const { stage, voter, other, former } = await orphans()
-    stage.hear(voter, other.id, poll(voter, { term: term(9) }))
-    stage.hear(voter, former.id, poll(voter, { term: term(8) }))
+    const { world, voter, other, former } = await orphans()
+    world.hear(voter, other.id, poll(voter, { term: term(9) }))
+    world.hear(voter, former.id, poll(voter, { term: term(8) }))
     expect(isGranted(voter)).toBe(false)
     expect(answers(voter).at(-1)?.term).toBe(9)
   })
 
   test('rejects a vote request from a non-voter', async () => {
-    const stage = await formed({ count: 4 })
-    const agent = stage.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
-    const [voter] = followersOf(stage)
+    const world = await formed({ count: 4 })
+    const agent = world.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
+    const [voter] = followersOf(world)
     if (agent === undefined || voter === undefined) throw new Error('no agent')
     const before = answers(voter).length
-    stage.hear(voter, agent.id, poll(voter))
+    world.hear(voter, agent.id, poll(voter))
     expect(answers(voter)).toHaveLength(before)
     expect(logged(voter, 'message.refused').at(-1)?.fields).toMatchObject({
       what: 'poll',
@@ -121,31 +121,31 @@ describe('in leader elections, a node', () => {
   })
 
   test('refuses to vote while it receives heartbeats from its leader', async () => {
-    const stage = await formed({ count: 3 })
-    const [voter, other] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const [voter, other] = followersOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')
     const inTerm = voter.state.durable.voting.term
-    stage.hear(voter, other.id, poll(voter, { term: term(inTerm + 1) }))
+    world.hear(voter, other.id, poll(voter, { term: term(inTerm + 1) }))
     expect(isGranted(voter)).toBe(false)
     expect(voter.state.durable.voting.term).toBe(inTerm)
   })
 
   test('advances by at most TERM_JUMP_MAX terms per request, and does not vote in that case', async () => {
-    const { stage, voter, other } = await orphans()
+    const { world, voter, other } = await orphans()
     const { term: inTerm } = voter.state.durable.voting
     const before = answers(voter).length
-    stage.hear(voter, other.id, poll(voter, { term: term(inTerm + TERM_JUMP_MAX + 1) }))
+    world.hear(voter, other.id, poll(voter, { term: term(inTerm + TERM_JUMP_MAX + 1) }))
     expect(answers(voter)).toHaveLength(before)
     expect(voter.disk?.voting).toMatchObject({ term: inTerm + TERM_JUMP_MAX, vote: null })
   })
 
   test('catches up with a leader that is several times TERM_JUMP_MAX terms ahead', async () => {
-    const stage = await formed({ count: 3 })
-    const [sleeper] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const [sleeper] = followersOf(world)
     if (sleeper === undefined) throw new Error('nobody follows')
     const { term: before } = sleeper.state.durable.voting
-    const others = stage.actors.filter((actor) => actor !== sleeper)
-    stage.isolate(sleeper)
+    const others = world.actors.filter((actor) => actor !== sleeper)
+    world.isolate(sleeper)
     const far: Message = {
       kind: 'poll.answer',
       pre: false,
@@ -155,47 +155,47 @@ describe('in leader elections, a node', () => {
       signature: null,
     }
     for (const actor of others) {
-      stage.hear(actor, sleeper.id, far)
+      world.hear(actor, sleeper.id, far)
       expect(actor.state.durable.voting.term).toBe(before + TERM_JUMP_MAX)
-      for (let i = 0; i < 4; i++) stage.hear(actor, sleeper.id, far)
+      for (let i = 0; i < 4; i++) world.hear(actor, sleeper.id, far)
     }
-    stage.until(() => others.every(({ state }) => state.replication.leader !== null))
+    world.until(() => others.every(({ state }) => state.replication.leader !== null))
     const [one, lost] = others
     if (one === undefined || lost === undefined) throw new Error('too few voters')
-    stage.switchOff(lost)
-    stage.rejoin(sleeper)
-    stage.until(() => sleeper.state.replication.leader !== null && one.state.replication.leader !== null)
+    world.switchOff(lost)
+    world.rejoin(sleeper)
+    world.until(() => sleeper.state.replication.leader !== null && one.state.replication.leader !== null)
     expect(sleeper.state.replication.leaderTerm).toBeGreaterThan(before + 5 * TERM_JUMP_MAX)
   })
 
   test('grants a pre-vote without changing its durable state', async () => {
-    const { stage, voter, other } = await orphans()
+    const { world, voter, other } = await orphans()
     const before = voter.state.durable.voting
-    stage.hear(voter, other.id, poll(voter, { pre: true }))
+    world.hear(voter, other.id, poll(voter, { pre: true }))
     expect(isGranted(voter)).toBe(true)
     expect(voter.state.durable.voting).toEqual(before)
   })
 
   test('refuses a pre-vote for a term that it has already reached', async () => {
-    const { stage, voter, other } = await orphans()
-    stage.hear(voter, other.id, poll(voter, { pre: true, term: voter.state.durable.voting.term }))
+    const { world, voter, other } = await orphans()
+    world.hear(voter, other.id, poll(voter, { pre: true, term: voter.state.durable.voting.term }))
     expect(isGranted(voter)).toBe(false)
   })
 
   test('responds even as an agent, since it may have been promoted, unless it is barred from voting', async () => {
-    const stage = await formed({ count: 4 })
-    const { voters } = planIn(stage.actor(0)).plan
-    const agent = stage.actors.find(({ id }) => !voters.includes(id))
-    const [voter] = followersOf(stage)
+    const world = await formed({ count: 4 })
+    const { voters } = planIn(world.actor(0)).plan
+    const agent = world.actors.find(({ id }) => !voters.includes(id))
+    const [voter] = followersOf(world)
     if (agent === undefined || voter === undefined) throw new Error('no agent')
     const doesAnswer = (): boolean => {
       const before = answers(agent).length
-      stage.hear(agent, voter.id, poll(agent, { pre: true }))
+      world.hear(agent, voter.id, poll(agent, { pre: true }))
       return answers(agent).length > before
     }
     expect(doesAnswer()).toBe(true)
     // The node is still checking whether its disk is stale.
-    agent.state.recall.until = millis(stage.now + 1_000)
+    agent.state.recall.until = millis(world.now + 1_000)
     expect(doesAnswer()).toBe(false)
     agent.state.recall.until = null
     agent.state.blocked = { code: 'node.cloned', message: '', hint: '' }
@@ -204,71 +204,71 @@ describe('in leader elections, a node', () => {
 
   test('becomes a candidate unless it is being removed', async () => {
     for (const isLeaving of [true, false]) {
-      const { stage, voter } = await orphans()
+      const { world, voter } = await orphans()
       const act = { kind: 'remove', node: voter.id, attempt: 1, why: 'demoted', successor: null } as const
       if (isLeaving) amend(voter, { act })
       const before = sent(voter, 'poll').length
-      stage.pass(20_000)
+      world.pass(20_000)
       expect(sent(voter, 'poll').length === before).toBe(isLeaving)
     }
   })
 
   test('returns from a partition without raising its term or deposing the leader', async () => {
-    const stage = await formed({ count: 3 })
-    const [isolated] = followersOf(stage)
-    const leader = leaderOf(stage)
+    const world = await formed({ count: 3 })
+    const [isolated] = followersOf(world)
+    const leader = leaderOf(world)
     if (isolated === undefined) throw new Error('no follower')
     const inTerm = leader.state.durable.voting.term
-    stage.isolate(isolated)
-    stage.pass(120_000)
-    stage.rejoin(isolated)
-    stage.pass(10_000)
+    world.isolate(isolated)
+    world.pass(120_000)
+    world.rejoin(isolated)
+    world.pass(10_000)
     expect(isolated.state.durable.voting.term).toBe(inTerm)
-    expect(leaderOf(stage)).toBe(leader)
+    expect(leaderOf(world)).toBe(leader)
   })
 
   test('rejects a second leader in the same term', async () => {
-    const stage = await formed({ count: 3 })
-    const [voter, other] = followersOf(stage)
-    const leader = leaderOf(stage)
+    const world = await formed({ count: 3 })
+    const [voter, other] = followersOf(world)
+    const leader = leaderOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')
-    stage.hear(voter, other.id, lead(voter, voter.state.replication.leaderTerm))
+    world.hear(voter, other.id, lead(voter, voter.state.replication.leaderTerm))
     expect(voter.state.replication.leader).toBe(leader.id)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('a second leader in one term')
   })
 
   test('rejects a leader that is not a voter', async () => {
-    const stage = await formed({ count: 4 })
-    const agent = stage.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
-    const [voter] = followersOf(stage)
+    const world = await formed({ count: 4 })
+    const agent = world.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
+    const [voter] = followersOf(world)
     if (agent === undefined || voter === undefined) throw new Error('no agent')
     const { leader, leaderTerm } = voter.state.replication
-    stage.hear(voter, agent.id, lead(voter, leaderTerm + 1))
+    world.hear(voter, agent.id, lead(voter, leaderTerm + 1))
     expect(voter.state.replication).toMatchObject({ leader, leaderTerm })
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('not a voter')
   })
 
   test('adopts its leader’s term, advancing by at most TERM_JUMP_MAX at a time', async () => {
-    const { stage, voter, other } = await orphans()
+    const { world, voter, other } = await orphans()
     const { term: before } = voter.state.durable.voting
-    stage.hear(voter, other.id, lead(voter, before + 1))
+    world.hear(voter, other.id, lead(voter, before + 1))
     expect(voter.state.replication.leader).toBe(other.id)
     expect(voter.disk?.voting).toMatchObject({ term: before + 1, vote: null })
-    stage.hear(voter, other.id, lead(voter, before + 5 * TERM_JUMP_MAX))
+    world.hear(voter, other.id, lead(voter, before + 5 * TERM_JUMP_MAX))
     // The intermediate term has no leader.
     expect(voter.state.replication).toMatchObject({ leader: null, leaderTerm: before + 1 })
     expect(voter.disk?.voting.term).toBe(before + 1 + TERM_JUMP_MAX)
   })
 
   test('accepts a resignation only from its leader and for the current term', async () => {
-    const stage = await formed({ count: 3 })
-    const leader = leaderOf(stage)
-    const [voter, other] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const leader = leaderOf(world)
+    const [voter, other] = followersOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')
     const { leaderTerm } = leader.state.replication
     const hasLeaderAfter = (from: Actor, inTerm: number): boolean => {
       const { era } = planIn(voter).plan
-      stage.hear(voter, from.id, { kind: 'resign', era, term: term(inTerm), successor: null })
+      world.hear(voter, from.id, { kind: 'resign', era, term: term(inTerm), successor: null })
       return voter.state.replication.leader !== null
     }
     expect(hasLeaderAfter(other, leaderTerm)).toBe(true)
@@ -277,34 +277,34 @@ describe('in leader elections, a node', () => {
   })
 
   test('does not postpone its election timeout when the connection to the leader breaks', async () => {
-    const stage = await formed({ count: 3 })
-    const [voter] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const [voter] = followersOf(world)
     if (voter === undefined) throw new Error('no follower')
-    const soon = millis(stage.now + 1)
+    const soon = millis(world.now + 1)
     voter.state.replication.electionAt = soon
-    stage.tell(voter, { kind: 'disconnected', peer: leaderOf(stage).id })
+    world.tell(voter, { kind: 'disconnected', peer: leaderOf(world).id })
     expect(voter.state.replication.electionAt).toBe(soon)
   })
 
   test('that learns of a later term from the plan follows the new leader at its first message', async () => {
-    const stage = await formed({ count: 4 })
-    const agent = stage.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
-    const former = leaderOf(stage)
+    const world = await formed({ count: 4 })
+    const agent = world.actors.find(({ id, state }) => !state.durable.certified?.plan.voters.includes(id))
+    const former = leaderOf(world)
     if (agent === undefined) throw new Error('no agent')
-    stage.isolate(agent)
-    stage.switchOff(former)
-    stage.pass(30_000)
-    const next = stage.actors.find(
+    world.isolate(agent)
+    world.switchOff(former)
+    world.pass(30_000)
+    const next = world.actors.find(
       ({ id, state }) => id !== former.id && state.replication.leadership !== null,
     )
     const certified = next?.state.durable.certified
     if (next === undefined || certified == null) throw new Error('no other leader')
     // This is the agent's state just after the election.
     Object.assign(agent.state.replication, { leader: former.id })
-    agent.state.replication.heardLeader = stage.now
-    stage.hear(agent, next.id, { kind: 'plan.share', certified })
+    agent.state.replication.heardLeader = world.now
+    world.hear(agent, next.id, { kind: 'plan.share', certified })
     expect(agent.state.replication).toMatchObject({ leader: null, leaderTerm: certified.term })
-    stage.hear(agent, next.id, {
+    world.hear(agent, next.id, {
       kind: 'beat.answer',
       era: certified.plan.era.slice(0, 8),
       term: certified.term,
@@ -316,9 +316,9 @@ describe('in leader elections, a node', () => {
   })
 
   test('replies to a deposed leader with the newer term', async () => {
-    const { stage, voter, other, former } = await orphans()
-    stage.hear(voter, other.id, poll(voter, { term: term(7) }))
-    stage.hear(voter, former.id, lead(voter, 1))
+    const { world, voter, other, former } = await orphans()
+    world.hear(voter, other.id, poll(voter, { term: term(7) }))
+    world.hear(voter, former.id, lead(voter, 1))
     expect(voter.said.at(-1)).toMatchObject({
       to: former.id,
       message: { kind: 'poll.answer', term: 7, granted: false },
@@ -329,30 +329,30 @@ describe('in leader elections, a node', () => {
 
 describe('an election candidate', () => {
   test('does not count a vote with an invalid signature', async () => {
-    const stage = await formed({ count: 3 })
-    const former = leaderOf(stage)
-    const [candidate, voter] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const former = leaderOf(world)
+    const [candidate, voter] = followersOf(world)
     if (candidate === undefined || voter === undefined) throw new Error('no followers')
-    stage.switchOff(former)
-    stage.drop = (_from, _to, message) => message.kind === 'poll.answer' && !message.pre
-    stage.until(() => stage.actors.some((actor) => sent(actor, 'poll').some((p) => !p.pre && p.term > 1)))
+    world.switchOff(former)
+    world.drop = (_from, _to, message) => message.kind === 'poll.answer' && !message.pre
+    world.until(() => world.actors.some((actor) => sent(actor, 'poll').some((p) => !p.pre && p.term > 1)))
     const stands = [candidate, voter].find((actor) => actor.state.replication.role === 'candidate')
     const votes = [candidate, voter].find((actor) => actor !== stands)
     if (stands === undefined || votes === undefined) throw new Error('nobody stands')
     const answer = answers(votes).findLast((given) => given.granted && !given.pre)
     if (answer === undefined) throw new Error('nobody voted')
-    stage.hear(stands, former.id, answer)
+    world.hear(stands, former.id, answer)
     expect(stands.state.replication.role).toBe('candidate')
-    stage.hear(stands, votes.id, { ...answer, term: term(answer.term - 1) })
+    world.hear(stands, votes.id, { ...answer, term: term(answer.term - 1) })
     expect(stands.state.replication.role).toBe('candidate')
-    stage.hear(stands, votes.id, answer)
+    world.hear(stands, votes.id, answer)
     expect(stands.state.replication.role).toBe('leader')
   })
 
   test('does not count a pre-vote for an earlier term', async () => {
-    const { stage, voter, other } = await orphans()
-    stage.drop = () => true
-    stage.until(() => voter.state.replication.role === 'pre-candidate')
+    const { world, voter, other } = await orphans()
+    world.drop = () => true
+    world.until(() => voter.state.replication.role === 'pre-candidate')
     const { term: before } = voter.state.durable.voting
     const would = (inTerm: number): Message => ({
       kind: 'poll.answer',
@@ -362,71 +362,71 @@ describe('an election candidate', () => {
       granted: true,
       signature: null,
     })
-    stage.hear(voter, other.id, would(before))
+    world.hear(voter, other.id, would(before))
     expect(voter.state.replication.role).toBe('pre-candidate')
-    stage.hear(voter, other.id, would(before + 1))
+    world.hear(voter, other.id, would(before + 1))
     expect(voter.state.replication.role).toBe('candidate')
   })
 
   test('never becomes leader without a majority', async () => {
-    const stage = await formed({ count: 3 })
-    for (const voter of followersOf(stage)) stage.switchOff(voter)
-    stage.pass(600_000)
-    expect(() => leaderOf(stage)).toThrow('nobody leads')
+    const world = await formed({ count: 3 })
+    for (const voter of followersOf(world)) world.switchOff(voter)
+    world.pass(600_000)
+    expect(() => leaderOf(world)).toThrow('nobody leads')
   })
 
   test('that restarts mid-election causes a new election in a higher term', async () => {
-    const stage = await formed({ count: 3 })
-    const former = leaderOf(stage)
-    stage.switchOff(former)
-    stage.drop = (_from, _to, message) => message.kind === 'poll.answer' && !message.pre
-    stage.until(() => stage.actors.some(({ state }) => state.replication.role === 'candidate'))
-    const candidate = stage.actors.find(({ state }) => state.replication.role === 'candidate')
+    const world = await formed({ count: 3 })
+    const former = leaderOf(world)
+    world.switchOff(former)
+    world.drop = (_from, _to, message) => message.kind === 'poll.answer' && !message.pre
+    world.until(() => world.actors.some(({ state }) => state.replication.role === 'candidate'))
+    const candidate = world.actors.find(({ state }) => state.replication.role === 'candidate')
     if (candidate === undefined) throw new Error('nobody stands')
     const { term: inTerm } = candidate.state.durable.voting
-    stage.switchOff(candidate)
-    stage.switchOn(candidate)
-    stage.drop = () => false
-    stage.until(() => stage.actors.some((actor) => actor.isOn && actor.state.replication.role === 'leader'))
-    expect(leaderOf(stage).state.durable.voting.term).toBeGreaterThan(inTerm)
+    world.switchOff(candidate)
+    world.switchOn(candidate)
+    world.drop = () => false
+    world.until(() => world.actors.some((actor) => actor.isOn && actor.state.replication.role === 'leader'))
+    expect(leaderOf(world).state.durable.voting.term).toBeGreaterThan(inTerm)
   })
 })
 
 describe('a leader', () => {
   test('that goes down is replaced within two election timeouts', async () => {
-    const stage = await formed({ count: 3 })
-    const former = leaderOf(stage)
-    stage.switchOff(former)
-    stage.pass(ELECTION_TIMEOUT_MS + LEADERLESS_ELECTION_MIN_MS + 2 * LEADERLESS_ELECTION_JITTER_MS)
-    expect(leaderOf(stage)).not.toBe(former)
+    const world = await formed({ count: 3 })
+    const former = leaderOf(world)
+    world.switchOff(former)
+    world.pass(ELECTION_TIMEOUT_MS + LEADERLESS_ELECTION_MIN_MS + 2 * LEADERLESS_ELECTION_JITTER_MS)
+    expect(leaderOf(world)).not.toBe(former)
   })
 
   test('steps down when it cannot reach a majority', async () => {
-    const stage = await formed({ count: 3 })
-    const leader = leaderOf(stage)
-    stage.isolate(leader)
-    stage.pass(LEADER_QUORUM_MS + 2_000)
+    const world = await formed({ count: 3 })
+    const leader = leaderOf(world)
+    world.isolate(leader)
+    world.pass(LEADER_QUORUM_MS + 2_000)
     expect(leader.state.replication.leadership).toBeNull()
     expect(logged(leader, 'leader.stepped-down').at(-1)?.fields.why).toBe('no majority answers')
   })
 
   test('stays leader while one of its two followers responds', async () => {
-    const stage = await formed({ count: 3 })
-    const [voter] = followersOf(stage)
-    const leader = leaderOf(stage)
+    const world = await formed({ count: 3 })
+    const [voter] = followersOf(world)
+    const leader = leaderOf(world)
     if (voter === undefined) throw new Error('no follower')
-    stage.switchOff(voter)
-    stage.pass(60_000)
-    expect(leaderOf(stage)).toBe(leader)
+    world.switchOff(voter)
+    world.pass(60_000)
+    expect(leaderOf(world)).toBe(leader)
   })
 
   test('that was frozen processes queued messages before it concludes that the quorum is lost', async () => {
-    const stage = await formed({ count: 3 })
-    const leader = leaderOf(stage)
-    const [voter] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const leader = leaderOf(world)
+    const [voter] = followersOf(world)
     if (voter === undefined) throw new Error('no follower')
     const { keys, state } = leader
-    const late = millis(stage.now + LEADER_QUORUM_MS + 1)
+    const late = millis(world.now + LEADER_QUORUM_MS + 1)
     const answer = sent(voter, 'beat').at(-1)
     if (answer === undefined) throw new Error('no beat')
     step(keys.crypto, state, late, { kind: 'timer' }, true)
@@ -438,11 +438,11 @@ describe('a leader', () => {
   })
 
   test('steps down when a reply has a higher term', async () => {
-    const stage = await formed({ count: 3 })
-    const leader = leaderOf(stage)
-    const [voter] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const leader = leaderOf(world)
+    const [voter] = followersOf(world)
     if (voter === undefined) throw new Error('no follower')
-    stage.hear(leader, voter.id, {
+    world.hear(leader, voter.id, {
       kind: 'poll.answer',
       pre: false,
       era: planIn(leader).plan.era,
@@ -455,10 +455,10 @@ describe('a leader', () => {
   })
 
   test('ignores a higher term from a non-member', async () => {
-    const stage = await formed({ count: 3 })
-    const leader = leaderOf(stage)
+    const world = await formed({ count: 3 })
+    const leader = leaderOf(world)
     const { term: before } = leader.state.durable.voting
-    stage.hear(leader, nodeId('stranger'), {
+    world.hear(leader, nodeId('stranger'), {
       kind: 'poll.answer',
       pre: false,
       era: planIn(leader).plan.era,
@@ -467,20 +467,20 @@ describe('a leader', () => {
       signature: null,
     })
     expect(leader.state.durable.voting.term).toBe(before)
-    expect(leaderOf(stage)).toBe(leader)
+    expect(leaderOf(world)).toBe(leader)
   })
 
   test('steps down when it is blocked as a cloned node', async () => {
-    const stage = await formed({ count: 3 })
-    const leader = leaderOf(stage)
+    const world = await formed({ count: 3 })
+    const leader = leaderOf(world)
     leader.state.blocked = { code: 'node.cloned', message: '', hint: '' }
-    stage.tell(leader, { kind: 'timer' })
+    world.tell(leader, { kind: 'timer' })
     expect(leader.state.replication.leadership).toBeNull()
     expect(leader.state.replication.role).toBe('idle')
   })
 
   test('is elected by its own vote in a single-server cluster', async () => {
-    const stage = await formed({ count: 1 })
-    expect(leaderOf(stage).state.durable.certified?.index).toBe(1)
+    const world = await formed({ count: 1 })
+    expect(leaderOf(world).state.durable.certified?.index).toBe(1)
   })
 })

@@ -16,11 +16,11 @@ const TIMES = 8
 
 /** Returns a cluster whose plan lists `members` members, of which only four are running. */
 async function large(members = TIMES * FULL_RATE_HEARTBEATS_MAX) {
-  const stage = await formed({ count: 4, cluster: { servers: 3 } })
-  stage.pass(30_000)
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 4, cluster: { servers: 3 } })
+  world.pass(30_000)
+  const leader = leaderOf(world)
   const { plan } = planIn(leader)
-  const agent = stage.actors.find(({ id }) => !plan.voters.includes(id))
+  const agent = world.actors.find(({ id }) => !plan.voters.includes(id))
   const [first] = plan.members
   if (agent === undefined || first === undefined) throw new Error('no agent')
   const others = Array.from({ length: members - plan.members.length }, (_, i) => ({
@@ -29,22 +29,22 @@ async function large(members = TIMES * FULL_RATE_HEARTBEATS_MAX) {
     name: `other-${i}`,
     role: 'agent' as const,
   }))
-  for (const actor of stage.actors) amend(actor, { members: [...plan.members, ...others] })
+  for (const actor of world.actors) amend(actor, { members: [...plan.members, ...others] })
   const beatsIn = (ms: number): number => {
     const before = sent(agent, 'beat').length
-    stage.pass(ms)
+    world.pass(ms)
     return sent(agent, 'beat').length - before
   }
   const isAlive = (): boolean =>
-    statusIn(stage, leader).nodes.some(({ id, alive }) => id === agent.id && alive)
-  return { stage, leader, agent, beatsIn, isAlive }
+    statusIn(world, leader).nodes.some(({ id, alive }) => id === agent.id && alive)
+  return { world, leader, agent, beatsIn, isAlive }
 }
 
 test('an agent whose heartbeats are a few seconds late counts as alive in a large cluster, but not in a small one', async () => {
   const aliveAfter = async (members: number): Promise<boolean> => {
-    const { stage, agent, isAlive } = await large(members)
-    stage.drop = (from) => from === agent
-    stage.pass(LARGE_CLUSTER_TIMEOUT_MS - MEMBER_HEARTBEAT_MS - 1_000)
+    const { world, agent, isAlive } = await large(members)
+    world.drop = (from) => from === agent
+    world.pass(LARGE_CLUSTER_TIMEOUT_MS - MEMBER_HEARTBEAT_MS - 1_000)
     return isAlive()
   }
   expect(await aliveAfter(LARGE_CLUSTER_FROM)).toBe(true)
@@ -53,28 +53,28 @@ test('an agent whose heartbeats are a few seconds late counts as alive in a larg
 
 describe('a leader', () => {
   test('keeps its term when a single heartbeat is lost', async () => {
-    const stage = await formed({ count: 3 })
-    stage.pass(30_000)
-    const leader = leaderOf(stage)
+    const world = await formed({ count: 3 })
+    world.pass(30_000)
+    const leader = leaderOf(world)
     const { term } = leader.state.durable.voting
     for (let i = 0; i < 10; i++) {
       const before = sent(leader, 'lead').length
-      stage.drop = (from) => from === leader
-      stage.until(() => sent(leader, 'lead').length > before)
-      stage.drop = () => false
-      stage.pass(3 * LEADER_HEARTBEAT_MS)
+      world.drop = (from) => from === leader
+      world.until(() => sent(leader, 'lead').length > before)
+      world.drop = () => false
+      world.pass(3 * LEADER_HEARTBEAT_MS)
     }
-    expect(stage.actors.map(({ state }) => state.durable.voting.term)).toEqual([term, term, term])
+    expect(world.actors.map(({ state }) => state.durable.voting.term)).toEqual([term, term, term])
   })
 
   test('counts a voter as responsive after one lost and one late heartbeat reply, but no longer', async () => {
-    const stage = await formed({ count: 3 })
-    const { state } = leaderOf(stage)
-    const [voter] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const { state } = leaderOf(world)
+    const [voter] = followersOf(world)
     if (voter === undefined) throw new Error('nobody follows')
     const isCounted = (downtimeMs: number): boolean => {
-      state.replication.acked.set(voter.id, millis(stage.now - downtimeMs))
-      return livingVoters(state, planIn(voter).plan, stage.now).includes(voter.id)
+      state.replication.acked.set(voter.id, millis(world.now - downtimeMs))
+      return livingVoters(state, planIn(voter).plan, world.now).includes(voter.id)
     }
     expect([isCounted(2 * LEADER_HEARTBEAT_MS + 1_000), isCounted(3 * LEADER_HEARTBEAT_MS)]).toEqual([
       true,
@@ -98,35 +98,35 @@ describe('an agent of a large cluster', () => {
   })
 
   test('reports a state change immediately', async () => {
-    const { stage, leader, agent, beatsIn } = await large()
+    const { world, leader, agent, beatsIn } = await large()
     beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
-    stage.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
+    world.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
     expect(leader.state.heartbeats.facts.get(agent.id)?.mesh).toBe(false)
   })
 
   test('becomes unreachable soon after its connection breaks, or after two missed heartbeats if it hangs', async () => {
-    const { stage, agent, beatsIn, isAlive } = await large()
+    const { world, agent, beatsIn, isAlive } = await large()
     beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
-    stage.drop = (from) => from === agent
-    stage.pass(TIMES * MEMBER_HEARTBEAT_MS)
+    world.drop = (from) => from === agent
+    world.pass(TIMES * MEMBER_HEARTBEAT_MS)
     expect(isAlive()).toBe(true)
-    stage.pass(TIMES * MEMBER_HEARTBEAT_MS + UNREACHABLE_AFTER_MS)
+    world.pass(TIMES * MEMBER_HEARTBEAT_MS + UNREACHABLE_AFTER_MS)
     expect(isAlive()).toBe(false)
-    stage.drop = () => false
-    stage.until(isAlive)
-    stage.switchOff(agent)
-    stage.pass(UNREACHABLE_AFTER_MS + 1_000)
+    world.drop = () => false
+    world.until(isAlive)
+    world.switchOff(agent)
+    world.pass(UNREACHABLE_AFTER_MS + 1_000)
     expect(isAlive()).toBe(false)
   })
 
   test('detects the loss of its leader without extra delay when the connection breaks', async () => {
-    const { stage, leader, agent, beatsIn } = await large()
+    const { world, leader, agent, beatsIn } = await large()
     beatsIn(TIMES * MEMBER_HEARTBEAT_MS)
-    stage.drop = () => true
-    stage.tell(agent, { kind: 'disconnected', peer: leader.id })
+    world.drop = () => true
+    world.tell(agent, { kind: 'disconnected', peer: leader.id })
     expect(agent.state.replication.leader).toBe(leader.id)
     expect(beatsIn(1_000)).toBe(1)
-    stage.pass(LEADER_RECONNECT_MS)
+    world.pass(LEADER_RECONNECT_MS)
     expect(agent.state.replication.leader).toBeNull()
   })
 })

@@ -8,14 +8,14 @@ import { type Actor, followersOf, formed, leaderOf, planIn, sent, statusIn } fro
 
 /** The agent gets only the test's messages. */
 async function beside() {
-  const stage = await formed({ count: 4, cluster: { servers: 3 } })
-  stage.pass(5_000)
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 4, cluster: { servers: 3 } })
+  world.pass(5_000)
+  const leader = leaderOf(world)
   const { plan, index } = planIn(leader)
-  const agent = stage.actors.find(({ id }) => !plan.voters.includes(id))
-  const [server, other] = followersOf(stage)
+  const agent = world.actors.find(({ id }) => !plan.voters.includes(id))
+  const [server, other] = followersOf(world)
   if (agent === undefined || server === undefined || other === undefined) throw new Error('other roles')
-  stage.drop = () => true
+  world.drop = () => true
   const { leaderTerm } = leader.state.replication
   const answer = (changes: Partial<MessageOf<'beat.answer'>>): MessageOf<'beat.answer'> => ({
     kind: 'beat.answer',
@@ -26,33 +26,33 @@ async function beside() {
     view: null,
     ...changes,
   })
-  return { stage, leader, server, other, agent, leaderTerm, answer }
+  return { world, leader, server, other, agent, leaderTerm, answer }
 }
 
 test('a voter that restarts under the same leader receives the state of all nodes, not only the changes', async () => {
-  const stage = await formed({ count: 5 })
-  stage.until(() => stage.actors.every((actor) => planIn(actor).plan.members.length === 5))
-  stage.pass(30_000)
-  const [voter] = followersOf(stage)
+  const world = await formed({ count: 5 })
+  world.until(() => world.actors.every((actor) => planIn(actor).plan.members.length === 5))
+  world.pass(30_000)
+  const [voter] = followersOf(world)
   if (voter === undefined) throw new Error('no follower')
-  const { leaderTerm } = leaderOf(stage).state.replication
-  stage.switchOff(voter)
-  stage.pass(1_000)
-  stage.switchOn(voter)
-  stage.pass(20_000)
-  expect(leaderOf(stage).state.replication.leaderTerm).toBe(leaderTerm)
-  expect(statusIn(stage, voter).nodes.map(({ stage: at }) => at)).toEqual(Array(5).fill('ready'))
+  const { leaderTerm } = leaderOf(world).state.replication
+  world.switchOff(voter)
+  world.pass(1_000)
+  world.switchOn(voter)
+  world.pass(20_000)
+  expect(leaderOf(world).state.replication.leaderTerm).toBe(leaderTerm)
+  expect(statusIn(world, voter).nodes.map(({ stage: at }) => at)).toEqual(Array(5).fill('ready'))
 })
 
 test('leader heartbeats include only the nodes whose state changed', async () => {
-  const stage = await formed({ count: 5, cluster: { servers: 3 } })
-  stage.pass(30_000)
-  const [gone, ...others] = stage.actors.filter((actor) => actor !== leaderOf(stage))
+  const world = await formed({ count: 5, cluster: { servers: 3 } })
+  world.pass(30_000)
+  const [gone, ...others] = world.actors.filter((actor) => actor !== leaderOf(world))
   if (gone === undefined) throw new Error('nobody follows')
-  const told = leaderOf(stage).said.length
-  stage.switchOff(gone)
-  stage.pass(10_000)
-  const views = leaderOf(stage)
+  const told = leaderOf(world).said.length
+  world.switchOff(gone)
+  world.pass(10_000)
+  const views = leaderOf(world)
     .said.slice(told)
     .flatMap(({ message }) => ('view' in message && message.view !== null ? [message.view.nodes] : []))
   expect(views.length).toBeGreaterThanOrEqual(others.length)
@@ -60,50 +60,50 @@ test('leader heartbeats include only the nodes whose state changed', async () =>
 })
 
 test('the last reported state of a node is neither used nor shown once the node is blocked', async () => {
-  const stage = await formed({ count: 3 })
-  stage.pass(30_000)
-  const [leader, [blocked, other]] = [leaderOf(stage), followersOf(stage)]
+  const world = await formed({ count: 3 })
+  world.pass(30_000)
+  const [leader, [blocked, other]] = [leaderOf(world), followersOf(world)]
   if (blocked === undefined || other === undefined) throw new Error('no followers')
   blocked.state.blocked = { code: 'state.restored', message: 'an old copy', hint: 'reset it' }
   for (let i = 0; i < 15; i++) {
-    stage.pass(1_000)
-    stage.hear(leader, blocked.id, { kind: 'genesis.pull' })
+    world.pass(1_000)
+    world.hear(leader, blocked.id, { kind: 'genesis.pull' })
   }
-  stage.pass(2_000)
+  world.pass(2_000)
   expect(factsOf(leader.state, blocked.id)).toBeUndefined()
   expect(factsOf(leader.state, other.id)?.stage).toBe('ready')
-  const shown = statusIn(stage, other).nodes.find(({ id }) => id === blocked.id)
+  const shown = statusIn(world, other).nodes.find(({ id }) => id === blocked.id)
   expect(shown).toMatchObject({ alive: true, stage: 'blocked' })
 })
 
 test('a delayed heartbeat does not overwrite a newer view of the cluster', async () => {
-  const stage = await formed({ count: 5, cluster: { servers: 3 } })
-  stage.pass(30_000)
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 5, cluster: { servers: 3 } })
+  world.pass(30_000)
+  const leader = leaderOf(world)
   const { voters } = planIn(leader).plan
-  const agent = stage.actors.find(({ id }) => !voters.includes(id))
-  const gone = followersOf(stage).find((actor) => actor !== agent)
+  const agent = world.actors.find(({ id }) => !voters.includes(id))
+  const gone = followersOf(world).find((actor) => actor !== agent)
   if (agent === undefined || gone === undefined) throw new Error('nobody follows')
-  const isSeen = (): boolean => statusIn(stage, agent).nodes.some(({ id, alive }) => id === gone.id && alive)
+  const isSeen = (): boolean => statusIn(world, agent).nodes.some(({ id, alive }) => id === gone.id && alive)
   const told = leader.said.length
-  stage.switchOff(gone)
-  stage.until(() => !isSeen())
+  world.switchOff(gone)
+  world.until(() => !isSeen())
   const isGone = leader.said
     .slice(told)
     .find(({ to, message }) => to === agent.id && 'view' in message && message.view !== null)
-  stage.switchOn(gone)
-  stage.until(isSeen)
+  world.switchOn(gone)
+  world.until(isSeen)
   if (isGone === undefined) throw new Error('the agent was told nothing')
-  stage.hear(agent, leader.id, isGone.message)
+  world.hear(agent, leader.id, isGone.message)
   expect(isSeen()).toBe(true)
 })
 
 test('the leader ignores heartbeats from non-members', async () => {
-  const { stage, leader, agent, leaderTerm } = await beside()
+  const { world, leader, agent, leaderTerm } = await beside()
   const isAnswered = (from: Actor['id']): boolean => {
     const before = leader.said.length
     const era = generationTag(planIn(leader).plan.era)
-    stage.hear(leader, from, { kind: 'beat', era, term: leaderTerm, planIndex: 0, seen: 0, facts: null })
+    world.hear(leader, from, { kind: 'beat', era, term: leaderTerm, planIndex: 0, seen: 0, facts: null })
     return leader.said.length > before
   }
   expect(isAnswered(agent.id)).toBe(true)
@@ -111,10 +111,10 @@ test('the leader ignores heartbeats from non-members', async () => {
 })
 
 test('a leaderless agent follows a server’s redirect only if it names a voter and the term is current', async () => {
-  const { stage, server, other, agent, leaderTerm, answer } = await beside()
+  const { world, server, other, agent, leaderTerm, answer } = await beside()
   const turnsTo = (of: Actor, named: Actor['id'], inTerm = leaderTerm): boolean => {
     const before = of.said.length
-    stage.hear(of, server.id, answer({ leader: named, term: inTerm }))
+    world.hear(of, server.id, answer({ leader: named, term: inTerm }))
     return of.said.slice(before).some(({ to, message }) => to === named && message.kind === 'beat')
   }
   expect(turnsTo(agent, other.id)).toBe(false)
@@ -125,15 +125,15 @@ test('a leaderless agent follows a server’s redirect only if it names a voter 
   // A voter waits for the leader's own message.
   Object.assign(other.state.replication, { leader: null })
   expect(turnsTo(other, agent.id)).toBe(false)
-  expect(turnsTo(other, leaderOf(stage).id)).toBe(false)
+  expect(turnsTo(other, leaderOf(world).id)).toBe(false)
 })
 
 test('an agent reports its state immediately to the leader of a new term, and ignores the leader of an old term', async () => {
-  const { stage, leader, agent, leaderTerm, answer } = await beside()
+  const { world, leader, agent, leaderTerm, answer } = await beside()
   const tells = (inTerm: number): boolean => {
     const before = sent(agent, 'beat').length
     const view = { version: 99, whole: true, nodes: [], datastore: null }
-    stage.hear(agent, leader.id, answer({ term: term(inTerm), view }))
+    world.hear(agent, leader.id, answer({ term: term(inTerm), view }))
     return sent(agent, 'beat')
       .slice(before)
       .some(({ facts }) => facts !== null)
@@ -146,37 +146,37 @@ test('an agent reports its state immediately to the leader of a new term, and ig
 })
 
 async function calm() {
-  const stage = await formed({ count: 4, cluster: { servers: 3 } })
-  stage.pass(60_000)
-  const leader = leaderOf(stage)
-  const agent = stage.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
+  const world = await formed({ count: 4, cluster: { servers: 3 } })
+  world.pass(60_000)
+  const leader = leaderOf(world)
+  const agent = world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
   if (agent === undefined) throw new Error('no agent')
-  const isAlive = () => statusIn(stage, leader).nodes.find(({ id }) => id === agent.id)?.alive
-  return { stage, leader, agent, isAlive }
+  const isAlive = () => statusIn(world, leader).nodes.find(({ id }) => id === agent.id)?.alive
+  return { world, leader, agent, isAlive }
 }
 
 test('an idle agent sends a heartbeat every four seconds, and is unreachable after six seconds without one', async () => {
-  const { stage, agent, isAlive } = await calm()
+  const { world, agent, isAlive } = await calm()
   const before = sent(agent, 'beat').length
-  stage.pass(40_000)
+  world.pass(40_000)
   expect(sent(agent, 'beat')).toHaveLength(before + 10)
-  stage.drop = (from) => from === agent
-  stage.until(() => sent(agent, 'beat').length > before + 10)
-  const lost = stage.now
-  stage.until(() => isAlive() === false)
-  expect(stage.now - lost).toBeLessThanOrEqual(CONNECTED_TIMEOUT_MS)
+  world.drop = (from) => from === agent
+  world.until(() => sent(agent, 'beat').length > before + 10)
+  const lost = world.now
+  world.until(() => isAlive() === false)
+  expect(world.now - lost).toBeLessThanOrEqual(CONNECTED_TIMEOUT_MS)
 })
 
 test('a new leader sends its own view of the cluster immediately, even with messages still queued', async () => {
-  const stage = await formed({ count: 3 })
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 3 })
+  const leader = leaderOf(world)
   const { keys, state } = leader
   const told = { ...state.heartbeats.view, term: term(state.replication.leaderTerm - 1), version: 57 }
   const { leadership } = state.replication
   if (leadership === null) throw new Error('nobody leads')
-  Object.assign(leadership, { heartbeatAt: stage.now })
+  Object.assign(leadership, { heartbeatAt: world.now })
   Object.assign(state.heartbeats, { view: told })
-  const effects = step(keys.crypto, state, stage.now, { kind: 'timer' }, true)
+  const effects = step(keys.crypto, state, world.now, { kind: 'timer' }, true)
   const views = effects.flatMap((effect) =>
     effect.kind === 'send' && effect.message.kind === 'lead' ? [effect.message.view?.version] : [],
   )
@@ -185,40 +185,40 @@ test('a new leader sends its own view of the cluster immediately, even with mess
 })
 
 test('an agent is not marked unreachable by a brief disconnection', async () => {
-  const { stage, leader, agent, isAlive } = await calm()
-  stage.drop = (from) => from === agent
-  stage.pass(3_900)
+  const { world, leader, agent, isAlive } = await calm()
+  world.drop = (from) => from === agent
+  world.pass(3_900)
   expect(isAlive()).toBe(true)
-  stage.tell(leader, { kind: 'disconnected', peer: agent.id })
-  stage.pass(900)
+  world.tell(leader, { kind: 'disconnected', peer: agent.id })
+  world.pass(900)
   expect(isAlive()).toBe(true)
-  stage.pass(3_000)
+  world.pass(3_000)
   expect(isAlive()).toBe(false)
 })
 
 test('an agent that loses power stays unreachable after its connection closes, and keeps its last reported stage', async () => {
-  const stage = await formed({ count: 4, cluster: { servers: 3 } })
-  stage.pass(30_000)
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 4, cluster: { servers: 3 } })
+  world.pass(30_000)
+  const leader = leaderOf(world)
   const { voters } = planIn(leader).plan
-  const agent = stage.actors.find(({ id }) => !voters.includes(id))
+  const agent = world.actors.find(({ id }) => !voters.includes(id))
   if (agent === undefined) throw new Error('no agent')
-  const shown = () => statusIn(stage, leader).nodes.find(({ id }) => id === agent.id)
+  const shown = () => statusIn(world, leader).nodes.find(({ id }) => id === agent.id)
   // The kernel sends nothing either, so the connection stays open for a while.
-  stage.drop = (from, to) => from === agent || to === agent
-  stage.until(() => shown()?.alive === false)
-  stage.pass(10_000)
-  stage.tell(leader, { kind: 'disconnected', peer: agent.id })
+  world.drop = (from, to) => from === agent || to === agent
+  world.until(() => shown()?.alive === false)
+  world.pass(10_000)
+  world.tell(leader, { kind: 'disconnected', peer: agent.id })
   for (let i = 0; i < 20; i++) {
     expect(shown()).toMatchObject({ alive: false, stage: 'ready' })
-    stage.pass(500)
+    world.pass(500)
   }
   expect(shown()?.lastSeenMs).toBeGreaterThan(15_000)
   // The agent reconnects before it reports its state.
-  stage.tell(leader, { kind: 'connected', peer: agent.id })
-  stage.pass(2_000)
+  world.tell(leader, { kind: 'connected', peer: agent.id })
+  world.pass(2_000)
   expect(shown()).toMatchObject({ alive: true, stage: 'discovering' })
   expect(factsOf(leader.state, agent.id)).toBeUndefined()
-  stage.drop = () => false
-  stage.until(() => shown()?.stage === 'ready')
+  world.drop = () => false
+  world.until(() => shown()?.stage === 'ready')
 })

@@ -13,15 +13,15 @@ import { genesisRoot } from '../../../src/core/plan/plan.ts'
 import { formed, genesisIn, leaderOf, logged, planIn } from '../harness.ts'
 
 async function published() {
-  const stage = await formed({ count: 3 })
-  stage.pass(1_000)
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 3 })
+  world.pass(1_000)
+  const leader = leaderOf(world)
   const record = leader.effects.filter((effect) => effect.kind === 'publish').at(-1)?.record
   if (record === undefined) throw new Error('nothing was published')
   const { genesis, id } = genesisIn(leader)
   const holds = (found: LeaderRecord): boolean =>
     verifyLeaderRecord(leader.keys.crypto, genesisRoot(leader.keys.crypto, genesis, id), found)
-  return { stage, leader, record, genesis, id, holds }
+  return { world, leader, record, genesis, id, holds }
 }
 
 describe('a leader record in the DHT', () => {
@@ -32,8 +32,8 @@ describe('a leader record in the DHT', () => {
   })
 
   test('is invalid if its leader, term or cluster is changed', async () => {
-    const { record, holds, stage, leader, genesis } = await published()
-    const other = stage.actors.find((actor) => actor !== leader)
+    const { record, holds, world, leader, genesis } = await published()
+    const other = world.actors.find((actor) => actor !== leader)
     expect(holds({ ...record, leader: other?.id ?? nodeId('x') })).toBe(false)
     expect(holds({ ...record, term: term(record.term + 1) })).toBe(false)
     expect(holds({ ...record, era: genesis.networkId })).toBe(false)
@@ -60,30 +60,30 @@ describe('a leader record in the DHT', () => {
   })
 
   test('makes a node dial the leader, unless the record is forged', async () => {
-    const { stage, record, leader } = await published()
-    const finder = stage.actors.find((actor) => actor !== leader)
+    const { world, record, leader } = await published()
+    const finder = world.actors.find((actor) => actor !== leader)
     if (finder === undefined) throw new Error()
-    stage.isolate(finder)
+    world.isolate(finder)
     const dials = () => finder.effects.filter(({ kind }) => kind === 'dial').length
     const before = dials()
-    stage.tell(finder, { kind: 'leader-records', records: [{ ...record, term: term(99) }] })
+    world.tell(finder, { kind: 'leader-records', records: [{ ...record, term: term(99) }] })
     expect(dials()).toBe(before)
     expect(logged(finder, 'leader-record.refused')).toHaveLength(1)
-    stage.tell(finder, { kind: 'leader-records', records: [record] })
+    world.tell(finder, { kind: 'leader-records', records: [record] })
     expect(dials()).toBe(before + 1)
     expect(finder.state.replication.leaderTerm).toBe(record.term)
   })
 
   test('is valid after a voter change, and does not make the leader dial itself', async () => {
     const cluster = { servers: 3, promote: 'any' } as const
-    const stage = await formed({ count: 3, expect: 1, cluster, off: (i) => i > 0 })
-    const first = leaderOf(stage)
-    for (const actor of stage.actors.slice(1)) stage.switchOn(actor)
-    stage.until(() => planIn(first).plan.voters.length === 3)
-    stage.switchOff(first)
-    stage.until(() => stage.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
-    const leader = leaderOf(stage)
-    stage.pass(1_000)
+    const world = await formed({ count: 3, expect: 1, cluster, off: (i) => i > 0 })
+    const first = leaderOf(world)
+    for (const actor of world.actors.slice(1)) world.switchOn(actor)
+    world.until(() => planIn(first).plan.voters.length === 3)
+    world.switchOff(first)
+    world.until(() => world.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
+    const leader = leaderOf(world)
+    world.pass(1_000)
     const record = leader.effects.filter((effect) => effect.kind === 'publish').at(-1)?.record
     if (record === undefined) throw new Error('nothing was published')
     expect(record.chain).toHaveLength(2)
@@ -92,7 +92,7 @@ describe('a leader record in the DHT', () => {
     expect(verifyLeaderRecord(crypto, genesisRoot(crypto, genesis, id), record)).toBe(true)
     const dials = () => leader.effects.filter(({ kind }) => kind === 'dial').length
     const before = dials()
-    stage.tell(leader, { kind: 'leader-records', records: [record] })
+    world.tell(leader, { kind: 'leader-records', records: [record] })
     expect(dials()).toBe(before)
   })
 

@@ -2,13 +2,13 @@ import { describe, expect, test } from 'vitest'
 import { RECALL_MS } from '../../../src/core/base/timing.ts'
 import type { Cause } from '../../../src/core/plan/causes.ts'
 import { type CertifiedPlan, planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
-import { type Actor, type Cast, formed, logged, planIn, sent, statusIn } from '../harness.ts'
+import { type Actor, formed, logged, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
 
 /** Builds a validly certified plan by signing it with the servers' keys. */
-function certify(stage: Cast, base: CertifiedPlan, changes: Partial<CertifiedPlan>): CertifiedPlan {
+function certify(world: TestWorld, base: CertifiedPlan, changes: Partial<CertifiedPlan>): CertifiedPlan {
   const next = { ...base, ...changes }
   const { voters } = base.plan
-  const signatures = stage.actors
+  const signatures = world.actors
     .filter(({ id }) => voters.includes(id))
     .map(({ id, keys }) => ({
       node: id,
@@ -26,121 +26,121 @@ function certify(stage: Cast, base: CertifiedPlan, changes: Partial<CertifiedPla
   return { ...next, signatures }
 }
 
-async function agentBeside(): Promise<{ stage: Cast; agent: Actor; server: Actor }> {
-  const stage = await formed({ count: 4 })
-  stage.pass(3_000)
-  const { voters } = planIn(stage.actor(0)).plan
-  const agent = stage.actors.find(({ id }) => !voters.includes(id))
-  const server = stage.actors.find(({ id }) => voters.includes(id))
+async function agentBeside(): Promise<{ world: TestWorld; agent: Actor; server: Actor }> {
+  const world = await formed({ count: 4 })
+  world.pass(3_000)
+  const { voters } = planIn(world.actor(0)).plan
+  const agent = world.actors.find(({ id }) => !voters.includes(id))
+  const server = world.actors.find(({ id }) => voters.includes(id))
   if (agent === undefined || server === undefined) throw new Error('no agent')
-  return { stage, agent, server }
+  return { world, agent, server }
 }
 
 describe('a certified plan', () => {
   test('is adopted and persisted if it is newer, whoever sends it', async () => {
-    const { stage, agent } = await agentBeside()
+    const { world, agent } = await agentBeside()
     const base = planIn(agent)
-    const next = certify(stage, base, { index: base.index + 5, plan: { ...base.plan, acts: 1 } })
-    stage.hear(agent, 'stranger' as Actor['id'], { kind: 'plan.share', certified: next })
+    const next = certify(world, base, { index: base.index + 5, plan: { ...base.plan, acts: 1 } })
+    world.hear(agent, 'stranger' as Actor['id'], { kind: 'plan.share', certified: next })
     expect(planIn(agent).index).toBe(base.index + 5)
     expect(agent.disk?.certified?.index).toBe(base.index + 5)
   })
 
   test('is ignored if it is older than the current plan, even after a restart', async () => {
-    const { stage, agent, server } = await agentBeside()
+    const { world, agent, server } = await agentBeside()
     const base = planIn(agent)
-    const older = certify(stage, base, { index: base.index, plan: { ...base.plan, acts: 1 } })
-    const next = certify(stage, base, { index: base.index + 5, plan: { ...base.plan, acts: 2 } })
-    stage.hear(agent, server.id, { kind: 'plan.share', certified: next })
-    stage.hear(agent, server.id, { kind: 'plan.share', certified: older })
+    const older = certify(world, base, { index: base.index, plan: { ...base.plan, acts: 1 } })
+    const next = certify(world, base, { index: base.index + 5, plan: { ...base.plan, acts: 2 } })
+    world.hear(agent, server.id, { kind: 'plan.share', certified: next })
+    world.hear(agent, server.id, { kind: 'plan.share', certified: older })
     expect(planIn(agent).plan.acts).toBe(2)
-    stage.isolate(agent)
-    stage.switchOff(agent)
-    stage.switchOn(agent)
-    stage.hear(agent, server.id, { kind: 'plan.share', certified: older })
+    world.isolate(agent)
+    world.switchOff(agent)
+    world.switchOn(agent)
+    world.hear(agent, server.id, { kind: 'plan.share', certified: older })
     expect(planIn(agent).plan.acts).toBe(2)
     expect(agent.state.blocked).toBeNull()
   })
 
   test('is rejected if it is forged', async () => {
-    const { stage, agent, server } = await agentBeside()
+    const { world, agent, server } = await agentBeside()
     const base = planIn(agent)
     const forged = { ...base, index: base.index + 5, plan: { ...base.plan, acts: 9 } }
-    stage.hear(agent, server.id, { kind: 'plan.share', certified: forged })
+    world.hear(agent, server.id, { kind: 'plan.share', certified: forged })
     expect(planIn(agent)).toBe(base)
     expect(logged(agent, 'message.refused').at(-1)?.fields.what).toBe('plan')
   })
 
   test('that promotes an agent makes the agent check for a stale disk before it votes', async () => {
-    const { stage, agent, server } = await agentBeside()
-    stage.drop = () => true
+    const { world, agent, server } = await agentBeside()
+    world.drop = () => true
     const base = planIn(agent)
     const voters = [...base.plan.voters, agent.id].sort()
     const members = base.plan.members.map((member) =>
       member.id === agent.id ? { ...member, role: 'server' as const } : member,
     )
-    const next = certify(stage, base, { index: base.index + 1, plan: { ...base.plan, voters, members } })
-    stage.hear(agent, server.id, { kind: 'plan.share', certified: next })
+    const next = certify(world, base, { index: base.index + 1, plan: { ...base.plan, voters, members } })
+    world.hear(agent, server.id, { kind: 'plan.share', certified: next })
     expect(sent(agent, 'recall')).toHaveLength(3)
     expect(agent.state.replication.role).toBe('idle')
-    stage.pass(RECALL_MS)
+    world.pass(RECALL_MS)
     expect(agent.state.replication.role).not.toBe('idle')
   })
 
   test('that differs from the local plan at the same index blocks the node with plan.conflict', async () => {
-    const { stage, agent, server } = await agentBeside()
+    const { world, agent, server } = await agentBeside()
     const base = planIn(agent)
-    const twin = certify(stage, base, { plan: { ...base.plan, acts: 7 } })
-    stage.hear(agent, server.id, { kind: 'plan.share', certified: twin })
+    const twin = certify(world, base, { plan: { ...base.plan, acts: 7 } })
+    world.hear(agent, server.id, { kind: 'plan.share', certified: twin })
     expect(planIn(agent)).toBe(base)
     expect(agent.state.blocked?.code).toBe('plan.conflict')
-    expect(statusIn(stage, agent).cluster.state).toBe('conflict')
+    expect(statusIn(world, agent).cluster.state).toBe('conflict')
   })
 
   test('with a higher term moves a voter to that term', async () => {
-    const { stage, agent, server } = await agentBeside()
+    const { world, agent, server } = await agentBeside()
     const base = planIn(server)
-    const next = certify(stage, base, {
+    const next = certify(world, base, {
       index: base.index + 1,
       term: (base.term + 3) as CertifiedPlan['term'],
       plan: { ...base.plan, acts: 1 },
     })
     // Omit the server's own signature, which would indicate a stale disk.
     const others = { ...next, signatures: next.signatures.filter(({ node }) => node !== server.id) }
-    stage.hear(server, agent.id, { kind: 'plan.share', certified: others })
+    world.hear(server, agent.id, { kind: 'plan.share', certified: others })
     expect(server.state.blocked).toBeNull()
     expect(server.state.durable.voting).toMatchObject({ term: base.term + 3, vote: null })
     expect(server.state.replication.leadership).toBeNull()
   })
 
   test('is sent on request only to a node with an older plan', async () => {
-    const { stage, agent, server } = await agentBeside()
+    const { world, agent, server } = await agentBeside()
     const { index, plan } = planIn(server)
     const before = sent(server, 'plan.share').length
-    stage.hear(server, agent.id, { kind: 'plan.pull', era: plan.era, index })
-    stage.hear(server, agent.id, { kind: 'plan.pull', era: planIn(server).base, index: 0 })
+    world.hear(server, agent.id, { kind: 'plan.pull', era: plan.era, index })
+    world.hear(server, agent.id, { kind: 'plan.pull', era: planIn(server).base, index: 0 })
     expect(sent(server, 'plan.share')).toHaveLength(before)
-    stage.hear(server, agent.id, { kind: 'plan.pull', era: plan.era, index: index - 1 })
+    world.hear(server, agent.id, { kind: 'plan.pull', era: plan.era, index: index - 1 })
     expect(sent(server, 'plan.share')).toHaveLength(before + 1)
   })
 
   test('reaches a node by gossip after a partition heals', async () => {
-    const stage = await formed({ count: 5, expect: 4, off: (i) => i === 4 })
-    const sleeper = stage.actor(0)
-    stage.isolate(sleeper)
-    stage.switchOn(stage.actor(4))
-    stage.pass(10_000)
-    const newest = Math.max(...stage.actors.map((actor) => actor.state.durable.certified?.index ?? 0))
+    const world = await formed({ count: 5, expect: 4, off: (i) => i === 4 })
+    const sleeper = world.actor(0)
+    world.isolate(sleeper)
+    world.switchOn(world.actor(4))
+    world.pass(10_000)
+    const newest = Math.max(...world.actors.map((actor) => actor.state.durable.certified?.index ?? 0))
     expect(planIn(sleeper).index).toBeLessThan(newest)
-    stage.rejoin(sleeper)
-    stage.pass(3_000)
+    world.rejoin(sleeper)
+    world.pass(3_000)
     expect(planIn(sleeper).index).toBeGreaterThanOrEqual(newest)
   })
 })
 
 describe('a signed log entry', () => {
   test('that contradicts a newer certified plan blocks the node with plan.conflict', async () => {
-    const { stage, agent, server } = await agentBeside()
+    const { world, agent, server } = await agentBeside()
     const base = planIn(server)
     const cause: Cause = { what: { kind: 'lead' }, by: server.id, term: base.term, index: 1, at: 0 }
     server.state.durable = {
@@ -156,8 +156,8 @@ describe('a signed log entry', () => {
         },
       },
     }
-    const next = certify(stage, base, { index: base.index + 1, plan: { ...base.plan, acts: 1 } })
-    stage.hear(server, agent.id, { kind: 'plan.share', certified: next })
+    const next = certify(world, base, { index: base.index + 1, plan: { ...base.plan, acts: 1 } })
+    world.hear(server, agent.id, { kind: 'plan.share', certified: next })
     expect(server.state.blocked?.code).toBe('plan.conflict')
   })
 })

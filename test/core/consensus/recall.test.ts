@@ -10,7 +10,6 @@ import type { Message } from '../../../src/core/protocol.ts'
 import type { Durable } from '../../../src/core/state.ts'
 import {
   type Actor,
-  type Cast,
   followersOf,
   formed,
   leaderOf,
@@ -18,20 +17,21 @@ import {
   planIn,
   sent,
   statusIn,
+  type TestWorld,
 } from '../harness.ts'
 
 /** Returns a copy of one server's disk from before its latest signatures and votes. */
-async function backup(): Promise<{ stage: Cast; voter: Actor; copy: Durable }> {
-  const stage = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster: { distribution: 'etcd' } })
-  stage.pass(2_000)
-  const voter = leaderOf(stage)
+async function backup(): Promise<{ world: TestWorld; voter: Actor; copy: Durable }> {
+  const world = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster: { distribution: 'etcd' } })
+  world.pass(2_000)
+  const voter = leaderOf(world)
   const copy = voter.disk
   if (copy === null) throw new Error('nothing on disk')
-  stage.switchOn(stage.actor(3))
-  stage.pass(5_000)
+  world.switchOn(world.actor(3))
+  world.pass(5_000)
   expect(planIn(voter).index).toBeGreaterThan(copy.certified?.index ?? 0)
   expect(planIn(voter).signatures.map(({ node }) => node)).toContain(voter.id)
-  return { stage, voter, copy }
+  return { world, voter, copy }
 }
 
 const pollIn = (voter: Actor, at: number): Message => ({
@@ -45,16 +45,16 @@ const pollIn = (voter: Actor, at: number): Message => ({
 
 describe('a server whose disk was restored from an old copy', () => {
   test('reports state.restored and stops voting when it finds its own signature in a newer plan', async () => {
-    const { stage, voter, copy } = await backup()
-    stage.switchOff(voter)
+    const { world, voter, copy } = await backup()
+    world.switchOff(voter)
     voter.disk = copy
-    stage.switchOn(voter)
+    world.switchOn(voter)
     expect(voter.state.blocked?.code).toBe('state.restored')
-    expect(statusIn(stage, voter).problems.map(({ code }) => code)).toContain('state.restored')
-    const [other] = stage.actors.filter(({ id }) => id !== voter.id && planIn(voter).plan.voters.includes(id))
+    expect(statusIn(world, voter).problems.map(({ code }) => code)).toContain('state.restored')
+    const [other] = world.actors.filter(({ id }) => id !== voter.id && planIn(voter).plan.voters.includes(id))
     if (other === undefined) throw new Error('no voter')
     const votes = sent(voter, 'poll.answer').length
-    stage.hear(voter, other.id, {
+    world.hear(voter, other.id, {
       kind: 'poll',
       pre: false,
       era: planIn(other).plan.era,
@@ -66,8 +66,8 @@ describe('a server whose disk was restored from an old copy', () => {
   })
 
   test('can learn its newest signature from peers, which never replace it with an older one', async () => {
-    const { stage, voter } = await backup()
-    const [other] = followersOf(stage)
+    const { world, voter } = await backup()
+    const [other] = followersOf(world)
     const known = other?.state.recall.entries.get(voter.id)
     if (other === undefined || known === undefined) throw new Error('nothing is held')
     keepEntry(other.state, voter.id, { ...known, index: known.index + 5 })
@@ -78,163 +78,163 @@ describe('a server whose disk was restored from an old copy', () => {
   })
 
   test('still tells peers what they signed, because their disks may be stale too', async () => {
-    const { stage, voter, copy } = await backup()
+    const { world, voter, copy } = await backup()
     const newest = planIn(voter)
     const other = newest.signatures.find(({ node }) => node !== voter.id)?.node
     if (other === undefined) throw new Error('nobody else signed')
-    stage.switchOff(voter)
+    world.switchOff(voter)
     voter.disk = copy
-    stage.switchOn(voter)
+    world.switchOn(voter)
     expect(voter.state.blocked?.code).toBe('state.restored')
-    stage.hear(voter, other, { kind: 'plan.share', certified: newest })
-    stage.hear(voter, other, { kind: 'recall', era: newest.plan.era })
+    world.hear(voter, other, { kind: 'plan.share', certified: newest })
+    world.hear(voter, other, { kind: 'recall', era: newest.plan.era })
     expect(sent(voter, 'recalled').at(-1)?.entry).toMatchObject({ term: newest.term, index: newest.index })
     expect(planIn(voter).index).toBe(copy.certified?.index)
   })
 
   test('stays blocked after another restart', async () => {
-    const { stage, voter, copy } = await backup()
-    stage.switchOff(voter)
+    const { world, voter, copy } = await backup()
+    world.switchOff(voter)
     voter.disk = copy
-    stage.switchOn(voter)
-    stage.switchOff(voter)
-    stage.drop = () => true
-    stage.switchOn(voter)
+    world.switchOn(voter)
+    world.switchOff(voter)
+    world.drop = () => true
+    world.switchOn(voter)
     expect(voter.state.blocked?.code).toBe('state.restored')
     expect(voter.state.replication.role).toBe('idle')
   })
 
   test('stops its datastore', async () => {
-    const { stage, voter, copy } = await backup()
-    stage.switchOff(voter)
+    const { world, voter, copy } = await backup()
+    world.switchOff(voter)
     voter.disk = copy
     voter.order = null
-    stage.switchOn(voter)
+    world.switchOn(voter)
     expect(voter.order).toMatchObject({ kind: 'etcd', action: 'stop' })
   })
 
   test('reports state.restored when it finds its own forgotten vote in a leader record', async () => {
-    const stage = await formed({ count: 3 })
-    const voter = followersOf(stage)[0]
+    const world = await formed({ count: 3 })
+    const voter = followersOf(world)[0]
     if (voter === undefined) throw new Error('no follower')
     const copy = voter.disk
-    stage.switchOff(leaderOf(stage))
-    stage.until(() => stage.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
-    const record = stage.actors
+    world.switchOff(leaderOf(world))
+    world.until(() => world.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
+    const record = world.actors
       .flatMap((actor) => actor.effects)
       .filter((effect) => effect.kind === 'publish')
       .map((effect): LeaderRecord => effect.record)
       .find((found) => found.term > 1)
     if (record === undefined) throw new Error('nothing was published')
     expect(record.votes.map(({ node }) => node)).toContain(voter.id)
-    stage.switchOff(voter)
+    world.switchOff(voter)
     voter.disk = copy
-    stage.drop = () => true
-    stage.switchOn(voter)
+    world.drop = () => true
+    world.switchOn(voter)
     const votes = record.votes.toSorted((a, b) => Number(a.node === voter.id) - Number(b.node === voter.id))
-    stage.tell(voter, { kind: 'leader-records', records: [{ ...record, votes }] })
+    world.tell(voter, { kind: 'leader-records', records: [{ ...record, votes }] })
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 })
 
 describe('the stale-disk check at a voter’s start', () => {
   test('prevents voting until all peers have responded', async () => {
-    const stage = await formed({ count: 3, cluster: { distribution: 'etcd' } })
-    const [voter, other] = followersOf(stage)
+    const world = await formed({ count: 3, cluster: { distribution: 'etcd' } })
+    const [voter, other] = followersOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')
-    stage.switchOff(voter)
-    stage.drop = (from, _to, message) => from === other && message.kind === 'recalled'
+    world.switchOff(voter)
+    world.drop = (from, _to, message) => from === other && message.kind === 'recalled'
     voter.order = null
-    stage.switchOn(voter)
-    stage.pass(RECALL_RETRY_MS * 3)
+    world.switchOn(voter)
+    world.pass(RECALL_RETRY_MS * 3)
     expect(sent(voter, 'recall').length).toBeGreaterThan(2)
     expect(voter.state.replication.role).toBe('idle')
     expect(voter.order).toBeNull()
-    expect(statusIn(stage, voter).waitingFor.join()).toContain('the votes that this server signed')
+    expect(statusIn(world, voter).waitingFor.join()).toContain('the votes that this server signed')
     const votes = sent(voter, 'poll.answer').length
-    stage.hear(voter, other.id, pollIn(voter, 50))
+    world.hear(voter, other.id, pollIn(voter, 50))
     expect(sent(voter, 'poll.answer')).toHaveLength(votes)
-    stage.drop = () => false
-    stage.pass(RECALL_RETRY_MS)
+    world.drop = () => false
+    world.pass(RECALL_RETRY_MS)
     expect(voter.state.replication.role).not.toBe('idle')
     expect(voter.order).not.toBeNull()
   })
 
   test('prevents signing a deposed leader’s entry before the peers have responded', async () => {
-    const stage = await formed({ count: 4, expect: 3, off: (i) => i === 3 })
-    stage.pass(5_000)
-    const former = leaderOf(stage)
-    const [voter, next] = followersOf(stage)
+    const world = await formed({ count: 4, expect: 3, off: (i) => i === 3 })
+    world.pass(5_000)
+    const former = leaderOf(world)
+    const [voter, next] = followersOf(world)
     if (voter === undefined || next === undefined) throw new Error('no followers')
     const copy = voter.disk
     // The leader proposes an entry that reaches no follower.
-    stage.drop = (from, to) => from === former || (to === former && from !== stage.actor(3))
-    stage.switchOn(stage.actor(3))
-    stage.until(() => sent(former, 'offer').some(({ index }) => index > planIn(voter).index))
+    world.drop = (from, to) => from === former || (to === former && from !== world.actor(3))
+    world.switchOn(world.actor(3))
+    world.until(() => sent(former, 'offer').some(({ index }) => index > planIn(voter).index))
     const offer = sent(former, 'offer').at(-1)
     if (offer === undefined) throw new Error('nothing is offered')
     // The voter elects a new leader, and so must not sign anything in the old term.
-    stage.until(() => next.state.replication.role === 'leader' || voter.state.replication.role === 'leader')
+    world.until(() => next.state.replication.role === 'leader' || voter.state.replication.role === 'leader')
     expect(voter.state.durable.voting.term).toBeGreaterThan(offer.term)
-    stage.switchOff(voter)
+    world.switchOff(voter)
     voter.disk = copy
-    stage.drop = () => true
-    stage.switchOn(voter)
+    world.drop = () => true
+    world.switchOn(voter)
     const signed = sent(voter, 'signed').length
-    stage.hear(voter, former.id, offer)
+    world.hear(voter, former.id, offer)
     // Together with the old leader's signature, a signature would commit an entry that the new leader lacks.
     expect(sent(voter, 'signed')).toHaveLength(signed)
   })
 
   test('passes after a timeout if no peer responds', async () => {
-    const stage = await formed({ count: 3 })
-    const voter = leaderOf(stage)
-    for (const actor of stage.actors) stage.switchOff(actor)
-    stage.switchOn(voter)
-    stage.pass(RECALL_MS - 1)
+    const world = await formed({ count: 3 })
+    const voter = leaderOf(world)
+    for (const actor of world.actors) world.switchOff(actor)
+    world.switchOn(voter)
+    world.pass(RECALL_MS - 1)
     expect(voter.state.replication.role).toBe('idle')
-    stage.pass(1)
+    world.pass(1)
     expect(voter.state.replication.role).not.toBe('idle')
   })
 
   test('detects a forgotten signature on an uncommitted entry that the leader holds', async () => {
-    const stage = await formed({ count: 6, expect: 5, off: (i) => i >= 5, cluster: { servers: 5 } })
-    stage.pass(2_000)
-    const leader = leaderOf(stage)
-    const [voter, ...others] = followersOf(stage)
+    const world = await formed({ count: 6, expect: 5, off: (i) => i >= 5, cluster: { servers: 5 } })
+    world.pass(2_000)
+    const leader = leaderOf(world)
+    const [voter, ...others] = followersOf(world)
     if (voter === undefined) throw new Error('no followers')
     const copy = voter.disk
     // Only one follower receives the entry, so it is not committed.
-    stage.drop = (from, to, message) => from === leader && others.includes(to) && message.kind === 'offer'
-    stage.switchOn(stage.actor(5))
-    stage.until(() => voter.state.durable.voting.accepted !== null)
+    world.drop = (from, to, message) => from === leader && others.includes(to) && message.kind === 'offer'
+    world.switchOn(world.actor(5))
+    world.until(() => voter.state.durable.voting.accepted !== null)
     expect(planIn(leader).index).toBe(copy?.certified?.index)
-    stage.switchOff(voter)
+    world.switchOff(voter)
     voter.disk = copy
-    stage.switchOn(voter)
-    stage.pass(RECALL_RETRY_MS)
+    world.switchOn(voter)
+    world.pass(RECALL_RETRY_MS)
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
   test('detects a forgotten vote that the elected leader holds', async () => {
-    const stage = await formed({ count: 3 })
-    const [voter, other] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const [voter, other] = followersOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')
     const copies = new Map([voter, other].map((actor) => [actor, actor.disk]))
-    stage.switchOff(leaderOf(stage))
-    stage.until(() => stage.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
-    const elector = leaderOf(stage) === voter ? other : voter
-    stage.switchOff(elector)
+    world.switchOff(leaderOf(world))
+    world.until(() => world.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
+    const elector = leaderOf(world) === voter ? other : voter
+    world.switchOff(elector)
     elector.disk = copies.get(elector) ?? null
-    stage.drop = (_from, _to, message) => message.kind === 'plan.share'
-    stage.switchOn(elector)
-    stage.pass(RECALL_RETRY_MS)
+    world.drop = (_from, _to, message) => message.kind === 'plan.share'
+    world.switchOn(elector)
+    world.pass(RECALL_RETRY_MS)
     expect(elector.state.blocked?.code).toBe('state.restored')
   })
 
   test('detects a forgotten vote in the current term, and accepts a vote that is on disk', async () => {
-    const stage = await formed({ count: 3 })
-    const [voter, other] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const [voter, other] = followersOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')
     const { era } = planIn(voter).plan
     const { voting } = voter.state.durable
@@ -244,17 +244,17 @@ describe('the stale-disk check at a voter’s start', () => {
       signature: voter.keys.crypto.sign(voteStatement(era, inTerm, candidate.id)),
     })
     voter.state.durable = { ...voter.state.durable, voting: { ...voting, vote: other.id } }
-    stage.hear(voter, other.id, { kind: 'recalled', era, entry: null, vote: vote(other) })
-    const former = vote(leaderOf(stage), voting.term - 1)
-    stage.hear(voter, other.id, { kind: 'recalled', era, entry: null, vote: former })
+    world.hear(voter, other.id, { kind: 'recalled', era, entry: null, vote: vote(other) })
+    const former = vote(leaderOf(world), voting.term - 1)
+    world.hear(voter, other.id, { kind: 'recalled', era, entry: null, vote: former })
     expect(voter.state.blocked).toBeNull()
-    stage.hear(voter, other.id, { kind: 'recalled', era, entry: null, vote: vote(leaderOf(stage)) })
+    world.hear(voter, other.id, { kind: 'recalled', era, entry: null, vote: vote(leaderOf(world)) })
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
   test('can rely on peers keeping the voter’s highest-term vote, in any arrival order', async () => {
-    const stage = await formed({ count: 3 })
-    const [voter, other] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const [voter, other] = followersOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')
     const signature = new Uint8Array(1)
     for (const inTerm of [7, 6])
@@ -263,13 +263,13 @@ describe('the stale-disk check at a voter’s start', () => {
   })
 
   test('ignores signatures that the voter did not make', async () => {
-    const stage = await formed({ count: 3 })
-    const [voter, other] = followersOf(stage)
+    const world = await formed({ count: 3 })
+    const [voter, other] = followersOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')
     const { era } = planIn(voter).plan
     const signature = other.keys.crypto.sign(new Uint8Array(1))
     const voters = [...planIn(voter).plan.voters]
-    stage.hear(voter, other.id, {
+    world.hear(voter, other.id, {
       kind: 'recalled',
       era,
       entry: { before: voters, voters, term: term(9), index: 9, plan: era, base: era, signature },
@@ -281,63 +281,63 @@ describe('the stale-disk check at a voter’s start', () => {
 
 describe('a server with an up-to-date disk', () => {
   test('never reports a stale disk, however often it restarts', async () => {
-    const { stage, voter } = await backup()
+    const { world, voter } = await backup()
     for (let i = 0; i < 5; i++) {
-      stage.switchOff(voter)
-      stage.pass(i * 2_000)
-      stage.switchOn(voter)
-      stage.pass(8_000)
+      world.switchOff(voter)
+      world.pass(i * 2_000)
+      world.switchOn(voter)
+      world.pass(8_000)
       expect(voter.state.blocked).toBeNull()
     }
   })
 
   test('does not report a stale disk when it sees its signature on its last accepted entry', async () => {
-    const stage = await formed({ count: 5, expect: 3, off: (i) => i >= 3 })
-    stage.pass(2_000)
-    const [voter, other] = followersOf(stage)
+    const world = await formed({ count: 5, expect: 3, off: (i) => i >= 3 })
+    world.pass(2_000)
+    const [voter, other] = followersOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')
     // The voter's signature commits the entry, but the voter never receives the certificate.
-    stage.switchOff(other)
-    stage.drop = (_from, to, message) =>
+    world.switchOff(other)
+    world.drop = (_from, to, message) =>
       to === voter && (message.kind === 'certify' || message.kind === 'plan.share')
-    stage.switchOn(stage.actor(3))
-    stage.until(() => planIn(leaderOf(stage)).index > planIn(voter).index)
-    expect(planIn(leaderOf(stage)).signatures.map(({ node }) => node)).toContain(voter.id)
-    expect(voter.state.durable.voting.accepted?.index).toBe(planIn(leaderOf(stage)).index)
-    stage.drop = (_from, to, message) => to === voter && message.kind === 'certify'
-    stage.until(() => planIn(voter).index === planIn(leaderOf(stage)).index)
+    world.switchOn(world.actor(3))
+    world.until(() => planIn(leaderOf(world)).index > planIn(voter).index)
+    expect(planIn(leaderOf(world)).signatures.map(({ node }) => node)).toContain(voter.id)
+    expect(voter.state.durable.voting.accepted?.index).toBe(planIn(leaderOf(world)).index)
+    world.drop = (_from, to, message) => to === voter && message.kind === 'certify'
+    world.until(() => planIn(voter).index === planIn(leaderOf(world)).index)
     expect(voter.state.blocked).toBeNull()
   })
 
   test('does not report a stale disk for a plan or vote with a forged signature in its name', async () => {
-    const { stage, voter, copy } = await backup()
-    const other = stage.actors.find((actor) => actor !== voter)
+    const { world, voter, copy } = await backup()
+    const other = world.actors.find((actor) => actor !== voter)
     if (other === undefined) throw new Error('alone')
-    stage.switchOff(voter)
+    world.switchOff(voter)
     voter.disk = copy
-    stage.drop = () => true
-    stage.switchOn(voter)
+    world.drop = () => true
+    world.switchOn(voter)
     const { crypto } = other.keys
     const certified = planIn(other)
     const { plan, base } = certified
     const { era, voters } = plan
     // The other voters' signatures make both valid without the forged signature.
     const signedBy = (said: Statement) =>
-      stage.actors
+      world.actors
         .filter(({ id }) => voters.includes(id))
         .map(({ id: node, keys }) => ({
           node,
           signature: keys.crypto.sign(node === voter.id ? new Uint8Array(1) : said),
         }))
     const said = planStatement(crypto, era, simpleConfig(voters), certified, planHashOf(crypto, plan), base)
-    stage.hear(voter, other.id, {
+    world.hear(voter, other.id, {
       kind: 'plan.share',
       certified: { ...certified, signatures: signedBy(said) },
     })
     expect(planIn(voter).index).toBe(certified.index)
     const votes = signedBy(voteStatement(era, 9, other.id))
     const record: LeaderRecord = { era, term: term(9), leader: other.id, addresses: [], votes, chain: [] }
-    stage.tell(voter, { kind: 'leader-records', records: [record] })
+    world.tell(voter, { kind: 'leader-records', records: [record] })
     expect(logged(voter, 'leader-record.refused')).toEqual([])
     expect(voter.state.blocked).toBeNull()
   })

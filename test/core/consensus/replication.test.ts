@@ -8,15 +8,24 @@ import { applyCauses } from '../../../src/core/plan/changes.ts'
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
-import { type Actor, type Cast, followersOf, formed, leaderOf, logged, planIn, sent } from '../harness.ts'
+import {
+  type Actor,
+  followersOf,
+  formed,
+  leaderOf,
+  logged,
+  planIn,
+  sent,
+  type TestWorld,
+} from '../harness.ts'
 
 /** Proposes a change that is easy to see. */
-const proposeInitialise = (stage: Cast, leader: Actor, node: Actor): void =>
-  ask(stage, leader, { kind: 'initialise', node: node.id })
+const proposeInitialise = (world: TestWorld, leader: Actor, node: Actor): void =>
+  ask(world, leader, { kind: 'initialise', node: node.id })
 
-function ask(stage: Cast, leader: Actor, what: Cause['what']): void {
+function ask(world: TestWorld, leader: Actor, what: Cause['what']): void {
   const turn: Step = {
-    now: stage.now,
+    now: world.now,
     crypto: leader.keys.crypto,
     state: leader.state,
     effects: [],
@@ -63,77 +72,77 @@ const removal = ({ id: node }: Actor, attempt: number): Cause['what'][] => [
   { kind: 'left', node, attempt },
 ]
 
-const third = (stage: Cast, ...others: readonly Actor[]): Actor => {
-  const left = stage.actors.find((actor) => !others.includes(actor))
+const third = (world: TestWorld, ...others: readonly Actor[]): Actor => {
+  const left = world.actors.find((actor) => !others.includes(actor))
   if (left === undefined) throw new Error('nobody is left')
   return left
 }
 
-async function three(): Promise<{ stage: Cast; leader: Actor; voter: Actor; other: Actor }> {
-  const stage = await formed({ count: 3, cluster: { distribution: 'none' } })
-  stage.pass(2_000)
-  const leader = leaderOf(stage)
-  const [voter, other] = followersOf(stage)
+async function three(): Promise<{ world: TestWorld; leader: Actor; voter: Actor; other: Actor }> {
+  const world = await formed({ count: 3, cluster: { distribution: 'none' } })
+  world.pass(2_000)
+  const leader = leaderOf(world)
+  const [voter, other] = followersOf(world)
   if (voter === undefined || other === undefined) throw new Error('no followers')
-  return { stage, leader, voter, other }
+  return { world, leader, voter, other }
 }
 
 describe('a log entry', () => {
   test('is committed once a majority has signed it, and reaches every node', async () => {
-    const { stage, leader, voter } = await three()
+    const { world, leader, voter } = await three()
     const before = planIn(leader).index
-    proposeInitialise(stage, leader, voter)
-    stage.pass(2_000)
-    for (const actor of stage.actors) {
+    proposeInitialise(world, leader, voter)
+    world.pass(2_000)
+    for (const actor of world.actors) {
       expect(planIn(actor).index).toBe(before + 1)
       expect(planIn(actor).plan.act?.node).toBe(voter.id)
     }
   })
 
   test('is not committed if only the leader has signed it', async () => {
-    const { stage, leader, voter } = await three()
-    stage.drop = (from, to) => from === leader || to === leader
+    const { world, leader, voter } = await three()
+    world.drop = (from, to) => from === leader || to === leader
     const before = planIn(leader).index
-    proposeInitialise(stage, leader, voter)
-    stage.pass(1_000)
+    proposeInitialise(world, leader, voter)
+    world.pass(1_000)
     expect(planIn(leader).index).toBe(before)
     expect(leader.state.durable.voting.accepted?.plan.act?.node).toBe(voter.id)
   })
 
   test('is persisted by a voter in the same step that signs it', async () => {
-    const { stage, leader, voter } = await three()
-    stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
-    proposeInitialise(stage, leader, voter)
+    const { world, leader, voter } = await three()
+    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
+    proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
-    stage.hear(voter, leader.id, offer)
+    world.hear(voter, leader.id, offer)
     expect(sent(voter, 'signed').at(-1)).toMatchObject({ term: offer.term, index: offer.index })
     expect(voter.disk?.voting.accepted).toMatchObject({ term: offer.term, index: offer.index })
   })
 
   test('is signed only if its plan follows from its base plan and causes', async () => {
-    const { stage, leader, voter, other } = await three()
-    stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
-    proposeInitialise(stage, leader, voter)
+    const { world, leader, voter, other } = await three()
+    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
+    proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
     const count = sent(voter, 'signed').length
-    stage.hear(voter, leader.id, { ...offer, causes: [] })
+    world.hear(voter, leader.id, { ...offer, causes: [] })
     const lie = offer.causes.map((cause) => ({
       ...cause,
       what: { kind: 'initialise' as const, node: other.id },
     }))
-    stage.hear(voter, leader.id, { ...offer, causes: lie })
+    world.hear(voter, leader.id, { ...offer, causes: lie })
     expect(sent(voter, 'signed')).toHaveLength(count)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toContain('plan does not follow')
-    stage.hear(voter, leader.id, offer)
+    world.hear(voter, leader.id, offer)
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
   test('is rejected if the voter signed a different plan at that position, even after a restart', async () => {
-    const { stage, leader, voter, other } = await three()
-    stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
-    proposeInitialise(stage, leader, voter)
+    const { world, leader, voter, other } = await three()
+    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
+    proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
-    stage.hear(voter, leader.id, offer)
+    world.hear(voter, leader.id, offer)
     const count = sent(voter, 'signed').length
     const causes = offer.causes.map((cause) => ({
       ...cause,
@@ -144,23 +153,23 @@ describe('a log entry', () => {
       causes,
       plan: planHashOf(voter.keys.crypto, { ...planIn(voter).plan, acts: 9 }),
     }
-    stage.hear(voter, leader.id, forged)
+    world.hear(voter, leader.id, forged)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toContain('another entry was signed')
-    stage.switchOff(voter)
-    stage.switchOn(voter)
-    stage.until(() => voter.state.recall.until === null)
-    stage.hear(voter, leader.id, forged)
+    world.switchOff(voter)
+    world.switchOn(voter)
+    world.until(() => voter.state.recall.until === null)
+    world.hear(voter, leader.id, forged)
     expect(sent(voter, 'signed')).toHaveLength(count)
-    stage.hear(voter, leader.id, offer)
+    world.hear(voter, leader.id, offer)
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
   test('is not signed by a voter that has moved to a higher term', async () => {
-    const { stage, leader, voter, other } = await three()
-    stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
-    proposeInitialise(stage, leader, voter)
+    const { world, leader, voter, other } = await three()
+    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
+    proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
-    stage.hear(voter, other.id, {
+    world.hear(voter, other.id, {
       kind: 'poll.answer',
       pre: false,
       era: planIn(voter).plan.era,
@@ -169,64 +178,64 @@ describe('a log entry', () => {
       signature: null,
     } as MessageOf<'poll.answer'>)
     const count = sent(voter, 'signed').length
-    stage.hear(voter, leader.id, offer)
+    world.hear(voter, leader.id, offer)
     expect(sent(voter, 'signed')).toHaveLength(count)
   })
 
   test('is not signed at an index that is already committed', async () => {
-    const { stage, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await three()
     const count = sent(voter, 'signed').length
     const what = { kind: 'initialise', node: other.id } as const
-    stage.drop = (_from, _to, message) => message.kind === 'signed'
-    stage.hear(voter, leader.id, offerWith(leader, [what], 0))
+    world.drop = (_from, _to, message) => message.kind === 'signed'
+    world.hear(voter, leader.id, offerWith(leader, [what], 0))
     expect(sent(voter, 'signed')).toHaveLength(count)
-    stage.hear(voter, leader.id, offerWith(leader, [what]))
+    world.hear(voter, leader.id, offerWith(leader, [what]))
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
   test('is not signed by an agent that it does not promote', async () => {
-    const stage = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
-    stage.pass(2_000)
-    const leader = leaderOf(stage)
-    const agent = stage.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
+    const world = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
+    world.pass(2_000)
+    const leader = leaderOf(world)
+    const agent = world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
     if (agent === undefined) throw new Error('all are servers')
-    stage.hear(agent, leader.id, offerWith(leader, [{ kind: 'initialise', node: leader.id }]))
+    world.hear(agent, leader.id, offerWith(leader, [{ kind: 'initialise', node: leader.id }]))
     expect(sent(agent, 'signed')).toEqual([])
     expect(agent.state.durable.voting.accepted).toBeNull()
   })
 
   test('that promotes an agent makes the agent persist the entry’s term when it signs', async () => {
-    const stage = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
-    stage.pass(2_000)
-    const leader = leaderOf(stage)
-    const agent = stage.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
+    const world = await formed({ count: 4, cluster: { distribution: 'none', servers: 3 } })
+    world.pass(2_000)
+    const leader = leaderOf(world)
+    const agent = world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
     if (agent === undefined) throw new Error('all are servers')
     const sealed = { node: agent.id, sealed: new Uint8Array(8) }
     const offer = offerWith(leader, [{ kind: 'promote', sealed }])
     const later = { ...offer, term: term(offer.term + 1) }
-    stage.drop = (_from, _to, message) => message.kind === 'signed'
-    stage.hear(agent, leader.id, later)
+    world.drop = (_from, _to, message) => message.kind === 'signed'
+    world.hear(agent, leader.id, later)
     expect(sent(agent, 'signed')).toHaveLength(1)
     expect(agent.disk?.voting).toMatchObject({ term: later.term, accepted: { term: later.term } })
   })
 
   test('is not signed at an index below one that the voter has already signed', async () => {
-    const { stage, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await three()
     const count = sent(voter, 'signed').length
-    stage.drop = (_from, _to, message) => message.kind === 'signed'
+    world.drop = (_from, _to, message) => message.kind === 'signed'
     const offer = offerWith(leader, [{ kind: 'initialise', node: other.id }])
-    stage.hear(voter, leader.id, { ...offer, index: offer.index + 1 })
+    world.hear(voter, leader.id, { ...offer, index: offer.index + 1 })
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
-    stage.hear(voter, leader.id, offer)
+    world.hear(voter, leader.id, offer)
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
   test('counts as committed only with a majority’s signatures on that exact entry', async () => {
-    const { stage, leader, voter } = await three()
-    stage.drop = (_from, _to, message) => message.kind !== 'offer'
-    proposeInitialise(stage, leader, voter)
+    const { world, leader, voter } = await three()
+    world.drop = (_from, _to, message) => message.kind !== 'offer'
+    proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
-    stage.hear(voter, leader.id, offer)
+    world.hear(voter, leader.id, offer)
     const { index } = planIn(voter)
     const { era, term: inTerm, plan } = offer
     const certify: MessageOf<'certify'> = {
@@ -237,7 +246,7 @@ describe('a log entry', () => {
       plan,
       signatures: [],
     }
-    stage.hear(voter, leader.id, certify)
+    world.hear(voter, leader.id, certify)
     expect(logged(voter, 'message.refused').at(-1)?.fields.what).toBe('certify')
     // If the certificate is for an entry that the voter did not sign, the voter requests the whole plan.
     const asked = (): number => sent(voter, 'plan.pull').length
@@ -246,52 +255,52 @@ describe('a log entry', () => {
       { term: term(inTerm + 1) },
       { plan: era },
     ].entries()) {
-      stage.hear(voter, leader.id, { ...certify, ...other })
+      world.hear(voter, leader.id, { ...certify, ...other })
       expect(asked()).toBe(i + 1)
     }
-    stage.hear(voter, leader.id, { ...certify, index })
+    world.hear(voter, leader.id, { ...certify, index })
     expect(asked()).toBe(3)
     expect(planIn(voter).index).toBe(index)
   })
 
   test('is unaffected by late signatures, which are not logged as errors', async () => {
-    const { stage, leader, voter, other } = await three()
-    stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
-    proposeInitialise(stage, leader, voter)
+    const { world, leader, voter, other } = await three()
+    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
+    proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
-    stage.hear(voter, leader.id, offer)
+    world.hear(voter, leader.id, offer)
     const signed = sent(voter, 'signed').at(-1)
     if (signed === undefined) throw new Error('not signed')
     const { index, term: inTerm } = signed
     for (const late of [{ index: index - 1 }, { term: term(inTerm - 1) }, { era: planIn(other).base }])
-      stage.hear(leader, voter.id, { ...signed, ...late })
+      world.hear(leader, voter.id, { ...signed, ...late })
     expect(logged(leader, 'message.refused')).toEqual([])
     expect(planIn(leader).index).toBe(index - 1)
   })
 
   test('whose base plan the voter lacks makes the voter request that plan', async () => {
-    const { stage, leader, voter } = await three()
-    stage.isolate(voter)
-    proposeInitialise(stage, leader, voter)
-    stage.pass(1_500)
+    const { world, leader, voter } = await three()
+    world.isolate(voter)
+    proposeInitialise(world, leader, voter)
+    world.pass(1_500)
     expect(planIn(leader).index).toBeGreaterThan(planIn(voter).index)
     const offer = { ...offerOf(leader), baseIndex: planIn(leader).index }
-    stage.hear(voter, leader.id, offer)
+    world.hear(voter, leader.id, offer)
     expect(voter.said.at(-1)?.message).toMatchObject({ kind: 'plan.pull', index: planIn(voter).index })
   })
 
   test('is not committed by a non-voter’s signature or by a signature on another entry', async () => {
-    const stage = await formed({ count: 4, cluster: { distribution: 'none' } })
-    stage.pass(2_000)
-    const leader = leaderOf(stage)
-    const [voter, other] = followersOf(stage)
+    const world = await formed({ count: 4, cluster: { distribution: 'none' } })
+    world.pass(2_000)
+    const leader = leaderOf(world)
+    const [voter, other] = followersOf(world)
     if (voter === undefined || other === undefined) throw new Error('no followers')
-    const agent = third(stage, leader, voter, other)
-    stage.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
+    const agent = third(world, leader, voter, other)
+    world.drop = (_from, _to, message) => message.kind === 'offer' || message.kind === 'signed'
     const before = planIn(leader).index
-    proposeInitialise(stage, leader, voter)
+    proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
-    stage.hear(voter, leader.id, offer)
+    world.hear(voter, leader.id, offer)
     const signed = sent(voter, 'signed').at(-1)
     if (signed === undefined) throw new Error('not signed')
     const { crypto } = agent.keys
@@ -299,11 +308,11 @@ describe('a log entry', () => {
     const own = crypto.sign(
       planStatement(crypto, offer.era, simpleConfig(voters), offer, offer.plan, offer.base),
     )
-    stage.hear(leader, agent.id, { ...signed, signature: { node: agent.id, signature: own } })
+    world.hear(leader, agent.id, { ...signed, signature: { node: agent.id, signature: own } })
     const stolen = { node: other.id, signature: signed.signature.signature }
-    stage.hear(leader, other.id, { ...signed, signature: stolen })
+    world.hear(leader, other.id, { ...signed, signature: stolen })
     expect(planIn(leader).index).toBe(before)
-    stage.hear(leader, voter.id, signed)
+    world.hear(leader, voter.id, signed)
     expect(planIn(leader).index).toBe(before + 1)
     expect(planIn(leader).signatures.map(({ node }) => node)).not.toContain(agent.id)
   })
@@ -311,40 +320,40 @@ describe('a log entry', () => {
 
 describe('a voter change', () => {
   const five = async () => {
-    const stage = await formed({ count: 5, cluster: { distribution: 'none', servers: 5 } })
-    stage.pass(2_000)
-    const leader = leaderOf(stage)
-    const [voter, one, two] = followersOf(stage)
+    const world = await formed({ count: 5, cluster: { distribution: 'none', servers: 5 } })
+    world.pass(2_000)
+    const leader = leaderOf(world)
+    const [voter, one, two] = followersOf(world)
     if (voter === undefined || one === undefined || two === undefined) throw new Error('too few followers')
     const { acts } = planIn(leader).plan
-    return { stage, leader, voter, changes: [removal(one, acts + 1), removal(two, acts + 2)] as const }
+    return { world, leader, voter, changes: [removal(one, acts + 1), removal(two, acts + 2)] as const }
   }
 
   test('is rejected if it is the second since the last committed plan', async () => {
-    const { stage, leader, voter, changes } = await five()
-    stage.drop = (_from, _to, message) => message.kind === 'signed'
+    const { world, leader, voter, changes } = await five()
+    world.drop = (_from, _to, message) => message.kind === 'signed'
     const count = sent(voter, 'signed').length
-    stage.hear(voter, leader.id, offerWith(leader, changes.flat()))
+    world.hear(voter, leader.id, offerWith(leader, changes.flat()))
     expect(sent(voter, 'signed')).toHaveLength(count)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('it changes the voters twice')
-    stage.hear(voter, leader.id, offerWith(leader, changes[0]))
+    world.hear(voter, leader.id, offerWith(leader, changes[0]))
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
   test('gets its own log entry, so that two queued removals both commit', async () => {
-    const { stage, leader, changes } = await five()
-    for (const what of changes.flat()) ask(stage, leader, what)
-    stage.pass(5_000)
+    const { world, leader, changes } = await five()
+    for (const what of changes.flat()) ask(world, leader, what)
+    world.pass(5_000)
     expect(planIn(leader).plan.history.filter(({ cause }) => cause === 'left')).toHaveLength(2)
   })
 })
 
 describe('the leader’s queue of proposed changes', () => {
   test('drops a change that has become invalid or unsafe', async () => {
-    const { stage, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await three()
     const proposed = (what: Cause['what']): boolean => {
       const before = sent(leader, 'offer').length
-      ask(stage, leader, what)
+      ask(world, leader, what)
       expect(leader.state.replication.leadership?.queue).toEqual([])
       return sent(leader, 'offer').length > before
     }
@@ -352,7 +361,7 @@ describe('the leader’s queue of proposed changes', () => {
     expect(proposed({ kind: 'stay', node: voter.id, attempt: acts })).toBe(false)
     // With the other follower unresponsive, the removal would leave the leader alone.
     const { acked } = leader.state.replication
-    const heard = acked.get(other.id) ?? stage.now
+    const heard = acked.get(other.id) ?? world.now
     acked.delete(other.id)
     expect(proposed({ kind: 'remove', node: voter.id, why: 'dead' })).toBe(false)
     acked.set(other.id, heard)
@@ -360,11 +369,11 @@ describe('the leader’s queue of proposed changes', () => {
   })
 
   test('is split into several entries if it exceeds the limit of one entry', async () => {
-    const { stage, leader } = await three()
+    const { world, leader } = await three()
     const { leadership } = leader.state.replication
     const before = sent(leader, 'offer').length
     for (let i = 0; i <= CAUSES_MAX; i++) leadership?.queue.push({ kind: 'lead' })
-    stage.tell(leader, { kind: 'timer' })
+    world.tell(leader, { kind: 'timer' })
     const sizes = new Set(
       sent(leader, 'offer')
         .slice(before)
@@ -376,73 +385,73 @@ describe('the leader’s queue of proposed changes', () => {
 
 describe('a new leader', () => {
   test('first proposes an inherited uncommitted entry again in its own term (Raft, figure 8)', async () => {
-    const { stage, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await three()
     // The entry reaches one voter, and the leader crashes before any other node learns of it.
-    stage.drop = (_from, to, message) => message.kind === 'offer' && to === other
-    proposeInitialise(stage, leader, voter)
+    world.drop = (_from, to, message) => message.kind === 'offer' && to === other
+    proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
-    stage.isolate(leader)
-    stage.hear(voter, leader.id, offer)
-    stage.isolate(other)
-    stage.rejoin(other)
-    stage.switchOff(leader)
-    stage.drop = () => false
-    stage.until(() =>
-      stage.actors.some((actor) => actor !== leader && actor.state.replication.leadership !== null),
+    world.isolate(leader)
+    world.hear(voter, leader.id, offer)
+    world.isolate(other)
+    world.rejoin(other)
+    world.switchOff(leader)
+    world.drop = () => false
+    world.until(() =>
+      world.actors.some((actor) => actor !== leader && actor.state.replication.leadership !== null),
     )
     // Only the voter that signed has the newest entry, and can be elected.
-    expect(leaderOf(stage)).toBe(voter)
-    stage.pass(2_000)
+    expect(leaderOf(world)).toBe(voter)
+    world.pass(2_000)
     expect(planIn(voter)).toMatchObject({ term: offer.term + 1, index: offer.index + 1 })
     expect(planIn(voter).plan.act?.node).toBe(voter.id)
     expect(planIn(other).plan.act?.node).toBe(voter.id)
     // The old leader finds its own change in the new leader's plan.
-    stage.switchOn(leader)
-    stage.rejoin(leader)
-    stage.pass(5_000)
+    world.switchOn(leader)
+    world.rejoin(leader)
+    world.pass(5_000)
     expect(planIn(leader).index).toBe(planIn(voter).index)
     expect(leader.state.durable.voting.accepted).toBeNull()
   })
 
   test('overwrites an uncommitted entry that it never received', async () => {
-    const { stage, leader, voter, other } = await three()
-    stage.isolate(leader)
-    proposeInitialise(stage, leader, voter)
+    const { world, leader, voter, other } = await three()
+    world.isolate(leader)
+    proposeInitialise(world, leader, voter)
     expect(leader.state.durable.voting.accepted?.plan.act?.node).toBe(voter.id)
-    stage.until(() => [voter, other].some((actor) => actor.state.replication.leadership !== null))
-    stage.pass(1_000)
-    stage.rejoin(leader)
-    stage.pass(5_000)
+    world.until(() => [voter, other].some((actor) => actor.state.replication.leadership !== null))
+    world.pass(1_000)
+    world.rejoin(leader)
+    world.pass(5_000)
     expect(planIn(leader).plan.act).toBeNull()
     expect(leader.state.durable.voting.accepted).toBeNull()
     expect(planIn(leader).index).toBe(planIn(voter).index)
   })
 
   test('that learns of a newer committed plan immediately proposes its remaining changes again', async () => {
-    const { stage, leader, voter, other } = await three()
+    const { world, leader, voter, other } = await three()
     // `voter` signed the entry, and becomes leader without knowing that it is certified.
-    stage.drop = (_from, to, message) =>
+    world.drop = (_from, to, message) =>
       to === voter && (message.kind === 'certify' || message.kind === 'plan.share' || message.kind === 'lead')
-    proposeInitialise(stage, leader, voter)
+    proposeInitialise(world, leader, voter)
     for (const { to, message } of leader.said.slice(-2)) {
-      if (message.kind === 'offer') stage.hear(to === voter.id ? voter : other, leader.id, message)
+      if (message.kind === 'offer') world.hear(to === voter.id ? voter : other, leader.id, message)
     }
     const signed = [voter, other].map((actor) => sent(actor, 'signed').at(-1))
     for (const [i, actor] of [voter, other].entries()) {
       const message = signed[i]
-      if (message !== undefined) stage.hear(leader, actor.id, message)
+      if (message !== undefined) world.hear(leader, actor.id, message)
     }
     expect(planIn(other).index).toBe(planIn(leader).index)
     expect(planIn(voter).index).toBe(planIn(leader).index - 1)
     const changes = planIn(other).index
-    stage.switchOff(leader)
-    stage.drop = (from, to, message) =>
+    world.switchOff(leader)
+    world.drop = (from, to, message) =>
       from === other &&
       to === voter &&
       (message.kind === 'digest' || (message.kind === 'poll' && message.term > 1))
-    stage.until(() => voter.state.replication.leadership !== null)
-    stage.drop = () => false
-    stage.pass(1_000)
+    world.until(() => voter.state.replication.leadership !== null)
+    world.drop = () => false
+    world.pass(1_000)
     expect(planIn(voter).index).toBeGreaterThan(changes)
     expect(planIn(voter).term).toBe(voter.state.durable.voting.term)
     expect(voter.state.durable.voting.accepted).toBeNull()

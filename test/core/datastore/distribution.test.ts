@@ -5,9 +5,9 @@ import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, RECALL_MS } from '../../../sr
 import { distributionOrder } from '../../../src/core/datastore/distribution.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
-import { type Actor, amend, type Cast, formed, leaderOf, logged, planIn } from '../harness.ts'
+import { type Actor, amend, formed, leaderOf, logged, planIn, type TestWorld } from '../harness.ts'
 
-const holderOf = ({ actors }: Cast): Actor | undefined => {
+const holderOf = ({ actors }: TestWorld): Actor | undefined => {
   const plan = actors.find((actor) => actor.isOn)?.state.durable.certified?.plan
   return actors.find(({ id }) => id === plan?.act?.node)
 }
@@ -15,13 +15,13 @@ const action = (actor: Actor): string => (actor.order?.kind === 'etcd' ? actor.o
 
 /** Reports from the driver that this node's datastore member is healthy. */
 function works(
-  stage: Cast,
+  world: TestWorld,
   actor: Actor,
   clusterId = 'ds-1',
   changes: Partial<DistributionFacts> = {},
 ): void {
   const { plan } = planIn(actor)
-  stage.tell(actor, {
+  world.tell(actor, {
     kind: 'distribution',
     facts: {
       ...NO_DATASTORE,
@@ -39,19 +39,19 @@ function works(
   })
 }
 
-async function begun(count = 3): Promise<{ stage: Cast; first: Actor }> {
-  const stage = await formed({ count, cluster: { distribution: 'etcd' } })
-  stage.until(() => stage.actors.some((actor) => action(actor) === 'initialise'))
-  const first = holderOf(stage)
+async function begun(count = 3): Promise<{ world: TestWorld; first: Actor }> {
+  const world = await formed({ count, cluster: { distribution: 'etcd' } })
+  world.until(() => world.actors.some((actor) => action(actor) === 'initialise'))
+  const first = holderOf(world)
   if (first === undefined) throw new Error('nobody initialises')
-  return { stage, first }
+  return { world, first }
 }
 
 /** Completes each server's join until all servers are datastore members. */
-function completeAll(stage: Cast): Actor[] {
+function completeAll(world: TestWorld): Actor[] {
   const order: Actor[] = []
-  stage.until(() => {
-    const holder = holderOf(stage)
+  world.until(() => {
+    const holder = holderOf(world)
     if (
       holder !== undefined &&
       action(holder) !== 'stop' &&
@@ -59,9 +59,9 @@ function completeAll(stage: Cast): Actor[] {
       !order.includes(holder)
     ) {
       order.push(holder)
-      works(stage, holder)
+      works(world, holder)
     }
-    const { plan } = planIn(stage.actor(0))
+    const { plan } = planIn(world.actor(0))
     return plan.act === null && plan.datastore.members.length === plan.voters.length
   })
   return order
@@ -69,108 +69,108 @@ function completeAll(stage: Cast): Actor[] {
 
 describe('the datastore', () => {
   test('is initialised by one server, and joined by the others one by one', async () => {
-    const { stage, first } = await begun(5)
-    for (const actor of stage.actors) if (actor !== first) expect(action(actor)).not.toBe('initialise')
-    const order = completeAll(stage)
-    const { plan } = planIn(stage.actor(0))
+    const { world, first } = await begun(5)
+    for (const actor of world.actors) if (actor !== first) expect(action(actor)).not.toBe('initialise')
+    const order = completeAll(world)
+    const { plan } = planIn(world.actor(0))
     expect(order[0]).toBe(first)
     expect(order).toHaveLength(plan.voters.length)
     expect(plan.datastore.members).toEqual(order.map(({ id }) => id))
     expect(plan.datastore.epoch).toBe(1)
-    for (const actor of stage.actors) {
+    for (const actor of world.actors) {
       expect(action(actor)).toBe(plan.voters.includes(actor.id) ? 'run' : 'stop')
     }
   })
 
   test('secret is given only to servers', async () => {
-    const { stage } = await begun(5)
-    completeAll(stage)
-    for (const actor of stage.actors) {
+    const { world } = await begun(5)
+    completeAll(world)
+    for (const actor of world.actors) {
       const length = actor.order?.kind === 'etcd' ? actor.order.secret.length : -1
       expect(length).toBe(planIn(actor).plan.voters.includes(actor.id) ? 32 : 0)
     }
   })
 
   test('is not created with distribution `none`', async () => {
-    const stage = await formed({ count: 3, cluster: { distribution: 'none' } })
-    stage.pass(10_000)
-    expect(planIn(stage.actor(0)).plan.act).toBeNull()
-    expect(stage.actors.map((actor) => actor.order?.kind)).toEqual(['none', 'none', 'none'])
+    const world = await formed({ count: 3, cluster: { distribution: 'none' } })
+    world.pass(10_000)
+    expect(planIn(world.actor(0)).plan.act).toBeNull()
+    expect(world.actors.map((actor) => actor.order?.kind)).toEqual(['none', 'none', 'none'])
   })
 })
 
 describe('the server that initialises the datastore', () => {
   test('is replaced by another server, in a new epoch, if it crashes before finishing', async () => {
-    const { stage, first } = await begun()
-    stage.switchOff(first)
-    stage.pass(2 * INITIALISE_DEADLINE_MS)
-    const next = holderOf(stage)
+    const { world, first } = await begun()
+    world.switchOff(first)
+    world.pass(2 * INITIALISE_DEADLINE_MS)
+    const next = holderOf(world)
     expect(next).toBeDefined()
     expect(next).not.toBe(first)
     if (next !== undefined) expect(planIn(next).plan.datastore.epoch).toBeGreaterThan(1)
   })
 
   test('has its datastore rejected if it returns after the deadline', async () => {
-    const { stage, first } = await begun()
-    stage.isolate(first)
-    works(stage, first, 'ds-late')
+    const { world, first } = await begun()
+    world.isolate(first)
+    works(world, first, 'ds-late')
     expect(first.state.acts.result).toMatchObject({ outcome: { clusterId: 'ds-late' } })
-    stage.pass(2 * INITIALISE_DEADLINE_MS)
-    const next = stage.actors.find((actor) => actor !== first && action(actor) === 'initialise')
+    world.pass(2 * INITIALISE_DEADLINE_MS)
+    const next = world.actors.find((actor) => actor !== first && action(actor) === 'initialise')
     if (next === undefined) throw new Error('nobody else was named')
-    stage.rejoin(first)
-    stage.pass(5_000)
+    world.rejoin(first)
+    world.pass(5_000)
     expect(planIn(first).plan.datastore.clusterId).toBeNull()
     expect(action(first)).toBe('stop')
-    works(stage, next, 'ds-2')
-    stage.until(() => planIn(first).plan.datastore.clusterId !== null)
+    works(world, next, 'ds-2')
+    world.until(() => planIn(first).plan.datastore.clusterId !== null)
     expect(planIn(first).plan.datastore.clusterId).toBe('ds-2')
   })
 
   test('gets twice the deadline while it is reachable', async () => {
-    const { stage, first } = await begun()
-    stage.pass(INITIALISE_DEADLINE_MS + 5_000)
-    expect(holderOf(stage)).toBe(first)
-    stage.pass(INITIALISE_DEADLINE_MS)
-    expect(holderOf(stage)).not.toBe(first)
+    const { world, first } = await begun()
+    world.pass(INITIALISE_DEADLINE_MS + 5_000)
+    expect(holderOf(world)).toBe(first)
+    world.pass(INITIALISE_DEADLINE_MS)
+    expect(holderOf(world)).not.toBe(first)
   })
 
   test('gets no deadline extension if it is blocked, even though it sends messages', async () => {
-    const { stage, first } = await begun()
+    const { world, first } = await begun()
     // Simulate a stale disk: the node stops voting, but still requests plans.
     first.state.blocked = { code: 'state.restored', message: 'an old copy', hint: 'reset it' }
-    const began = stage.now
-    while (stage.now - began < 1.5 * INITIALISE_DEADLINE_MS) {
-      stage.pass(1_000)
-      const others = stage.actors.filter((actor) => actor !== first)
-      for (const other of others) stage.hear(other, first.id, { kind: 'genesis.pull' })
+    const began = world.now
+    while (world.now - began < 1.5 * INITIALISE_DEADLINE_MS) {
+      world.pass(1_000)
+      const others = world.actors.filter((actor) => actor !== first)
+      for (const other of others) world.hear(other, first.id, { kind: 'genesis.pull' })
     }
-    expect(holderOf(stage)).not.toBe(first)
+    expect(holderOf(world)).not.toBe(first)
   })
 
   test('keeps the disruption lock past the deadline if it is the only server', async () => {
-    const stage = await formed({ count: 1, cluster: { distribution: 'etcd' } })
-    stage.pass(5 * INITIALISE_DEADLINE_MS)
-    expect(planIn(stage.actor(0)).plan.datastore.epoch).toBe(1)
-    expect(logged(stage.actor(0), 'act.given-up')).toEqual([])
+    const world = await formed({ count: 1, cluster: { distribution: 'etcd' } })
+    world.pass(5 * INITIALISE_DEADLINE_MS)
+    expect(planIn(world.actor(0)).plan.datastore.epoch).toBe(1)
+    expect(logged(world.actor(0), 'act.given-up')).toEqual([])
   })
 
   test('continues in the same epoch after a restart', async () => {
-    const { stage, first } = await begun()
-    stage.switchOff(first)
-    stage.pass(1_000)
+    const { world, first } = await begun()
+    world.switchOff(first)
+    world.pass(1_000)
     first.order = null
-    stage.switchOn(first)
-    stage.until(() => action(first) === 'initialise')
+    world.switchOn(first)
+    world.until(() => action(first) === 'initialise')
     expect(planIn(first).plan.datastore.epoch).toBe(1)
   })
 })
 
 describe('a server’s desired datastore state', () => {
   test('omits a member that is being removed, and says `join` only under a join lock', async () => {
-    const { stage } = await begun()
-    completeAll(stage)
-    const [server, other, third] = stage.actors
+    const { world } = await begun()
+    completeAll(world)
+    const [server, other, third] = world.actors
     if (server === undefined || other === undefined || third === undefined) throw new Error('too few')
     const told = (act: DisruptionLock | null, isMember = true) => {
       const { datastore } = planIn(server).plan
@@ -178,7 +178,7 @@ describe('a server’s desired datastore state', () => {
       amend(server, { act, datastore: { ...datastore, members } })
       server.state.acts.permitted = act?.attempt ?? null
       const { state, keys } = server
-      const step = { now: stage.now, crypto: keys.crypto, state, effects: [], dirty: false }
+      const step = { now: world.now, crypto: keys.crypto, state, effects: [], dirty: false }
       const order = distributionOrder(step)
       return order?.kind === 'etcd' ? [order.action, order.members.map(({ id }) => id)] : []
     }
@@ -196,40 +196,40 @@ describe('a server’s desired datastore state', () => {
 
 describe('a server with existing datastore data', () => {
   test('is never told to initialise again after all servers restart', async () => {
-    const { stage } = await begun()
-    completeAll(stage)
-    for (const actor of stage.actors) {
-      stage.switchOff(actor)
+    const { world } = await begun()
+    completeAll(world)
+    for (const actor of world.actors) {
+      world.switchOff(actor)
       actor.order = null
-      stage.switchOn(actor)
+      world.switchOn(actor)
     }
-    stage.pass(300_000)
-    expect(stage.actors.map(action)).toEqual(['run', 'run', 'run'])
-    expect(planIn(stage.actor(0)).plan.datastore.epoch).toBe(1)
+    world.pass(300_000)
+    expect(world.actors.map(action)).toEqual(['run', 'run', 'run'])
+    expect(planIn(world.actor(0)).plan.datastore.epoch).toBe(1)
   })
 
   test('starts its datastore without a leader or quorum once the stale-disk check times out', async () => {
-    const { stage } = await begun()
-    completeAll(stage)
-    for (const actor of stage.actors) stage.switchOff(actor)
-    const [a] = stage.actors
+    const { world } = await begun()
+    completeAll(world)
+    for (const actor of world.actors) world.switchOff(actor)
+    const [a] = world.actors
     if (a === undefined) throw new Error()
     a.order = null
-    stage.switchOn(a)
+    world.switchOn(a)
     expect(a.order).toBeNull()
-    stage.pass(RECALL_MS)
+    world.pass(RECALL_MS)
     expect(action(a)).toBe('run')
   })
 })
 
 describe('a server that joins the datastore', () => {
-  async function joining(): Promise<{ stage: Cast; first: Actor; joiner: Actor }> {
-    const { stage, first } = await begun()
-    works(stage, first)
-    stage.until(() => stage.actors.some((actor) => action(actor) === 'join'))
-    const joiner = holderOf(stage)
+  async function joining(): Promise<{ world: TestWorld; first: Actor; joiner: Actor }> {
+    const { world, first } = await begun()
+    works(world, first)
+    world.until(() => world.actors.some((actor) => action(actor) === 'join'))
+    const joiner = holderOf(world)
     if (joiner === undefined) throw new Error('nobody joins')
-    return { stage, first, joiner }
+    return { world, first, joiner }
   }
 
   test('is given the current members and the datastore’s cluster ID', async () => {
@@ -239,46 +239,46 @@ describe('a server that joins the datastore', () => {
   })
 
   test('reports success only for the expected cluster ID, and reports again after a settings change', async () => {
-    const { stage, joiner } = await joining()
-    stage.drop = () => true
+    const { world, joiner } = await joining()
+    world.drop = () => true
     const said = (): number => logged(joiner, 'act.done').length
-    works(stage, joiner, 'ds-2')
+    works(world, joiner, 'ds-2')
     expect(said()).toBe(0)
-    works(stage, joiner)
-    works(stage, joiner)
+    works(world, joiner)
+    works(world, joiner)
     expect(said()).toBe(1)
     const none = { reason: null, before: null, left: [], moved: [], under: [], snapshot: null }
     const limits = { rotates: false, acceptDowntime: false, maxUnavailable: 1 }
     amend(joiner, { rollout: { kind: 'distribution', number: 1, state: 'done', ...none, ...limits } })
-    works(stage, joiner)
+    works(world, joiner)
     expect(said()).toBe(2)
   })
 
   test('gets the full deadline, even if the leader has a timer left from an earlier lock', async () => {
-    const { stage, joiner } = await joining()
-    const leader = leaderOf(stage)
-    const at = millis(stage.now - 10 * JOIN_DEADLINE_MS)
+    const { world, joiner } = await joining()
+    const leader = leaderOf(world)
+    const at = millis(world.now - 10 * JOIN_DEADLINE_MS)
     leader.state.acts.heldSince = { attempt: 0, at }
-    stage.pass(5_000)
+    world.pass(5_000)
     expect(planIn(leader).plan.act).toMatchObject({ kind: 'join', node: joiner.id })
   })
 
   test('loses the disruption lock to the next server if it crashes, and retries last', async () => {
-    const { stage, joiner } = await joining()
-    stage.switchOff(joiner)
-    stage.pass(JOIN_DEADLINE_MS + 10_000)
-    const { plan } = planIn(stage.actors.find((actor) => actor.isOn) ?? joiner)
+    const { world, joiner } = await joining()
+    world.switchOff(joiner)
+    world.pass(JOIN_DEADLINE_MS + 10_000)
+    const { plan } = planIn(world.actors.find((actor) => actor.isOn) ?? joiner)
     expect(plan.datastore.aborted).toEqual([joiner.id])
     expect(plan.act?.node).not.toBe(joiner.id)
-    const next = holderOf(stage)
+    const next = holderOf(world)
     if (next === undefined) throw new Error('nobody joins')
-    works(stage, next)
-    stage.switchOn(joiner)
-    stage.until(() => action(joiner) === 'join')
+    works(world, next)
+    world.switchOn(joiner)
+    world.until(() => action(joiner) === 'join')
   })
 
   test('has its join aborted at the deadline if it reports an invalid result', async () => {
-    const { stage, joiner } = await joining()
+    const { world, joiner } = await joining()
     const { act } = planIn(joiner).plan
     if (act === null) throw new Error('no lock')
     const outcome = {
@@ -291,27 +291,27 @@ describe('a server that joins the datastore', () => {
       signature: new Uint8Array(16),
     }
     joiner.state.acts.result = { kind: 'outcome', outcome }
-    stage.pass(2 * JOIN_DEADLINE_MS + 30_000)
+    world.pass(2 * JOIN_DEADLINE_MS + 30_000)
     expect(planIn(joiner).plan.datastore.aborted).toContain(joiner.id)
     expect(planIn(joiner).plan.datastore.members).not.toContain(joiner.id)
   })
 
   /** Returns the etcd learners that this server's driver may remove under this plan. */
-  function evictedBy(stage: Cast, actor: Actor, changes: Partial<Plan>): readonly string[] {
+  function evictedBy(world: TestWorld, actor: Actor, changes: Partial<Plan>): readonly string[] {
     const certified = planIn(actor)
     const plan = { ...certified.plan, ...changes }
     const state = {
       ...actor.state,
       durable: { ...actor.state.durable, certified: { ...certified, plan } },
     }
-    const turn = { now: stage.now, crypto: actor.keys.crypto, state, effects: [], dirty: false }
+    const turn = { now: world.now, crypto: actor.keys.crypto, state, effects: [], dirty: false }
     const order = distributionOrder(turn)
     return order?.kind === 'etcd' ? order.evict : []
   }
 
   test('has its etcd learner evicted after it leaves, unless another machine now has its name', async () => {
-    const { stage, first, joiner } = await joining()
-    stage.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
+    const { world, first, joiner } = await joining()
+    world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
     const left = plan.members.find(({ id }) => id === joiner.id)
     const heir = plan.members.find(({ id }) => id !== joiner.id && id !== first.id)
@@ -323,35 +323,35 @@ describe('a server that joins the datastore', () => {
       const departed = [
         { ...plan.departed[0], id: left.id, name: left.name, address: left.address, why: 'removed' as const },
       ]
-      return evictedBy(stage, first, { act: null, members, departed: departed as never })
+      return evictedBy(world, first, { act: null, members, departed: departed as never })
     }
     expect(evicted(heir.name)).toEqual([left.name])
     expect(evicted(left.name)).toEqual([])
   })
 
   test('does not have its etcd learner evicted while it retries the join', async () => {
-    const { stage, first, joiner } = await joining()
-    stage.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
+    const { world, first, joiner } = await joining()
+    world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
     const turnOf = (node: NodeId): DisruptionLock => ({ kind: 'join', node, attempt: plan.acts + 1 })
     const name = plan.members.find(({ id }) => id === joiner.id)?.name
     const other = plan.members.find(({ id }) => id !== joiner.id && id !== first.id)
-    expect(evictedBy(stage, first, { act: turnOf(other?.id ?? first.id) })).toEqual([name])
-    expect(evictedBy(stage, first, { act: turnOf(joiner.id) })).toEqual([])
+    expect(evictedBy(world, first, { act: turnOf(other?.id ?? first.id) })).toEqual([name])
+    expect(evictedBy(world, first, { act: turnOf(joiner.id) })).toEqual([])
   })
 
   test('retries before the other servers if etcd already lists it as a member', async () => {
-    const { stage, first, joiner } = await joining()
+    const { world, first, joiner } = await joining()
     const name = planIn(first).plan.members.find(({ id }) => id === joiner.id)?.name ?? ''
     const self = planIn(first).plan.members.find(({ id }) => id === first.id)?.name ?? ''
-    works(stage, first, 'ds-1', {
+    works(world, first, 'ds-1', {
       members: [
         { name: self, voter: true, healthy: true },
         { name, voter: true, healthy: false },
       ],
     })
-    stage.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
-    stage.until(() => planIn(first).plan.act !== null)
+    world.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
+    world.until(() => planIn(first).plan.act !== null)
     expect(planIn(first).plan.act?.node).toBe(joiner.id)
   })
 })

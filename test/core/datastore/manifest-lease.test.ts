@@ -5,7 +5,7 @@ import { manifestDeadlines, tickManifests } from '../../../src/core/datastore/ma
 import { type Manifest, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { isServer } from '../../../src/core/plan/plan.ts'
 import { copyOf } from '../detached-node.ts'
-import { type Actor, amend, type Cast, followersOf, leaderOf, planIn, sent } from '../harness.ts'
+import { type Actor, amend, followersOf, leaderOf, planIn, sent, type TestWorld } from '../harness.ts'
 import { agentsOf, configure, orderOf, running, serversOf } from '../k3s-harness.ts'
 
 const shop = (digit: string) => ({ name: 'shop', url: null, sha256: digit.repeat(64) })
@@ -14,49 +14,49 @@ const ordersOf = ({ effects }: Actor) =>
   effects.flatMap((each) => (each.kind === 'manifests' ? each.order : []))
 
 /** Returns the manifest version that this machine's k3s currently sees, or null. */
-function placed(stage: Cast, actor: Actor): string | null {
+function placed(world: TestWorld, actor: Actor): string | null {
   const order = ordersOf(actor).at(-1)
-  if (!actor.isOn || order?.until == null || stage.now >= order.until) return null
+  if (!actor.isOn || order?.until == null || world.now >= order.until) return null
   return order.planned.find(({ name }) => order.due.includes(name))?.sha256[0] ?? null
 }
 
-async function withShop(count: number): Promise<Cast> {
-  const stage = await running(
+async function withShop(count: number): Promise<TestWorld> {
+  const world = await running(
     { count, cluster: { servers: count === 5 ? 5 : 3 } },
     { manifests: [shop('1')] },
   )
-  untilAllHave(stage, '1')
-  return stage
+  untilAllHave(world, '1')
+  return world
 }
 
 /** Waits until the servers have this version, and checks that two versions are never exposed at once. */
-function untilAllHave(stage: Cast, version: string, servers = serversOf(stage)): void {
-  stage.until(() => {
-    const versions = stage.actors.flatMap((actor) => placed(stage, actor) ?? [])
+function untilAllHave(world: TestWorld, version: string, servers = serversOf(world)): void {
+  world.until(() => {
+    const versions = world.actors.flatMap((actor) => placed(world, actor) ?? [])
     expect(new Set(versions).size).toBeLessThanOrEqual(1)
-    return servers.every((server) => placed(stage, server) === version)
+    return servers.every((server) => placed(world, server) === version)
   })
 }
 
-function update(stage: Cast, at = leaderOf(stage)): void {
+function update(world: TestWorld, at = leaderOf(world)): void {
   const { name, ...file } = shop('2')
   const command = { verb: 'manifest', name, file } as const
-  stage.tell(at, { kind: 'command', request: 'update', command, who: 'root', why: null, operator: null })
+  world.tell(at, { kind: 'command', request: 'update', command, who: 'root', why: null, operator: null })
 }
 
-function follower(stage: Cast): Actor {
-  const [first] = followersOf(stage)
+function follower(world: TestWorld): Actor {
+  const [first] = followersOf(world)
   if (first === undefined) throw new Error('nobody follows')
   return first
 }
 
 describe('a server’s manifest lease', async () => {
-  const stage = await withShop(3)
-  const [leader, other] = [leaderOf(stage), follower(stage)]
+  const world = await withShop(3)
+  const [leader, other] = [leaderOf(world), follower(world)]
   const { plan, index, term } = planIn(leader)
 
   function server(original = leader) {
-    const { actor, state, step, effects } = copyOf(original, stage.now)
+    const { actor, state, step, effects } = copyOf(original, world.now)
     return {
       actor,
       state,
@@ -82,7 +82,7 @@ describe('a server’s manifest lease', async () => {
     own.pass(1_000)
     const orders = own.pass(5_000)
     expect(orders.map(({ due }) => due)).toEqual(Array(5).fill(['shop']))
-    expect(manifestDeadlines(own.state)).toMatchObject([{ at: stage.now + 6_000 + MANIFEST_LEASE_MS }])
+    expect(manifestDeadlines(own.state)).toMatchObject([{ at: world.now + 6_000 + MANIFEST_LEASE_MS }])
     own.plan([])
     expect([own.pass(5_000).length, manifestDeadlines(own.state)]).toEqual([1, []])
   })
@@ -109,7 +109,7 @@ describe('a server’s manifest lease', async () => {
 
   test.each<[string, (actor: Actor) => unknown]>([
     ['is blocked', ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } })],
-    ['is checking for a stale disk', ({ state }) => Object.assign(state.recall, { until: stage.now })],
+    ['is checking for a stale disk', ({ state }) => Object.assign(state.recall, { until: world.now })],
     ['has a stale disk', ({ state }) => Object.assign(state.durable, { restored: true })],
     [
       'has rolled back and must restore the datastore',
@@ -133,22 +133,22 @@ describe('a server’s manifest lease', async () => {
 
 describe('a new manifest version', () => {
   test.each([1, 3])('is on all of %i servers after three heartbeats, and stays there', async (count) => {
-    const stage = await withShop(count)
-    const begun = stage.now
-    update(stage)
-    untilAllHave(stage, '2')
-    expect(stage.now - begun).toBeLessThanOrEqual(6_000)
+    const world = await withShop(count)
+    const begun = world.now
+    update(world)
+    untilAllHave(world, '2')
+    expect(world.now - begun).toBeLessThanOrEqual(6_000)
     for (let seconds = 0; seconds < 30; seconds++) {
-      stage.pass(1_000)
-      for (const server of stage.actors) expect(placed(stage, server)).toBe('2')
+      world.pass(1_000)
+      for (const server of world.actors) expect(placed(world, server)).toBe('2')
     }
   })
 
   test('reaches all servers even while a settings rollout is paused', async () => {
-    const stage = await withShop(3)
-    configure(stage, { registry: true })
+    const world = await withShop(3)
+    configure(world, { registry: true })
     const command = { verb: 'rollout', to: 'pause' } as const
-    stage.tell(leaderOf(stage), {
+    world.tell(leaderOf(world), {
       kind: 'command',
       request: 'p',
       command,
@@ -156,108 +156,108 @@ describe('a new manifest version', () => {
       why: null,
       operator: null,
     })
-    update(stage)
-    untilAllHave(stage, '2')
-    expect(orderOf(leaderOf(stage)).settings).toMatchObject({ registry: false, manifests: [shop('2')] })
+    update(world)
+    untilAllHave(world, '2')
+    expect(orderOf(leaderOf(world)).settings).toMatchObject({ registry: false, manifests: [shop('2')] })
   })
 
   test('is not exposed until the lease of a partitioned server has expired', async () => {
-    const stage = await withShop(3)
-    const lost = follower(stage)
-    stage.drop = (from, to) => from === lost || to === lost
-    update(stage)
+    const world = await withShop(3)
+    const lost = follower(world)
+    world.drop = (from, to) => from === lost || to === lost
+    update(world)
     untilAllHave(
-      stage,
+      world,
       '2',
-      serversOf(stage).filter((server) => server !== lost),
+      serversOf(world).filter((server) => server !== lost),
     )
-    stage.drop = () => false
-    untilAllHave(stage, '2')
+    world.drop = () => false
+    untilAllHave(world, '2')
   })
 
   test('is not exposed until the leases of a deposed leader and its follower have expired', async () => {
-    const stage = await withShop(5)
-    const deposed = leaderOf(stage)
-    const minority = [deposed, follower(stage)]
-    const majority = stage.actors.filter((actor) => !minority.includes(actor))
-    stage.drop = (from, to) => minority.includes(from) !== minority.includes(to)
+    const world = await withShop(5)
+    const deposed = leaderOf(world)
+    const minority = [deposed, follower(world)]
+    const majority = world.actors.filter((actor) => !minority.includes(actor))
+    world.drop = (from, to) => minority.includes(from) !== minority.includes(to)
     // A broken connection triggers an immediate election, while the old leader still assumes that it has a quorum.
-    for (const actor of majority) stage.tell(actor, { kind: 'disconnected', peer: deposed.id })
+    for (const actor of majority) world.tell(actor, { kind: 'disconnected', peer: deposed.id })
     const successor = () => majority.find(({ state }) => state.replication.role === 'leader')
-    stage.until(() => successor() !== undefined)
-    expect(minority.map((actor) => placed(stage, actor))).toEqual(['1', '1'])
-    update(stage, successor())
-    untilAllHave(stage, '2', majority)
+    world.until(() => successor() !== undefined)
+    expect(minority.map((actor) => placed(world, actor))).toEqual(['1', '1'])
+    update(world, successor())
+    untilAllHave(world, '2', majority)
   })
 })
 
 describe('a server that missed a manifest update', () => {
   test('exposes no manifest while isolated, and only the new version after it reconnects', async () => {
-    const stage = await withShop(3)
-    const late = follower(stage)
-    stage.switchOff(late)
-    update(stage)
-    stage.pass(2 * MANIFEST_HANDOVER_MS)
+    const world = await withShop(3)
+    const late = follower(world)
+    world.switchOff(late)
+    update(world)
+    world.pass(2 * MANIFEST_HANDOVER_MS)
     const before = ordersOf(late).length
-    stage.isolate(late)
-    stage.switchOn(late)
-    stage.pass(60_000)
+    world.isolate(late)
+    world.switchOn(late)
+    world.pass(60_000)
     expect(ordersOf(late).slice(before)).toMatchObject([{ due: [], until: null }])
-    stage.rejoin(late)
-    untilAllHave(stage, '2')
+    world.rejoin(late)
+    untilAllHave(world, '2')
   })
 
   test('does not expose the old version while it receives heartbeats but lacks the leader’s plan', async () => {
-    const stage = await withShop(3)
-    const late = follower(stage)
-    stage.drop = (_from, to, { kind }) => to === late && kind !== 'lead'
-    update(stage)
-    untilAllHave(stage, '2', [leaderOf(stage)])
-    expect(planIn(late).index).toBeLessThan(planIn(leaderOf(stage)).index)
+    const world = await withShop(3)
+    const late = follower(world)
+    world.drop = (_from, to, { kind }) => to === late && kind !== 'lead'
+    update(world)
+    untilAllHave(world, '2', [leaderOf(world)])
+    expect(planIn(late).index).toBeLessThan(planIn(leaderOf(world)).index)
   })
 
   test('does not renew its lease from delayed heartbeats', async () => {
-    const stage = await withShop(3)
-    const [leader, late] = [leaderOf(stage), follower(stage)]
+    const world = await withShop(3)
+    const [leader, late] = [leaderOf(world), follower(world)]
     const old = sent(leader, 'lead').slice(-4)
-    stage.drop = (from, to) => from === late || to === late
-    update(stage)
-    untilAllHave(stage, '2', [leader])
-    for (const heartbeat of old) stage.hear(late, leader.id, heartbeat)
+    world.drop = (from, to) => from === late || to === late
+    update(world)
+    untilAllHave(world, '2', [leader])
+    for (const heartbeat of old) world.hear(late, leader.id, heartbeat)
     for (let ms = 0; ms <= MANIFEST_LEASE_MS; ms += 500) {
-      expect(placed(stage, late)).toBeNull()
-      stage.pass(500)
+      expect(placed(world, late)).toBeNull()
+      world.pass(500)
     }
   })
 })
 
 test('every server withdraws its manifests while the datastore is restored', async () => {
-  const stage = await withShop(3)
-  const leader = leaderOf(stage)
+  const world = await withShop(3)
+  const leader = leaderOf(world)
   const command = { verb: 'restore', node: leader.id, backup: planIn(leader).plan.era } as const
-  stage.tell(leader, { kind: 'command', request: 'r', command, who: 'root', why: null, operator: null })
+  world.tell(leader, { kind: 'command', request: 'r', command, who: 'root', why: null, operator: null })
   expect(planIn(leader).plan.datastore.remains).not.toBeNull()
-  for (const server of stage.actors) expect(ordersOf(server).at(-1)).toMatchObject({ due: [], until: null })
+  for (const server of world.actors) expect(ordersOf(server).at(-1)).toMatchObject({ due: [], until: null })
 })
 
 describe('an agent', () => {
   async function withAgent() {
-    const stage = await withShop(4)
-    const [agent] = agentsOf(stage)
+    const world = await withShop(4)
+    const [agent] = agentsOf(world)
     if (agent === undefined) throw new Error('all are servers')
-    const leader = leaderOf(stage)
+    const leader = leaderOf(world)
     const isServed = (): boolean => isServer(planIn(leader).plan, agent.id)
-    return { stage, agent, leader, isServed }
+    return { world, agent, leader, isServed }
   }
 
   test('neither requests nor receives manifests until it is promoted to server', async () => {
-    const { stage, agent, leader, isServed } = await withAgent()
+    const { world, agent, leader, isServed } = await withAgent()
     expect(ordersOf(agent).filter(({ isWanted }) => isWanted)).toEqual([])
     expect(orderOf(agent).settings.manifests).toBeUndefined()
     expect(isServed()).toBe(false)
     const command = { verb: 'promote', node: agent.id } as const
-    stage.tell(leader, { kind: 'command', request: 'p', command, who: 'root', why: null, operator: null })
-    stage.until(isServed)
+    world.tell(leader, { kind: 'command', request: 'p', command, who: 'root', why: null, operator: null })
+    world.until(isServed)
     expect(ordersOf(agent).at(-1)).toMatchObject({ isWanted: true, planned: [shop('1')] })
   })
 })

@@ -6,16 +6,16 @@ import {
   GENERATION_SHOWN_MS,
 } from '../../../src/core/base/timing.ts'
 import { generationStatement } from '../../../src/core/generations/generation.ts'
-import { type Actor, type Cast, cast, logged, planIn, sent, statusIn } from '../harness.ts'
+import { type Actor, createWorld, logged, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
 import {
   answerTo,
   begun,
   confirmedBy,
   generationIn,
+  lostQuorum,
   problemsIn,
   proposed,
   recover,
-  ruined,
   startOf,
   survey,
 } from './lost-quorum.ts'
@@ -23,131 +23,131 @@ import {
 const ELSEWHERE = digest('e'.repeat(64))
 
 /** Makes a node advertise a cluster generation. Null means the first generation. */
-function show(stage: Cast, to: Actor, from: NodeId, era: Digest | null): void {
+function show(world: TestWorld, to: Actor, from: NodeId, era: Digest | null): void {
   const { genesisId: genesis } = to.state
-  stage.hear(to, from, { kind: 'digest', records: '0'.repeat(16), genesis, plan: null, era, pull: false })
+  world.hear(to, from, { kind: 'digest', records: '0'.repeat(16), genesis, plan: null, era, pull: false })
 }
 
-const wait = (stage: Cast, ms: number): void => stage.pass(ms + 1_000)
+const wait = (world: TestWorld, ms: number): void => world.pass(ms + 1_000)
 
 describe('a different cluster generation advertised by a member', () => {
   test('is reported as era.conflict until shortly after that member disconnects', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    const isTold = (): boolean => problemsIn(stage, left).includes('era.conflict')
-    stage.tell(left, { kind: 'connected', peer: other.id })
-    show(stage, left, other.id, ELSEWHERE)
+    const isTold = (): boolean => problemsIn(world, left).includes('era.conflict')
+    world.tell(left, { kind: 'connected', peer: other.id })
+    show(world, left, other.id, ELSEWHERE)
     expect(isTold()).toBe(true)
-    wait(stage, GENERATION_SHOWN_MS)
+    wait(world, GENERATION_SHOWN_MS)
     expect(isTold()).toBe(true)
-    show(stage, left, other.id, planIn(left).plan.era)
+    show(world, left, other.id, planIn(left).plan.era)
     expect(isTold()).toBe(false)
-    show(stage, left, other.id, ELSEWHERE)
-    stage.tell(left, { kind: 'disconnected', peer: other.id })
+    show(world, left, other.id, ELSEWHERE)
+    world.tell(left, { kind: 'disconnected', peer: other.id })
     expect(isTold()).toBe(true)
-    wait(stage, GENERATION_SHOWN_MS)
+    wait(world, GENERATION_SHOWN_MS)
     expect(isTold()).toBe(false)
   })
 
   test('is requested periodically until it is received', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
     const { id } = begun(left, start)
     const asked = (): number => sent(left, 'era.pull').length
     for (const times of [1, 2]) {
-      show(stage, left, other.id, id)
-      show(stage, left, other.id, id)
+      show(world, left, other.id, id)
+      show(world, left, other.id, id)
       expect(asked()).toBe(times)
-      wait(stage, GENERATION_RETRY_MS)
+      wait(world, GENERATION_RETRY_MS)
     }
-    stage.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
-    show(stage, left, other.id, id)
+    world.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+    show(world, left, other.id, id)
     expect(asked()).toBe(2)
   })
 
   test('is not a conflict during a grace period if it is the previous generation', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
-    stage.tell(left, { kind: 'connected', peer: other.id })
-    show(stage, left, other.id, null)
-    expect(problemsIn(stage, left)).not.toContain('era.conflict')
-    wait(stage, GENERATION_BEHIND_MS)
-    expect(problemsIn(stage, left)).toContain('era.conflict')
+    expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
+    world.tell(left, { kind: 'connected', peer: other.id })
+    show(world, left, other.id, null)
+    expect(problemsIn(world, left)).not.toContain('era.conflict')
+    wait(world, GENERATION_BEHIND_MS)
+    expect(problemsIn(world, left)).toContain('era.conflict')
   })
 })
 
 describe('the proof of a new cluster generation', () => {
   test('is sent only to nodes in an ancestor generation, and a duplicate is not an error', async () => {
-    const { stage, left } = await ruined()
+    const { world, left } = await lostQuorum()
     const before = left.state.genesisId
-    expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
+    expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
     const [era] = left.state.durable.eras
     if (era === undefined || before === null) throw new Error('no generation began')
     const newcomer = nodeId('newcomer')
     const toldAfter = (known: Digest): number => {
       const told = sent(left, 'era.share').length
-      stage.hear(left, newcomer, { kind: 'era.pull', era: known })
+      world.hear(left, newcomer, { kind: 'era.pull', era: known })
       return sent(left, 'era.share').length - told
     }
     expect(toldAfter(before)).toBe(1)
     expect(toldAfter(ELSEWHERE)).toBe(0)
-    stage.hear(left, newcomer, { kind: 'era.share', era })
+    world.hear(left, newcomer, { kind: 'era.share', era })
     expect(logged(left, 'message.refused')).toEqual([])
   })
 })
 
 describe('a recovery proposal from another server', () => {
   test('is ignored by a server that it excludes', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other, third] = gone
     const start = startOf(left, { survivors: [other.id, third.id].sort() })
     const { id } = begun(left, start)
-    stage.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
-    expect(problemsIn(stage, left)).not.toContain('era.proposed')
-    expect(proposed(survey(stage, left)).kind).toBe('new')
+    world.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+    expect(problemsIn(world, left)).not.toContain('era.proposed')
+    expect(proposed(survey(world, left)).kind).toBe('new')
   })
 
   test('is forgotten once eight newer proposals have arrived', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const ids = Array.from({ length: 9 }, (_, at) => {
       const start = startOf(left, { survivors: [left.id, other.id].sort(), at })
       const { id } = begun(left, start)
-      stage.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+      world.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
       return id
     })
     const [first = ELSEWHERE, second = ELSEWHERE] = ids
-    expect(answerTo(stage, left, first).message).toContain('not know the recovery proposal')
-    expect(answerTo(stage, left, second)).toMatchObject({ ok: true })
+    expect(answerTo(world, left, first).message).toContain('not know the recovery proposal')
+    expect(answerTo(world, left, second)).toMatchObject({ ok: true })
     expect(generationIn(left)).toBe(second)
   })
 })
 
 /** The first of three surviving servers has confirmed the recovery. The other two have not yet. */
 async function leaving() {
-  const { stage, left, gone } = await ruined()
+  const { world, left, gone } = await lostQuorum()
   // Servers with stale disks cannot vote, but may continue in a new generation.
   const words = gone.map((actor) => [actor, { blocked: 'state.restored' }] as const)
-  const { id } = proposed(survey(stage, left, null, words))
-  expect(recover(stage, left, id)).toBe(true)
+  const { id } = proposed(survey(world, left, null, words))
+  expect(recover(world, left, id)).toBe(true)
   const { consent } = left.state.durable
   if (consent === null) throw new Error('it has not left')
   const confirm = (by: Actor): void =>
-    stage.hear(left, by.id, { kind: 'era.share', era: confirmedBy(id, consent.start, by) })
-  return { stage, left, gone, id, confirm }
+    world.hear(left, by.id, { kind: 'era.share', era: confirmedBy(id, consent.start, by) })
+  return { world, left, gone, id, confirm }
 }
 
 describe('a server that has confirmed a quorum recovery', () => {
   test('enters the new cluster generation only when the last survivor confirms', async () => {
-    const { stage, left, gone, id, confirm } = await leaving()
+    const { world, left, gone, id, confirm } = await leaving()
     const [other, third] = gone
     const waits = (): string | undefined =>
-      statusIn(stage, left).problems.find(({ code }) => code === 'era.leaving')?.message
+      statusIn(world, left).problems.find(({ code }) => code === 'era.leaving')?.message
     confirm(other)
     expect(waits()).toMatch(/waits for host-2 to confirm it too$/)
-    expect(problemsIn(stage, left)).not.toContain('era.proposed')
+    expect(problemsIn(world, left)).not.toContain('era.proposed')
     const { disk } = left
     confirm(other)
     expect(left.disk).toBe(disk)
@@ -157,24 +157,24 @@ describe('a server that has confirmed a quorum recovery', () => {
   })
 
   test('periodically resends its confirmation to connected peers', async () => {
-    const { stage, left, gone } = await leaving()
+    const { world, left, gone } = await leaving()
     const [other] = gone
-    stage.tell(left, { kind: 'connected', peer: other.id })
-    wait(stage, GENERATION_RETRY_MS)
+    world.tell(left, { kind: 'connected', peer: other.id })
+    wait(world, GENERATION_RETRY_MS)
     const told = (): NodeId[] =>
       left.said.flatMap(({ to, message }) => (message.kind === 'era.share' ? [to] : []))
     const before = told()
     expect(new Set(before)).toEqual(new Set([other.id]))
-    stage.tell(left, { kind: 'timer' })
+    world.tell(left, { kind: 'timer' })
     expect(told()).toEqual(before)
   })
 
   test('stays blocked throughout if its disk was moved to another machine', async () => {
-    const { stage, left, gone, id, confirm } = await leaving()
+    const { world, left, gone, id, confirm } = await leaving()
     const [other, third] = gone
-    stage.switchOff(left)
+    world.switchOff(left)
     if (left.disk !== null) left.disk = { ...left.disk, fingerprint: digest('f'.repeat(64)) }
-    stage.switchOn(left)
+    world.switchOn(left)
     confirm(other)
     expect(left.state.blocked?.code).toBe('state.other-machine')
     confirm(third)
@@ -186,11 +186,11 @@ describe('a server that has confirmed a quorum recovery', () => {
 describe('a new cluster generation', () => {
   test('keeps the agent secret, unless the secret comes from a rotation that was lost', async () => {
     for (const generation of [0, 1]) {
-      const { stage, left } = await ruined()
+      const { world, left } = await lostQuorum()
       const { era } = planIn(left).plan
       const agentSecret = { era, generation, sealed: new Uint8Array(48) }
       left.state.durable = { ...left.state.durable, agentSecret }
-      expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
+      expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
       expect(left.state.durable.agentSecret).toEqual(generation === 0 ? agentSecret : null)
     }
   })
@@ -198,15 +198,15 @@ describe('a new cluster generation', () => {
 
 describe('a cluster generation signed by an operator', () => {
   test('is not entered by a blocked machine until the block is cleared', async () => {
-    const { id: operator } = (await cast({ count: 2, off: () => true })).actor(1)
-    const { stage, left, gone } = await ruined({ cluster: { operators: [operator] } })
+    const { id: operator } = (await createWorld({ count: 2, off: () => true })).actor(1)
+    const { world, left, gone } = await lostQuorum({ cluster: { operators: [operator] } })
     const [other] = gone
     const start = startOf(left)
     const { id } = begun(left, start)
     const signature = other.keys.crypto.sign(generationStatement(id))
     const era = { start, operator: { operator, signature }, confirmations: [] }
-    const hear = (): void => stage.hear(left, other.id, { kind: 'era.share', era })
-    stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
+    const hear = (): void => world.hear(left, other.id, { kind: 'era.share', era })
+    world.tell(left, { kind: 'clone', address: '192.168.0.9' })
     hear()
     expect(left.state.durable.eras).toEqual([])
     left.state.blocked = null

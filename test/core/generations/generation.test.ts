@@ -22,9 +22,9 @@ import {
   begun,
   confirmedBy,
   generationIn,
+  lostQuorum,
   proposed,
   recover,
-  ruined,
   settled,
   startOf,
   survey,
@@ -32,7 +32,7 @@ import {
 
 describe('the first plan after a quorum recovery', () => {
   test('keeps the surviving servers and their secrets, and removes the lost servers', async () => {
-    const { left, gone } = await ruined()
+    const { left, gone } = await lostQuorum()
     const { id, first } = begun(left, startOf(left))
     const before = planIn(left)
     expect(first).toMatchObject({ index: before.index + 1, term: before.term, signatures: [], chain: [] })
@@ -51,7 +51,7 @@ describe('the first plan after a quorum recovery', () => {
   })
 
   test('aborts an OS rollback whose datastore restore had not started', async () => {
-    const { left } = await ruined()
+    const { left } = await lostQuorum()
     const base = planIn(left)
     const os: OsRollout = {
       ...beginOs(base.plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null),
@@ -63,7 +63,7 @@ describe('the first plan after a quorum recovery', () => {
   })
 
   test('skips all mesh addresses that may already have been assigned', async () => {
-    const { left } = await ruined()
+    const { left } = await lostQuorum()
     const { plan } = planIn(left)
     const seen = plan.nextAddress + 7
     expect(begun(left, startOf(left, { nextAddress: seen })).first.plan.nextAddress).toBe(seen + 64)
@@ -75,7 +75,7 @@ describe('the first plan after a quorum recovery', () => {
   })
 
   test('has a unique generation ID, so that two partitions that both recover differ', async () => {
-    const { left, gone } = await ruined()
+    const { left, gone } = await lostQuorum()
     const [other] = gone
     const ids = [
       begun(left, startOf(left)).id,
@@ -86,8 +86,8 @@ describe('the first plan after a quorum recovery', () => {
   })
 
   test('requires the survivors to be a sorted, duplicate-free list of previous servers', async () => {
-    const { stage, left } = await ruined()
-    const all = stage.actors.map(({ id }) => id).sort()
+    const { world, left } = await lostQuorum()
+    const all = world.actors.map(({ id }) => id).sort()
     const holds = (survivors: NodeId[]): boolean =>
       rootOf(left.keys.crypto, startOf(left, { survivors })) !== null
     expect(holds(all)).toBe(true)
@@ -97,7 +97,7 @@ describe('the first plan after a quorum recovery', () => {
   })
 
   test('rejects a survivor that was revoked or is being removed', async () => {
-    const { left, gone } = await ruined()
+    const { left, gone } = await lostQuorum()
     const [{ id: other }] = gone
     const base = planIn(left)
     const goesOnWith = (changes: Partial<Plan>): boolean => {
@@ -113,7 +113,7 @@ describe('the first plan after a quorum recovery', () => {
   })
 
   test('keeps the agents, and keeps a datastore initialisation only if its server survived', async () => {
-    const { left, gone } = await ruined()
+    const { left, gone } = await lostQuorum()
     const [agent, lost] = gone
     const base = planIn(left)
     const members = base.plan.members.map((member) =>
@@ -130,7 +130,7 @@ describe('the first plan after a quorum recovery', () => {
   })
 
   test('keeps a datastore that still has a quorum, and otherwise rebuilds it from a survivor', async () => {
-    const { stage, left, gone } = await ruined({ cluster: { distribution: 'etcd' } })
+    const { world, left, gone } = await lostQuorum({ cluster: { distribution: 'etcd' } })
     const [b] = gone
     const base = planIn(left)
     const formedPlan = (members: NodeId[]): CertifiedPlan => ({
@@ -140,7 +140,7 @@ describe('the first plan after a quorum recovery', () => {
         datastore: { ...base.plan.datastore, epoch: 1, made: 1, clusterId: 'd1', members, remains: null },
       },
     })
-    const everyone = stage.actors.map(({ id }) => id)
+    const everyone = world.actors.map(({ id }) => id)
     const lost = startOf(left, { base: formedPlan(everyone), sources: [left.id] })
     expect(begun(left, lost).first.plan).toMatchObject({
       act: { kind: 'reset', node: left.id },
@@ -173,9 +173,9 @@ describe('the first plan after a quorum recovery', () => {
 
 describe('a new cluster generation is valid', () => {
   test('with confirmations from all survivors, but not from only some', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const { crypto } = left.keys
-    const survivors = stage.actors.map(({ id }) => id).sort()
+    const survivors = world.actors.map(({ id }) => id).sort()
     const start = startOf(left, { survivors })
     const { id } = begun(left, start)
     expect(proofOf(crypto, id, confirmedBy(id, start, left, ...gone))).toBe('confirmed')
@@ -189,7 +189,7 @@ describe('a new cluster generation is valid', () => {
   })
 
   test('only with each survivor’s own signature, and forged confirmations are dropped', async () => {
-    const { left, gone } = await ruined()
+    const { left, gone } = await lostQuorum()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
     const { id } = begun(left, start)
@@ -208,7 +208,7 @@ describe('a new cluster generation is valid', () => {
   })
 
   test('with a signature from an operator key of the previous plan, but from no other key', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [person] = gone
     const base = planIn(left)
     const withOperator = {
@@ -226,11 +226,11 @@ describe('a new cluster generation is valid', () => {
     expect(proofOf(left.keys.crypto, id, era(person.id))).toBe('operator')
     expect(proofOf(left.keys.crypto, id, era(left.id))).toBeNull()
     expect(proofOf(left.keys.crypto, id, { ...era(person.id), start: startOf(left) })).toBeNull()
-    expect(stage.actors).toHaveLength(3)
+    expect(world.actors).toHaveLength(3)
   })
 
   test('only if it builds on a plan that the previous generation certified', async () => {
-    const { left } = await ruined()
+    const { left } = await lostQuorum()
     const { crypto } = left.keys
     const { root } = left.state
     if (root === null) throw new Error('no generation')
@@ -244,10 +244,10 @@ describe('a new cluster generation is valid', () => {
 
 describe('a quorum recovery proposal', () => {
   test('is refused while the cluster has a quorum, and on an agent', async () => {
-    const stage = await settled({ count: 4 })
-    const voters = planIn(stage.actor(0)).plan.voters
-    for (const actor of stage.actors) {
-      const { proposal, refused, nodes } = survey(stage, actor)
+    const world = await settled({ count: 4 })
+    const voters = planIn(world.actor(0)).plan.voters
+    for (const actor of world.actors) {
+      const { proposal, refused, nodes } = survey(world, actor)
       expect(proposal).toBeNull()
       expect(refused?.message).toMatch(voters.includes(actor.id) ? /is the leader/ : /not a server/)
       expect(nodes.filter(({ answers }) => answers)).toHaveLength(4)
@@ -255,21 +255,21 @@ describe('a quorum recovery proposal', () => {
   })
 
   test('lists the surviving and dropped servers without changing any state', async () => {
-    const { stage, left } = await ruined()
+    const { world, left } = await lostQuorum()
     const before = left.disk
-    const found = proposed(survey(stage, left))
+    const found = proposed(survey(world, left))
     expect(found).toMatchObject({ kind: 'new', survivors: ['host-0'], dropped: ['host-1', 'host-2'] })
     expect(found.waitsFor).toEqual(['host-0'])
     expect(left.disk).toEqual(before)
-    expect(recover(stage, left, digest('0'.repeat(64)))).toBe(false)
+    expect(recover(world, left, digest('0'.repeat(64)))).toBe(false)
   })
 
   test('warns about a signed change that may already have been committed', async () => {
-    const stage = await settled({ count: 3 })
-    const left = leaderOf(stage)
+    const world = await settled({ count: 3 })
+    const left = leaderOf(world)
     // The followers crash before they can sign.
-    stage.drop = (from) => from === left
-    stage.tell(left, {
+    world.drop = (from) => from === left
+    world.tell(left, {
       kind: 'command',
       request: 'late',
       command: { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false },
@@ -277,61 +277,61 @@ describe('a quorum recovery proposal', () => {
       why: null,
       operator: null,
     })
-    for (const actor of stage.actors) if (actor !== left) stage.switchOff(actor)
-    stage.pass(20_000)
-    const { consequences } = proposed(survey(stage, left))
+    for (const actor of world.actors) if (actor !== left) world.switchOff(actor)
+    world.pass(20_000)
+    const { consequences } = proposed(survey(world, left))
     expect(consequences.join()).toContain(
       `${left.claim.name} signed a change that may already have been committed`,
     )
-    const quiet = await ruined()
-    expect(proposed(survey(quiet.stage, quiet.left)).consequences.join()).not.toContain('signed a change')
+    const quiet = await lostQuorum()
+    expect(proposed(survey(quiet.world, quiet.left)).consequences.join()).not.toContain('signed a change')
   })
 
   test('can no longer be confirmed once the cluster has a leader again', async () => {
-    const { stage, left, gone } = await ruined()
-    const { id } = proposed(survey(stage, left))
-    for (const actor of gone) stage.switchOn(actor)
-    stage.until(() => left.state.replication.leader !== null)
-    expect(recover(stage, left, id)).toBe(false)
+    const { world, left, gone } = await lostQuorum()
+    const { id } = proposed(survey(world, left))
+    for (const actor of gone) world.switchOn(actor)
+    world.until(() => left.state.replication.leader !== null)
+    expect(recover(world, left, id)).toBe(false)
     expect(left.state.durable.eras).toEqual([])
   })
 })
 
 describe('a new cluster generation', () => {
   test('with one surviving server elects a leader and persists across a restart', async () => {
-    const { stage, left } = await ruined()
+    const { world, left } = await lostQuorum()
     const old = generationIn(left)
-    expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
-    stage.until(() => left.state.replication.leadership !== null)
-    stage.pass(2_000)
+    expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
+    world.until(() => left.state.replication.leadership !== null)
+    world.pass(2_000)
     expect(generationIn(left)).not.toBe(old)
     expect(planIn(left).index).toBeGreaterThan(1)
-    expect(statusIn(stage, left).cluster).toMatchObject({ era: generationIn(left), state: 'formed' })
+    expect(statusIn(world, left).cluster).toMatchObject({ era: generationIn(left), state: 'formed' })
     // The new generation survives a power cut.
-    stage.switchOff(left)
-    stage.switchOn(left)
-    stage.until(() => left.state.replication.leadership !== null)
+    world.switchOff(left)
+    world.switchOn(left)
+    world.until(() => left.state.replication.leadership !== null)
     expect(left.state.root?.id).toBe(generationIn(left))
   })
 
   test('with two survivors needs both confirmations, and a server that confirmed stops voting in the old generation', async () => {
-    const stage = await settled({ count: 5, cluster: { servers: 5 } })
-    const [a, b, ...gone] = stage.actors
+    const world = await settled({ count: 5, cluster: { servers: 5 } })
+    const [a, b, ...gone] = world.actors
     if (a === undefined || b === undefined) throw new Error('no five')
-    for (const actor of gone) stage.switchOff(actor)
-    stage.pass(10_000)
+    for (const actor of gone) world.switchOff(actor)
+    world.pass(10_000)
     const old = generationIn(a)
-    const { id, waitsFor } = proposed(survey(stage, a))
+    const { id, waitsFor } = proposed(survey(world, a))
     expect(waitsFor).toEqual(['host-0', 'host-1'])
-    expect(recover(stage, a, id)).toBe(true)
-    const waits = statusIn(stage, a).problems.find(({ code }) => code === 'era.leaving')
+    expect(recover(world, a, id)).toBe(true)
+    const waits = statusIn(world, a).problems.find(({ code }) => code === 'era.leaving')
     expect(waits?.message).toMatch(new RegExp(`and waits for ${b.claim.name} to confirm it too$`))
-    stage.pass(3_000)
-    expect(statusIn(stage, b).problems.map(({ code }) => code)).toContain('era.proposed')
+    world.pass(3_000)
+    expect(statusIn(world, b).problems.map(({ code }) => code)).toContain('era.proposed')
     // The other servers return too late: a server that has confirmed neither votes nor signs in the old generation.
     const said = a.said.length
-    for (const actor of gone) stage.switchOn(actor)
-    stage.pass(20_000)
+    for (const actor of gone) world.switchOn(actor)
+    world.pass(20_000)
     for (const { message } of a.said) expect(decodeMessage(encodeMessage(message))).toEqual(message)
     const words = a.said.slice(said).map(({ message }) => message.kind)
     expect(words).not.toContain('signed')
@@ -342,61 +342,61 @@ describe('a new cluster generation', () => {
     // The other four of five servers have a quorum, and need no recovery.
     expect(b.state.replication.leader).not.toBeNull()
     expect(generationIn(b)).toBe(old)
-    expect(recover(stage, b, id)).toBe(false)
+    expect(recover(world, b, id)).toBe(false)
     expect(a.state.durable.consent).not.toBeNull()
   })
 
   test('is not followed on the strength of the token or of another server’s confirmation alone', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    stage.switchOn(other)
-    stage.until(() => other.state.replication.leader !== null)
+    world.switchOn(other)
+    world.until(() => other.state.replication.leader !== null)
     const start = startOf(left)
     const { id } = begun(left, start)
-    stage.hear(other, left.id, { kind: 'era.share', era: confirmedBy(id, start, left) })
+    world.hear(other, left.id, { kind: 'era.share', era: confirmedBy(id, start, left) })
     expect(other.state.durable.eras).toEqual([])
-    expect(statusIn(stage, other).problems.map(({ code }) => code)).toContain('era.conflict')
-    stage.hear(other, left.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+    expect(statusIn(world, other).problems.map(({ code }) => code)).toContain('era.conflict')
+    world.hear(other, left.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
     expect(other.state.durable.eras).toEqual([])
   })
 
   test('confirmed by its survivors is followed by a returning member once an operator confirms on that member', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [back] = gone
-    const { id } = proposed(survey(stage, left))
-    expect(recover(stage, left, id)).toBe(true)
-    stage.pass(15_000)
-    stage.switchOn(back)
-    stage.pass(5_000)
+    const { id } = proposed(survey(world, left))
+    expect(recover(world, left, id)).toBe(true)
+    world.pass(15_000)
+    world.switchOn(back)
+    world.pass(5_000)
     expect(back.state.durable.eras).toEqual([])
     // The new generation excludes this server, so `muster recover` would lead to the same advice.
-    const conflict = statusIn(stage, back).problems.find(({ code }) => code === 'era.conflict')
+    const conflict = statusIn(world, back).problems.find(({ code }) => code === 'era.conflict')
     expect(conflict?.hint).toContain('`muster reset` here')
     expect(conflict?.hint).not.toContain('muster recover')
-    expect(proposed(survey(stage, back))).toMatchObject({ kind: 'follow', id })
-    expect(recover(stage, back, id)).toBe(true)
-    stage.pass(2_000)
-    expect(statusIn(stage, back).problems.map(({ code }) => code)).toContain('node.removed')
+    expect(proposed(survey(world, back))).toMatchObject({ kind: 'follow', id })
+    expect(recover(world, back, id)).toBe(true)
+    world.pass(2_000)
+    expect(statusIn(world, back).problems.map(({ code }) => code)).toContain('node.removed')
   })
 
   test('signed by an operator is followed by a returning member, unless that member has a newer plan', async () => {
     const key = (await formed({ count: 3 })).actor(2)
-    const { stage, left, gone } = await ruined({ cluster: { operators: [key.id] } })
+    const { world, left, gone } = await lostQuorum({ cluster: { operators: [key.id] } })
     const [ahead, back] = gone
-    const { id, plan } = proposed(survey(stage, left))
+    const { id, plan } = proposed(survey(world, left))
     const signature = back.keys.crypto.sign(generationStatement(id))
-    expect(recover(stage, left, id, { operator: left.id, signature })).toBe(false)
-    expect(recover(stage, left, id, { operator: back.id, signature })).toBe(true)
-    stage.isolate(left)
-    for (const actor of gone) stage.switchOn(actor)
-    stage.until(() => planIn(ahead).index > plan.index)
-    stage.switchOff(back)
-    stage.pass(10_000)
-    stage.rejoin(left)
-    stage.pass(15_000)
+    expect(recover(world, left, id, { operator: left.id, signature })).toBe(false)
+    expect(recover(world, left, id, { operator: back.id, signature })).toBe(true)
+    world.isolate(left)
+    for (const actor of gone) world.switchOn(actor)
+    world.until(() => planIn(ahead).index > plan.index)
+    world.switchOff(back)
+    world.pass(10_000)
+    world.rejoin(left)
+    world.pass(15_000)
     expect(ahead.state.durable.eras).toEqual([])
     for (const actor of [ahead, left]) {
-      expect(statusIn(stage, actor).problems.map(({ code }) => code)).toContain('era.conflict')
+      expect(statusIn(world, actor).problems.map(({ code }) => code)).toContain('era.conflict')
     }
   })
 })

@@ -11,29 +11,29 @@ import type { RecoverySurvey } from '../../../src/core/generations/survey.ts'
 import type { CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { GenerationRoot } from '../../../src/core/plan/plan.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
-import { type Actor, type Cast, type Casting, formed, planIn, statusIn } from '../harness.ts'
+import { type Actor, formed, planIn, statusIn, type TestWorld, type WorldOptions } from '../harness.ts'
 
-export async function settled(casting: Casting): Promise<Cast> {
-  const stage = await formed(casting)
-  stage.pass(2_000)
-  return stage
+export async function settled(options: WorldOptions): Promise<TestWorld> {
+  const world = await formed(options)
+  world.pass(2_000)
+  return world
 }
 
 /** Returns a cluster in which only the first server survives. */
-export async function ruined(
-  more: Partial<Casting> = {},
-): Promise<{ stage: Cast; left: Actor; gone: [Actor, Actor] }> {
-  const stage = await settled({ count: 3, ...more })
-  const gone: [Actor, Actor] = [stage.actor(1), stage.actor(2)]
-  for (const actor of gone) stage.switchOff(actor)
-  stage.pass(10_000)
-  return { stage, left: stage.actor(0), gone }
+export async function lostQuorum(
+  more: Partial<WorldOptions> = {},
+): Promise<{ world: TestWorld; left: Actor; gone: [Actor, Actor] }> {
+  const world = await settled({ count: 3, ...more })
+  const gone: [Actor, Actor] = [world.actor(1), world.actor(2)]
+  for (const actor of gone) world.switchOff(actor)
+  world.pass(10_000)
+  return { world, left: world.actor(0), gone }
 }
 
-type Word = MessageOf<'survey.word'>
+type Reply = MessageOf<'survey.word'>
 
 /** Builds the survey reply of a healthy server that has the same plan as this node. */
-export function wordTo(actor: Actor, changes: Partial<Word> = {}): Word {
+export function replyTo(actor: Actor, changes: Partial<Reply> = {}): Reply {
   const { term, index, plan } = planIn(actor)
   const { era, nextAddress } = plan
   const nothing = { signed: null, blocked: null, leader: null, datastore: null }
@@ -42,17 +42,17 @@ export function wordTo(actor: Actor, changes: Partial<Word> = {}): Word {
 
 /** Runs a recovery survey, with fake replies from nodes that appear connected but are not running. */
 export function survey(
-  stage: Cast,
+  world: TestWorld,
   actor: Actor,
   from: string | null = null,
-  words: readonly (readonly [Pick<Actor, 'id'>, Partial<Word>])[] = [],
+  words: readonly (readonly [Pick<Actor, 'id'>, Partial<Reply>])[] = [],
 ): RecoverySurvey {
   const request = `survey ${actor.effects.length}`
-  for (const [{ id }] of words) stage.tell(actor, { kind: 'connected', peer: id })
-  stage.tell(actor, { kind: 'survey', request, from, who: 'ann', why: 'fire' })
-  for (const [{ id }, word] of words) stage.hear(actor, id, wordTo(actor, word))
-  stage.pass(4_000)
-  for (const [{ id }] of words) stage.tell(actor, { kind: 'disconnected', peer: id })
+  for (const [{ id }] of words) world.tell(actor, { kind: 'connected', peer: id })
+  world.tell(actor, { kind: 'survey', request, from, who: 'ann', why: 'fire' })
+  for (const [{ id }, word] of words) world.hear(actor, id, replyTo(actor, word))
+  world.pass(4_000)
+  for (const [{ id }] of words) world.tell(actor, { kind: 'disconnected', peer: id })
   const found = actor.effects.filter((effect) => effect.kind === 'surveyed').at(-1)
   if (found === undefined || found.request !== request) throw new Error('there was no answer')
   return found.survey
@@ -65,13 +65,13 @@ export const proposed = (found: RecoverySurvey): NonNullable<RecoverySurvey['pro
 
 /** Confirms a recovery as an operator, and returns the response. */
 export function answerTo(
-  stage: Cast,
+  world: TestWorld,
   actor: Actor,
   era: Digest,
   operator: ClusterGeneration['operator'] = null,
 ): CommandAnswer {
   const request = `recover ${actor.effects.length}`
-  stage.tell(actor, { kind: 'recover', request, era, operator })
+  world.tell(actor, { kind: 'recover', request, era, operator })
   const found = actor.effects.filter((effect) => effect.kind === 'answer').at(-1)
   if (found === undefined || found.request !== request) throw new Error('there was no answer')
   return found
@@ -112,5 +112,5 @@ export const confirmedBy = (
 })
 
 export const generationIn = (actor: Actor): string => planIn(actor).plan.era
-export const problemsIn = (stage: Cast, actor: Actor): string[] =>
-  statusIn(stage, actor).problems.map(({ code }) => code)
+export const problemsIn = (world: TestWorld, actor: Actor): string[] =>
+  statusIn(world, actor).problems.map(({ code }) => code)

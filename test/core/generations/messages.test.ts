@@ -3,26 +3,26 @@ import { type Digest, digest, generationTag, term } from '../../../src/core/base
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planStatement } from '../../../src/core/plan/plan.ts'
 import type { Message } from '../../../src/core/protocol.ts'
-import { type Actor, type Cast, followersOf, leaderOf, planIn } from '../harness.ts'
+import { type Actor, followersOf, leaderOf, planIn, type TestWorld } from '../harness.ts'
 import { settled } from './lost-quorum.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
 
 interface Fixture {
-  readonly stage: Cast
+  readonly world: TestWorld
   readonly leader: Actor
   readonly voter: Actor
   readonly other: Actor
 }
 
 async function fixture(): Promise<Fixture> {
-  const stage = await settled({ count: 3 })
-  const leader = leaderOf(stage)
-  const [voter, other] = followersOf(stage)
+  const world = await settled({ count: 3 })
+  const leader = leaderOf(world)
+  const [voter, other] = followersOf(world)
   if (voter === undefined || other === undefined) throw new Error('nobody follows')
   // Drop all traffic, so that only the injected message has an effect.
-  stage.drop = () => true
-  return { stage, leader, voter, other }
+  world.drop = () => true
+  return { world, leader, voter, other }
 }
 
 /** Messages that have an effect in the receiver's own cluster generation, and must have none from another. */
@@ -87,9 +87,9 @@ test.each(Object.entries(WORDS))(
       const [from, to, message] = wordsOf(here, era)
       const seen = (): string =>
         JSON.stringify([to.said.length, to.effects.length, to.state.durable, to.state.replication.leader])
-      here.stage.tell(to, { kind: 'timer' })
+      here.world.tell(to, { kind: 'timer' })
       const before = seen()
-      here.stage.hear(to, from.id, message)
+      here.world.hear(to, from.id, message)
       return seen() !== before
     }
     expect(isMovedBy(ELSEWHERE)).toBe(false)

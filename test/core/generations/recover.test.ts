@@ -6,26 +6,26 @@ import { GENERATIONS_MAX } from '../../../src/core/generations/generation.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { type Actor, amend, type Cast, planIn, sent } from '../harness.ts'
+import { type Actor, amend, planIn, sent, type TestWorld } from '../harness.ts'
 import {
   answerTo,
   begun,
   confirmedBy,
+  lostQuorum,
   proposed,
   recover,
-  ruined,
+  replyTo,
   startOf,
   survey,
-  wordTo,
 } from './lost-quorum.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
 
 /** Returns an etcd cluster whose plan records a complete datastore. Only the first server survives. */
 async function etcdWithoutQuorum() {
-  const ruin = await ruined({ cluster: { distribution: 'etcd' } })
-  const { stage, left } = ruin
-  const everyone = stage.actors.map(({ id }) => id)
+  const fixture = await lostQuorum({ cluster: { distribution: 'etcd' } })
+  const { world, left } = fixture
+  const everyone = world.actors.map(({ id }) => id)
   const datastore = (changes: Partial<Plan['datastore']> = {}): void => {
     const before = planIn(left).plan.datastore
     const formed = { epoch: 1, made: 1, clusterId: 'd1', members: everyone, remains: null }
@@ -34,68 +34,68 @@ async function etcdWithoutQuorum() {
   const settings = (changes: Partial<ClusterSettings>): void =>
     amend(left, { settings: { ...planIn(left).plan.settings, ...changes } })
   datastore()
-  return { ...ruin, datastore, settings }
+  return { ...fixture, datastore, settings }
 }
 
 const EXTERNAL = { distribution: 'k3s', k3s: { ...plainKubernetes(), external: true } } as const
 
 /** Reports datastore data on this server's disk. The datastore is healthy by default. */
-function find(stage: Cast, actor: Actor, changes: Partial<DistributionFacts> = {}): void {
+function find(world: TestWorld, actor: Actor, changes: Partial<DistributionFacts> = {}): void {
   const data = { dataPresent: true, dataBegun: true, dataEpoch: 1, dataGenesis: actor.state.genesisId }
   const members = [{ name: 'host-0', voter: true, healthy: true }]
   const works = { running: true, healthy: true, members, logIndex: 5 }
-  stage.tell(actor, { kind: 'distribution', facts: { ...NO_DATASTORE, ...data, ...works, ...changes } })
+  world.tell(actor, { kind: 'distribution', facts: { ...NO_DATASTORE, ...data, ...works, ...changes } })
 }
 
 describe('the survey of members before a quorum recovery', () => {
   test('gets replies only within the same cluster generation', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    for (const era of [ELSEWHERE, planIn(left).plan.era]) stage.hear(left, other.id, { kind: 'survey', era })
+    for (const era of [ELSEWHERE, planIn(left).plan.era]) world.hear(left, other.id, { kind: 'survey', era })
     expect(sent(left, 'survey.word').map(({ era }) => era)).toEqual([planIn(left).plan.era])
   })
 
   test('waits for every connected member, and for any newer plan that a member has', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const { term, index } = planIn(left)
-    const newer = wordTo(left, { plan: { term, index: index + 3 } })
+    const newer = replyTo(left, { plan: { term, index: index + 3 } })
     const asked = (): number => sent(left, 'plan.pull').length
     const answers = () =>
       left.effects.flatMap((effect) => (effect.kind === 'surveyed' ? [effect.survey] : []))
-    stage.tell(left, { kind: 'connected', peer: other.id })
+    world.tell(left, { kind: 'connected', peer: other.id })
     // No survey has started yet.
-    stage.hear(left, other.id, newer)
+    world.hear(left, other.id, newer)
     expect(asked()).toBe(0)
-    stage.tell(left, { kind: 'survey', request: 'first', from: null, who: 'ann', why: null })
+    world.tell(left, { kind: 'survey', request: 'first', from: null, who: 'ann', why: null })
     expect(answers()).toEqual([])
-    stage.hear(left, other.id, wordTo(left))
+    world.hear(left, other.id, replyTo(left))
     expect(answers()).toHaveLength(1)
     expect(asked()).toBe(0)
-    stage.tell(left, { kind: 'survey', request: 'second', from: null, who: 'ann', why: null })
-    stage.hear(left, other.id, newer)
+    world.tell(left, { kind: 'survey', request: 'second', from: null, who: 'ann', why: null })
+    world.hear(left, other.id, newer)
     expect(asked()).toBe(1)
     expect(answers()).toHaveLength(1)
-    stage.pass(4_000)
+    world.pass(4_000)
     expect(answers()[1]?.refused?.message).toMatch(
       new RegExp(`^host-1 has a newer .*revision ${index + 3}\\b.*revision ${index}\\b`),
     )
   })
 
   test('refuses recovery while a connected server does not reply, unless that server is being removed', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    const found = () => survey(stage, left, null, [[other, { era: ELSEWHERE }]])
+    const found = () => survey(world, left, null, [[other, { era: ELSEWHERE }]])
     expect(found().refused?.message).toMatch(/did not report.*: host-1$/)
     amend(left, { act: { kind: 'remove', node: other.id, attempt: 1, why: 'demoted', successor: null } })
     expect(proposed(found()).dropped).toEqual(['host-1', 'host-2'])
   })
 
   test('refuses recovery if a quorum of servers can vote, or soon will', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    const found = (word: NonNullable<Parameters<typeof wordTo>[1]>) =>
-      survey(stage, left, null, [[other, word]])
+    const found = (word: NonNullable<Parameters<typeof replyTo>[1]>) =>
+      survey(world, left, null, [[other, word]])
     for (const blocked of [null, 'recalling'])
       expect(found({ blocked }).refused?.message).toContain('a majority of the servers answers')
     expect(found({ leader: other.id }).refused?.message).toContain('host-1 is the leader')
@@ -105,11 +105,11 @@ describe('the survey of members before a quorum recovery', () => {
   })
 
   test('takes the next mesh address from servers’ replies, and ignores non-members', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const { nextAddress } = planIn(left).plan
     const nextAfter = (...words: NonNullable<Parameters<typeof survey>[3]>): number | undefined => {
-      const { id } = proposed(survey(stage, left, null, words))
+      const { id } = proposed(survey(world, left, null, words))
       return left.state.recover.drafts.get(id)?.era.start.nextAddress
     }
     const server = [other, { blocked: 'state.restored', nextAddress: nextAddress + 9 }] as const
@@ -118,7 +118,7 @@ describe('the survey of members before a quorum recovery', () => {
   })
 
   test('ignores unproven claims of a newer plan from agents and non-members, and a leader named by a non-member', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [agent] = gone
     const { term, index, plan } = planIn(left)
     const newer = {
@@ -127,25 +127,25 @@ describe('the survey of members before a quorum recovery', () => {
       signed: { term, index: index + 3 },
     }
     const stranger = { id: nodeId('stranger') }
-    const untouched = proposed(survey(stage, left))
+    const untouched = proposed(survey(world, left))
     for (const claim of [newer, { leader: agent.id }]) {
-      const found = proposed(survey(stage, left, null, [[stranger, claim]]))
+      const found = proposed(survey(world, left, null, [[stranger, claim]]))
       expect(found.consequences).toEqual(untouched.consequences)
     }
     amend(left, {
       voters: plan.voters.filter((id) => id !== agent.id),
       members: plan.members.map((member) => (member.id === agent.id ? { ...member, role: 'agent' } : member)),
     })
-    expect(proposed(survey(stage, left, null, [[agent, newer]])).plan.index).toBe(index)
-    const led = survey(stage, left, null, [[agent, { leader: gone[1].id }]])
+    expect(proposed(survey(world, left, null, [[agent, newer]])).plan.index).toBe(index)
+    const led = survey(world, left, null, [[agent, { leader: gone[1].id }]])
     expect(led.refused?.message).toMatch(/nothing to recover.* host-2 is the leader, says host-1$/)
   })
 
   test('explains why recovery is impossible on this node', async () => {
-    const { stage, left, datastore, settings } = await etcdWithoutQuorum()
-    const why = (): string | undefined => survey(stage, left).refused?.message
+    const { world, left, datastore, settings } = await etcdWithoutQuorum()
+    const why = (): string | undefined => survey(world, left).refused?.message
     expect(why()).toMatch(/^no server .* datastore data/)
-    find(stage, left)
+    find(world, left)
     settings({ distribution: 'k0s', k3s: plainKubernetes() })
     expect(why()).toBeUndefined()
     settings({ distribution: 'none' })
@@ -157,45 +157,45 @@ describe('the survey of members before a quorum recovery', () => {
       eras: Array.from({ length: GENERATIONS_MAX }, () => confirmedBy(begun(left, start).id, start, left)),
     }
     expect(why()).toContain(`recovered ${GENERATIONS_MAX} times`)
-    stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
+    world.tell(left, { kind: 'clone', address: '192.168.0.9' })
     expect(why()).toContain('runs with this node’s identity')
   })
 })
 
 describe('in a quorum recovery, the datastore', () => {
   test('is kept without a rebuild only if it is healthy and has only survivors as members', async () => {
-    const { stage, left, datastore } = await etcdWithoutQuorum()
+    const { world, left, datastore } = await etcdWithoutQuorum()
     const alone = { members: [left.id] }
     const source = (facts: Partial<DistributionFacts>, changes: Partial<Plan['datastore']>) => {
       datastore(changes)
-      find(stage, left, facts)
-      return proposed(survey(stage, left)).source
+      find(world, left, facts)
+      return proposed(survey(world, left)).source
     }
     expect(source({}, alone)).toBeNull()
     expect(source({ healthy: false }, alone)).toBe('host-0')
     expect(source({}, { ...alone, epoch: 2 })).toBe('host-0')
-    const members = stage.actors.map(({ claim }) => ({ name: claim.name, voter: true, healthy: true }))
+    const members = world.actors.map(({ claim }) => ({ name: claim.name, voter: true, healthy: true }))
     expect(source({ members }, alone)).toBe('host-0')
     expect(source({}, {})).toBe('host-0')
   })
 
   test('can be rebuilt even though muster has a leader, unless it is external', async () => {
-    const { stage, left, gone, settings } = await etcdWithoutQuorum()
+    const { world, left, gone, settings } = await etcdWithoutQuorum()
     const [other] = gone
-    const found = () => survey(stage, left, null, [[other, { leader: other.id }]])
-    find(stage, left, { healthy: false })
+    const found = () => survey(world, left, null, [[other, { leader: other.id }]])
+    find(world, left, { healthy: false })
     expect(proposed(found())).toMatchObject({ kind: 'new', source: 'host-0' })
     settings(EXTERNAL)
     expect(found().refused?.message).toContain('host-1 is the leader')
   })
 
   test('is rebuilt from the newest data, or from the server given with --from', async () => {
-    const { stage, left, gone, datastore } = await etcdWithoutQuorum()
+    const { world, left, gone, datastore } = await etcdWithoutQuorum()
     const [other] = gone
-    find(stage, left, { healthy: false })
+    find(world, left, { healthy: false })
     const data = { epoch: 1, healthy: false, voters: [], logIndex: 9 }
     const found = (from: string | null) =>
-      survey(stage, left, from, [[other, { blocked: 'state.restored', datastore: data }]])
+      survey(world, left, from, [[other, { blocked: 'state.restored', datastore: data }]])
     const best = proposed(found(null))
     expect(best.source).toBe('host-1')
     expect(best.consequences.join()).toContain('data on host-0 is moved aside')
@@ -203,23 +203,23 @@ describe('in a quorum recovery, the datastore', () => {
     expect(found('host-2').refused).toMatchObject({
       hint: expect.stringMatching(/--from .*: host-1, host-0$/),
     })
-    const alone = proposed(survey(stage, left))
+    const alone = proposed(survey(world, left))
     expect(alone.consequences.join()).not.toContain('moved aside')
     datastore({ members: [left.id] })
-    find(stage, left)
-    expect(survey(stage, left, 'host-0').refused?.message).toMatch(/^--from .* the datastore works/)
+    find(world, left)
+    expect(survey(world, left, 'host-0').refused?.message).toMatch(/^--from .* the datastore works/)
   })
 
   test('has the other servers as fallback sources, ordered by newest data', async () => {
-    const { stage, left, gone } = await etcdWithoutQuorum()
+    const { world, left, gone } = await etcdWithoutQuorum()
     const [second, third] = gone
-    find(stage, left, { healthy: false, logIndex: 9 })
+    find(world, left, { healthy: false, logIndex: 9 })
     const word = (logIndex: number) => ({
       blocked: 'state.restored',
       datastore: { epoch: 1, healthy: false, voters: [], logIndex },
     })
     const { id } = proposed(
-      survey(stage, left, null, [
+      survey(world, left, null, [
         [second, word(7)],
         [third, word(8)],
       ]),
@@ -229,39 +229,39 @@ describe('in a quorum recovery, the datastore', () => {
   })
 
   test('causes a warning if its initialisation was never recorded, unless it is external', async () => {
-    const { stage, left, datastore, settings } = await etcdWithoutQuorum()
+    const { world, left, datastore, settings } = await etcdWithoutQuorum()
     const unknown = 'no datastore is known'
     datastore({ clusterId: null, made: 0, members: [], initialiser: left.id })
-    expect(proposed(survey(stage, left)).consequences.join()).toContain(unknown)
-    find(stage, left)
-    expect(proposed(survey(stage, left)).source).toBe('host-0')
+    expect(proposed(survey(world, left)).consequences.join()).toContain(unknown)
+    find(world, left)
+    expect(proposed(survey(world, left)).source).toBe('host-0')
     for (const other of [EXTERNAL, { distribution: 'none', k3s: null } as const]) {
       settings(other)
-      expect(proposed(survey(stage, left)).source).toBeNull()
+      expect(proposed(survey(world, left)).source).toBeNull()
     }
     settings(EXTERNAL)
     // A recorded external datastore needs no server's data.
     datastore()
-    find(stage, left, NO_DATASTORE)
-    const known = proposed(survey(stage, left))
+    find(world, left, NO_DATASTORE)
+    const known = proposed(survey(world, left))
     expect(known.source).toBeNull()
     expect(known.consequences.join()).not.toContain(unknown)
-    const none = await ruined()
-    expect(proposed(survey(none.stage, none.left)).consequences.join()).not.toContain(unknown)
+    const none = await lostQuorum()
+    expect(proposed(survey(none.world, none.left)).consequences.join()).not.toContain(unknown)
   })
 })
 
 describe('the preview of a quorum recovery', () => {
   test('shows the same replies to two operators who request it concurrently', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other, third] = gone
-    for (const { id } of gone) stage.tell(left, { kind: 'connected', peer: id })
+    for (const { id } of gone) world.tell(left, { kind: 'connected', peer: id })
     const ask = (request: string): void =>
-      stage.tell(left, { kind: 'survey', request, from: null, who: 'ann', why: null })
+      world.tell(left, { kind: 'survey', request, from: null, who: 'ann', why: null })
     ask('first')
-    stage.hear(left, other.id, wordTo(left))
+    world.hear(left, other.id, replyTo(left))
     ask('second')
-    stage.hear(left, third.id, wordTo(left))
+    world.hear(left, third.id, replyTo(left))
     const answers = left.effects.flatMap((effect) => (effect.kind === 'surveyed' ? [effect.survey] : []))
     expect(answers.map(({ nodes }) => nodes.map(({ answers: isThere }) => isThere))).toEqual([
       [true, true, true],
@@ -270,38 +270,38 @@ describe('the preview of a quorum recovery', () => {
   })
 
   test('lists only lost servers as dropped, and does not warn about changes known to be committed', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [agent, lost] = gone
     const { term, index, plan } = planIn(left)
     const old = gone.map((actor) => [actor, { blocked: 'state.restored' }] as const)
-    expect(proposed(survey(stage, left, null, old)).consequences.join()).not.toContain('leave the cluster')
+    expect(proposed(survey(world, left, null, old)).consequences.join()).not.toContain('leave the cluster')
     amend(left, {
       voters: plan.voters.filter((id) => id !== agent.id),
       members: plan.members.map((member) => (member.id === agent.id ? { ...member, role: 'agent' } : member)),
     })
     const word = { blocked: 'state.restored', signed: { term, index } }
-    expect(proposed(survey(stage, left)).dropped).toEqual([lost.claim.name])
-    const { consequences } = proposed(survey(stage, left, null, [[lost, word]]))
+    expect(proposed(survey(world, left)).dropped).toEqual([lost.claim.name])
+    const { consequences } = proposed(survey(world, left, null, [[lost, word]]))
     expect(consequences.join()).not.toContain('signed a change')
   })
 })
 
 describe('confirming a quorum recovery', () => {
   test('works only for the last eight proposals', async () => {
-    const { stage, left } = await ruined()
-    const ids = Array.from({ length: 9 }, () => proposed(survey(stage, left)).id)
+    const { world, left } = await lostQuorum()
+    const ids = Array.from({ length: 9 }, () => proposed(survey(world, left)).id)
     const [first = ELSEWHERE, second = ELSEWHERE] = ids
-    expect(recover(stage, left, first)).toBe(false)
-    expect(recover(stage, left, second)).toBe(true)
+    expect(recover(world, left, first)).toBe(false)
+    expect(recover(world, left, second)).toBe(true)
   })
 
   test('is refused if the cluster has changed since the proposal', async () => {
-    const { stage, left, gone } = await ruined()
+    const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    const { id } = proposed(survey(stage, left))
-    const said = (): string => answerTo(stage, left, id).message
+    const { id } = proposed(survey(world, left))
+    const said = (): string => answerTo(world, left, id).message
     Object.assign(left.state.replication, { leader: other.id })
-    left.state.replication.heardLeader = stage.now
+    left.state.replication.heardLeader = world.now
     expect(said()).toMatch(/elected a leader.* nothing to recover/)
     Object.assign(left.state.replication, { leader: null })
     const { durable, root } = left.state
@@ -312,7 +312,7 @@ describe('confirming a quorum recovery', () => {
     left.state.root = root && { ...root, id: ELSEWHERE }
     expect(said()).toContain('not know the recovery proposal')
     left.state.root = root
-    stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
+    world.tell(left, { kind: 'clone', address: '192.168.0.9' })
     expect(said()).toContain('runs with this node’s identity')
     expect(left.state.durable.eras).toEqual([])
   })

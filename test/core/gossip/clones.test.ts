@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { isRecalling } from '../../../src/core/consensus/recall.ts'
-import { type Actor, type Cast, followersOf, formed } from '../harness.ts'
+import { type Actor, followersOf, formed, type TestWorld } from '../harness.ts'
 
 const at = (host: string) => ({
   kind: 'addresses' as const,
@@ -10,82 +10,82 @@ const at = (host: string) => ({
 })
 
 /** Restarts a server at this address. Its peers last saw it at 10.0.0.1. */
-async function startedAt(host: string): Promise<{ stage: Cast; server: Actor }> {
-  const stage = await formed({ count: 3 })
-  const [server] = followersOf(stage)
+async function startedAt(host: string): Promise<{ world: TestWorld; server: Actor }> {
+  const world = await formed({ count: 3 })
+  const [server] = followersOf(world)
   if (server === undefined) throw new Error('nobody follows')
-  stage.tell(server, at('10.0.0.1'))
-  stage.pass(1_000)
-  stage.switchOff(server)
-  stage.pass(1_000)
-  stage.drop = () => true
-  stage.switchOn(server)
-  stage.tell(server, at(host))
-  for (const other of stage.actors)
-    if (other !== server) stage.tell(server, { kind: 'disconnected', peer: other.id })
-  stage.drop = () => false
+  world.tell(server, at('10.0.0.1'))
+  world.pass(1_000)
+  world.switchOff(server)
+  world.pass(1_000)
+  world.drop = () => true
+  world.switchOn(server)
+  world.tell(server, at(host))
+  for (const other of world.actors)
+    if (other !== server) world.tell(server, { kind: 'disconnected', peer: other.id })
+  world.drop = () => false
   server.effects.length = 0
-  for (const other of stage.actors)
-    if (other !== server) stage.tell(server, { kind: 'connected', peer: other.id })
-  return { stage, server }
+  for (const other of world.actors)
+    if (other !== server) world.tell(server, { kind: 'connected', peer: other.id })
+  return { world, server }
 }
 
 describe('clone detection when a server starts', () => {
   test('dials the previous address if the address changed, and blocks the server if a clone responds', async () => {
-    const { stage, server } = await startedAt('10.0.0.2')
-    stage.pass(1_500)
+    const { world, server } = await startedAt('10.0.0.2')
+    world.pass(1_500)
     expect(isRecalling(server.state)).toBe(true)
     expect(server.effects).toContainEqual({
       kind: 'dial',
       peer: server.id,
       addresses: ['/ip4/10.0.0.1/tcp/7946'],
     })
-    stage.tell(server, { kind: 'clone', address: '10.0.0.1' })
-    stage.pass(20_000)
+    world.tell(server, { kind: 'clone', address: '10.0.0.1' })
+    world.pass(20_000)
     expect(server.state.blocked?.code).toBe('node.cloned')
     expect(server.state.replication.role).toBe('idle')
   })
 
   test('ends within seconds if nothing responds at the previous address', async () => {
-    const { stage, server } = await startedAt('10.0.0.2')
-    stage.pass(5_000)
+    const { world, server } = await startedAt('10.0.0.2')
+    world.pass(5_000)
     expect(isRecalling(server.state)).toBe(false)
   })
 
   test('causes no delay after a cluster-wide power cut, even if every address changed', async () => {
-    const stage = await formed({ count: 3 })
+    const world = await formed({ count: 3 })
     const move = (net: number) => {
-      for (const [i, actor] of stage.actors.entries()) stage.tell(actor, at(`10.0.${net}.${i}`))
+      for (const [i, actor] of world.actors.entries()) world.tell(actor, at(`10.0.${net}.${i}`))
     }
     move(0)
-    for (const actor of stage.actors) stage.switchOff(actor)
-    for (const actor of stage.actors) stage.switchOn(actor)
+    for (const actor of world.actors) world.switchOff(actor)
+    for (const actor of world.actors) world.switchOn(actor)
     move(1)
-    stage.pass(1_100)
-    expect(stage.actors.filter(({ state }) => isRecalling(state))).toEqual([])
+    world.pass(1_100)
+    expect(world.actors.filter(({ state }) => isRecalling(state))).toEqual([])
   })
 
   test('causes no delay in a single-node cluster', async () => {
-    const stage = await formed({ count: 1 })
-    const server = stage.actor(0)
-    stage.tell(server, at('10.0.0.1'))
-    stage.switchOff(server)
-    stage.switchOn(server)
+    const world = await formed({ count: 1 })
+    const server = world.actor(0)
+    world.tell(server, at('10.0.0.1'))
+    world.switchOff(server)
+    world.switchOn(server)
     expect(isRecalling(server.state)).toBe(false)
   })
 
   test('causes no delay if the address is unchanged', async () => {
-    const { stage, server } = await startedAt('10.0.0.1')
-    stage.pass(1_100)
+    const { world, server } = await startedAt('10.0.0.1')
+    world.pass(1_100)
     expect(isRecalling(server.state)).toBe(false)
   })
 })
 
 test('`adopt` does not unblock a copied disk while the original machine still responds', async () => {
-  const stage = await formed({ count: 3 })
-  const { state } = stage.actor(0)
+  const world = await formed({ count: 3 })
+  const { state } = world.actor(0)
   state.blocked = { code: 'state.other-machine', message: '', hint: '' }
-  stage.tell(stage.actor(0), { kind: 'clone', address: '10.0.0.1' })
-  stage.tell(stage.actor(0), { kind: 'adopt' })
+  world.tell(world.actor(0), { kind: 'clone', address: '10.0.0.1' })
+  world.tell(world.actor(0), { kind: 'adopt' })
   expect(state.blocked.code).toBe('node.cloned')
 })

@@ -11,14 +11,23 @@ import {
   RECORDS_MAX,
 } from '../../../src/core/base/timing.ts'
 import { recordOf } from '../../../src/core/gossip/gossip.ts'
-import { type Actor, type Cast, cast, formed, leaderOf, logged, sent, statusIn } from '../harness.ts'
+import {
+  type Actor,
+  createWorld,
+  formed,
+  leaderOf,
+  logged,
+  sent,
+  statusIn,
+  type TestWorld,
+} from '../harness.ts'
 
 const keymaker = symbolicKeymaker()
 let template: NodeRecord
 
 beforeAll(async () => {
-  const stage = await cast({ count: 1, expect: 9 })
-  const own = recordOf(stage.actor(0).state, stage.actor(0).id)
+  const world = await createWorld({ count: 1, expect: 9 })
+  const own = recordOf(world.actor(0).state, world.actor(0).id)
   if (own === undefined) throw new Error('no record')
   template = own
 })
@@ -32,58 +41,58 @@ const records = (...list: readonly SignedRecord[]) => ({ kind: 'records' as cons
 
 describe('gossiped node records', () => {
   test('reach every node', async () => {
-    const stage = await cast({ count: 5, expect: 9 })
-    stage.pass(5_000)
-    for (const actor of stage.actors) expect(actor.state.gossip.records.size).toBe(5)
+    const world = await createWorld({ count: 5, expect: 9 })
+    world.pass(5_000)
+    for (const actor of world.actors) expect(actor.state.gossip.records.size).toBe(5)
   })
 
   test('are recovered by comparing digests after message loss', async () => {
-    const stage = await cast({ count: 4, expect: 9, off: () => true })
-    stage.drop = (_from, _to, message) => message.kind === 'records'
-    for (const actor of stage.actors) stage.switchOn(actor)
-    stage.pass(2_000)
-    expect(stage.actor(0).state.gossip.records.size).toBe(1)
+    const world = await createWorld({ count: 4, expect: 9, off: () => true })
+    world.drop = (_from, _to, message) => message.kind === 'records'
+    for (const actor of world.actors) world.switchOn(actor)
+    world.pass(2_000)
+    expect(world.actor(0).state.gossip.records.size).toBe(1)
     // The records are repaired before any node renews its own.
-    stage.drop = () => false
-    stage.pass(5_000)
-    for (const actor of stage.actors) expect(actor.state.gossip.records.size).toBe(4)
+    world.drop = () => false
+    world.pass(5_000)
+    for (const actor of world.actors) expect(actor.state.gossip.records.size).toBe(4)
   })
 
   test('are not sent again while the digests match', async () => {
-    const stage = await formed({ count: 4 })
-    stage.pass(60_000)
-    const before = stage.actors.map(
+    const world = await formed({ count: 4 })
+    world.pass(60_000)
+    const before = world.actors.map(
       (actor) => sent(actor, 'records').length + sent(actor, 'inventory').length,
     )
-    stage.pass(120_000)
-    const after = stage.actors.map((actor) => sent(actor, 'records').length + sent(actor, 'inventory').length)
+    world.pass(120_000)
+    const after = world.actors.map((actor) => sent(actor, 'records').length + sent(actor, 'inventory').length)
     expect(after).toEqual(before)
   })
 
   test('are replaced only by records with a higher sequence number', async () => {
-    const stage = await cast({ count: 3, expect: 9 })
-    const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
+    const world = await createWorld({ count: 3, expect: 9 })
+    const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     const { session } = b.state
-    stage.hear(a, c.id, records(alter(b, { session, seq: 5_000 })))
+    world.hear(a, c.id, records(alter(b, { session, seq: 5_000 })))
     expect(recordOf(a.state, b.id)?.seq).toBe(5_000)
-    stage.hear(a, c.id, records(alter(b, { session, seq: 4_999 })))
-    stage.hear(a, c.id, records(alter(b, { session, seq: 5_000, expect: 3 })))
+    world.hear(a, c.id, records(alter(b, { session, seq: 4_999 })))
+    world.hear(a, c.id, records(alter(b, { session, seq: 5_000, expect: 3 })))
     expect(recordOf(a.state, b.id)).toMatchObject({ seq: 5_000, expect: 9 })
   })
 
   test('are rejected if they are forged or belong to another network', async () => {
-    const stage = await cast({ count: 3, expect: 9 })
-    const [a, b, c] = [stage.actor(0), stage.actor(1), stage.actor(2)]
+    const world = await createWorld({ count: 3, expect: 9 })
+    const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     const forged = signRecord(c.keys.crypto, { ...template, id: b.id, seq: 9_000 })
-    stage.hear(a, c.id, records(forged))
-    stage.hear(a, c.id, records(alter(b, { seq: 9_000, network: sha256(new Uint8Array(1)) })))
+    world.hear(a, c.id, records(forged))
+    world.hear(a, c.id, records(alter(b, { seq: 9_000, network: sha256(new Uint8Array(1)) })))
     expect(recordOf(a.state, b.id)?.seq).not.toBe(9_000)
     expect(logged(a, 'message.refused').map(({ fields }) => fields.from)).toEqual([c.id, c.id])
   })
 
   test('of non-members are limited in number, and never evict members’ records', async () => {
-    const stage = await formed({ count: 3 })
-    const a = leaderOf(stage)
+    const world = await formed({ count: 3 })
+    const a = leaderOf(world)
     const list: SignedRecord[] = []
     for (let i = 0; i < RECORDS_MAX + 100; i++) {
       const keys = await keymaker(`sybil${i}`, randomFrom(7, `sybil ${i}`))
@@ -93,10 +102,10 @@ describe('gossiped node records', () => {
     const { crypto } = a.keys
     const verify = crypto.verify
     crypto.verify = () => true
-    for (const signed of list) stage.hear(a, stage.actor(1).id, records(signed))
+    for (const signed of list) world.hear(a, world.actor(1).id, records(signed))
     crypto.verify = verify
     expect(a.state.gossip.records.size).toBe(RECORDS_MAX)
-    for (const actor of stage.actors) expect(recordOf(a.state, actor.id)).toBeDefined()
+    for (const actor of world.actors) expect(recordOf(a.state, actor.id)).toBeDefined()
     expect(recordOf(a.state, list.at(-1)?.record.id ?? a.id)).toBeDefined()
     expect(recordOf(a.state, list[0]?.record.id ?? a.id)).toBeUndefined()
   })
@@ -105,48 +114,48 @@ describe('gossiped node records', () => {
 describe('gossip in a large cluster', () => {
   /** Returns two nodes with the records of a large cluster, and the records of new nodes. */
   const crowded = async () => {
-    const stage = await formed({ count: 2 })
+    const world = await formed({ count: 2 })
     const strangers: SignedRecord[] = []
-    const { genesisId } = stage.actor(0).state
+    const { genesisId } = world.actor(0).state
     for (let i = 0; i < LARGE_CLUSTER_FROM + 30; i++) {
       const keys = await keymaker(`other${i}`, randomFrom(8, `other ${i}`))
       const genesis = i < LARGE_CLUSTER_FROM ? genesisId : null
       strangers.push(signRecord(keys.crypto, { ...template, id: keys.id, genesis }))
     }
-    for (const { keys } of stage.actors) keys.crypto.verify = () => true
-    const [a, b] = [stage.actor(0), stage.actor(1)]
-    for (const actor of stage.actors) {
-      for (const signed of strangers.slice(0, LARGE_CLUSTER_FROM)) stage.hear(actor, a.id, records(signed))
+    for (const { keys } of world.actors) keys.crypto.verify = () => true
+    const [a, b] = [world.actor(0), world.actor(1)]
+    for (const actor of world.actors) {
+      for (const signed of strangers.slice(0, LARGE_CLUSTER_FROM)) world.hear(actor, a.id, records(signed))
     }
-    return { stage, a, b, newcomers: strangers.slice(LARGE_CLUSTER_FROM) }
+    return { world, a, b, newcomers: strangers.slice(LARGE_CLUSTER_FROM) }
   }
 
   test('renews a member’s record once per interval, however many new nodes appear', async () => {
-    const { stage, a, b, newcomers } = await crowded()
-    stage.pass(3 * RECORD_RENEW_MS)
+    const { world, a, b, newcomers } = await crowded()
+    world.pass(3 * RECORD_RENEW_MS)
     const before = recordOf(a.state, a.id)?.seq ?? 0
-    for (const signed of newcomers) stage.hear(a, b.id, records(signed))
+    for (const signed of newcomers) world.hear(a, b.id, records(signed))
     expect(recordOf(a.state, a.id)?.seq).toBe(before + 1)
-    stage.pass(RECORD_RENEW_MS)
+    world.pass(RECORD_RENEW_MS)
     expect(recordOf(a.state, a.id)?.seq).toBe(before + 2)
   })
 
   test('has only one side of a new connection start the digest comparison', async () => {
-    const { stage, a, b } = await crowded()
+    const { world, a, b } = await crowded()
     const compared = (actor: Actor): number => sent(actor, 'digest').filter(({ pull }) => pull).length
     const before = [a, b].map(compared)
-    stage.isolate(a)
-    stage.rejoin(a)
+    world.isolate(a)
+    world.rejoin(a)
     const [first = 0, second = 0] = [a, b].map((actor, i) => compared(actor) - (before[i] ?? 0))
     expect(first + second).toBe(1)
     expect(first === 1).toBe(a.id < b.id)
   })
 
   test('requests only the partitions of the record set whose digests differ', async () => {
-    const { stage, a, b } = await crowded()
-    stage.drop = () => true
-    stage.pass(RECORDS_ASK_MS)
-    stage.hear(a, b.id, {
+    const { world, a, b } = await crowded()
+    world.drop = () => true
+    world.pass(RECORDS_ASK_MS)
+    world.hear(a, b.id, {
       kind: 'digest',
       records: 'f'.repeat(16),
       genesis: null,
@@ -157,22 +166,22 @@ describe('gossip in a large cluster', () => {
     const parts = sent(a, 'summary').at(-1)?.parts ?? []
     expect(parts.length).toBeGreaterThan(1)
     const before = sent(a, 'inventory').length
-    stage.hear(a, b.id, { kind: 'summary', parts })
+    world.hear(a, b.id, { kind: 'summary', parts })
     expect(sent(a, 'inventory')).toHaveLength(before)
-    stage.hear(a, b.id, { kind: 'summary', parts: parts.with(3, 'another') })
+    world.hear(a, b.id, { kind: 'summary', parts: parts.with(3, 'another') })
     expect(sent(a, 'inventory').slice(before)).toMatchObject([{ parts: [3], pull: true }])
   })
 })
 
 describe('gossip with many peers', () => {
   test('does not send a new node the full record set from every peer', async () => {
-    const stage = await cast({ count: 12, expect: 20, off: (i) => i === 11 })
-    stage.pass(5_000)
-    const newcomer = stage.actor(11)
-    stage.switchOn(newcomer)
-    stage.pass(RECORDS_ASK_MS - 1)
+    const world = await createWorld({ count: 12, expect: 20, off: (i) => i === 11 })
+    world.pass(5_000)
+    const newcomer = world.actor(11)
+    world.switchOn(newcomer)
+    world.pass(RECORDS_ASK_MS - 1)
     expect(newcomer.state.gossip.records.size).toBe(12)
-    const full = stage.actors
+    const full = world.actors
       .flatMap(({ said }) => said)
       .filter(
         ({ to, message }) => to === newcomer.id && message.kind === 'records' && message.records.length > 1,
@@ -183,26 +192,26 @@ describe('gossip with many peers', () => {
 
 describe('the sequence number of a node record', () => {
   test('is reserved on disk before it is signed', async () => {
-    const stage = await cast({ count: 2, expect: 9 })
-    stage.pass(120_000)
-    const a = stage.actor(0)
+    const world = await createWorld({ count: 2, expect: 9 })
+    world.pass(120_000)
+    const a = world.actor(0)
     expect(recordOf(a.state, a.id)?.seq).toBeLessThanOrEqual(a.disk?.seq ?? -1)
   })
 
   test('is not reused after a restart', async () => {
-    const stage = await cast({ count: 2, expect: 9 })
-    const a = stage.actor(0)
+    const world = await createWorld({ count: 2, expect: 9 })
+    const a = world.actor(0)
     const before = recordOf(a.state, a.id)?.seq ?? Number.POSITIVE_INFINITY
-    stage.switchOff(a)
-    stage.switchOn(a)
+    world.switchOff(a)
+    world.switchOn(a)
     expect(recordOf(a.state, a.id)?.seq).toBeGreaterThan(before)
-    expect(recordOf(stage.actor(1).state, a.id)?.session).toBe(a.state.session)
+    expect(recordOf(world.actor(1).state, a.id)?.session).toBe(a.state.session)
   })
 
   test('jumps past a higher number that a peer has from an earlier run', async () => {
-    const stage = await cast({ count: 2, expect: 9 })
-    const [a, b] = [stage.actor(0), stage.actor(1)]
-    stage.hear(a, b.id, records(alter(a, { seq: 7 * RECORD_SEQ_BLOCK })))
+    const world = await createWorld({ count: 2, expect: 9 })
+    const [a, b] = [world.actor(0), world.actor(1)]
+    world.hear(a, b.id, records(alter(a, { seq: 7 * RECORD_SEQ_BLOCK })))
     expect(recordOf(a.state, a.id)).toMatchObject({ seq: 7 * RECORD_SEQ_BLOCK + 1, session: a.state.session })
     expect(a.disk?.seq).toBeGreaterThan(7 * RECORD_SEQ_BLOCK)
     expect(a.state.blocked).toBeNull()
@@ -210,62 +219,62 @@ describe('the sequence number of a node record', () => {
 })
 
 describe('clone detection', () => {
-  const outbid = (stage: Cast, of: Actor, session: string, by = 1): void => {
+  const outbid = (world: TestWorld, of: Actor, session: string, by = 1): void => {
     const seq = (recordOf(of.state, of.id)?.seq ?? 0) + by
-    stage.hear(of, stage.actor(1).id, records(alter(of, { seq, session })))
+    world.hear(of, world.actor(1).id, records(alter(of, { seq, session })))
   }
 
   test('blocks a node with node.cloned when another process keeps publishing newer records with its identity', async () => {
-    const stage = await cast({ count: 2, expect: 9 })
-    const a = stage.actor(0)
-    outbid(stage, a, 'copy')
-    outbid(stage, a, 'copy')
+    const world = await createWorld({ count: 2, expect: 9 })
+    const a = world.actor(0)
+    outbid(world, a, 'copy')
+    outbid(world, a, 'copy')
     expect(a.state.blocked?.code).toBe('node.cloned')
-    expect(statusIn(stage, a).self.stage).toBe('blocked')
-    expect(statusIn(stage, a).problems.map(({ code }) => code)).toContain('node.cloned')
-    expect(statusIn(stage, a).waitingFor[0]).toContain('an operator')
+    expect(statusIn(world, a).self.stage).toBe('blocked')
+    expect(statusIn(world, a).problems.map(({ code }) => code)).toContain('node.cloned')
+    expect(statusIn(world, a).waitingFor[0]).toContain('an operator')
   })
 
   test('does not mistake records from the node’s earlier runs for a clone', async () => {
-    const stage = await cast({ count: 2, expect: 9 })
-    const a = stage.actor(0)
-    outbid(stage, a, 'monday')
-    outbid(stage, a, 'tuesday')
+    const world = await createWorld({ count: 2, expect: 9 })
+    const a = world.actor(0)
+    outbid(world, a, 'monday')
+    outbid(world, a, 'tuesday')
     expect(a.state.blocked).toBeNull()
   })
 
   test('does not mistake a replayed old record for a clone', async () => {
-    const stage = await cast({ count: 2, expect: 9 })
-    const a = stage.actor(0)
-    outbid(stage, a, 'monday', 5)
-    outbid(stage, a, 'monday', -3)
+    const world = await createWorld({ count: 2, expect: 9 })
+    const a = world.actor(0)
+    outbid(world, a, 'monday', 5)
+    outbid(world, a, 'monday', -3)
     expect(a.state.blocked).toBeNull()
   })
 
   test('blocks a node whose key is seen at another address, until the clone is gone', async () => {
-    const stage = await formed({ count: 3 })
-    const server = stage.actors.find(({ id, state }) => state.durable.certified?.plan.voters.includes(id))
+    const world = await formed({ count: 3 })
+    const server = world.actors.find(({ id, state }) => state.durable.certified?.plan.voters.includes(id))
     if (server === undefined) throw new Error('nobody serves')
-    stage.tell(server, { kind: 'clone', address: '192.168.0.9' })
-    stage.pass(CLONE_GONE_MS - 1_000)
-    const problem = statusIn(stage, server).problems.find(({ code }) => code === 'node.cloned')
+    world.tell(server, { kind: 'clone', address: '192.168.0.9' })
+    world.pass(CLONE_GONE_MS - 1_000)
+    const problem = statusIn(world, server).problems.find(({ code }) => code === 'node.cloned')
     expect(problem?.message).toContain('192.168.0.9')
-    stage.tell(server, { kind: 'clone', address: '192.168.0.9' })
-    stage.pass(CLONE_GONE_MS - 1_000)
+    world.tell(server, { kind: 'clone', address: '192.168.0.9' })
+    world.pass(CLONE_GONE_MS - 1_000)
     expect(server.state.blocked?.code).toBe('node.cloned')
-    stage.pass(5_000)
+    world.pass(5_000)
     expect(server.state.blocked).toBeNull()
-    expect(statusIn(stage, server).problems).toEqual([])
+    expect(statusIn(world, server).problems).toEqual([])
   })
 
   test('lets a third machine report two alternating sessions of one identity, and notify the affected node', async () => {
-    const stage = await formed({ count: 3 })
-    const [a, b] = [stage.actor(0), stage.actor(1)]
+    const world = await formed({ count: 3 })
+    const [a, b] = [world.actor(0), world.actor(1)]
     const { seq } = recordOf(a.state, a.id) ?? { seq: 0 }
     const say = (by: number, session: string): void =>
-      stage.hear(b, a.id, records(alter(a, { seq: seq + by, session })))
-    const named = (): boolean => statusIn(stage, b).problems.some(({ code }) => code === 'node.cloned.host-0')
-    stage.drop = () => true
+      world.hear(b, a.id, records(alter(a, { seq: seq + by, session })))
+    const named = (): boolean => statusIn(world, b).problems.some(({ code }) => code === 'node.cloned.host-0')
+    world.drop = () => true
     say(1_000, 'copy')
     // The last record of an earlier run may arrive late.
     say(1, a.state.session)
@@ -277,26 +286,26 @@ describe('clone detection', () => {
   })
 
   test('stops a cloned node from making bootstrap promises', async () => {
-    const stage = await cast({ count: 3 })
-    const a = stage.actor(0)
+    const world = await createWorld({ count: 3 })
+    const a = world.actor(0)
     const promises = sent(a, 'promise').length
-    outbid(stage, a, 'copy')
-    outbid(stage, a, 'copy')
-    stage.hear(a, stage.actor(1).id, { kind: 'prepare', term: 9 as never, expect: 3 })
+    outbid(world, a, 'copy')
+    outbid(world, a, 'copy')
+    world.hear(a, world.actor(1).id, { kind: 'prepare', term: 9 as never, expect: 3 })
     expect(sent(a, 'promise')).toHaveLength(promises)
   })
 })
 
 describe('the table of recently seen peers', () => {
   test('stays bounded as non-members connect and disconnect, and keeps all members', async () => {
-    const stage = await formed({ count: 3 })
-    const a = stage.actor(0)
+    const world = await formed({ count: 3 })
+    const a = world.actor(0)
     for (let i = 0; i < RECORDS_MAX + 50; i++) {
       const peer = `stranger-${i}` as Actor['id']
-      stage.tell(a, { kind: 'connected', peer })
-      stage.tell(a, { kind: 'disconnected', peer })
+      world.tell(a, { kind: 'connected', peer })
+      world.tell(a, { kind: 'disconnected', peer })
     }
     expect(a.state.heard.size).toBeLessThanOrEqual(RECORDS_MAX)
-    for (const other of stage.actors.slice(1)) expect(a.state.heard.has(other.id)).toBe(true)
+    for (const other of world.actors.slice(1)) expect(a.state.heard.has(other.id)).toBe(true)
   })
 })

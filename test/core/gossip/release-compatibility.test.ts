@@ -4,28 +4,28 @@ import { type Actor, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
 /** Makes one of three servers appear to the others to support this format level. */
 async function withOne(release: number) {
-  const stage = await formed({ count: 3 })
-  const one = stage.actors.find((actor) => actor !== leaderOf(stage))
+  const world = await formed({ count: 3 })
+  const one = world.actors.find((actor) => actor !== leaderOf(world))
   if (one === undefined) throw new Error('nobody follows')
-  const others = stage.actors.filter((actor) => actor !== one)
+  const others = world.actors.filter((actor) => actor !== one)
   const age = (of: Actor, by: Actor): void => {
     const known = by.state.gossip.records.get(of.id)
     if (known !== undefined) known.signed.record.rules = release
   }
   for (const other of others) age(one, other)
   // Otherwise the server would publish a new record with its real level.
-  stage.drop = (_from, _to, { kind }) => kind === 'records'
-  return { stage, one, others }
+  world.drop = (_from, _to, { kind }) => kind === 'records'
+  return { world, one, others }
 }
 
 describe('a server whose format level differs from this release’s', () => {
   test.each([0, 1])('by %i still counts towards the quorum', async (step) => {
-    const { stage, one, others } = await withOne(LEVEL + step)
+    const { world, one, others } = await withOne(LEVEL + step)
     const [a, b] = others
     if (a === undefined || b === undefined) throw new Error('there are three')
-    stage.switchOff(a)
-    stage.until(() => b.state.replication.role === 'leader' || one.state.replication.role === 'leader')
-    expect(statusIn(stage, b).problems.map(({ code }) => code)).not.toContain('release.too-old')
+    world.switchOff(a)
+    world.until(() => b.state.replication.role === 'leader' || one.state.replication.role === 'leader')
+    expect(statusIn(world, b).problems.map(({ code }) => code)).not.toContain('release.too-old')
   })
 
   test.each([
@@ -33,17 +33,17 @@ describe('a server whose format level differs from this release’s', () => {
     [-1, 'release.below-level', 'there'],
     [2, 'release.too-new', 'here'],
   ])('by %i does not count towards the quorum, and is reported as a problem', async (step, code, where) => {
-    const { stage, one, others } = await withOne(LEVEL + step)
+    const { world, one, others } = await withOne(LEVEL + step)
     const [a, b] = others
     if (a === undefined || b === undefined) throw new Error('there are three')
-    expect(leaderOf(stage).id).not.toBe(one.id)
-    expect(statusIn(stage, a).problems).toContainEqual(
+    expect(leaderOf(world).id).not.toBe(one.id)
+    expect(statusIn(world, a).problems).toContainEqual(
       expect.objectContaining({ code, hint: expect.stringContaining(`update muster ${where}`) }),
     )
     // The remaining compatible server has no majority, however the incompatible server votes.
-    stage.switchOff(a)
+    world.switchOff(a)
     const { index } = planIn(b)
-    stage.pass(60_000)
+    world.pass(60_000)
     expect(b.state.replication.role).not.toBe('leader')
     expect(planIn(b).index).toBe(index)
   })

@@ -17,113 +17,113 @@ import { durableSchema } from '../../../src/core/state.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import {
   type Actor,
-  type Cast,
-  type Casting,
-  cast,
+  createWorld,
   followersOf,
   formed,
   leaderOf,
   planIn,
   statusIn,
+  type TestWorld,
+  type WorldOptions,
 } from '../harness.ts'
 
 type Answer = Extract<Effect, { kind: 'answer' }>
 
 /** Sends the event and waits for the response. */
-function asked(stage: Cast, actor: Actor, event: Event): Answer {
+function asked(world: TestWorld, actor: Actor, event: Event): Answer {
   const count = actor.effects.length
-  stage.tell(actor, event)
+  world.tell(actor, event)
   const find = (): Answer | undefined =>
     actor.effects.slice(count).find((effect): effect is Answer => effect.kind === 'answer')
-  stage.until(() => find() !== undefined)
+  world.until(() => find() !== undefined)
   const answer = find()
   if (answer === undefined) throw new Error('no answer')
   return answer
 }
 
-function give(stage: Cast, at: Actor, command: Command): Answer {
-  const request = `${command.verb} ${stage.now}`
-  return asked(stage, at, { kind: 'command', request, command, who: 'kured', why: 'kernel', operator: null })
+function give(world: TestWorld, at: Actor, command: Command): Answer {
+  const request = `${command.verb} ${world.now}`
+  return asked(world, at, { kind: 'command', request, command, who: 'kured', why: 'kernel', operator: null })
 }
-const askFor = (stage: Cast, actor: Actor, acceptDowntime = false, at = actor): Answer =>
-  give(stage, at, { verb: 'act-run', node: actor.id, acceptDowntime })
+const askFor = (world: TestWorld, actor: Actor, acceptDowntime = false, at = actor): Answer =>
+  give(world, at, { verb: 'act-run', node: actor.id, acceptDowntime })
 
 const beginning = (actor: Actor, changes: Partial<Extract<Event, { kind: 'errand.begin' }>> = {}): Event => {
   const attempt = planIn(actor).plan.act?.attempt ?? 0
   return { kind: 'errand.begin', request: 'begin', attempt, process: '7 7', reboots: false, ...changes }
 }
 const begin = (
-  stage: Cast,
+  world: TestWorld,
   actor: Actor,
   changes: Partial<Extract<Event, { kind: 'errand.begin' }>> = {},
-): Answer => asked(stage, actor, beginning(actor, changes))
-const over = (stage: Cast, actor: Actor, code: number | null = 0): void =>
-  stage.tell(actor, { kind: 'errand.over', process: '7 7', code })
+): Answer => asked(world, actor, beginning(actor, changes))
+const over = (world: TestWorld, actor: Actor, code: number | null = 0): void =>
+  world.tell(actor, { kind: 'errand.over', process: '7 7', code })
 
-const lockIn = (stage: Cast): Plan['act'] => planIn(leaderOf(stage)).plan.act
-const causes = (stage: Cast): string[] => planIn(leaderOf(stage)).plan.history.map(({ cause }) => cause)
+const lockIn = (world: TestWorld): Plan['act'] => planIn(leaderOf(world)).plan.act
+const causes = (world: TestWorld): string[] => planIn(leaderOf(world)).plan.history.map(({ cause }) => cause)
 
 async function three(
-  casting: Partial<Casting> = {},
-): Promise<{ stage: Cast; leader: Actor; a: Actor; b: Actor }> {
-  const stage = await formed({ count: 3, boot: (_i, boots) => `boot-${boots}`, ...casting })
-  stage.until(() => stage.actors.every((actor) => statusIn(stage, actor).self.stage === 'ready'))
-  const [a, b] = followersOf(stage)
+  options: Partial<WorldOptions> = {},
+): Promise<{ world: TestWorld; leader: Actor; a: Actor; b: Actor }> {
+  const world = await formed({ count: 3, boot: (_i, boots) => `boot-${boots}`, ...options })
+  world.until(() => world.actors.every((actor) => statusIn(world, actor).self.stage === 'ready'))
+  const [a, b] = followersOf(world)
   if (a === undefined || b === undefined) throw new Error('too few servers')
-  return { stage, leader: leaderOf(stage), a, b }
+  return { world, leader: leaderOf(world), a, b }
 }
 
 /** Returns a cluster in which `a` holds the disruption lock and runs a command. */
-async function running(reboots = false): Promise<{ stage: Cast; leader: Actor; a: Actor; b: Actor }> {
+async function running(reboots = false): Promise<{ world: TestWorld; leader: Actor; a: Actor; b: Actor }> {
   const fixture = await three()
-  expect(askFor(fixture.stage, fixture.a).ok).toBe(true)
-  fixture.stage.until(() => planIn(fixture.a).plan.act !== null)
-  expect(begin(fixture.stage, fixture.a, { reboots }).ok).toBe(true)
+  expect(askFor(fixture.world, fixture.a).ok).toBe(true)
+  fixture.world.until(() => planIn(fixture.a).plan.act !== null)
+  expect(begin(fixture.world, fixture.a, { reboots }).ok).toBe(true)
   return fixture
 }
 
 describe('a guarded command (`muster run`)', () => {
   test('starts with permits from a majority, and releases the disruption lock once its node has stayed healthy afterwards', async () => {
-    const { stage, a } = await running()
+    const { world, a } = await running()
     expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
-    stage.pass(3_600_000)
-    expect(lockIn(stage)).toMatchObject({ kind: 'run', node: a.id })
-    over(stage, a)
-    stage.pass(OS_STEADY_MS - 1_000)
-    expect(lockIn(stage)).not.toBeNull()
-    stage.until(() => lockIn(stage) === null)
-    expect(causes(stage).slice(-2)).toEqual(['run', 'ran'])
+    world.pass(3_600_000)
+    expect(lockIn(world)).toMatchObject({ kind: 'run', node: a.id })
+    over(world, a)
+    world.pass(OS_STEADY_MS - 1_000)
+    expect(lockIn(world)).not.toBeNull()
+    world.until(() => lockIn(world) === null)
+    expect(causes(world).slice(-2)).toEqual(['run', 'ran'])
     expect(historyOf(a.state).at(-2)).toMatchObject({ text: expect.stringContaining('by kured: kernel') })
   })
 
   test('that reboots holds the disruption lock until its node is back and healthy', async () => {
-    const { stage, a } = await running(true)
-    over(stage, a)
-    stage.pass(600_000)
-    expect(lockIn(stage)).not.toBeNull()
-    stage.switchOff(a)
-    stage.pass(600_000)
-    expect(lockIn(stage)).not.toBeNull()
-    expect(statusIn(stage, leaderOf(stage)).problems).toContainEqual(
+    const { world, a } = await running(true)
+    over(world, a)
+    world.pass(600_000)
+    expect(lockIn(world)).not.toBeNull()
+    world.switchOff(a)
+    world.pass(600_000)
+    expect(lockIn(world)).not.toBeNull()
+    expect(statusIn(world, leaderOf(world)).problems).toContainEqual(
       expect.objectContaining({ code: 'act.ghost', hint: expect.stringContaining('muster lock break') }),
     )
-    stage.switchOn(a)
-    stage.until(() => lockIn(stage) === null)
-    expect(causes(stage)).not.toContain('unguarded')
-    expect(causes(stage).at(-1)).toBe('ran')
+    world.switchOn(a)
+    world.until(() => lockIn(world) === null)
+    expect(causes(world)).not.toContain('unguarded')
+    expect(causes(world).at(-1)).toBe('ran')
   })
 
   test('releases the disruption lock if it was expected to reboot but failed', async () => {
-    const { stage, a } = await running(true)
-    over(stage, a, 1)
-    stage.until(() => lockIn(stage) === null)
+    const { world, a } = await running(true)
+    over(world, a, 1)
+    world.until(() => lockIn(world) === null)
   })
 
   test('keeps the disruption lock when an unrelated process exits', async () => {
-    const { stage, a } = await running()
-    stage.tell(a, { kind: 'errand.over', process: '8 8', code: 0 })
-    stage.pass(3 * OS_STEADY_MS)
-    expect(lockIn(stage)).toMatchObject({ kind: 'run', node: a.id })
+    const { world, a } = await running()
+    world.tell(a, { kind: 'errand.over', process: '8 8', code: 0 })
+    world.pass(3 * OS_STEADY_MS)
+    expect(lockIn(world)).toMatchObject({ kind: 'run', node: a.id })
   })
 
   test('is persisted in a form that the next daemon start can parse', async () => {
@@ -133,81 +133,81 @@ describe('a guarded command (`muster run`)', () => {
   })
 
   test('keeps the disruption lock across a daemon restart, and its process is watched again', async () => {
-    const { stage, a } = await running()
-    stage.switchOff(a)
+    const { world, a } = await running()
+    world.switchOff(a)
     a.effects.length = 0
-    stage.restart(a)
+    world.restart(a)
     expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
-    stage.pass(600_000)
-    expect(lockIn(stage)).not.toBeNull()
+    world.pass(600_000)
+    expect(lockIn(world)).not.toBeNull()
     // The response may have been lost in the restart, so the process may still be waiting to start.
-    expect(begin(stage, a)).toMatchObject({ ok: true })
-    expect(begin(stage, a, { process: '8 8' })).toMatchObject({ ok: false, later: false })
-    over(stage, a, null)
-    stage.until(() => lockIn(stage) === null)
+    expect(begin(world, a)).toMatchObject({ ok: true })
+    expect(begin(world, a, { process: '8 8' })).toMatchObject({ ok: false, later: false })
+    over(world, a, null)
+    world.until(() => lockIn(world) === null)
   })
 
   test('does not start without enough permits, and names the servers that have not granted one', async () => {
-    const { stage, a, b, leader } = await three()
-    expect(askFor(stage, a).ok).toBe(true)
-    stage.until(() => planIn(a).plan.act !== null)
-    stage.drop = (from, _to, { kind }) => kind === 'permit' && (from === b || from === leader)
-    const answer = begin(stage, a)
+    const { world, a, b, leader } = await three()
+    expect(askFor(world, a).ok).toBe(true)
+    world.until(() => planIn(a).plan.act !== null)
+    world.drop = (from, _to, { kind }) => kind === 'permit' && (from === b || from === leader)
+    const answer = begin(world, a)
     expect(answer).toMatchObject({ ok: false, later: true })
     expect(answer.message).toContain(b.claim.name)
-    stage.drop = () => false
-    expect(begin(stage, a).ok).toBe(true)
+    world.drop = () => false
+    expect(begin(world, a).ok).toBe(true)
   })
 
   test('releases the disruption lock if it never gets enough permits', async () => {
-    const { stage, a } = await three()
-    expect(askFor(stage, a).ok).toBe(true)
-    stage.until(() => planIn(a).plan.act !== null)
-    stage.drop = (_from, _to, { kind }) => kind === 'permit'
-    const from = stage.now
-    while (lockIn(stage) !== null) begin(stage, a)
-    expect(stage.now - from).toBeLessThan(DECLINE_MS + 2 * GUARDED_COMMAND_ASK_MS)
-    expect(causes(stage).at(-1)).toBe('returned')
+    const { world, a } = await three()
+    expect(askFor(world, a).ok).toBe(true)
+    world.until(() => planIn(a).plan.act !== null)
+    world.drop = (_from, _to, { kind }) => kind === 'permit'
+    const from = world.now
+    while (lockIn(world) !== null) begin(world, a)
+    expect(world.now - from).toBeLessThan(DECLINE_MS + 2 * GUARDED_COMMAND_ASK_MS)
+    expect(causes(world).at(-1)).toBe('returned')
   })
 
   test('releases the disruption lock immediately when cancelled, and after a timeout when abandoned', async () => {
-    const { stage, a } = await three()
-    expect(askFor(stage, a).ok).toBe(true)
-    stage.until(() => planIn(a).plan.act !== null)
-    stage.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
-    stage.pass(1_000)
-    expect(lockIn(stage)).toBeNull()
-    expect(causes(stage).at(-1)).toBe('returned')
-    expect(askFor(stage, a).ok).toBe(true)
-    stage.pass(GUARDED_COMMAND_ABANDONED_MS - 5_000)
-    expect(lockIn(stage)).not.toBeNull()
-    stage.pass(10_000)
-    expect(lockIn(stage)).toBeNull()
-    expect(begin(stage, a)).toMatchObject({ ok: false })
+    const { world, a } = await three()
+    expect(askFor(world, a).ok).toBe(true)
+    world.until(() => planIn(a).plan.act !== null)
+    world.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
+    world.pass(1_000)
+    expect(lockIn(world)).toBeNull()
+    expect(causes(world).at(-1)).toBe('returned')
+    expect(askFor(world, a).ok).toBe(true)
+    world.pass(GUARDED_COMMAND_ABANDONED_MS - 5_000)
+    expect(lockIn(world)).not.toBeNull()
+    world.pass(10_000)
+    expect(lockIn(world)).toBeNull()
+    expect(begin(world, a)).toMatchObject({ ok: false })
   })
 
   test('allows one pending start request for its own lock, until it is cancelled or the lock is lost', async () => {
-    const { stage, a, leader } = await three()
-    expect(askFor(stage, a).ok).toBe(true)
-    stage.until(() => planIn(a).plan.act !== null)
+    const { world, a, leader } = await three()
+    expect(askFor(world, a).ok).toBe(true)
+    world.until(() => planIn(a).plan.act !== null)
     const attempt = planIn(a).plan.act?.attempt ?? 0
-    stage.drop = (_from, _to, { kind }) => kind === 'permit'
-    expect(begin(stage, a, { attempt: attempt + 1 }).message).toContain('does not hold lock')
+    world.drop = (_from, _to, { kind }) => kind === 'permit'
+    expect(begin(world, a, { attempt: attempt + 1 }).message).toContain('does not hold lock')
     const count = a.effects.length
     const answers = (): string[] =>
       a.effects.slice(count).flatMap((effect) => (effect.kind === 'answer' ? [effect.message] : []))
-    stage.tell(a, beginning(a))
-    expect(begin(stage, a, { process: '8 8' }).message).toContain('belongs to another command')
-    stage.tell(a, { kind: 'errand.cancel', attempt: attempt + 1 })
+    world.tell(a, beginning(a))
+    expect(begin(world, a, { process: '8 8' }).message).toContain('belongs to another command')
+    world.tell(a, { kind: 'errand.cancel', attempt: attempt + 1 })
     expect(answers()).toHaveLength(1)
-    stage.tell(a, { kind: 'errand.cancel', attempt })
+    world.tell(a, { kind: 'errand.cancel', attempt })
     expect(answers()[1]).toBe('the command was cancelled')
-    stage.until(() => lockIn(stage) === null)
-    expect(askFor(stage, a).ok).toBe(true)
-    stage.until(() => planIn(a).plan.act !== null)
-    stage.tell(a, beginning(a))
-    expect(give(stage, leader, { verb: 'act-break', attempt: attempt + 1 }).ok).toBe(true)
-    stage.until(
+    world.until(() => lockIn(world) === null)
+    expect(askFor(world, a).ok).toBe(true)
+    world.until(() => planIn(a).plan.act !== null)
+    world.tell(a, beginning(a))
+    expect(give(world, leader, { verb: 'act-break', attempt: attempt + 1 }).ok).toBe(true)
+    world.until(
       () =>
         answers().at(-1) ===
         'this node no longer holds the disruption lock (its permission to go offline), so the command was not started',
@@ -215,114 +215,114 @@ describe('a guarded command (`muster run`)', () => {
   })
 
   test('never starts after releasing its disruption lock, even after a daemon restart', async () => {
-    const { stage, a, leader } = await three()
-    expect(askFor(stage, a).ok).toBe(true)
-    stage.until(() => planIn(a).plan.act !== null)
+    const { world, a, leader } = await three()
+    expect(askFor(world, a).ok).toBe(true)
+    world.until(() => planIn(a).plan.act !== null)
     // The release does not reach the leader.
-    stage.drop = (from, to) => from === a && to === leader
-    stage.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
-    stage.pass(500)
-    stage.switchOff(a)
-    stage.restart(a)
-    stage.drop = () => false
+    world.drop = (from, to) => from === a && to === leader
+    world.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
+    world.pass(500)
+    world.switchOff(a)
+    world.restart(a)
+    world.drop = () => false
     const attempt = planIn(a).plan.act?.attempt
-    expect(begin(stage, a, { attempt: attempt ?? 1 })).toMatchObject({ ok: false, later: false })
-    stage.until(() => lockIn(stage) === null)
+    expect(begin(world, a, { attempt: attempt ?? 1 })).toMatchObject({ ok: false, later: false })
+    world.until(() => lockIn(world) === null)
   })
 
   test('queues for the disruption lock in request order, and is told which node holds it', async () => {
-    const { stage, a, b, leader } = await running()
-    const held = askFor(stage, b)
+    const { world, a, b, leader } = await running()
+    const held = askFor(world, b)
     expect(held).toMatchObject({ ok: false, later: true })
     expect(held.message).toContain(`${a.claim.name} holds the disruption lock: act`)
-    stage.pass(1_000)
-    askFor(stage, leader)
-    over(stage, a)
-    while (lockIn(stage) !== null) {
-      askFor(stage, b)
-      askFor(stage, leader)
-      stage.pass(1_000)
+    world.pass(1_000)
+    askFor(world, leader)
+    over(world, a)
+    while (lockIn(world) !== null) {
+      askFor(world, b)
+      askFor(world, leader)
+      world.pass(1_000)
     }
-    expect(askFor(stage, leader).message).toContain(`${b.claim.name} is ahead in the queue`)
-    expect(askFor(stage, b)).toMatchObject({ ok: true })
+    expect(askFor(world, leader).message).toContain(`${b.claim.name} is ahead in the queue`)
+    expect(askFor(world, b)).toMatchObject({ ok: true })
   })
 
   test('on an agent releases the disruption lock when the agent is revoked', async () => {
     // Test keys are deterministic, so this node's key can also serve as the operator key.
-    const { id } = (await cast({ count: 1, off: () => true })).actor(0)
-    const { stage, leader } = await three({ count: 4, cluster: { servers: 3, operators: [id] } })
+    const { id } = (await createWorld({ count: 1, off: () => true })).actor(0)
+    const { world, leader } = await three({ count: 4, cluster: { servers: 3, operators: [id] } })
     const { plan, index } = planIn(leader)
-    const agent = stage.actors.find((actor) => !plan.voters.includes(actor.id))
+    const agent = world.actors.find((actor) => !plan.voters.includes(actor.id))
     if (agent === undefined) throw new Error('no agent')
     const command = { verb: 'act-run', node: agent.id, acceptDowntime: false } as const
-    const signature = stage.actor(0).keys.crypto.sign(commandStatement(plan.era, command, index))
+    const signature = world.actor(0).keys.crypto.sign(commandStatement(plan.era, command, index))
     const operator = { operator: id, index, signature }
     const given = { kind: 'command', request: 'run', command, who: 'ann', why: null, operator } as const
-    expect(asked(stage, agent, given)).toMatchObject({ ok: true })
-    expect(lockIn(stage)).toMatchObject({ kind: 'run', node: agent.id })
-    expect(give(stage, leader, { verb: 'revoke', node: agent.id }).ok).toBe(true)
-    expect(lockIn(stage)).toBeNull()
+    expect(asked(world, agent, given)).toMatchObject({ ok: true })
+    expect(lockIn(world)).toMatchObject({ kind: 'run', node: agent.id })
+    expect(give(world, leader, { verb: 'revoke', node: agent.id }).ok).toBe(true)
+    expect(lockIn(world)).toBeNull()
   })
 
   test('on the leader waits until leadership has been transferred', async () => {
-    const { stage, leader } = await three()
-    const first = askFor(stage, leader)
+    const { world, leader } = await three()
+    const first = askFor(world, leader)
     expect(first).toMatchObject({ ok: false, later: true })
     expect(first.message).toContain('must transfer leadership')
-    stage.until(() =>
-      stage.actors.some((actor) => actor !== leader && actor.state.replication.leadership !== null),
+    world.until(() =>
+      world.actors.some((actor) => actor !== leader && actor.state.replication.leadership !== null),
     )
-    expect(askFor(stage, leader).ok).toBe(true)
-    expect(leaderOf(stage)).not.toBe(leader)
+    expect(askFor(world, leader).ok).toBe(true)
+    expect(leaderOf(world)).not.toBe(leader)
   })
 
   test('is refused while another server is unreachable', async () => {
-    const { stage, a, b } = await three()
-    stage.switchOff(b)
-    stage.pass(10_000)
-    expect(askFor(stage, a)).toMatchObject({ ok: false, later: true })
-    expect(askFor(stage, a).message).toContain(`not healthy: ${b.claim.name}`)
-    stage.switchOn(b)
-    stage.pass(10_000)
-    expect(askFor(stage, a).ok).toBe(true)
+    const { world, a, b } = await three()
+    world.switchOff(b)
+    world.pass(10_000)
+    expect(askFor(world, a)).toMatchObject({ ok: false, later: true })
+    expect(askFor(world, a).message).toContain(`not healthy: ${b.claim.name}`)
+    world.switchOn(b)
+    world.pass(10_000)
+    expect(askFor(world, a).ok).toBe(true)
   })
 
   test.each([1, 2])('is refused in a cluster with %i servers unless downtime is accepted', async (count) => {
-    const stage = await formed({ count, cluster: { servers: count === 1 ? 1 : 3 } })
-    stage.until(() => stage.actors.every((actor) => statusIn(stage, actor).self.stage === 'ready'))
-    const holder = stage.actors.find((actor) => count === 1 || actor !== leaderOf(stage)) ?? leaderOf(stage)
-    const server = planIn(holder).plan.voters.includes(holder.id) ? holder : leaderOf(stage)
-    expect(askFor(stage, server)).toMatchObject({ ok: false, later: false })
-    expect(askFor(stage, server, true).ok).toBe(true)
-    stage.until(() => planIn(server).plan.act !== null)
-    expect(begin(stage, server, { reboots: true }).ok).toBe(true)
-    stage.switchOff(server)
-    stage.pass(60_000)
-    stage.switchOn(server)
-    over(stage, server, 1)
-    stage.until(() => planIn(server).plan.act === null)
+    const world = await formed({ count, cluster: { servers: count === 1 ? 1 : 3 } })
+    world.until(() => world.actors.every((actor) => statusIn(world, actor).self.stage === 'ready'))
+    const holder = world.actors.find((actor) => count === 1 || actor !== leaderOf(world)) ?? leaderOf(world)
+    const server = planIn(holder).plan.voters.includes(holder.id) ? holder : leaderOf(world)
+    expect(askFor(world, server)).toMatchObject({ ok: false, later: false })
+    expect(askFor(world, server, true).ok).toBe(true)
+    world.until(() => planIn(server).plan.act !== null)
+    expect(begin(world, server, { reboots: true }).ok).toBe(true)
+    world.switchOff(server)
+    world.pass(60_000)
+    world.switchOn(server)
+    over(world, server, 1)
+    world.until(() => planIn(server).plan.act === null)
   })
 
   test('cannot target another node, and needs an operator key on an agent', async () => {
-    const { stage, a, b } = await three({ count: 5 })
-    expect(askFor(stage, a, false, b)).toMatchObject({ ok: false, later: false })
-    const agent = stage.actors.find(({ id }) => !planIn(a).plan.voters.includes(id))
+    const { world, a, b } = await three({ count: 5 })
+    expect(askFor(world, a, false, b)).toMatchObject({ ok: false, later: false })
+    const agent = world.actors.find(({ id }) => !planIn(a).plan.voters.includes(id))
     if (agent === undefined) throw new Error('no agent')
-    expect(askFor(stage, agent).message).toMatch(/not run on a server/)
+    expect(askFor(world, agent).message).toMatch(/not run on a server/)
   })
 
   test('on a lost machine keeps the disruption lock without a timeout, until an operator breaks it', async () => {
-    const { stage, a, leader } = await running()
-    stage.switchOff(a)
-    stage.pass(3 * 3_600_000)
-    const lock = lockIn(stage)
+    const { world, a, leader } = await running()
+    world.switchOff(a)
+    world.pass(3 * 3_600_000)
+    const lock = lockIn(world)
     expect(lock).not.toBeNull()
-    expect(give(stage, leader, { verb: 'act-break', attempt: lock?.attempt ?? 0 }).ok).toBe(true)
-    stage.until(() => lockIn(stage) === null)
+    expect(give(world, leader, { verb: 'act-break', attempt: lock?.attempt ?? 0 }).ok).toBe(true)
+    world.until(() => lockIn(world) === null)
   })
 
   test('waits while a server is being replaced or is joining the datastore', async () => {
-    const { stage, a, b, leader } = await three()
+    const { world, a, b, leader } = await three()
     const { plan: bare } = planIn(leader)
     const { state, keys } = leader
     const members = bare.members.map(({ name }) => ({ name, voter: true, healthy: true }))
@@ -336,7 +336,7 @@ describe('a guarded command (`muster run`)', () => {
     const settings = { ...bare.settings, distribution: 'etcd' as const }
     const errorOf = (ids: Plan['voters']): string | null => {
       const plan: Plan = { ...bare, settings, datastore: { ...datastore, members: ids } }
-      const step = { now: stage.now, crypto: keys.crypto, state, effects: [], dirty: false }
+      const step = { now: world.now, crypto: keys.crypto, state, effects: [], dirty: false }
       const asking = { verb: 'act-run', node: a.id, acceptDowntime: false } as const
       return commandLockError(step, plan, asking, a.id)?.message ?? null
     }
@@ -344,18 +344,18 @@ describe('a guarded command (`muster run`)', () => {
     expect(errorOf(bare.voters.filter((id) => id !== a.id))).toContain('is not a member of the datastore yet')
     // The server's join was aborted just after etcd had added it as a member.
     expect(errorOf(bare.voters.filter((id) => id !== b.id))).toBe('another server is joining the datastore')
-    state.membership.droppedSince.set(b.id, stage.now)
+    state.membership.droppedSince.set(b.id, world.now)
     expect(errorOf(bare.voters)).toBe('a lost server is being replaced')
   })
 
   test('gets a response to its start request within a bounded time if no permits arrive', async () => {
-    const { stage, a } = await three()
-    expect(askFor(stage, a).ok).toBe(true)
-    stage.until(() => planIn(a).plan.act !== null)
-    stage.drop = (_from, _to, { kind }) => kind === 'permit'
-    const from = stage.now
-    begin(stage, a)
-    expect(stage.now - from).toBeLessThan(GUARDED_COMMAND_ASK_MS + 1_000)
+    const { world, a } = await three()
+    expect(askFor(world, a).ok).toBe(true)
+    world.until(() => planIn(a).plan.act !== null)
+    world.drop = (_from, _to, { kind }) => kind === 'permit'
+    const from = world.now
+    begin(world, a)
+    expect(world.now - from).toBeLessThan(GUARDED_COMMAND_ASK_MS + 1_000)
   })
 })
 
@@ -377,34 +377,34 @@ describe('the stored state of a guarded command', () => {
 
 describe('a lost holder of the disruption lock', () => {
   test('is reported with a hint to break the lock, only while it is unreachable', async () => {
-    const { stage, a, leader } = await running()
-    const codes = (): string[] => statusIn(stage, leader).problems.map(({ code }) => code)
-    stage.pass(HOLDER_UNREACHABLE_MS + 10_000)
+    const { world, a, leader } = await running()
+    const codes = (): string[] => statusIn(world, leader).problems.map(({ code }) => code)
+    world.pass(HOLDER_UNREACHABLE_MS + 10_000)
     expect(codes()).not.toContain('act.ghost')
-    stage.switchOff(a)
-    stage.pass(10_000)
-    const ghost = statusIn(stage, leader).problems.find(({ code }) => code === 'act.ghost')
+    world.switchOff(a)
+    world.pass(10_000)
+    const ghost = statusIn(world, leader).problems.find(({ code }) => code === 'act.ghost')
     expect(ghost?.message).toContain(a.claim.name)
-    expect(ghost?.hint).toContain(`muster lock break ${lockIn(stage)?.attempt}`)
-    expect(statusIn(stage, leader).act).toMatchObject({ kind: 'run', by: { who: 'kured', why: 'kernel' } })
-    stage.switchOn(a)
-    stage.pass(5_000)
+    expect(ghost?.hint).toContain(`muster lock break ${lockIn(world)?.attempt}`)
+    expect(statusIn(world, leader).act).toMatchObject({ kind: 'run', by: { who: 'kured', why: 'kernel' } })
+    world.switchOn(a)
+    world.pass(5_000)
     expect(codes()).not.toContain('act.ghost')
   })
 })
 
 describe('an unannounced reboot', () => {
   test('is detected unless the server itself held a disruption lock that allows downtime', async () => {
-    const { stage, a, b } = await three()
+    const { world, a, b } = await three()
     const isTold = (kind: 'join' | 'reset' | 'reboot' | 'upgrade', { id: node }: Actor): boolean => {
-      stage.drop = () => true
-      stage.switchOff(a)
+      world.drop = () => true
+      world.switchOff(a)
       const { disk } = a
       if (disk?.certified == null) throw new Error('no plan on disk')
       const plan: Plan = { ...disk.certified.plan, act: { kind, node, attempt: 7 } }
       const boot = { id: 'boot before', unguarded: null }
       a.disk = { ...disk, boot, certified: { ...disk.certified, plan } }
-      stage.switchOn(a)
+      world.switchOn(a)
       return a.disk.boot?.unguarded !== null
     }
     expect([isTold('reboot', a), isTold('upgrade', a)]).toEqual([false, false])
@@ -412,44 +412,44 @@ describe('an unannounced reboot', () => {
   })
 
   test('of a server is recorded once in the history, unlike a daemon restart', async () => {
-    const { stage, a } = await three()
-    stage.switchOff(a)
-    stage.pass(5_000)
-    stage.restart(a)
-    stage.pass(20_000)
-    expect(causes(stage)).not.toContain('unguarded')
-    stage.switchOff(a)
-    stage.pass(5_000)
-    stage.switchOn(a)
-    stage.until(() => causes(stage).includes('unguarded'))
-    stage.pass(60_000)
-    expect(causes(stage).filter((cause) => cause === 'unguarded')).toHaveLength(1)
-    expect(historyOf(leaderOf(stage).state).at(-1)?.text).toContain(`${a.claim.name} has booted unannounced`)
-    stage.switchOff(a)
-    stage.pass(5_000)
-    stage.switchOn(a)
-    stage.until(() => causes(stage).filter((cause) => cause === 'unguarded').length === 2)
+    const { world, a } = await three()
+    world.switchOff(a)
+    world.pass(5_000)
+    world.restart(a)
+    world.pass(20_000)
+    expect(causes(world)).not.toContain('unguarded')
+    world.switchOff(a)
+    world.pass(5_000)
+    world.switchOn(a)
+    world.until(() => causes(world).includes('unguarded'))
+    world.pass(60_000)
+    expect(causes(world).filter((cause) => cause === 'unguarded')).toHaveLength(1)
+    expect(historyOf(leaderOf(world).state).at(-1)?.text).toContain(`${a.claim.name} has booted unannounced`)
+    world.switchOff(a)
+    world.pass(5_000)
+    world.switchOn(a)
+    world.until(() => causes(world).filter((cause) => cause === 'unguarded').length === 2)
   })
 
   test('is recorded for the leader by its successor, and is not recorded for an agent', async () => {
-    const { stage, leader } = await three({ count: 5 })
-    stage.switchOff(leader)
-    stage.pass(10_000)
-    stage.switchOn(leader)
-    stage.until(() => causes(stage).includes('unguarded'))
-    const agent = stage.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
+    const { world, leader } = await three({ count: 5 })
+    world.switchOff(leader)
+    world.pass(10_000)
+    world.switchOn(leader)
+    world.until(() => causes(world).includes('unguarded'))
+    const agent = world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id))
     if (agent === undefined) throw new Error('no agent')
-    stage.switchOff(agent)
-    stage.pass(10_000)
-    stage.switchOn(agent)
-    stage.pass(60_000)
-    expect(causes(stage).filter((cause) => cause === 'unguarded')).toHaveLength(1)
+    world.switchOff(agent)
+    world.pass(10_000)
+    world.switchOn(agent)
+    world.pass(60_000)
+    expect(causes(world).filter((cause) => cause === 'unguarded')).toHaveLength(1)
   })
 })
 
 describe('voters’ validation of a guarded command’s result', () => {
   test('releases the disruption lock only with the holder’s signature for that exact lock', async () => {
-    const { stage, a, b } = await running()
+    const { world, a, b } = await running()
     const { plan, index } = planIn(a)
     const attempt = plan.act?.attempt ?? 0
     const apply = (what: Cause['what']): Plan | null =>
@@ -464,6 +464,6 @@ describe('voters’ validation of a guarded command’s result', () => {
     const forged = { ...signGuardedCommandResult(a.keys.crypto, plan.era, word), began: false }
     expect(apply({ kind: 'ran', ran: forged })).toBeNull()
     expect(apply({ kind: 'unguarded', node: a.id, since: 0 })).toMatchObject({ act: plan.act })
-    stage.pass(1)
+    world.pass(1)
   })
 })

@@ -52,10 +52,10 @@ describe('the automatic etcd heartbeat interval', () => {
     'for %s can be stored in the settings, read back and hidden from users',
     (kind) => {
       const plain = settingsOf(kind)
-      const paced = withHeartbeat(plain, 1_000)
-      expect(heartbeatIn(paced)).toBe(1_000)
-      expect(clusterSettingsSchema.safeParse(paced).success).toBe(true)
-      expect(withoutHeartbeat(paced)).toEqual(plain)
+      const tuned = withHeartbeat(plain, 1_000)
+      expect(heartbeatIn(tuned)).toBe(1_000)
+      expect(clusterSettingsSchema.safeParse(tuned).success).toBe(true)
+      expect(withoutHeartbeat(tuned)).toEqual(plain)
       expect(heartbeatToStore(plain, heartbeatsOf(kind)[0] ?? null)).toBeUndefined()
     },
   )

@@ -9,7 +9,7 @@ import {
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { nameOf } from '../../../src/core/plan/plan.ts'
 import { type Actor, amend, leaderOf, planIn, sent, statusIn } from '../harness.ts'
-import { osOrderOf, type SlotStage, slotted, upgrade } from '../os-harness.ts'
+import { osOrderOf, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
 const DEADLINE_MS = 60_000
 
@@ -21,7 +21,7 @@ interface Seen {
   readonly others?: number
 }
 
-function sees(stage: SlotStage, actor: Actor, seen: Seen): void {
+function sees(world: SlotWorld, actor: Actor, seen: Seen): void {
   const { path = 'none', datastore = { healthy: false }, others = 2 } = seen
   const { mesh } = actor.state
   const { leaderless: _, ...distribution } = actor.state.distribution
@@ -32,35 +32,35 @@ function sees(stage: SlotStage, actor: Actor, seen: Seen): void {
     healthy: i <= others,
   }))
   const peers = mesh.peers.map(({ id }) => ({ id, path }))
-  stage.tell(actor, { kind: 'mesh', facts: { ...mesh, peers } })
-  stage.tell(actor, { kind: 'distribution', facts: { ...distribution, members, ...datastore } })
+  world.tell(actor, { kind: 'mesh', facts: { ...mesh, peers } })
+  world.tell(actor, { kind: 'distribution', facts: { ...distribution, members, ...datastore } })
 }
 
 /** One of three servers has just started a trial boot of an image that breaks its network. */
-async function cutOff(seen: Seen = {}): Promise<{ stage: SlotStage; server: Actor }> {
-  const stage = await slotted({ count: 3 })
-  upgrade(stage, leaderOf(stage), 'good-1', { healthDeadlineMs: DEADLINE_MS })
-  stage.workUntil(() => stage.boots.length === 1)
-  const [server] = stage.boots
+async function cutOff(seen: Seen = {}): Promise<{ world: SlotWorld; server: Actor }> {
+  const world = await slotted({ count: 3 })
+  upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs: DEADLINE_MS })
+  world.workUntil(() => world.boots.length === 1)
+  const [server] = world.boots
   if (server === undefined) throw new Error('nobody booted')
-  stage.isolate(server)
+  world.isolate(server)
   const { settings, datastore, voters } = planIn(server).plan
   amend(server, {
     settings: { ...settings, distribution: 'etcd' },
     datastore: { ...datastore, clusterId: 'c', members: [...voters] },
   })
-  sees(stage, server, seen)
-  return { stage, server }
+  sees(world, server, seen)
+  return { world, server }
 }
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
 describe('a server that is isolated during a trial boot', () => {
   test('falls back without permits after the health deadline and the isolation timeout, and gives the reason', async () => {
-    const { stage, server } = await cutOff()
-    stage.pass(ISOLATED_MS - 10_000)
+    const { world, server } = await cutOff()
+    world.pass(ISOLATED_MS - 10_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
-    stage.pass(20_000)
+    world.pass(20_000)
     expect(stepOf(server)).toMatchObject({
       kind: 'rollback',
       reason: expect.stringMatching(/reaches no other machine/),
@@ -72,25 +72,25 @@ describe('a server that is isolated during a trial boot', () => {
     ['its datastore has a leader', { path: 'direct', datastore: { healthy: false, voter: true } }],
     ['the datastore’s quorum depends on it', { path: 'direct', datastore: { healthy: true }, others: 1 }],
   ])('does not fall back, and suggests a manual reboot, if %s', async (_, seen) => {
-    const { stage, server } = await cutOff(seen)
-    stage.pass(2 * ISOLATED_MS)
+    const { world, server } = await cutOff(seen)
+    world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
-    const { problems } = statusIn(stage, server)
+    const { problems } = statusIn(world, server)
     expect(problems.find(({ code }) => code === 'os.kept-on-trial')?.hint).toContain('`reboot` here')
   })
 
   test('falls back if the datastore has a quorum without it', async () => {
-    const { stage, server } = await cutOff({ path: 'direct', datastore: { healthy: true } })
-    stage.pass(2 * ISOLATED_MS)
+    const { world, server } = await cutOff({ path: 'direct', datastore: { healthy: true } })
+    world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
   test('falls back if it reaches some peers but no leader', async () => {
-    const { stage, server } = await cutOff()
-    const [other] = stage.actors.filter((actor) => actor !== server)
+    const { world, server } = await cutOff()
+    const [other] = world.actors.filter((actor) => actor !== server)
     if (other === undefined) throw new Error('nobody else')
-    stage.tell(server, { kind: 'connected', peer: other.id })
-    stage.pass(2 * ISOLATED_MS)
+    world.tell(server, { kind: 'connected', peer: other.id })
+    world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)).toMatchObject({
       kind: 'rollback',
       reason: expect.stringMatching(/sees no leader/),
@@ -98,25 +98,25 @@ describe('a server that is isolated during a trial boot', () => {
   })
 
   test('falls back if its datastore reports no leader, whatever the mesh state', async () => {
-    const { stage, server } = await cutOff({
+    const { world, server } = await cutOff({
       path: 'direct',
       datastore: { healthy: false, leaderless: true },
     })
-    stage.pass(2 * ISOLATED_MS)
+    world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
   test('restarts the isolation timeout after contact with a leader', async () => {
-    const { stage, server } = await cutOff()
-    stage.pass(ISOLATED_MS - 10_000)
+    const { world, server } = await cutOff()
+    world.pass(ISOLATED_MS - 10_000)
     // Drop only the permits that would let the server fall back.
-    stage.drop = (_, to, { kind }) => to === server && kind === 'permit'
-    stage.rejoin(server)
-    stage.until(() => server.state.replication.leader !== null)
-    stage.isolate(server)
-    stage.pass(ISOLATED_MS - 10_000)
+    world.drop = (_, to, { kind }) => to === server && kind === 'permit'
+    world.rejoin(server)
+    world.until(() => server.state.replication.leader !== null)
+    world.isolate(server)
+    world.pass(ISOLATED_MS - 10_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
-    stage.pass(20_000)
+    world.pass(20_000)
     expect(stepOf(server)?.kind).toBe('rollback')
   })
 
@@ -124,67 +124,67 @@ describe('a server that is isolated during a trial boot', () => {
     const says = (datastore: Partial<DistributionFacts>): Seen => ({ path: 'direct', datastore })
     const leaderless = says({ healthy: false, leaderless: true })
     const unreachable = says({ healthy: false })
-    const { stage, server } = await cutOff(leaderless)
-    stage.pass(ISOLATED_MS - 10_000)
-    sees(stage, server, unreachable)
-    stage.pass(DATASTORE_GAP_MAX_MS - 5_000)
+    const { world, server } = await cutOff(leaderless)
+    world.pass(ISOLATED_MS - 10_000)
+    sees(world, server, unreachable)
+    world.pass(DATASTORE_GAP_MAX_MS - 5_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
-    sees(stage, server, leaderless)
+    sees(world, server, leaderless)
     expect(stepOf(server)?.kind).toBe('rollback')
 
     const late = await cutOff(leaderless)
-    late.stage.pass(ISOLATED_MS - 10_000)
-    sees(late.stage, late.server, unreachable)
-    late.stage.pass(DATASTORE_GAP_MAX_MS + 5_000)
-    sees(late.stage, late.server, leaderless)
-    late.stage.pass(ISOLATED_MS - 5_000)
+    late.world.pass(ISOLATED_MS - 10_000)
+    sees(late.world, late.server, unreachable)
+    late.world.pass(DATASTORE_GAP_MAX_MS + 5_000)
+    sees(late.world, late.server, leaderless)
+    late.world.pass(ISOLATED_MS - 5_000)
     expect(stepOf(late.server)).toEqual({ kind: 'wait' })
   })
 
   test('does not count the time in which its process was frozen', async () => {
-    const { stage, server } = await cutOff()
-    stage.pass(10_000)
+    const { world, server } = await cutOff()
+    world.pass(10_000)
     const { leaderless } = server.state.os
     if (leaderless === null) throw new Error('somebody leads')
     const seenAt = (leaderless.seenAt - ISOLATED_GAP_MS - 1) as typeof leaderless.seenAt
     server.state.os.leaderless = { ...leaderless, seenAt }
-    stage.pass(ISOLATED_MS - 1_000)
+    world.pass(ISOLATED_MS - 1_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
   })
 
   test('grants no permits after deciding to fall back, until a timeout shows that it has not rebooted', async () => {
-    const { stage, server } = await cutOff()
-    stage.pass(2 * ISOLATED_MS)
+    const { world, server } = await cutOff()
+    world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
-    expect(permitsAnother(stage, server)).toBe(false)
-    stage.pass(OS_ROLLOUT_STEP_MS + 1_000)
-    expect(permitsAnother(stage, server)).toBe(true)
+    expect(permitsAnother(world, server)).toBe(false)
+    world.pass(OS_ROLLOUT_STEP_MS + 1_000)
+    expect(permitsAnother(world, server)).toBe(true)
   })
 
   test('still grants no permits if its daemon restarts before the fallback reboot', async () => {
-    const { stage, server } = await cutOff()
-    stage.pass(2 * ISOLATED_MS)
-    stage.restart(server)
-    const facts = stage.slots.get(server)?.facts
+    const { world, server } = await cutOff()
+    world.pass(2 * ISOLATED_MS)
+    world.restart(server)
+    const facts = world.slots.get(server)?.facts
     if (facts === undefined) throw new Error('no slots')
-    stage.tell(server, { kind: 'os', facts: { ...facts, isLeaving: true } })
-    stage.pass(RECALL_MS)
-    expect(permitsAnother(stage, server)).toBe(false)
-    stage.pass(OS_ROLLOUT_STEP_MS)
-    expect(permitsAnother(stage, server)).toBe(true)
+    world.tell(server, { kind: 'os', facts: { ...facts, isLeaving: true } })
+    world.pass(RECALL_MS)
+    expect(permitsAnother(world, server)).toBe(false)
+    world.pass(OS_ROLLOUT_STEP_MS)
+    expect(permitsAnother(world, server)).toBe(true)
   })
 })
 
 /** Heals the network, gives another server the disruption lock, and checks whether `server` grants a permit. */
-function permitsAnother(stage: SlotStage, server: Actor): boolean {
-  const other = stage.actors.find((actor) => actor !== server)
+function permitsAnother(world: SlotWorld, server: Actor): boolean {
+  const other = world.actors.find((actor) => actor !== server)
   if (other === undefined) throw new Error('nobody else')
   const { plan } = planIn(server)
   const act = { kind: 'reboot', node: other.id, attempt: plan.acts + 1 } as const
   amend(server, { act, acts: act.attempt })
-  sees(stage, server, { path: 'direct', datastore: { healthy: true } })
+  sees(world, server, { path: 'direct', datastore: { healthy: true } })
   const before = sent(server, 'permit').length
   const { kind, attempt } = act
-  stage.hear(server, other.id, { kind: 'permit.ask', era: plan.era, act: kind, attempt, nonce: 'n' })
+  world.hear(server, other.id, { kind: 'permit.ask', era: plan.era, act: kind, attempt, nonce: 'n' })
   return sent(server, 'permit').length > before
 }

@@ -3,26 +3,28 @@ import { millis } from '../../../src/core/base/ids.ts'
 import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src/core/base/timing.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
-import { type Actor, amend, type Cast, cast, leaderOf, logged, planIn, sent } from '../harness.ts'
+import { type Actor, amend, createWorld, leaderOf, logged, planIn, sent, type TestWorld } from '../harness.ts'
 import { agentsOf, factsOf, running, serversOf } from '../k3s-harness.ts'
 import { osOrderOf, slotted, upgrade } from '../os-harness.ts'
 
 /** One server holds the lock to initialise the datastore. Permits are dropped unless the test delivers them. */
-async function asking(count = 3): Promise<{ stage: Cast; holder: Actor; voters: readonly [Actor, Actor] }> {
-  const stage = await cast({
+async function asking(
+  count = 3,
+): Promise<{ world: TestWorld; holder: Actor; voters: readonly [Actor, Actor] }> {
+  const world = await createWorld({
     count,
     cluster: { distribution: 'etcd', servers: count === 5 ? 5 : 3 },
     off: () => true,
   })
-  stage.drop = (_from, _to, message) => message.kind === 'permit' || message.kind === 'permit.ask'
-  for (const actor of stage.actors) stage.switchOn(actor)
-  stage.until(() => stage.actors.every((actor) => (actor.state.durable.certified?.plan.act ?? null) !== null))
-  const holder = stage.actors.find(({ id, state }) => state.durable.certified?.plan.act?.node === id)
-  const [first, second] = stage.actors.filter((actor) => actor !== holder)
+  world.drop = (_from, _to, message) => message.kind === 'permit' || message.kind === 'permit.ask'
+  for (const actor of world.actors) world.switchOn(actor)
+  world.until(() => world.actors.every((actor) => (actor.state.durable.certified?.plan.act ?? null) !== null))
+  const holder = world.actors.find(({ id, state }) => state.durable.certified?.plan.act?.node === id)
+  const [first, second] = world.actors.filter((actor) => actor !== holder)
   if (holder === undefined || first === undefined || second === undefined)
     throw new Error('nobody holds the lock')
-  stage.until(() => sent(holder, 'permit.ask').length > 0)
-  return { stage, holder, voters: [first, second] }
+  world.until(() => sent(holder, 'permit.ask').length > 0)
+  return { world, holder, voters: [first, second] }
 }
 
 const askOf = (holder: Actor): MessageOf<'permit.ask'> => {
@@ -31,102 +33,102 @@ const askOf = (holder: Actor): MessageOf<'permit.ask'> => {
   return ask
 }
 const permitBy = (
-  stage: Cast,
+  world: TestWorld,
   voter: Actor,
   holder: Actor,
   ask = askOf(holder),
 ): MessageOf<'permit'> | undefined => {
   const count = sent(voter, 'permit').length
-  stage.hear(voter, holder.id, ask)
+  world.hear(voter, holder.id, ask)
   return sent(voter, 'permit')[count]
 }
 const orders = (holder: Actor): string => (holder.order?.kind === 'etcd' ? holder.order.action : 'none')
 
 describe('the holder of the disruption lock', () => {
   test('does not start before a majority has granted permits', async () => {
-    const { stage, holder, voters } = await asking()
+    const { world, holder, voters } = await asking()
     expect(orders(holder)).toBe('stop')
-    const permit = permitBy(stage, voters[0], holder)
+    const permit = permitBy(world, voters[0], holder)
     if (permit === undefined) throw new Error('not permitted')
-    stage.hear(holder, voters[0].id, permit)
+    world.hear(holder, voters[0].id, permit)
     expect(orders(holder)).toBe('initialise')
   })
 
   test('ignores a permit with the wrong lock number, session, voter or operation', async () => {
-    const { stage, holder, voters } = await asking()
+    const { world, holder, voters } = await asking()
     const [voter, other] = voters
-    const permit = permitBy(stage, voter, holder)
+    const permit = permitBy(world, voter, holder)
     if (permit === undefined) throw new Error('not permitted')
-    stage.hear(holder, other.id, permit)
-    stage.hear(holder, voter.id, { ...permit, attempt: permit.attempt + 1 })
-    stage.hear(holder, voter.id, { ...permit, nonce: 'another.1' })
-    stage.hear(holder, voter.id, { ...permit, signature: holder.keys.crypto.sign(new Uint8Array(1)) })
-    stage.hear(holder, 'stranger' as Actor['id'], permit)
+    world.hear(holder, other.id, permit)
+    world.hear(holder, voter.id, { ...permit, attempt: permit.attempt + 1 })
+    world.hear(holder, voter.id, { ...permit, nonce: 'another.1' })
+    world.hear(holder, voter.id, { ...permit, signature: holder.keys.crypto.sign(new Uint8Array(1)) })
+    world.hear(holder, 'stranger' as Actor['id'], permit)
     expect(orders(holder)).toBe('stop')
     expect(logged(holder, 'act.permitted')).toEqual([])
-    stage.hear(holder, voter.id, permit)
+    world.hear(holder, voter.id, permit)
     expect(orders(holder)).toBe('initialise')
   })
 
   test('does not combine permits from different rounds into a majority', async () => {
-    const { stage, holder, voters } = await asking(5)
+    const { world, holder, voters } = await asking(5)
     const [first, second] = voters
-    const early = permitBy(stage, first, holder)
+    const early = permitBy(world, first, holder)
     if (early === undefined) throw new Error('not permitted')
-    stage.hear(holder, first.id, early)
-    stage.pass(PERMIT_ROUND_MS + 1_000)
-    const late = permitBy(stage, second, holder)
+    world.hear(holder, first.id, early)
+    world.pass(PERMIT_ROUND_MS + 1_000)
+    const late = permitBy(world, second, holder)
     if (late === undefined) throw new Error('not permitted')
     expect(late.nonce).not.toBe(early.nonce)
-    stage.hear(holder, second.id, late)
-    stage.hear(holder, first.id, early)
+    world.hear(holder, second.id, late)
+    world.hear(holder, first.id, early)
     expect(orders(holder)).toBe('stop')
-    const again = permitBy(stage, first, holder)
+    const again = permitBy(world, first, holder)
     if (again === undefined) throw new Error('not permitted')
-    stage.hear(holder, first.id, again)
+    world.hear(holder, first.id, again)
     expect(orders(holder)).toBe('initialise')
   })
 
   test('ignores a permit that was queued while the holder was frozen', async () => {
-    const { stage, holder, voters } = await asking()
-    const permit = permitBy(stage, voters[0], holder)
+    const { world, holder, voters } = await asking()
+    const permit = permitBy(world, voters[0], holder)
     if (permit === undefined) throw new Error('not permitted')
-    stage.now = millis(stage.now + 60_000)
-    stage.hear(holder, voters[0].id, permit)
+    world.now = millis(world.now + 60_000)
+    world.hear(holder, voters[0].id, permit)
     expect(orders(holder)).toBe('stop')
   })
 
   test('ignores a permit from before its restart', async () => {
-    const { stage, holder, voters } = await asking()
-    const permit = permitBy(stage, voters[0], holder)
+    const { world, holder, voters } = await asking()
+    const permit = permitBy(world, voters[0], holder)
     if (permit === undefined) throw new Error('not permitted')
-    stage.switchOff(holder)
-    stage.pass(100)
-    stage.switchOn(holder)
+    world.switchOff(holder)
+    world.pass(100)
+    world.switchOn(holder)
     holder.order = null
-    stage.hear(holder, voters[0].id, permit)
+    world.hear(holder, voters[0].id, permit)
     expect(orders(holder)).not.toBe('initialise')
     expect(logged(holder, 'act.permitted')).toEqual([])
   })
 
   test('requests new permits immediately when the lock number changes', async () => {
-    const { stage, holder, voters } = await asking()
+    const { world, holder, voters } = await asking()
     const [voter] = voters
     const { act } = planIn(holder).plan
     if (act?.kind !== 'initialise') throw new Error('another lock')
     for (const actor of [holder, voter]) amend(actor, { act: { ...act, attempt: act.attempt + 1 } })
-    stage.pass(PERMIT_RETRY_MS)
-    const permit = permitBy(stage, voter, holder)
+    world.pass(PERMIT_RETRY_MS)
+    const permit = permitBy(world, voter, holder)
     if (permit === undefined) throw new Error('not permitted')
-    stage.hear(holder, voter.id, permit)
+    world.hear(holder, voter.id, permit)
     expect(orders(holder)).toBe('initialise')
   })
 
   test('reports success only when its datastore is healthy and has the right epoch and cluster ID', async () => {
-    const { stage, holder, voters } = await asking()
-    const permit = permitBy(stage, voters[0], holder)
+    const { world, holder, voters } = await asking()
+    const permit = permitBy(world, voters[0], holder)
     if (permit === undefined) throw new Error('not permitted')
-    stage.hear(holder, voters[0].id, permit)
+    world.hear(holder, voters[0].id, permit)
     const { plan } = planIn(holder)
     const facts = {
       version: '3.5',
@@ -148,7 +150,7 @@ describe('the holder of the disruption lock', () => {
       problems: [],
     }
     const tell = (changes: Partial<typeof facts>): void =>
-      stage.tell(holder, { kind: 'distribution', facts: { ...facts, ...changes } })
+      world.tell(holder, { kind: 'distribution', facts: { ...facts, ...changes } })
     for (const changes of [
       { healthy: false },
       { voter: false },
@@ -156,12 +158,12 @@ describe('the holder of the disruption lock', () => {
       { dataGenesis: planIn(holder).base },
     ]) {
       tell(changes)
-      stage.pass(2_000)
+      world.pass(2_000)
       expect(logged(holder, 'act.done')).toEqual([])
     }
     tell({})
-    stage.drop = () => false
-    stage.until(() => planIn(holder).plan.datastore.clusterId === 'ds-1')
+    world.drop = () => false
+    world.until(() => planIn(holder).plan.datastore.clusterId === 'ds-1')
     expect(planIn(holder).plan.act?.node).not.toBe(holder.id)
     expect(orders(holder)).toBe('run')
   })
@@ -169,18 +171,18 @@ describe('the holder of the disruption lock', () => {
 
 describe('a voter', () => {
   test('grants a permit only for the disruption lock in its latest plan', async () => {
-    const { stage, holder, voters } = await asking()
+    const { world, holder, voters } = await asking()
     const [voter, other] = voters
     const ask = askOf(holder)
-    expect(permitBy(stage, voter, holder, { ...ask, attempt: ask.attempt + 1 })).toBeUndefined()
-    expect(permitBy(stage, voter, holder, { ...ask, act: 'join' })).toBeUndefined()
-    expect(permitBy(stage, voter, holder, { ...ask, era: planIn(holder).base })).toBeUndefined()
-    expect(permitBy(stage, voter, other, ask)).toBeUndefined()
-    expect(permitBy(stage, voter, holder, ask)).toBeDefined()
+    expect(permitBy(world, voter, holder, { ...ask, attempt: ask.attempt + 1 })).toBeUndefined()
+    expect(permitBy(world, voter, holder, { ...ask, act: 'join' })).toBeUndefined()
+    expect(permitBy(world, voter, holder, { ...ask, era: planIn(holder).base })).toBeUndefined()
+    expect(permitBy(world, voter, other, ask)).toBeUndefined()
+    expect(permitBy(world, voter, holder, ask)).toBeDefined()
   })
 
   test('grants no permit for a disruption lock that an entry it has signed releases', async () => {
-    const { stage, holder, voters } = await asking()
+    const { world, holder, voters } = await asking()
     const [voter] = voters
     const { certified } = voter.state.durable
     if (certified === null) throw new Error('no plan')
@@ -197,25 +199,25 @@ describe('a voter', () => {
         },
       },
     }
-    expect(permitBy(stage, voter, holder)).toBeUndefined()
+    expect(permitBy(world, voter, holder)).toBeUndefined()
   })
 
   test('permits the reboot of a server that the quorum needs only with accepted downtime, and of an agent always', async () => {
-    const stage = await running({ count: 4, cluster: { servers: 3 } })
-    const [holder, voter, third] = serversOf(stage)
-    const [agent] = agentsOf(stage)
+    const world = await running({ count: 4, cluster: { servers: 3 } })
+    const [holder, voter, third] = serversOf(world)
+    const [agent] = agentsOf(world)
     if (holder === undefined || voter === undefined || third === undefined || agent === undefined)
       throw new Error('other roles')
-    stage.drop = () => true
+    world.drop = () => true
     const permits = ({ id: node }: Actor, acceptDowntime = false): boolean => {
       const before = sent(voter, 'permit').length
       amend(voter, { act: { kind: 'run', node, attempt: 90, acceptDowntime } })
       const { era } = planIn(voter).plan
-      stage.hear(voter, node, { kind: 'permit.ask', era, act: 'run', attempt: 90, nonce: 'n' })
+      world.hear(voter, node, { kind: 'permit.ask', era, act: 'run', attempt: 90, nonce: 'n' })
       return sent(voter, 'permit').length > before
     }
     const sees = (changes: Partial<DistributionFacts>): void =>
-      stage.tell(voter, { kind: 'distribution', facts: factsOf(stage, voter, changes) })
+      world.tell(voter, { kind: 'distribution', facts: factsOf(world, voter, changes) })
     const members = [holder, voter, third].map(({ claim: { name } }) => ({
       name,
       voter: true,
@@ -233,23 +235,23 @@ describe('a voter', () => {
   })
 
   test('grants no permits while it is blocked', async () => {
-    const { stage, holder, voters } = await asking()
+    const { world, holder, voters } = await asking()
     voters[0].state.blocked = { code: 'node.cloned', message: '', hint: '' }
-    expect(permitBy(stage, voters[0], holder)).toBeUndefined()
+    expect(permitBy(world, voters[0], holder)).toBeUndefined()
   })
 })
 
 test('a server that fails to reboot needs fresh permits before it tries again', async () => {
-  const stage = await slotted({ count: 3 })
-  upgrade(stage, leaderOf(stage), 'good-1')
-  for (const actor of stage.actors) stage.deaf.add(actor)
-  const told = () => stage.actors.find((actor) => osOrderOf(actor)?.step.kind === 'reboot')
-  stage.workUntil(() => told() !== undefined)
+  const world = await slotted({ count: 3 })
+  upgrade(world, leaderOf(world), 'good-1')
+  for (const actor of world.actors) world.deaf.add(actor)
+  const told = () => world.actors.find((actor) => osOrderOf(actor)?.step.kind === 'reboot')
+  world.workUntil(() => told() !== undefined)
   const deaf = told()
-  stage.drop = (from, to) => from === deaf || to === deaf
-  stage.pass(REBOOT_PERMIT_MS + 5_000)
+  world.drop = (from, to) => from === deaf || to === deaf
+  world.pass(REBOOT_PERMIT_MS + 5_000)
   expect(told()).toBeUndefined()
-  stage.drop = () => false
-  stage.pass(10_000)
+  world.drop = () => false
+  world.pass(10_000)
   expect(told()).toBe(deaf)
 })

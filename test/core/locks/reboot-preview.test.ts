@@ -8,18 +8,18 @@ import { running, work } from '../k3s-harness.ts'
 
 /** Returns the leader of three servers, with the given health reported for the last server's datastore. */
 async function leading(isLastWell: boolean) {
-  const stage = await running({ count: 3 })
-  stage.pass(5_000)
-  work(stage)
-  const leader = leaderOf(stage)
-  const [goes, last] = followersOf(stage)
+  const world = await running({ count: 3 })
+  world.pass(5_000)
+  work(world)
+  const leader = leaderOf(world)
+  const [goes, last] = followersOf(world)
   if (goes === undefined || last === undefined) throw new Error('nobody follows')
   const { facts } = leader.state.heartbeats
   const told = facts.get(last.id)
   if (told?.datastore == null) throw new Error('it told of no datastore')
   facts.set(last.id, { ...told, datastore: { ...told.datastore, healthy: isLastWell } })
   const { crypto } = leader.keys
-  const step: Step = { now: stage.now, crypto, state: leader.state, effects: [], dirty: false }
+  const step: Step = { now: world.now, crypto, state: leader.state, effects: [], dirty: false }
   return { step, plan: planIn(leader).plan, goes: goes.id }
 }
 

@@ -4,8 +4,8 @@ import { DISCOVERY_MS, REMOVED_NOTIFY_MS } from '../../../src/core/base/timing.t
 import { type Actor, amend, formed, leaderOf, planIn, sent } from '../harness.ts'
 
 test('a removed node is told why it was removed, and can still fetch the proof', async () => {
-  const stage = await formed({ count: 3 })
-  const server = stage.actor(0)
+  const world = await formed({ count: 3 })
+  const server = world.actor(0)
   const id = nodeId('gone')
   const left = { id, name: 'host-9', address: '10.86.0.9', why: 'removed', server: false } as const
   amend(server, { departed: [{ ...left, generation: 0, successor: null, freed: null }] })
@@ -13,28 +13,28 @@ test('a removed node is told why it was removed, and can still fetch the proof',
     server.said.filter(({ to, message }) => to === id && message.kind === 'plan.share').length
   const { era } = planIn(server).plan
   for (const times of [1, 2]) {
-    stage.hear(server, id, { kind: 'secret.ask', era, generation: 0 })
-    stage.hear(server, id, { kind: 'secret.ask', era, generation: 0 })
+    world.hear(server, id, { kind: 'secret.ask', era, generation: 0 })
+    world.hear(server, id, { kind: 'secret.ask', era, generation: 0 })
     expect(told()).toBe(times)
-    stage.pass(REMOVED_NOTIFY_MS + 1_000)
+    world.pass(REMOVED_NOTIFY_MS + 1_000)
   }
   const shared = sent(server, 'genesis.share').length
-  stage.hear(server, id, { kind: 'genesis.pull' })
+  world.hear(server, id, { kind: 'genesis.pull' })
   expect(sent(server, 'genesis.share')).toHaveLength(shared + 1)
 })
 
 test('on reset, an agent asks to leave the cluster and a server does not', async () => {
-  const stage = await formed({ count: 4, cluster: { servers: 3 } })
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 4, cluster: { servers: 3 } })
+  const leader = leaderOf(world)
   const { voters } = planIn(leader).plan
-  const agent = stage.actors.find(({ id }) => !voters.includes(id))
-  const server = stage.actors.find((actor) => actor !== leader && actor !== agent)
+  const agent = world.actors.find(({ id }) => !voters.includes(id))
+  const server = world.actors.find((actor) => actor !== leader && actor !== agent)
   if (agent === undefined || server === undefined) throw new Error('other roles')
-  stage.pass(DISCOVERY_MS)
+  world.pass(DISCOVERY_MS)
   const asks = (actor: Actor): boolean => {
     const before = sent(actor, 'leave').length
-    stage.drop = () => true
-    stage.tell(actor, { kind: 'leave' })
+    world.drop = () => true
+    world.tell(actor, { kind: 'leave' })
     return sent(actor, 'leave').length > before
   }
   expect([asks(agent), asks(server)]).toEqual([true, false])

@@ -9,48 +9,48 @@ import {
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { type Actor, type Cast, formed, leaderOf, planIn } from '../harness.ts'
+import { type Actor, formed, leaderOf, planIn, type TestWorld } from '../harness.ts'
 import { target } from '../os-harness.ts'
 
-const told = (stage: Cast, actor: Actor, changes: Partial<Plan>): string[] =>
-  membershipProblems(actor.state, { ...planIn(actor).plan, ...changes }, stage.now).map(({ code }) => code)
+const told = (world: TestWorld, actor: Actor, changes: Partial<Plan>): string[] =>
+  membershipProblems(actor.state, { ...planIn(actor).plan, ...changes }, world.now).map(({ code }) => code)
 
 test('a machine is listed as awaiting approval only if it advertises this cluster', async () => {
   const cluster = { admission: 'approve' } as const
-  const stage = await formed({ count: 4, expect: 3, off: (index) => index === 3, cluster })
-  const [server, newcomer] = [leaderOf(stage), stage.actor(3)]
-  stage.switchOn(newcomer)
-  stage.pass(5_000)
-  expect(told(stage, server, {})).toEqual(['node.pending'])
+  const world = await formed({ count: 4, expect: 3, off: (index) => index === 3, cluster })
+  const [server, newcomer] = [leaderOf(world), world.actor(3)]
+  world.switchOn(newcomer)
+  world.pass(5_000)
+  expect(told(world, server, {})).toEqual(['node.pending'])
   const record = server.state.gossip.records.get(newcomer.id)?.signed.record
   if (record === undefined) throw new Error('no record')
   record.genesis = digest('e'.repeat(64))
-  expect(told(stage, server, {})).toEqual([])
+  expect(told(world, server, {})).toEqual([])
 })
 
 /** One of three servers has just gone down, and two agents can replace it. */
 async function lostServer() {
-  const stage = await formed({ count: 5, cluster: { servers: 3, promote: 'any' } })
-  stage.pass(3_000)
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 5, cluster: { servers: 3, promote: 'any' } })
+  world.pass(3_000)
+  const leader = leaderOf(world)
   const { voters } = planIn(leader).plan
-  const lost = stage.actors.find((actor) => actor !== leader && voters.includes(actor.id))
+  const lost = world.actors.find((actor) => actor !== leader && voters.includes(actor.id))
   if (lost === undefined) throw new Error('no server')
-  stage.switchOff(lost)
-  stage.pass(5_000)
-  return { stage, leader, lost }
+  world.switchOff(lost)
+  world.pass(5_000)
+  return { world, leader, lost }
 }
 
 test('a lost server is reported as server.not-replaced if automatic replacement is off, even with spares', async () => {
-  const { stage, leader } = await lostServer()
+  const { world, leader } = await lostServer()
   const { settings } = planIn(leader).plan
-  expect(told(stage, leader, {})).toEqual([])
+  expect(told(world, leader, {})).toEqual([])
   const never = { ...settings, replaceAfterMs: 0 }
-  expect(told(stage, leader, { settings: never })).toEqual(['server.not-replaced'])
+  expect(told(world, leader, { settings: never })).toEqual(['server.not-replaced'])
 })
 
 test('the status shows the longer wait when repeated failures delay a replacement beyond `replace_after`', async () => {
-  const { stage, leader, lost } = await lostServer()
+  const { world, leader, lost } = await lostServer()
   const { history } = planIn(leader).plan
   const line = { index: 1, term: 1, node: lost.id, at: 0, by: null }
   const morning = [
@@ -61,7 +61,7 @@ test('the status shows the longer wait when repeated failures delay a replacemen
   const messageAfter = (mornings: number): string | undefined => {
     const changes = { history: [...history, ...Array.from({ length: mornings }, () => morning).flat()] }
     const { plan } = planIn(leader)
-    return membershipProblems(leader.state, { ...plan, ...changes }, stage.now)[0]?.message
+    return membershipProblems(leader.state, { ...plan, ...changes }, world.now)[0]?.message
   }
   expect(messageAfter(0)).toBeUndefined()
   expect(messageAfter(1)).toContain('replaced after 60 minutes of downtime at the earliest')
@@ -70,21 +70,21 @@ test('the status shows the longer wait when repeated failures delay a replacemen
 })
 
 test('a two-server cluster gets a warning unless a spare can be promoted automatically', async () => {
-  const stage = await formed({ count: 4, cluster: { servers: 3 } })
-  stage.pass(3_000)
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 4, cluster: { servers: 3 } })
+  world.pass(3_000)
+  const leader = leaderOf(world)
   const { members } = planIn(leader).plan
   const removed = members.find(({ id, role }) => role === 'server' && id !== leader.id)
   const left = members.filter((member) => member !== removed)
   const without = (mayServe: boolean) => left.map((member) => ({ ...member, mayServe }))
-  expect(told(stage, leader, { members: without(false) })).toEqual(['servers.two'])
-  expect(told(stage, leader, { members: without(true) })).toEqual([])
+  expect(told(world, leader, { members: without(false) })).toEqual(['servers.two'])
+  expect(told(world, leader, { members: without(true) })).toEqual([])
 })
 
 test('a single-server cluster gets a warning until two spares are available', async () => {
-  const stage = await formed({ count: 4, cluster: { servers: 3 } })
-  stage.pass(3_000)
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 4, cluster: { servers: 3 } })
+  world.pass(3_000)
+  const leader = leaderOf(world)
   const { members } = planIn(leader).plan
   const withSpares = (spares: number) => {
     const others = members.filter(({ id }) => id !== leader.id)
@@ -94,40 +94,40 @@ test('a single-server cluster gets a warning until two spares are available', as
         : { ...member, role: 'agent' as const, mayServe: others.indexOf(member) < spares },
     )
   }
-  expect(told(stage, leader, { members: withSpares(0) })).toEqual(['servers.one'])
-  expect(told(stage, leader, { members: withSpares(1) })).toEqual(['servers.one'])
-  expect(told(stage, leader, { members: withSpares(2) })).toEqual([])
+  expect(told(world, leader, { members: withSpares(0) })).toEqual(['servers.one'])
+  expect(told(world, leader, { members: withSpares(1) })).toEqual(['servers.one'])
+  expect(told(world, leader, { members: withSpares(2) })).toEqual([])
 })
 
 test('an agent’s overdue reboot is timed from its own rollout step, and reported only while it is unreachable', async () => {
-  const stage = await formed({ count: 5, cluster: { servers: 3 } })
-  stage.pass(3_000)
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 5, cluster: { servers: 3 } })
+  world.pass(3_000)
+  const leader = leaderOf(world)
   const { plan } = planIn(leader)
-  const [agent, other] = stage.actors.filter(({ id }) => !plan.voters.includes(id))
+  const [agent, other] = world.actors.filter(({ id }) => !plan.voters.includes(id))
   if (agent === undefined || other === undefined) throw new Error('no agents')
   const line = { index: 5, term: 1, cause: 'os-turn', by: null }
   const { wallOffsetMs } = leader.state
   const history = [
-    { ...line, node: agent.id, at: stage.now + wallOffsetMs - HOLDER_UNREACHABLE_MS },
-    { ...line, node: other.id, at: stage.now + wallOffsetMs },
+    { ...line, node: agent.id, at: world.now + wallOffsetMs - HOLDER_UNREACHABLE_MS },
+    { ...line, node: other.id, at: world.now + wallOffsetMs },
   ]
-  expect(rolloutStepAgeMs(leader.state, { ...plan, history }, agent.id, stage.now)).toBe(
+  expect(rolloutStepAgeMs(leader.state, { ...plan, history }, agent.id, world.now)).toBe(
     HOLDER_UNREACHABLE_MS,
   )
   const os = {
     ...beginOs(plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null),
     under: [{ node: agent.id, attempt: 1 }],
   }
-  expect(told(stage, leader, { history, os })).toEqual([])
+  expect(told(world, leader, { history, os })).toEqual([])
   leader.state.heard.delete(agent.id)
-  expect(told(stage, leader, { history, os })).toEqual(['act.ghost'])
+  expect(told(world, leader, { history, os })).toEqual(['act.ghost'])
 })
 
 test('the start time of a disruption lock comes from its holder’s history entry', async () => {
-  const stage = await formed({ count: 3 })
-  const { plan } = planIn(stage.actor(0))
-  const [node = stage.actor(0).id, other = node] = plan.voters
+  const world = await formed({ count: 3 })
+  const { plan } = planIn(world.actor(0))
+  const [node = world.actor(0).id, other = node] = plan.voters
   const line = { index: 5, term: 1, cause: 'join', at: 1, by: null }
   const history = [
     { ...line, node },

@@ -1,24 +1,24 @@
 import { expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { amend, type Casting, formed, leaderOf, logged, planIn, sent } from '../harness.ts'
+import { amend, formed, leaderOf, logged, planIn, sent, type WorldOptions } from '../harness.ts'
 
 const K3S = { distribution: 'k3s', k3s: plainKubernetes(), servers: 3 } as const
 const ELSEWHERE = digest('e'.repeat(64))
 
 /** Returns a cluster with an agent that has no secret, because the replies are dropped. */
-async function lacking(more: Partial<Casting> = {}) {
-  const stage = await formed({ count: 4, cluster: K3S, ...more })
-  const { voters, era } = planIn(leaderOf(stage)).plan
-  const agent = stage.actors.find(({ id }) => !voters.includes(id))
-  const [server, other] = stage.actors.filter(({ id }) => voters.includes(id))
+async function lacking(more: Partial<WorldOptions> = {}) {
+  const world = await formed({ count: 4, cluster: K3S, ...more })
+  const { voters, era } = planIn(leaderOf(world)).plan
+  const agent = world.actors.find(({ id }) => !voters.includes(id))
+  const [server, other] = world.actors.filter(({ id }) => voters.includes(id))
   if (agent === undefined || server === undefined || other === undefined) throw new Error('other roles')
-  return { stage, agent, server, other, era }
+  return { world, agent, server, other, era }
 }
 
 test('an agent accepts its secret only from a server, for the current generation, and encrypted for itself', async () => {
-  const { stage, agent, server, other, era } = await lacking()
-  stage.drop = () => true
+  const { world, agent, server, other, era } = await lacking()
+  world.drop = () => true
   agent.state.durable = { ...agent.state.durable, agentSecret: null }
   const sealed = (bytes: number, generation = 0): Uint8Array =>
     server.keys.crypto.seal(
@@ -29,23 +29,23 @@ test('an agent accepts its secret only from a server, for the current generation
     )
   const secret = { kind: 'secret', era, generation: 0, sealed: sealed(32) } as const
   const kept = () => agent.state.durable.agentSecret
-  stage.hear(agent, agent.id, secret)
-  stage.hear(agent, server.id, { ...secret, sealed: sealed(31) })
+  world.hear(agent, agent.id, secret)
+  world.hear(agent, server.id, { ...secret, sealed: sealed(31) })
   expect(logged(agent, 'message.refused').map(({ fields }) => fields.what)).toEqual(['secret', 'secret'])
-  stage.hear(agent, server.id, { ...secret, era: ELSEWHERE })
-  stage.hear(agent, server.id, { ...secret, generation: 1, sealed: sealed(32, 1) })
+  world.hear(agent, server.id, { ...secret, era: ELSEWHERE })
+  world.hear(agent, server.id, { ...secret, generation: 1, sealed: sealed(32, 1) })
   expect(kept()).toBeNull()
-  stage.hear(agent, server.id, secret)
+  world.hear(agent, server.id, secret)
   expect(kept()).toEqual({ era, generation: 0, sealed: secret.sealed })
-  stage.hear(agent, other.id, { ...secret, sealed: sealed(64) })
+  world.hear(agent, other.id, { ...secret, sealed: sealed(64) })
   expect(kept()?.sealed).toEqual(secret.sealed)
 })
 
 test('a server hands out only the current agent secret, and only to members of its cluster generation', async () => {
-  const { stage, agent, server, era } = await lacking()
+  const { world, agent, server, era } = await lacking()
   const isGiven = (changes: object): boolean => {
     const before = sent(server, 'secret').length
-    stage.hear(server, agent.id, { kind: 'secret.ask', era, generation: 0, ...changes })
+    world.hear(server, agent.id, { kind: 'secret.ask', era, generation: 0, ...changes })
     return sent(server, 'secret').length > before
   }
   expect(isGiven({})).toBe(true)
@@ -56,13 +56,13 @@ test('a server hands out only the current agent secret, and only to members of i
 })
 
 test('a machine that awaits approval does not request the agent secret', async () => {
-  const { stage, agent } = await lacking({
+  const { world, agent } = await lacking({
     expect: 3,
     off: (index) => index === 3,
     cluster: { ...K3S, admission: 'approve' },
   })
-  stage.switchOn(agent)
-  stage.pass(5_000)
+  world.switchOn(agent)
+  world.pass(5_000)
   expect(sent(agent, 'join').length).toBeGreaterThan(0)
   expect(sent(agent, 'secret.ask')).toEqual([])
 })

@@ -15,10 +15,10 @@ import { amend, followersOf, formed, leaderOf, logged, planIn, sent } from '../h
 
 /** Returns three servers that their leader sees as healthy. */
 async function setUp() {
-  const stage = await formed({ count: 3 })
-  stage.pass(FACTS_REPEAT_MS)
-  const leader = leaderOf(stage)
-  const [server, other] = followersOf(stage)
+  const world = await formed({ count: 3 })
+  world.pass(FACTS_REPEAT_MS)
+  const leader = leaderOf(world)
+  const [server, other] = followersOf(world)
   if (server === undefined || other === undefined) throw new Error('nobody follows')
   const { plan: bare } = planIn(leader)
   const datastore = { ...bare.datastore, epoch: 1, made: 1, clusterId: 'ds-1', members: bare.voters }
@@ -39,10 +39,10 @@ async function setUp() {
     if (facts === undefined) throw new Error('the server has said nothing')
     state.heartbeats.facts.set(server.id, { ...facts, datastore: said })
     state.heartbeats.view.datastore = said
-    state.membership.checkAt = stage.now
-    stage.tell(leader, { kind: 'timer' })
+    state.membership.checkAt = world.now
+    world.tell(leader, { kind: 'timer' })
   }
-  return { stage, leader, state, server, other, plan, members, nameOf, view, look }
+  return { world, leader, state, server, other, plan, members, nameOf, view, look }
 }
 
 const gone = (changes: Partial<DepartedMember> = {}): DepartedMember => ({
@@ -59,10 +59,10 @@ const gone = (changes: Partial<DepartedMember> = {}): DepartedMember => ({
 
 describe('a server', () => {
   test('can be removed only if the voters and the datastore keep a quorum without it', async () => {
-    const { stage, state, server, other, plan, members, nameOf, view } = await setUp()
+    const { world, state, server, other, plan, members, nameOf, view } = await setUp()
     const error = (seen: Partial<DatastoreView>, changes: Partial<Plan> = {}): string | null => {
       state.heartbeats.view.datastore = view(seen)
-      return removalError(state, { ...plan, ...changes }, server.id, stage.now)
+      return removalError(state, { ...plan, ...changes }, server.id, world.now)
     }
     const learner = (id: NodeId) =>
       members.map((member) => (member.name === nameOf(id) ? { ...member, voter: false } : member))
@@ -74,12 +74,12 @@ describe('a server', () => {
   })
 
   test('counts as dead after replace_after, unless etcd sees it as healthy or replacement is off', async () => {
-    const { stage, state, server, plan, view } = await setUp()
+    const { world, state, server, plan, view } = await setUp()
     const dead = (replaceAfterMs: number): readonly NodeId[] => {
       const settings = { ...plan.settings, replaceAfterMs }
-      return deadServers(state, { ...plan, settings }, stage.now).map(({ id }) => id)
+      return deadServers(state, { ...plan, settings }, world.now).map(({ id }) => id)
     }
-    state.downtime.members.set(server.id, { since: millis(stage.now - 1_000), seq: 0 })
+    state.downtime.members.set(server.id, { since: millis(world.now - 1_000), seq: 0 })
     expect(dead(1_000)).toEqual([])
     state.heartbeats.view.datastore = view({ members: [] })
     expect(dead(1_001)).toEqual([])
@@ -88,14 +88,14 @@ describe('a server', () => {
   })
 
   test('counts as dead after it has reported damaged data for replace_after', async () => {
-    const { stage, state, server, plan, look, view } = await setUp()
+    const { world, state, server, plan, look, view } = await setUp()
     const damaged = { version: null, healthy: false, members: [], damaged: true as const }
     look(damaged)
     expect([...state.membership.damagedSince.keys()]).toEqual([server.id])
     const settings = { ...plan.settings, replaceAfterMs: 30_000 }
     state.heartbeats.view.datastore = view({ members: [] })
     const dead = (ms: number): readonly NodeId[] =>
-      deadServers(state, { ...plan, settings }, millis(stage.now + ms)).map(({ id }) => id)
+      deadServers(state, { ...plan, settings }, millis(world.now + ms)).map(({ id }) => id)
     expect(dead(29_000)).toEqual([])
     expect(dead(30_000)).toEqual([server.id])
     look(view())
@@ -103,9 +103,9 @@ describe('a server', () => {
   })
 
   test('is added only up to a total of seven, and only if the larger voter set would have a quorum', async () => {
-    const { stage, state, server, plan } = await setUp()
+    const { world, state, server, plan } = await setUp()
     const error = (changes: Partial<Plan>): string | null =>
-      promotionError(state, { ...plan, ...changes }, stage.now)
+      promotionError(state, { ...plan, ...changes }, world.now)
     expect(error({})).toBeNull()
     const more = ['d', 'e', 'f', 'g'].map(nodeId)
     expect(error({ voters: [...plan.voters, ...more] })).toBe('there are 7 servers already')
@@ -115,8 +115,8 @@ describe('a server', () => {
   })
 
   test('is chosen for a leadership transfer only if it meets the transfer’s condition', async () => {
-    const { stage, state, server, plan } = await setUp()
-    const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, stage.now, suits)
+    const { world, state, server, plan } = await setUp()
+    const next = (suits: (id: NodeId) => boolean) => successorOf(state, plan, world.now, suits)
     expect(next((id) => id === server.id)).toBe(server.id)
     expect(next(() => false)).toBeNull()
   })
@@ -124,9 +124,9 @@ describe('a server', () => {
 
 describe('the next membership change', () => {
   test('re-adds a server that etcd dropped', async () => {
-    const { stage, leader, state, server, plan, nameOf } = await setUp()
-    const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
-    state.membership.droppedSince.set(server.id, millis(stage.now - 2 * FACTS_REPEAT_MS))
+    const { world, leader, state, server, plan, nameOf } = await setUp()
+    const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
+    state.membership.droppedSince.set(server.id, millis(world.now - 2 * FACTS_REPEAT_MS))
     expect(serversChange(step, plan)).toBe(`${nameOf(server.id)} to join the datastore again`)
     const members = plan.datastore.members.filter((id) => id !== server.id)
     const known = { ...plan, datastore: { ...plan.datastore, members } }
@@ -134,8 +134,8 @@ describe('the next membership change', () => {
   })
 
   test('restores the old name of an agent, but never of a server', async () => {
-    const { stage, leader, state, server, plan, nameOf } = await setUp()
-    const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
+    const { world, leader, state, server, plan, nameOf } = await setUp()
+    const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, distribution: 'none' as const }
     const heir = { ...plan, settings, departed: [gone({ successor: server.id })] }
     expect(serversChange(step, heir)).toBeNull()
@@ -148,8 +148,8 @@ describe('the next membership change', () => {
 
 describe('when it reconciles the servers, the leader', () => {
   test('removes a revoked server first, provided that the quorum survives', async () => {
-    const { stage, leader, state, server, other, plan, nameOf } = await setUp()
-    const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
+    const { world, leader, state, server, other, plan, nameOf } = await setUp()
+    const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const departed = [gone({ id: server.id, name: nameOf(server.id), why: 'revoked' })]
     const members = plan.members.filter(({ id }) => id !== server.id)
     const revoked: Plan = { ...plan, members, departed }
@@ -159,10 +159,10 @@ describe('when it reconciles the servers, the leader', () => {
   })
 
   test('delays replacing a dead server while another member is still joining the datastore', async () => {
-    const { stage, leader, state, server, other, plan, members, nameOf, view } = await setUp()
-    const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
+    const { world, leader, state, server, other, plan, members, nameOf, view } = await setUp()
+    const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const settings = { ...plan.settings, replaceAfterMs: 1_000, servers: 1 as const }
-    state.downtime.members.set(server.id, { since: millis(stage.now - 1_000), seq: 0 })
+    state.downtime.members.set(server.id, { since: millis(world.now - 1_000), seq: 0 })
     const seen = (ids: readonly NodeId[]) =>
       members
         .filter(({ name }) => name !== nameOf(server.id))
@@ -180,8 +180,8 @@ describe('when it reconciles the servers, the leader', () => {
   })
 
   test('does not reassign a name while its previous owner is still registered under it', async () => {
-    const { stage, leader, state, server, plan, members, view } = await setUp()
-    const step = { now: stage.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
+    const { world, leader, state, server, plan, members, view } = await setUp()
+    const step = { now: world.now, state, crypto: leader.keys.crypto, effects: [], dirty: false }
     const agents = plan.members.map((member) =>
       member.id === server.id ? { ...member, role: 'agent' as const } : member,
     )
@@ -214,15 +214,15 @@ describe('when it reconciles the servers, the leader', () => {
   })
 
   test('counts a server as dropped by etcd only if it is reachable and missing from a non-empty member list', async () => {
-    const { stage, leader, state, server, plan, members, nameOf, view } = await setUp()
+    const { world, leader, state, server, plan, members, nameOf, view } = await setUp()
     amend(leader, { datastore: plan.datastore, settings: plan.settings })
     const facts = state.heartbeats.facts.get(server.id)
     if (facts === undefined) throw new Error('the server has said nothing')
     state.heartbeats.facts.set(server.id, { ...facts, datastore: view({ healthy: false }) })
     const isDropped = (seen: DatastoreView['members']): boolean => {
       state.heartbeats.view.datastore = view({ members: seen })
-      state.membership.checkAt = stage.now
-      stage.tell(leader, { kind: 'timer' })
+      state.membership.checkAt = world.now
+      world.tell(leader, { kind: 'timer' })
       return state.membership.droppedSince.has(server.id)
     }
     const others = members.filter(({ name }) => name !== nameOf(server.id))
@@ -234,12 +234,12 @@ describe('when it reconciles the servers, the leader', () => {
 
 describe('a leader', () => {
   test('cancels the removal of a server that the quorum needs, if that server is fully healthy', async () => {
-    const { stage, leader, state, server, other, plan, members, nameOf, view, look } = await setUp()
+    const { world, leader, state, server, other, plan, members, nameOf, view, look } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })
     state.replication.acked.delete(other.id)
     const stays = (seen: Partial<DatastoreView>): boolean => {
-      const since = millis(stage.now - REMOVAL_UNSAFE_MS)
+      const since = millis(world.now - REMOVAL_UNSAFE_MS)
       state.membership.removal = { attempt: 1, since, wasListed: true, unsafeSince: since }
       look(view(seen))
       return logged(leader, 'server.stays').length > 0
@@ -249,7 +249,7 @@ describe('a leader', () => {
     expect(stays({ healthy: false })).toBe(false)
     expect(stays({ members: as({ voter: false }) })).toBe(false)
     expect(stays({ members: as({ healthy: false }) })).toBe(false)
-    const heard = state.heard.get(server.id) ?? stage.now
+    const heard = state.heard.get(server.id) ?? world.now
     state.heard.delete(server.id)
     expect(stays({})).toBe(false)
     state.heard.set(server.id, heard)
@@ -288,12 +288,12 @@ describe('a leader', () => {
   })
 
   test('records that a server left the datastore only if etcd had listed it before', async () => {
-    const { stage, leader, state, server, plan, members, nameOf, view, look } = await setUp()
+    const { world, leader, state, server, plan, members, nameOf, view, look } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     amend(leader, { acts: 1, act, datastore: plan.datastore })
     const without = view({ members: members.filter(({ name }) => name !== nameOf(server.id)) })
     const isOut = (wasListed: boolean, ago = 0): boolean => {
-      const since = millis(stage.now - ago)
+      const since = millis(world.now - ago)
       state.membership.removal = { attempt: 1, since, wasListed, unsafeSince: null }
       look(without)
       const causes = sent(leader, 'offer').flatMap((offer) => offer.causes)

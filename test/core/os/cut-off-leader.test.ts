@@ -7,11 +7,11 @@ import { leaderOf, planIn } from '../harness.ts'
 import { slotted, upgrade } from '../os-harness.ts'
 
 test('a trial boot is confirmed only after contact with a leader that has had a quorum since the boot', async () => {
-  const stage = await slotted({ count: 3 })
-  upgrade(stage, leaderOf(stage), 'good-1')
+  const world = await slotted({ count: 3 })
+  upgrade(world, leaderOf(world), 'good-1')
   const onTrial = () =>
-    stage.actors.find(({ state }) => state.os.facts?.trial != null && state.os.wellSince !== null)
-  stage.workUntil(() => onTrial() !== undefined)
+    world.actors.find(({ state }) => state.os.facts?.trial != null && state.os.wellSince !== null)
+  world.workUntil(() => onTrial() !== undefined)
   const server = onTrial()
   const wellSince = server?.state.os.wellSince
   if (server === undefined || wellSince == null) throw new Error('nothing is on trial')

@@ -3,23 +3,23 @@ import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import { rollbackWhileDiskFull } from '../../../src/core/os/rollback-while-disk-full.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
-import { type SlotStage, slotted, upgrade } from '../os-harness.ts'
+import { type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
 const DEADLINE_MS = 60_000
 
 /** One of three servers has just started a trial boot. */
-async function onTrial(): Promise<{ stage: SlotStage; server: Actor }> {
-  const stage = await slotted({ count: 3 })
-  upgrade(stage, leaderOf(stage), 'good-1', { healthDeadlineMs: DEADLINE_MS })
-  stage.workUntil(() => stage.boots.length === 1)
-  const [server] = stage.boots
+async function onTrial(): Promise<{ world: SlotWorld; server: Actor }> {
+  const world = await slotted({ count: 3 })
+  upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs: DEADLINE_MS })
+  world.workUntil(() => world.boots.length === 1)
+  const [server] = world.boots
   if (server === undefined) throw new Error('nobody booted')
   const { settings, datastore, voters } = planIn(server).plan
   amend(server, {
     settings: { ...settings, distribution: 'etcd' },
     datastore: { ...datastore, clusterId: 'c', members: [...voters] },
   })
-  return { stage, server }
+  return { world, server }
 }
 
 /** Returns the state of a responsive datastore in which the `lost` members are down. */
@@ -33,12 +33,12 @@ function seenBy(server: Actor, ...lost: readonly string[]): Partial<Distribution
 
 /** Returns the OS action after the server's disk has rejected writes for `ms`. */
 function orderedAfter(
-  { stage, server }: { stage: SlotStage; server: Actor },
+  { world, server }: { world: SlotWorld; server: Actor },
   ms: number,
   said: Partial<DistributionFacts> = seenBy(server),
 ) {
   const { state, keys } = server
-  const since = stage.now
+  const since = world.now
   const step = { now: (since + ms) as typeof since, crypto: keys.crypto, state, effects: [], dirty: false }
   const facts = { ...state.distribution, ...said }
   return rollbackWhileDiskFull(step, since, [{ kind: 'distribution', facts }])?.step ?? null
@@ -57,9 +57,9 @@ describe('a server whose disk rejects writes', () => {
 
   test('does not fall back before the deadline, or outside a trial boot', async () => {
     const fixture = await onTrial()
-    fixture.server.state.os.trialSince = (fixture.stage.now + ISOLATED_MS) as typeof fixture.stage.now
+    fixture.server.state.os.trialSince = (fixture.world.now + ISOLATED_MS) as typeof fixture.world.now
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS - 1_000)).toBeNull()
-    const other = fixture.stage.actors.find((actor) => actor !== fixture.server)
+    const other = fixture.world.actors.find((actor) => actor !== fixture.server)
     if (other === undefined) throw new Error('nobody else')
     expect(orderedAfter({ ...fixture, server: other }, 10 * ISOLATED_MS)).toBeNull()
   })

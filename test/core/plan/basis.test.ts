@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import type { Basis } from '../../../src/core/plan/basis.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import { type Cast, followersOf, leaderOf, planIn } from '../harness.ts'
+import { followersOf, leaderOf, planIn, type TestWorld } from '../harness.ts'
 import { running } from '../k3s-harness.ts'
 
 const SHOP = { name: 'shop', sha256: '1'.repeat(64) }
@@ -19,13 +19,13 @@ const setApp = (name: string, digit: string): Command => ({
 })
 
 /** Lets all commands reach the leader before it can commit any. */
-function atOnce(stage: Cast, ...commands: [Command, Basis?][]): string[] {
-  const [follower = leaderOf(stage)] = followersOf(stage)
+function atOnce(world: TestWorld, ...commands: [Command, Basis?][]): string[] {
+  const [follower = leaderOf(world)] = followersOf(world)
   const { index } = planIn(follower)
   const before = follower.effects.length
-  stage.drop = (_from, _to, { kind }) => kind === 'offer'
+  world.drop = (_from, _to, { kind }) => kind === 'offer'
   for (const [at, [command, basis]] of commands.entries())
-    stage.tell(follower, {
+    world.tell(follower, {
       kind: 'command',
       request: `${at}`,
       command,
@@ -34,10 +34,10 @@ function atOnce(stage: Cast, ...commands: [Command, Basis?][]): string[] {
       why: null,
       operator: null,
     })
-  stage.pass(200)
-  expect(planIn(leaderOf(stage)).index).toBe(index)
-  stage.drop = () => false
-  stage.pass(3_000)
+  world.pass(200)
+  expect(planIn(leaderOf(world)).index).toBe(index)
+  world.drop = () => false
+  world.pass(3_000)
   return follower.effects
     .slice(before)
     .flatMap((effect) =>
@@ -46,11 +46,11 @@ function atOnce(stage: Cast, ...commands: [Command, Basis?][]): string[] {
 }
 
 test('only the first of two concurrent changes with the same basis is committed', async () => {
-  const stage = await cluster()
+  const world = await cluster()
   const basis = { settings: { operators: [] } }
-  const answers = atOnce(stage, [setApp('blog', '2')], [setKey('anna'), basis], [setKey('ben'), basis])
+  const answers = atOnce(world, [setApp('blog', '2')], [setKey('anna'), basis], [setKey('ben'), basis])
   expect(answers).toEqual(['ok', 'ok', 'outdated'])
-  expect(planIn(leaderOf(stage)).plan.settings.operators).toEqual(['anna'])
+  expect(planIn(leaderOf(world)).plan.settings.operators).toEqual(['anna'])
 })
 
 test('a change of one app outdates only the basis of that app', async () => {
@@ -64,10 +64,10 @@ test('a change of one app outdates only the basis of that app', async () => {
 })
 
 test('a basis with another machine of the same name, or another OS rollout, is outdated', async () => {
-  const stage = await cluster()
-  const { name = '', id = '' } = planIn(leaderOf(stage)).plan.members[0] ?? {}
+  const world = await cluster()
+  const { name = '', id = '' } = planIn(leaderOf(world)).plan.members[0] ?? {}
   const bases = [{ member: { name, id: 'former' } }, { osRollout: 1 }, { member: { name, id }, osRollout: 0 }]
-  expect(bases.flatMap((basis) => atOnce(stage, [setKey('anna'), basis]))).toEqual([
+  expect(bases.flatMap((basis) => atOnce(world, [setKey('anna'), basis]))).toEqual([
     'outdated',
     'outdated',
     'ok',

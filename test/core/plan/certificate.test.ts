@@ -15,9 +15,9 @@ describe('a plan certificate', () => {
     certified: CertifiedPlan
     era: ReturnType<typeof genesisIn>
   }> {
-    const stage = await formed({ count: 3 })
-    stage.pass(2_000)
-    const actor = stage.actor(0)
+    const world = await formed({ count: 3 })
+    world.pass(2_000)
+    const actor = world.actor(0)
     return { actor, certified: planIn(actor), era: genesisIn(actor) }
   }
   const holds = (
@@ -56,21 +56,21 @@ describe('a plan certificate', () => {
   })
 
   test('without signatures at index 0 is invalid for a plan other than the genesis', async () => {
-    const stage = await formed({ count: 3 })
-    const actor = stage.actor(0)
+    const world = await formed({ count: 3 })
+    const actor = world.actor(0)
     const it = { actor, era: genesisIn(actor) }
     const { plan } = planIn(actor)
     expect(holds(it, { ...planIn(actor), index: 0, signatures: [], plan })).toBe(false)
   })
 
   test('for a voter change needs majorities of both the old and the new voters', async () => {
-    const stage = await formed({ count: 5, cluster: { servers: 5 } })
-    const ids = stage.actors.map(({ id }) => id).sort()
+    const world = await formed({ count: 5, cluster: { servers: 5 } })
+    const ids = world.actors.map(({ id }) => id).sort()
     const [a, b, c, d, e] = ids
     if (a === undefined || b === undefined || c === undefined || d === undefined || e === undefined)
       throw new Error()
-    const { crypto } = stage.actor(0).keys
-    const era = genesisIn(stage.actor(0)).id
+    const { crypto } = world.actor(0).keys
+    const era = genesisIn(world.actor(0)).id
     const position = { term: 3, index: 7 }
     const electorate = { outgoing: [a, b, c], incoming: [c, d, e] }
     const by = (...signers: readonly string[]) =>
@@ -81,7 +81,7 @@ describe('a plan certificate', () => {
         position,
         era,
         era,
-        stage.actors
+        world.actors
           .filter(({ id }) => signers.includes(id))
           .map(({ id, keys }) => ({
             node: id,

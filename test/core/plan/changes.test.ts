@@ -13,17 +13,17 @@ let given = 0
 /** Returns three servers, an agent, and a machine that has not been admitted. */
 async function setUp() {
   const off = (index: number): boolean => index === 4
-  const stage = await formed({ count: 5, expect: 4, cluster: { servers: 3, admission: 'approve' }, off })
-  const waiting = stage.actor(4)
-  stage.switchOn(waiting)
-  stage.pass(1_000)
+  const world = await formed({ count: 5, expect: 4, cluster: { servers: 3, admission: 'approve' }, off })
+  const waiting = world.actor(4)
+  world.switchOn(waiting)
+  world.pass(1_000)
   const record = waiting.state.gossip.records.get(waiting.id)?.signed
   if (record === undefined) throw new Error('it says nothing of itself')
-  const { plan } = planIn(leaderOf(stage))
+  const { plan } = planIn(leaderOf(world))
   const agent = plan.members.find(({ role }) => role === 'agent')
-  const server = plan.members.find(({ role, id }) => role === 'server' && id !== leaderOf(stage).id)
+  const server = plan.members.find(({ role, id }) => role === 'server' && id !== leaderOf(world).id)
   if (agent === undefined || server === undefined) throw new Error('other roles than expected')
-  const { crypto } = leaderOf(stage).keys
+  const { crypto } = leaderOf(world).keys
   const causeOf = (
     command: Command,
     targets: readonly NodeId[],
@@ -50,7 +50,7 @@ async function setUp() {
     }
   }
   const result = (to: Plan, what: CommandCause, index = INDEX) =>
-    change(crypto, to, { what, by: leaderOf(stage).id, term: 1, index, at: 3 })
+    change(crypto, to, { what, by: leaderOf(world).id, term: 1, index, at: 3 })
   const executed = (to: Plan, what: CommandCause, index = INDEX): Plan => {
     const next = result(to, what, index)
     if (next === null || 'refused' in next) throw new Error(next?.refused ?? 'it does not follow')

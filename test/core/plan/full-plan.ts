@@ -14,7 +14,7 @@ import { target } from '../os-harness.ts'
 export type Case = readonly [Plan, Cause['what']]
 
 /** Three servers, including the leader, and two agents. k3s is healthy on all of them. */
-export interface PlanScene {
+export interface PlanFixture {
   readonly plan: Plan
   readonly leader: NodeId
   readonly server: NodeId
@@ -31,11 +31,11 @@ export interface PlanScene {
   image(changes: Partial<OsRollout>): Plan
 }
 
-export async function scene(): Promise<PlanScene> {
+export async function planFixture(): Promise<PlanFixture> {
   const k3s = plainKubernetes()
-  const stage = await formed({ count: 5, cluster: { servers: 3, distribution: 'k3s', k3s } })
-  const { plan } = planIn(leaderOf(stage))
-  const { id: leader, keys } = leaderOf(stage)
+  const world = await formed({ count: 5, cluster: { servers: 3, distribution: 'k3s', k3s } })
+  const { plan } = planIn(leaderOf(world))
+  const { id: leader, keys } = leaderOf(world)
   const [server, other] = plan.voters.filter((id) => id !== leader)
   const [agent, spare] = plan.members.flatMap(({ id, role }) => (role === 'agent' ? [id] : []))
   if (server === undefined || other === undefined || agent === undefined || spare === undefined)
@@ -66,7 +66,7 @@ export async function scene(): Promise<PlanScene> {
     spare,
     keys,
     recordOf: (id) => {
-      const known = leaderOf(stage).state.gossip.records.get(id)
+      const known = leaderOf(world).state.gossip.records.get(id)
       if (known === undefined) throw new Error('it has no record')
       return known.signed
     },

@@ -1,15 +1,15 @@
 import { describe, expect, test } from 'vitest'
 import { genesisIdOf, verifyCertifiedGenesis } from '../../../src/core/plan/genesis.ts'
-import { cast, formed, genesisIn, planIn } from '../harness.ts'
+import { createWorld, formed, genesisIn, planIn } from '../harness.ts'
 
 async function made(count = 5) {
-  const stage = await formed({ count })
-  const actor = stage.actor(0)
+  const world = await formed({ count })
+  const actor = world.actor(0)
   const { genesis, certificate, id } = genesisIn(actor)
   const { networkId } = actor.settings
   const holds = (certified: { genesis: typeof genesis; certificate: typeof certificate }) =>
     verifyCertifiedGenesis(actor.keys.crypto, networkId, certified)
-  return { stage, actor, genesis, certificate, id, holds }
+  return { world, actor, genesis, certificate, id, holds }
 }
 
 describe('a genesis', () => {
@@ -58,8 +58,8 @@ describe('a genesis', () => {
   })
 
   test('gives every member a unique address, and adds a suffix to duplicate names', async () => {
-    const stage = await formed({ count: 6, claim: () => ({ name: 'node' }) })
-    const { members, nextAddress } = genesisIn(stage.actor(0)).genesis
+    const world = await formed({ count: 6, claim: () => ({ name: 'node' }) })
+    const { members, nextAddress } = genesisIn(world.actor(0)).genesis
     expect(new Set(members.map(({ address }) => address)).size).toBe(6)
     expect(new Set(members.map(({ name }) => name)).size).toBe(6)
     expect(members.every(({ name }) => name === 'node' || name.startsWith('node-'))).toBe(true)
@@ -67,30 +67,30 @@ describe('a genesis', () => {
   })
 
   test('selects servers by their preference before their size', async () => {
-    const stage = await formed({
+    const world = await formed({
       count: 5,
       claim: (i) =>
         i === 0 ? { serverPreference: 'avoid', cpus: 64 } : i === 4 ? { serverPreference: 'prefer' } : {},
     })
-    const { voters } = genesisIn(stage.actor(0)).genesis
-    expect(voters).toContain(stage.actor(4).id)
-    expect(voters).not.toContain(stage.actor(0).id)
+    const { voters } = genesisIn(world.actor(0)).genesis
+    expect(voters).toContain(world.actor(4).id)
+    expect(voters).not.toContain(world.actor(0).id)
   })
 
   test('has fewer servers rather than select a machine that must never be a server', async () => {
-    const stage = await formed({
+    const world = await formed({
       count: 5,
       claim: (i) => (i < 3 ? { serverPreference: 'never', cpus: 64 } : {}),
     })
-    const { voters } = genesisIn(stage.actor(0)).genesis
+    const { voters } = genesisIn(world.actor(0)).genesis
     expect(voters).toHaveLength(1)
-    expect([stage.actor(3).id, stage.actor(4).id]).toContain(voters[0])
+    expect([world.actor(3).id, world.actor(4).id]).toContain(voters[0])
   })
 
   test('has the server secret encrypted for each server and no other node', async () => {
-    const { stage, genesis } = await made()
-    const context = `servers ${stage.actor(0).settings.networkId}`
-    const opened = stage.actors.map(({ id, keys }) =>
+    const { world, genesis } = await made()
+    const context = `servers ${world.actor(0).settings.networkId}`
+    const opened = world.actors.map(({ id, keys }) =>
       genesis.secrets.map(({ node, sealed }) => [
         node === id,
         keys.crypto.open(context, sealed)?.length ?? null,
@@ -101,13 +101,13 @@ describe('a genesis', () => {
   })
 
   test('provides the ID of the first cluster generation on every node', async () => {
-    const { stage, id } = await made()
-    for (const actor of stage.actors) expect(planIn(actor).plan.era).toBe(id)
+    const { world, id } = await made()
+    for (const actor of world.actors) expect(planIn(actor).plan.era).toBe(id)
   })
 
   test('has a different ID when the same machines bootstrap on another day', async () => {
     const one = await made(3)
-    const two = await cast({ count: 3, off: () => true })
+    const two = await createWorld({ count: 3, off: () => true })
     two.pass(86_400_000)
     for (const actor of two.actors) two.switchOn(actor)
     two.until(() => two.actors.every(({ state }) => state.genesisId !== null))

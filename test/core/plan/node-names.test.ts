@@ -5,7 +5,7 @@ import { NAME_PATTERN } from '../../../src/core/base/record.ts'
 import { addressCapacity, meshAddress } from '../../../src/core/plan/mesh-addresses.ts'
 import { uniqueName } from '../../../src/core/plan/node-names.ts'
 import { chooseServers, serverTarget } from '../../../src/core/plan/server-choice.ts'
-import { type Cast, cast } from '../harness.ts'
+import { createWorld, type TestWorld } from '../harness.ts'
 
 describe('an assigned node name', () => {
   test('is the requested name if that is free', () => {
@@ -79,8 +79,8 @@ describe('the number of servers', () => {
   ] as const)(
     'with %i requested and %i machines is rounded down to the odd number %i',
     async (target, count, servers) => {
-      const stage: Cast = await cast({ count, expect: 9 })
-      const ranked = stage.actors.map(({ id, claim }) => ({ node: id, claim }))
+      const world: TestWorld = await createWorld({ count, expect: 9 })
+      const ranked = world.actors.map(({ id, claim }) => ({ node: id, claim }))
       expect(chooseServers(ranked, target)).toHaveLength(servers)
     },
   )

@@ -7,9 +7,9 @@ import { patchBetween, patched, planPatchSchema } from '../../../src/core/plan/p
 import { HISTORY_MAX, type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
 import { formed, planIn } from '../harness.ts'
 
-const stage = await formed({ count: 3, expect: 3 })
-const { crypto } = stage.actor(0).keys
-const { plan: founded } = planIn(stage.actor(0))
+const world = await formed({ count: 3, expect: 3 })
+const { crypto } = world.actor(0).keys
+const { plan: founded } = planIn(world.actor(0))
 const [first] = founded.members
 if (first === undefined) throw new Error('the plan has no members')
 

@@ -6,19 +6,19 @@ import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
 import { type Cause, type LockOutcome, outcomeStatement } from '../../../src/core/plan/causes.ts'
 import { applyCause, applyCauses } from '../../../src/core/plan/changes.ts'
 import { type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
-import { type Actor, type Cast, formed, planIn } from '../harness.ts'
+import { type Actor, formed, planIn, type TestWorld } from '../harness.ts'
 
 /** Returns three servers, an agent, and a fifth machine that is not a member. */
 async function setUp() {
-  const stage = await formed({
+  const world = await formed({
     count: 5,
     expect: 4,
     off: (i) => i === 4,
     cluster: { distribution: 'etcd', maxNodes: 8 },
   })
-  const plan = planIn(stage.actor(0)).plan
-  const servers = stage.actors.filter(({ id }) => plan.voters.includes(id))
-  const agent = stage.actors.find(
+  const plan = planIn(world.actor(0)).plan
+  const servers = world.actors.filter(({ id }) => plan.voters.includes(id))
+  const agent = world.actors.find(
     ({ id }) => !plan.voters.includes(id) && plan.members.some((m) => m.id === id),
   )
   const [server, second] = servers
@@ -32,19 +32,19 @@ async function setUp() {
     return next
   }
   return {
-    stage,
+    world,
     plan: { ...plan, act: null } as Plan,
     server,
     second,
     agent,
-    newcomer: stage.actor(4),
+    newcomer: world.actor(4),
     crypto,
     apply,
     must,
   }
 }
 
-function recordOf(stage: Cast, actor: Actor, changes: Partial<NodeRecord> = {}) {
+function recordOf(world: TestWorld, actor: Actor, changes: Partial<NodeRecord> = {}) {
   const { state, settings, claim, id } = actor
   const record: NodeRecord = {
     id,
@@ -63,7 +63,7 @@ function recordOf(stage: Cast, actor: Actor, changes: Partial<NodeRecord> = {}) 
     rules: LEVEL,
     ...changes,
   }
-  expect(stage.actors).toContain(actor)
+  expect(world.actors).toContain(actor)
   return signRecord(actor.keys.crypto, record)
 }
 
@@ -83,10 +83,10 @@ function outcomeOf(actor: Actor, plan: Plan, changes: Partial<LockOutcome> = {})
 
 describe('a plan change', () => {
   test('is deterministic across nodes, and does not mutate its input', async () => {
-    const { plan, crypto, server, newcomer, stage, agent } = await setUp()
+    const { plan, crypto, server, newcomer, world, agent } = await setUp()
     const before = encode(plan)
     const causes: Cause[] = [
-      { what: { kind: 'admit', record: recordOf(stage, newcomer) }, by: server.id, term: 1, index: 2, at: 3 },
+      { what: { kind: 'admit', record: recordOf(world, newcomer) }, by: server.id, term: 1, index: 2, at: 3 },
       { what: { kind: 'initialise', node: server.id }, by: server.id, term: 1, index: 2, at: 3 },
     ]
     const one = applyCauses(crypto, plan, causes)
@@ -120,9 +120,9 @@ describe('a plan change', () => {
 
 describe('admitting a node to the plan', () => {
   test('makes it an agent with the next mesh address, whatever its preference', async () => {
-    const { plan, must, stage, newcomer } = await setUp()
+    const { plan, must, world, newcomer } = await setUp()
     const claim = { ...newcomer.claim, serverPreference: 'prefer' as const, cpus: 64, memoryMiB: 1_048_576 }
-    const next = must(plan, { kind: 'admit', record: recordOf(stage, newcomer, { claim }) })
+    const next = must(plan, { kind: 'admit', record: recordOf(world, newcomer, { claim }) })
     const member = next.members.find(({ id }) => id === newcomer.id)
     expect(member).toMatchObject({ role: 'agent', address: '10.86.0.5' })
     expect(next.nextAddress).toBe(plan.nextAddress + 1)
@@ -131,28 +131,28 @@ describe('admitting a node to the plan', () => {
   })
 
   test('is rejected for an existing member, a forged record, a full cluster, or if approval is required', async () => {
-    const { plan, apply, stage, newcomer, agent } = await setUp()
-    const record = recordOf(stage, newcomer)
+    const { plan, apply, world, newcomer, agent } = await setUp()
+    const record = recordOf(world, newcomer)
     const admit = (to: Plan, signed = record) => apply(to, { kind: 'admit', record: signed })
     expect(admit(plan)).not.toBeNull()
-    expect(admit(plan, recordOf(stage, agent))).toBeNull()
+    expect(admit(plan, recordOf(world, agent))).toBeNull()
     expect(admit(plan, { ...record, record: { ...record.record, seq: 2 } })).toBeNull()
     expect(admit({ ...plan, settings: { ...plan.settings, maxNodes: 4 } })).toBeNull()
     expect(admit({ ...plan, settings: { ...plan.settings, admission: 'approve' } })).toBeNull()
   })
 
   test('is rejected once the mesh addresses are exhausted', async () => {
-    const { plan, apply, stage, newcomer } = await setUp()
-    const record = recordOf(stage, newcomer)
+    const { plan, apply, world, newcomer } = await setUp()
+    const record = recordOf(world, newcomer)
     const small = { ...plan, settings: { ...plan.settings, vpnCidr: '10.86.0.0/24' } }
     expect(apply({ ...small, nextAddress: 254 }, { kind: 'admit', record })).not.toBeNull()
     expect(apply({ ...small, nextAddress: 255 }, { kind: 'admit', record })).toBeNull()
   })
 
   test('adds a suffix to a duplicate name', async () => {
-    const { plan, must, stage, newcomer } = await setUp()
+    const { plan, must, world, newcomer } = await setUp()
     const claim = { ...newcomer.claim, name: 'host-0' }
-    const next = must(plan, { kind: 'admit', record: recordOf(stage, newcomer, { claim }) })
+    const next = must(plan, { kind: 'admit', record: recordOf(world, newcomer, { claim }) })
     expect(next.members.find(({ id }) => id === newcomer.id)?.name).toMatch(/^host-0-[a-z0-9]+$/)
   })
 })

@@ -3,12 +3,12 @@ import { beforeAll, describe, expect, test } from 'vitest'
 import { completed, failedAt, paused, resumed } from '../../../src/core/plan/changes/rollout.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, rolloutOf, storeRollout } from '../../../src/core/plan/rollout.ts'
-import { holding, type PlanScene, scene } from './full-plan.ts'
+import { holding, type PlanFixture, planFixture } from './full-plan.ts'
 
-let here: PlanScene
+let here: PlanFixture
 let plans: Readonly<Record<Rollout['kind'], Plan>>
 beforeAll(async () => {
-  here = await scene()
+  here = await planFixture()
   const { plan, settings, image, server, agent: node, spare } = here
   const moved = [server]
   plans = {

@@ -9,7 +9,7 @@ import type { Command } from '../../../src/core/plan/commands.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { asksForDowntime, kubernetesChangeError, revisionFor } from '../../../src/core/plan/revisions.ts'
 import { withoutNode } from '../../../src/core/plan/rollout.ts'
-import { type Actor, type Cast, leaderOf, planIn, sent, statusIn } from '../harness.ts'
+import { type Actor, leaderOf, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
 import {
   agentsOf,
   CLUSTER_ID,
@@ -23,17 +23,17 @@ import {
 
 const OLD = 'v1.30.0+k3s1'
 const NEW = 'v1.31.2+k3s1'
-const rolloutIn = (stage: Cast) => planIn(stage.actor(0)).plan.rollout
-const changing = (stage: Cast): Actor | undefined =>
-  stage.actors.find(({ id }) => planIn(stage.actor(0)).plan.act?.node === id)
+const rolloutIn = (world: TestWorld) => planIn(world.actor(0)).plan.rollout
+const changing = (world: TestWorld): Actor | undefined =>
+  world.actors.find(({ id }) => planIn(world.actor(0)).plan.act?.node === id)
 
 async function setUp(count = 5) {
-  const stage = await running({ count })
-  const { plan } = planIn(stage.actor(0))
-  const { crypto } = stage.actor(0).keys
-  const apply = (to: Plan, what: Cause['what'], by = leaderOf(stage).id): Plan | null =>
+  const world = await running({ count })
+  const { plan } = planIn(world.actor(0))
+  const { crypto } = world.actor(0).keys
+  const apply = (to: Plan, what: Cause['what'], by = leaderOf(world).id): Plan | null =>
     applyCause(crypto, to, { what, by, term: 1, index: 90, at: 3 })
-  const must = (to: Plan, what: Cause['what'], by = leaderOf(stage).id): Plan => {
+  const must = (to: Plan, what: Cause['what'], by = leaderOf(world).id): Plan => {
     const next = apply(to, what, by)
     if (next === null) throw new Error(`${what.kind} does not follow`)
     return next
@@ -61,14 +61,14 @@ async function setUp(count = 5) {
     const signature = actor.keys.crypto.sign(outcomeStatement(to.era, content))
     return { kind: 'outcome', outcome: { ...content, signature, ...changes } }
   }
-  const servers = serversOf(stage)
-  const followers = servers.filter(({ id }) => id !== leaderOf(stage).id)
+  const servers = serversOf(world)
+  const followers = servers.filter(({ id }) => id !== leaderOf(world).id)
   const [first, second] = followers
-  const [agent, other] = agentsOf(stage)
+  const [agent, other] = agentsOf(world)
   if (first === undefined || second === undefined || agent === undefined || other === undefined)
     throw new Error('too few machines')
   return {
-    stage,
+    world,
     plan,
     apply,
     must,
@@ -77,7 +77,7 @@ async function setUp(count = 5) {
     done,
     first,
     second,
-    leader: leaderOf(stage),
+    leader: leaderOf(world),
     agent,
     other,
   }
@@ -122,16 +122,16 @@ describe('new k3s settings', () => {
   })
 
   test('are validated only once a new leader knows which versions the machines run', async () => {
-    const stage = await running({ count: 3 }, { version: null })
-    stage.switchOff(leaderOf(stage))
-    stage.drop = (_from, _to, message) => 'facts' in message && message.facts !== null
-    stage.until(() => stage.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
+    const world = await running({ count: 3 }, { version: null })
+    world.switchOff(leaderOf(world))
+    world.drop = (_from, _to, message) => 'facts' in message && message.facts !== null
+    world.until(() => world.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
     const answers = () =>
-      stage.actors.flatMap(({ effects }) => effects.filter((effect) => effect.kind === 'answer'))
-    configure(stage, { version: 'v1.32.0+k3s1' }, true)
+      world.actors.flatMap(({ effects }) => effects.filter((effect) => effect.kind === 'answer'))
+    configure(world, { version: 'v1.32.0+k3s1' }, true)
     expect(answers()).toEqual([])
-    stage.drop = () => false
-    stage.until(() => answers().length > 0)
+    world.drop = () => false
+    world.until(() => answers().length > 0)
     expect(answers()).toMatchObject([
       { ok: false, message: expect.stringContaining('skips a minor version') },
     ])
@@ -244,94 +244,94 @@ describe('a server’s step in a settings rollout', () => {
 
 describe('during its step in a settings rollout, a server', () => {
   test('downloads the binary and takes the snapshot before it requests permits', async () => {
-    const stage = await running({ count: 3 })
-    configure(stage, { version: NEW })
+    const world = await running({ count: 3 })
+    configure(world, { version: NEW })
     workUntil(
-      stage,
-      () => changing(stage) !== undefined,
+      world,
+      () => changing(world) !== undefined,
       () => ({ snapshot: null }),
     )
-    const holder = changing(stage)
+    const holder = changing(world)
     if (holder === undefined) throw new Error('nobody is mid-step')
-    const { name } = rolloutIn(stage)?.snapshot ?? { name: '' }
+    const { name } = rolloutIn(world)?.snapshot ?? { name: '' }
     expect(orderOf(holder)).toMatchObject({ revision: 0, version: OLD, snapshot: name })
     expect(orderOf(holder).prepare).toMatchObject({ revision: 1, settings: { version: NEW } })
     const asked = (): number => sent(holder, 'permit.ask').filter(({ act }) => act === 'upgrade').length
-    stage.pass(30_000)
+    world.pass(30_000)
     expect(asked()).toBe(0)
-    work(stage)
-    stage.pass(1_000)
+    work(world)
+    world.pass(1_000)
     expect(asked()).toBeGreaterThan(0)
     expect(orderOf(holder)).toMatchObject({ revision: 1, version: NEW, action: 'run' })
   })
 
   test('does not switch while another server is unhealthy, because its own permit does not count', async () => {
-    const stage = await running({ count: 3 })
-    configure(stage, { version: NEW })
-    const isHeld = (): boolean => changing(stage) !== undefined
-    workUntil(stage, isHeld, () => ({ snapshot: null }))
-    const holder = changing(stage)
-    const sick = serversOf(stage).find((server) => server !== holder)
+    const world = await running({ count: 3 })
+    configure(world, { version: NEW })
+    const isHeld = (): boolean => changing(world) !== undefined
+    workUntil(world, isHeld, () => ({ snapshot: null }))
+    const holder = changing(world)
+    const sick = serversOf(world).find((server) => server !== holder)
     if (holder === undefined || sick === undefined) throw new Error('nobody is mid-step')
     const ill = (actor: Actor) => (actor === sick ? { healthy: false } : {})
-    work(stage, (actor) => ({ ...ill(actor), snapshot: null }))
+    work(world, (actor) => ({ ...ill(actor), snapshot: null }))
     for (let i = 0; i < 20; i++) {
-      work(stage, ill)
-      stage.pass(1_000)
+      work(world, ill)
+      world.pass(1_000)
     }
     expect(orderOf(holder)).toMatchObject({ revision: 0, version: OLD })
-    workUntil(stage, () => orderOf(holder).revision === 1)
+    workUntil(world, () => orderOf(holder).revision === 1)
   })
 
   test('keeps its on-disk settings after a restart until it gets new permits', async () => {
-    const stage = await running({ count: 3 })
-    configure(stage, { version: NEW })
+    const world = await running({ count: 3 })
+    configure(world, { version: NEW })
     workUntil(
-      stage,
-      () => stage.actors.some((actor) => orderOf(actor).revision === 1),
-      (actor) => (changing(stage) === actor ? { ready: false } : {}),
+      world,
+      () => world.actors.some((actor) => orderOf(actor).revision === 1),
+      (actor) => (changing(world) === actor ? { ready: false } : {}),
     )
-    const holder = changing(stage)
+    const holder = changing(world)
     if (holder === undefined) throw new Error('nobody is mid-step')
     const facts = { ...holder.state.distribution, revision: 1, version: NEW }
-    stage.switchOff(holder)
+    world.switchOff(holder)
     holder.order = null
-    stage.drop = (_from, _to, message) => message.kind === 'permit'
-    stage.switchOn(holder)
-    stage.tell(holder, { kind: 'distribution', facts })
-    stage.pass(20_000)
+    world.drop = (_from, _to, message) => message.kind === 'permit'
+    world.switchOn(holder)
+    world.tell(holder, { kind: 'distribution', facts })
+    world.pass(20_000)
     expect(orderOf(holder).revision).toBe(1)
-    stage.drop = () => false
-    workUntil(stage, () => rolloutIn(stage)?.state === 'done')
-    for (const server of serversOf(stage))
+    world.drop = () => false
+    workUntil(world, () => rolloutIn(world)?.state === 'done')
+    for (const server of serversOf(world))
       expect(orderOf(server)).toMatchObject({ revision: 1, version: NEW })
   })
 })
 
 describe('a k3s settings rollout', () => {
   test('updates the servers one at a time with the leader last, then the agents, and completes', async () => {
-    const stage = await running({ count: 5 })
-    const leader = leaderOf(stage)
-    configure(stage, { version: NEW })
-    workUntil(stage, () => rolloutIn(stage)?.state === 'done')
-    const { history } = planIn(stage.actor(0)).plan
+    const world = await running({ count: 5 })
+    const leader = leaderOf(world)
+    configure(world, { version: NEW })
+    workUntil(world, () => rolloutIn(world)?.state === 'done')
+    const { history } = planIn(world.actor(0)).plan
     const turns = history
       .filter(({ cause }) => cause === 'upgraded' || cause === 'turned')
       .map(({ node }) => node)
-    const servers = serversOf(stage).map(({ id }) => id)
+    const servers = serversOf(world).map(({ id }) => id)
     expect(turns).toHaveLength(5)
     expect(new Set(turns.slice(0, 3))).toEqual(new Set(servers))
     expect(turns[2]).toBe(leader.id)
-    for (const actor of stage.actors) expect(orderOf(actor)).toMatchObject({ revision: 1, version: NEW })
-    expect(statusIn(stage, stage.actor(0)).rollout).toMatchObject({ state: 'done', target: NEW })
+    for (const actor of world.actors) expect(orderOf(actor)).toMatchObject({ revision: 1, version: NEW })
+    expect(statusIn(world, world.actor(0)).rollout).toMatchObject({ state: 'done', target: NEW })
   })
 
   test.each([
     ['tells of an error for a minute', UPGRADE_ERROR_MS, 'it is on fire'],
     ['is not well after ten minutes', UPGRADE_DEADLINE_MS, 'not healthy'],
   ])('halts when a server %s', async (what, afterMs, why) => {
-    const stage = await running({ count: 5 })
-    configure(stage, { version: NEW })
+    const world = await running({ count: 5 })
+    configure(world, { version: NEW })
     const problem = {
       code: 'k3s.keeps-failing',
       severity: 'error',
@@ -339,96 +339,96 @@ describe('a k3s settings rollout', () => {
       hint: 'water',
     } as const
     const failing = (actor: Actor) =>
-      changing(stage) === actor && orderOf(actor).revision === 1
+      changing(world) === actor && orderOf(actor).revision === 1
         ? { ready: false, healthy: false, problems: what.includes('error') ? [problem] : [] }
         : {}
-    workUntil(stage, () => stage.actors.some((actor) => orderOf(actor).revision === 1), failing)
-    work(stage, failing)
-    stage.pass(afterMs - 20_000)
-    expect(rolloutIn(stage)?.state).toBe('running')
-    work(stage, failing)
-    stage.pass(40_000)
-    expect(rolloutIn(stage)).toMatchObject({ state: 'halted', reason: expect.stringContaining(why) })
-    expect(planIn(stage.actor(0)).plan.act).not.toBeNull()
-    expect(stage.actors.filter((actor) => orderOf(actor).revision === 1)).toHaveLength(1)
-    for (const actor of stage.actors) {
-      const halted = statusIn(stage, actor).problems.find(({ code }) => code === 'rollout.halted')
+    workUntil(world, () => world.actors.some((actor) => orderOf(actor).revision === 1), failing)
+    work(world, failing)
+    world.pass(afterMs - 20_000)
+    expect(rolloutIn(world)?.state).toBe('running')
+    work(world, failing)
+    world.pass(40_000)
+    expect(rolloutIn(world)).toMatchObject({ state: 'halted', reason: expect.stringContaining(why) })
+    expect(planIn(world.actor(0)).plan.act).not.toBeNull()
+    expect(world.actors.filter((actor) => orderOf(actor).revision === 1)).toHaveLength(1)
+    for (const actor of world.actors) {
+      const halted = statusIn(world, actor).problems.find(({ code }) => code === 'rollout.halted')
       expect(halted?.message).toContain(why)
     }
   })
 
   test('lists all pending machines in the status, including agents', async () => {
-    const stage = await running({ count: 5 })
-    configure(stage, { version: NEW })
-    const names = stage.actors.map(({ claim }) => claim.name)
-    const waits = statusIn(stage, leaderOf(stage)).waitingFor.find((text) => text.startsWith(NEW))
+    const world = await running({ count: 5 })
+    configure(world, { version: NEW })
+    const names = world.actors.map(({ claim }) => claim.name)
+    const waits = statusIn(world, leaderOf(world)).waitingFor.find((text) => text.startsWith(NEW))
     for (const name of names) expect(waits).toContain(name)
   })
 
   test('updates servers that use an external datastore and report no etcd members', async () => {
-    const stage = await running({ count: 5 }, { version: OLD, external: true })
-    configure(stage, { version: NEW })
+    const world = await running({ count: 5 }, { version: OLD, external: true })
+    configure(world, { version: NEW })
     workUntil(
-      stage,
-      () => rolloutIn(stage)?.state === 'done',
+      world,
+      () => rolloutIn(world)?.state === 'done',
       () => ({ members: [] }),
     )
-    for (const actor of stage.actors) expect(orderOf(actor)).toMatchObject({ revision: 1, version: NEW })
+    for (const actor of world.actors) expect(orderOf(actor)).toMatchObject({ revision: 1, version: NEW })
   })
 
   test('halts before changing any machine if a server cannot prepare, and a resume clears the reason', async () => {
-    const stage = await running({ count: 5 })
-    const [sick] = serversOf(stage).filter((server) => server !== leaderOf(stage))
+    const world = await running({ count: 5 })
+    const [sick] = serversOf(world).filter((server) => server !== leaderOf(world))
     const problem = {
       code: 'datastore.no-space',
       severity: 'error',
       message: 'the disk is full',
       hint: 'space',
     } as const
-    configure(stage, { version: NEW })
+    configure(world, { version: NEW })
     workUntil(
-      stage,
-      () => rolloutIn(stage)?.state === 'halted',
+      world,
+      () => rolloutIn(world)?.state === 'halted',
       (actor) => ({ prepared: 0, problems: actor === sick ? [problem] : [] }),
     )
-    expect(rolloutIn(stage)?.reason).toContain('the disk is full')
-    expect(planIn(stage.actor(0)).plan.act).toBeNull()
+    expect(rolloutIn(world)?.reason).toContain('the disk is full')
+    expect(planIn(world.actor(0)).plan.act).toBeNull()
     const command = { verb: 'rollout', to: 'resume' } as const
     const given = { request: 'resume', command, who: 'root', why: null, operator: null }
-    stage.tell(leaderOf(stage), { kind: 'command', ...given })
-    stage.pass(2_000)
-    expect(rolloutIn(stage)).toMatchObject({ state: 'running', reason: null })
+    world.tell(leaderOf(world), { kind: 'command', ...given })
+    world.pass(2_000)
+    expect(rolloutIn(world)).toMatchObject({ state: 'running', reason: null })
   })
 
   test('restarts a machine’s deadline after a pause', async () => {
-    const stage = await running({ count: 5 })
+    const world = await running({ count: 5 })
     const steer = (to: 'pause' | 'resume') => {
-      const given = { request: `${to} ${stage.now}`, who: 'root', why: null, operator: null }
-      stage.tell(leaderOf(stage), { kind: 'command', command: { verb: 'rollout', to }, ...given })
-      stage.pass(2_000)
+      const given = { request: `${to} ${world.now}`, who: 'root', why: null, operator: null }
+      world.tell(leaderOf(world), { kind: 'command', command: { verb: 'rollout', to }, ...given })
+      world.pass(2_000)
     }
-    configure(stage, { version: NEW })
+    configure(world, { version: NEW })
     const slow = () => ({ ready: false })
-    workUntil(stage, () => stage.actors.some((actor) => orderOf(actor).revision === 1), slow)
-    stage.pass(30_000)
+    workUntil(world, () => world.actors.some((actor) => orderOf(actor).revision === 1), slow)
+    world.pass(30_000)
     steer('pause')
-    stage.pass(UPGRADE_DEADLINE_MS)
+    world.pass(UPGRADE_DEADLINE_MS)
     steer('resume')
-    stage.pass(UPGRADE_DEADLINE_MS - 30_000)
-    expect(rolloutIn(stage)?.state).toBe('running')
-    stage.pass(60_000)
-    expect(rolloutIn(stage)?.state).toBe('halted')
+    world.pass(UPGRADE_DEADLINE_MS - 30_000)
+    expect(rolloutIn(world)?.state).toBe('running')
+    world.pass(60_000)
+    expect(rolloutIn(world)?.state).toBe('halted')
   })
 
   test('releases the disruption lock after a halt if the holder never started', async () => {
-    const stage = await running({ count: 5 })
-    configure(stage, { version: NEW })
+    const world = await running({ count: 5 })
+    configure(world, { version: NEW })
     workUntil(
-      stage,
-      () => changing(stage) !== undefined,
+      world,
+      () => changing(world) !== undefined,
       () => ({ snapshot: null }),
     )
-    const holder = changing(stage)
+    const holder = changing(world)
     if (holder === undefined) throw new Error('nobody is mid-step')
     const problem = {
       code: 'k3s.snapshot-failed',
@@ -437,53 +437,53 @@ describe('a k3s settings rollout', () => {
       hint: 'space',
     } as const
     const stuck = (actor: Actor) => ({ snapshot: null, problems: actor === holder ? [problem] : [] })
-    workUntil(stage, () => rolloutIn(stage)?.state === 'halted', stuck)
-    expect(changing(stage)).toBe(holder)
-    workUntil(stage, () => planIn(stage.actor(0)).plan.act === null, stuck)
-    expect(planIn(stage.actor(0)).plan.history.at(-1)?.cause).toBe('declined')
-    for (const actor of stage.actors) expect(orderOf(actor)).toMatchObject({ revision: 0, version: OLD })
+    workUntil(world, () => rolloutIn(world)?.state === 'halted', stuck)
+    expect(changing(world)).toBe(holder)
+    workUntil(world, () => planIn(world.actor(0)).plan.act === null, stuck)
+    expect(planIn(world.actor(0)).plan.history.at(-1)?.cause).toBe('declined')
+    for (const actor of world.actors) expect(orderOf(actor)).toMatchObject({ revision: 0, version: OLD })
   })
 
   test('is blocked by an unreachable server, but continues past an unreachable agent', async () => {
-    const stage = await running({ count: 5 })
-    const [away] = serversOf(stage).filter((server) => server !== leaderOf(stage))
-    const [gone] = agentsOf(stage)
+    const world = await running({ count: 5 })
+    const [away] = serversOf(world).filter((server) => server !== leaderOf(world))
+    const [gone] = agentsOf(world)
     if (away === undefined || gone === undefined) throw new Error('too few machines')
-    stage.switchOff(away)
-    stage.switchOff(gone)
-    stage.pass(5_000)
-    configure(stage, { version: NEW })
+    world.switchOff(away)
+    world.switchOff(gone)
+    world.pass(5_000)
+    configure(world, { version: NEW })
     for (let i = 0; i < 60; i++) {
-      work(stage)
-      stage.pass(1_000)
+      work(world)
+      world.pass(1_000)
     }
-    const known = leaderOf(stage)
+    const known = leaderOf(world)
     expect(planIn(known).plan.rollout).toMatchObject({ state: 'running', moved: [] })
     expect(planIn(known).plan.act).toBeNull()
-    stage.switchOn(away)
-    workUntil(stage, () => (planIn(known).plan.rollout?.moved.length ?? 0) === 4)
+    world.switchOn(away)
+    workUntil(world, () => (planIn(known).plan.rollout?.moved.length ?? 0) === 4)
     expect(planIn(known).plan.rollout?.state).toBe('running')
-    stage.switchOn(gone)
-    workUntil(stage, () => planIn(known).plan.rollout?.state === 'done')
+    world.switchOn(gone)
+    workUntil(world, () => planIn(known).plan.rollout?.state === 'done')
   })
 
   test('asks the operator to accept downtime if a server leaves mid-rollout', async () => {
-    const stage = await running({ count: 3 })
+    const world = await running({ count: 3 })
     const limited = (limits: Extract<Command, { verb: 'rollout' }>['limits']): string => {
-      stage.tell(leaderOf(stage), {
-        ...{ kind: 'command', request: `at ${stage.now}`, command: { verb: 'rollout', to: 'limit', limits } },
+      world.tell(leaderOf(world), {
+        ...{ kind: 'command', request: `at ${world.now}`, command: { verb: 'rollout', to: 'limit', limits } },
         ...{ who: 'root', why: null, operator: null },
       })
-      stage.pass(500)
-      const answer = leaderOf(stage).effects.findLast((effect) => effect.kind === 'answer')
+      world.pass(500)
+      const answer = leaderOf(world).effects.findLast((effect) => effect.kind === 'answer')
       return answer?.message ?? ''
     }
-    configure(stage, { version: NEW })
-    const { plan } = planIn(leaderOf(stage))
+    configure(world, { version: NEW })
+    const { plan } = planIn(leaderOf(world))
     const left: Plan = { ...plan, datastore: { ...plan.datastore, members: plan.voters.slice(1) } }
     expect([plan, left].map(asksForDowntime)).toEqual([null, expect.stringContaining('with 2 servers')])
     expect(limited({ window: null })).toMatch(/does not support `limit`, except for --accept-downtime/)
     expect(limited({ acceptDowntime: true })).toMatch(/continues with the new limits/)
-    expect(asksForDowntime({ ...left, rollout: rolloutIn(stage) })).toBeNull()
+    expect(asksForDowntime({ ...left, rollout: rolloutIn(world) })).toBeNull()
   })
 })

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { joinSettingsOf } from '../../../src/core/plan/settings-to-join.ts'
-import { type Actor, type Cast, formed, planIn } from '../harness.ts'
+import { type Actor, formed, planIn, type TestWorld } from '../harness.ts'
 import { configure, factsOf, orderOf, serversOf, work, workUntil } from '../k3s-harness.ts'
 
 const server = (...args: string[]): Partial<KubernetesSettings> => ({
@@ -10,38 +10,38 @@ const server = (...args: string[]): Partial<KubernetesSettings> => ({
 })
 
 /** Two servers are running and a third waits to join when an operator changes the settings. */
-async function changed(k3s: Partial<KubernetesSettings>): Promise<{ stage: Cast; late: Actor }> {
-  const stage = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: plainKubernetes() } })
-  const late = serversOf(stage)[2]
+async function changed(k3s: Partial<KubernetesSettings>): Promise<{ world: TestWorld; late: Actor }> {
+  const world = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: plainKubernetes() } })
+  const late = serversOf(world)[2]
   if (late === undefined) throw new Error('no third server')
   const unprepared = (actor: Actor) => (actor === late ? { prepared: null } : {})
-  workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 2, unprepared)
-  configure(stage, k3s, true)
+  workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 2, unprepared)
+  configure(world, k3s, true)
   const isOrdered = (): boolean => orderOf(late).action === 'join'
   // A pending join takes priority over the rollout.
-  workUntil(stage, isOrdered, (actor) => (actor === late && isOrdered() ? null : {}))
-  return { stage, late }
+  workUntil(world, isOrdered, (actor) => (actor === late && isOrdered() ? null : {}))
+  return { world, late }
 }
 
 describe('a server that joins k3s during a rollout', () => {
   test('starts with the existing members’ critical settings, and switches after it has joined', async () => {
-    const { stage, late } = await changed(server('--disable', 'servicelb'))
+    const { world, late } = await changed(server('--disable', 'servicelb'))
     expect(orderOf(late)).toMatchObject({ revision: 0, settings: { server: { args: [] } } })
     expect(orderOf(late).members).toHaveLength(2)
     // The server must not switch while it is a learner, which lacks data that k3s reads at start-up.
-    stage.tell(late, { kind: 'distribution', facts: factsOf(stage, late, { healthy: false, voter: false }) })
-    stage.pass(100)
+    world.tell(late, { kind: 'distribution', facts: factsOf(world, late, { healthy: false, voter: false }) })
+    world.pass(100)
     expect(orderOf(late).revision).toBe(0)
-    work(stage)
-    stage.pass(100)
+    work(world)
+    world.pass(100)
     expect(orderOf(late)).toMatchObject({ revision: 1, action: 'join' })
     // The server does not vote while it restarts for the change.
-    stage.tell(late, { kind: 'distribution', facts: factsOf(stage, late, { healthy: false, voter: false }) })
-    stage.pass(100)
+    world.tell(late, { kind: 'distribution', facts: factsOf(world, late, { healthy: false, voter: false }) })
+    world.pass(100)
     expect(orderOf(late).revision).toBe(1)
-    workUntil(stage, () => planIn(late).plan.datastore.members.includes(late.id))
+    workUntil(world, () => planIn(late).plan.datastore.members.includes(late.id))
     expect(planIn(late).plan.rollout?.moved).toContain(late.id)
-    workUntil(stage, () => planIn(stage.actor(0)).plan.rollout?.state === 'done')
+    workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
   })
 
   test('starts with the newest settings if k3s does not require them to match', async () => {
@@ -58,9 +58,9 @@ describe('a server that joins k3s during a rollout', () => {
   )
 
   test('starts with the existing members’ k3s version, and upgrades after it has joined', async () => {
-    const { stage, late } = await changed({ version: 'v1.31.2+k3s1' })
+    const { world, late } = await changed({ version: 'v1.31.2+k3s1' })
     expect(orderOf(late)).toMatchObject({ revision: 0, version: null })
-    workUntil(stage, () => planIn(late).plan.datastore.members.includes(late.id))
+    workUntil(world, () => planIn(late).plan.datastore.members.includes(late.id))
     expect(orderOf(late)).toMatchObject({ revision: 1, version: 'v1.31.2+k3s1' })
   })
 
@@ -68,14 +68,14 @@ describe('a server that joins k3s during a rollout', () => {
     ['does not halt the rollout if it fails with the old settings', '--disable=x', 'running'],
     ['halts the rollout if it fails with the new settings', '--kubelet-arg=v=3', 'halted'],
   ])('%s', async (_, flag, state) => {
-    const { stage, late } = await changed(server(flag))
+    const { world, late } = await changed(server(flag))
     const problem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' } as const
     const facts = { healthy: false, voter: false, ready: false, dataBegun: false, revision: null }
     for (let ms = 0; ms < 2 * UPGRADE_ERROR_MS; ms += 5_000) {
-      work(stage, (actor) => (actor === late ? { ...facts, problems: [problem] } : {}))
-      stage.pass(5_000)
+      work(world, (actor) => (actor === late ? { ...facts, problems: [problem] } : {}))
+      world.pass(5_000)
     }
-    expect(planIn(stage.actor(0)).plan.rollout?.state).toBe(state)
+    expect(planIn(world.actor(0)).plan.rollout?.state).toBe(state)
   })
 
   test('joins through an already updated member if one is reachable', async () => {

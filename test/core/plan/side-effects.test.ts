@@ -5,14 +5,14 @@ import { breakRolloutStep } from '../../../src/core/plan/changes/rollout.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { DEPARTED_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
 import { steered } from '../os-harness.ts'
-import { holding, type PlanScene, scene } from './full-plan.ts'
+import { holding, type PlanFixture, planFixture } from './full-plan.ts'
 
-let here: PlanScene
+let here: PlanFixture
 beforeAll(async () => {
-  here = await scene()
+  here = await planFixture()
 })
 
-const applied = (...given: Parameters<PlanScene['apply']>): Plan => {
+const applied = (...given: Parameters<PlanFixture['apply']>): Plan => {
   const plan = here.apply(...given)
   if (plan === null) throw new Error('it does not follow')
   return plan
@@ -90,7 +90,7 @@ describe('a rollout step', () => {
 
 test('a rollout command must change the rollout’s state, and a rollback can restore only a snapshot that a current server holds', () => {
   const { image, server: node, agent } = here
-  const after = (changes: Parameters<PlanScene['image']>[0], to: Parameters<typeof steered>[1]) =>
+  const after = (changes: Parameters<PlanFixture['image']>[0], to: Parameters<typeof steered>[1]) =>
     steered(image(changes), to)
   expect(after({}, 'resume')).toBe('the rollout is already running')
   expect(after({ state: 'paused' }, 'resume')).toMatchObject({ state: 'running' })

@@ -8,7 +8,7 @@ import type { Cause } from '../../../src/core/plan/causes.ts'
 import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
-import { type Case, holding, type PlanScene, scene } from './full-plan.ts'
+import { type Case, holding, type PlanFixture, planFixture } from './full-plan.ts'
 
 type What = Cause['what']
 
@@ -26,7 +26,7 @@ const gone = (changes: Partial<DepartedMember>): DepartedMember => ({
 
 /** For each kind of change: one valid case, and invalid cases keyed by what is wrong with them. */
 const CASES: Readonly<
-  Partial<Record<What['kind'], (scene: PlanScene) => readonly [Case, Readonly<Record<string, Case>>]>>
+  Partial<Record<What['kind'], (planFixture: PlanFixture) => readonly [Case, Readonly<Record<string, Case>>]>>
 > = {
   initialise: ({ datastore, server: node, other, agent }) => {
     const none = datastore({ clusterId: null, members: [] })
@@ -330,9 +330,9 @@ const CASES: Readonly<
 }
 
 describe('every voter', () => {
-  let here: PlanScene
+  let here: PlanFixture
   beforeAll(async () => {
-    here = await scene()
+    here = await planFixture()
   })
 
   test.each(Object.entries(CASES))(

@@ -10,16 +10,16 @@ import { COMMAND_WINDOW, type Command, commandStatement } from '../../../src/cor
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { COMMANDS_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
 import { target } from '../os-harness.ts'
-import { holding, type PlanScene, scene } from './full-plan.ts'
+import { holding, type PlanFixture, planFixture } from './full-plan.ts'
 
 const NUMBER = digest('a'.repeat(64))
 const OTHER = digest('b'.repeat(64))
 /** The log index of the proposed entry. */
 const AT = 90
 
-let here: PlanScene
+let here: PlanFixture
 beforeAll(async () => {
-  here = await scene()
+  here = await planFixture()
 })
 
 /** Builds a command that, by default, was issued on the leader's own socket. */

@@ -6,7 +6,15 @@ import { durableSchema } from '../../../src/core/state.ts'
 import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
 import { publicHistory, publicStatus } from '../../../src/core/status/public-view.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
-import { type Actor, type Cast, type Casting, formed, leaderOf, planIn, statusIn } from '../harness.ts'
+import {
+  type Actor,
+  formed,
+  leaderOf,
+  planIn,
+  statusIn,
+  type TestWorld,
+  type WorldOptions,
+} from '../harness.ts'
 import { slotted, upgrade } from '../os-harness.ts'
 
 type Answer = Extract<Effect, { kind: 'answer' }>
@@ -34,7 +42,7 @@ const orderOf = (actor: Actor): GuardedCommandOrder | null =>
  * Creates fake hosts. `run` returns the command's error on a machine, null for success, or `runs` if it is still
  * running.
  */
-function hosts(stage: Cast, run: (actor: Actor) => string | null | 'runs' = () => null): Hosts {
+function hosts(world: TestWorld, run: (actor: Actor) => string | null | 'runs' = () => null): Hosts {
   const began: Actor[] = []
   const known = new Map<Actor, number>()
   const look = (actor: Actor): void => {
@@ -43,9 +51,9 @@ function hosts(stage: Cast, run: (actor: Actor) => string | null | 'runs' = () =
     const { attempt, reboots } = order
     const process = `7 ${attempt}`
     if (order.process === null) {
-      const request = `begin ${attempt} ${stage.now}`
+      const request = `begin ${attempt} ${world.now}`
       const isAsked = actor.state.errand.asking !== null
-      if (!isAsked) stage.tell(actor, { kind: 'errand.begin', request, attempt, process, reboots })
+      if (!isAsked) world.tell(actor, { kind: 'errand.begin', request, attempt, process, reboots })
       return
     }
     if (known.get(actor) !== attempt) {
@@ -54,120 +62,120 @@ function hosts(stage: Cast, run: (actor: Actor) => string | null | 'runs' = () =
     }
     const fault = run(actor)
     if (fault === 'runs') return
-    stage.tell(actor, { kind: 'errand.over', process, code: null })
-    stage.tell(actor, { kind: 'errand.verdict', attempt, fault })
+    world.tell(actor, { kind: 'errand.over', process, code: null })
+    world.tell(actor, { kind: 'errand.verdict', attempt, fault })
   }
   return {
     began,
     until: (isTrue) =>
-      stage.until(() => {
-        for (const actor of stage.actors) look(actor)
+      world.until(() => {
+        for (const actor of world.actors) look(actor)
         return isTrue()
       }),
   }
 }
 
-function give(stage: Cast, actor: Actor, command: Command): Answer {
-  const request = `${command.verb} ${stage.now}`
-  stage.tell(actor, { kind: 'command', request, command, who: 'root', why: 'weekly', operator: null })
+function give(world: TestWorld, actor: Actor, command: Command): Answer {
+  const request = `${command.verb} ${world.now}`
+  world.tell(actor, { kind: 'command', request, command, who: 'root', why: 'weekly', operator: null })
   const find = () =>
     actor.effects.find((effect): effect is Answer => effect.kind === 'answer' && effect.request === request)
-  stage.until(() => find() !== undefined)
+  world.until(() => find() !== undefined)
   const answer = find()
   if (answer === undefined) throw new Error('no answer')
   return answer
 }
 
-async function ready(casting: Partial<Casting> = {}): Promise<Cast> {
-  const stage = await formed({ count: 3, boot: (_i, boots) => `boot-${boots}`, ...casting })
-  stage.until(() => stage.actors.every((actor) => statusIn(stage, actor).self.stage === 'ready'))
-  return stage
+async function ready(options: Partial<WorldOptions> = {}): Promise<TestWorld> {
+  const world = await formed({ count: 3, boot: (_i, boots) => `boot-${boots}`, ...options })
+  world.until(() => world.actors.every((actor) => statusIn(world, actor).self.stage === 'ready'))
+  return world
 }
 
-const guardedCommandIn = (stage: Cast) => planIn(leaderOf(stage)).plan.errand
-const causes = (stage: Cast): string[] => planIn(leaderOf(stage)).plan.history.map(({ cause }) => cause)
+const guardedCommandIn = (world: TestWorld) => planIn(leaderOf(world)).plan.errand
+const causes = (world: TestWorld): string[] => planIn(leaderOf(world)).plan.history.map(({ cause }) => cause)
 
 describe('a command rollout (`muster run --all`)', () => {
   test('runs once on each machine in sequence, with the leader last, and is then removed from the plan', async () => {
-    const stage = await ready()
-    const first = leaderOf(stage)
-    expect(give(stage, first, RUN_ALL)).toMatchObject({ ok: true })
-    const { began, until } = hosts(stage)
-    until(() => guardedCommandIn(stage) === undefined)
+    const world = await ready()
+    const first = leaderOf(world)
+    expect(give(world, first, RUN_ALL)).toMatchObject({ ok: true })
+    const { began, until } = hosts(world)
+    until(() => guardedCommandIn(world) === undefined)
     expect(new Set(began).size).toBe(3)
     expect(began).toHaveLength(3)
     expect(began.at(-1)).toBe(first)
-    expect(causes(stage).filter((cause) => cause !== 'lead' && cause !== 'admitted')).toEqual([
+    expect(causes(world).filter((cause) => cause !== 'lead' && cause !== 'admitted')).toEqual([
       'run-all',
       ...['run', 'ran', 'run', 'ran', 'run', 'ran'],
       'errand-done',
     ])
     // A release that does not know the field would refuse the plan.
-    expect(Object.keys(planIn(leaderOf(stage)).plan)).not.toContain('errand')
-    for (const { disk } of stage.actors) expect(durableSchema.parse(disk)).toEqual(disk)
+    expect(Object.keys(planIn(leaderOf(world)).plan)).not.toContain('errand')
+    for (const { disk } of world.actors) expect(durableSchema.parse(disk)).toEqual(disk)
   })
 
   test('is shown in the status while it runs, and reconstructed from the history afterwards', async () => {
-    const stage = await ready()
-    give(stage, leaderOf(stage), RUN_ALL)
+    const world = await ready()
+    give(world, leaderOf(world), RUN_ALL)
     let isHeld = true
-    const { began, until } = hosts(stage, () => (isHeld ? 'runs' : null))
+    const { began, until } = hosts(world, () => (isHeld ? 'runs' : null))
     until(() => began.length === 1)
     const [one] = began
-    const shown = statusIn(stage, leaderOf(stage))
+    const shown = statusIn(world, leaderOf(world))
     expect(shown.rollout).toMatchObject({ state: 'running', command: "sh -c 'apt-get -y upgrade'" })
     expect(shown.rollout?.nodes.map(({ state }) => state).sort()).toEqual(['changing', 'waiting', 'waiting'])
     expect(shown.act).toMatchObject({ kind: 'run', node: one?.claim.name })
-    const { told } = clusterEventsOf(null, shown, historyOf(leaderOf(stage).state), stage.now)
+    const { told } = clusterEventsOf(null, shown, historyOf(leaderOf(world).state), world.now)
     isHeld = false
-    until(() => guardedCommandIn(stage) === undefined)
-    const after = statusIn(stage, leaderOf(stage))
+    until(() => guardedCommandIn(world) === undefined)
+    const after = statusIn(world, leaderOf(world))
     expect(after.rollout).toMatchObject({ state: 'done', command: expect.stringContaining('weekly') })
     expect(after.rollout?.nodes.map(({ state }) => state)).toEqual(['done', 'done', 'done'])
-    const { events } = clusterEventsOf(told, after, historyOf(leaderOf(stage).state), stage.now)
+    const { events } = clusterEventsOf(told, after, historyOf(leaderOf(world).state), world.now)
     expect(events.map(({ event }) => event)).toEqual(['rollout.done'])
   })
 
   test('is shown as done even after an aborted OS upgrade', async () => {
-    const stage = await slotted({ count: 3 })
-    const leader = leaderOf(stage)
-    upgrade(stage, leader, 'good-1')
-    give(stage, leader, { verb: 'rollout', to: 'abort' })
-    give(stage, leader, RUN_ALL)
-    hosts(stage).until(() => guardedCommandIn(stage) === undefined)
-    expect(statusIn(stage, leader)).toMatchObject({
+    const world = await slotted({ count: 3 })
+    const leader = leaderOf(world)
+    upgrade(world, leader, 'good-1')
+    give(world, leader, { verb: 'rollout', to: 'abort' })
+    give(world, leader, RUN_ALL)
+    hosts(world).until(() => guardedCommandIn(world) === undefined)
+    expect(statusIn(world, leader)).toMatchObject({
       rollout: { state: 'done', command: expect.stringContaining('weekly') },
       beside: { state: 'aborted' },
     })
   })
 
   test('is shown as done next to a halted OS upgrade, until that upgrade is resumed', async () => {
-    const stage = await slotted({ count: 3 })
-    const shown = () => statusIn(stage, leaderOf(stage))
-    stage.bad.set('panics-1', 'it died')
-    upgrade(stage, leaderOf(stage), 'panics-1')
-    stage.workUntil(() => planIn(leaderOf(stage)).plan.os?.state === 'halted')
-    expect(give(stage, leaderOf(stage), RUN_ALL)).toMatchObject({ ok: true })
-    hosts(stage).until(() => guardedCommandIn(stage) === undefined)
+    const world = await slotted({ count: 3 })
+    const shown = () => statusIn(world, leaderOf(world))
+    world.bad.set('panics-1', 'it died')
+    upgrade(world, leaderOf(world), 'panics-1')
+    world.workUntil(() => planIn(leaderOf(world)).plan.os?.state === 'halted')
+    expect(give(world, leaderOf(world), RUN_ALL)).toMatchObject({ ok: true })
+    hosts(world).until(() => guardedCommandIn(world) === undefined)
     expect(shown()).toMatchObject({
       rollout: { state: 'done', command: expect.stringContaining('weekly') },
       beside: { state: 'halted' },
     })
-    give(stage, leaderOf(stage), { verb: 'rollout', to: 'resume' })
-    stage.workUntil(() => planIn(leaderOf(stage)).plan.os?.state === 'halted')
+    give(world, leaderOf(world), { verb: 'rollout', to: 'resume' })
+    world.workUntil(() => planIn(leaderOf(world)).plan.os?.state === 'halted')
     expect(shown()).toMatchObject({ rollout: { state: 'halted' }, beside: null })
   })
 
   test('halts on failure with the last output line, and retries that machine on resume', async () => {
-    const stage = await ready()
-    give(stage, leaderOf(stage), RUN_ALL)
+    const world = await ready()
+    give(world, leaderOf(world), RUN_ALL)
     let fault: string | null = 'the command exited with code 100: E: Unable to lock'
-    const { began, until } = hosts(stage, () => fault)
-    until(() => guardedCommandIn(stage)?.state === 'halted')
+    const { began, until } = hosts(world, () => fault)
+    until(() => guardedCommandIn(world)?.state === 'halted')
     const [one] = began
-    stage.pass(600_000)
+    world.pass(600_000)
     expect(began).toHaveLength(1)
-    const { rollout, problems, act } = statusIn(stage, leaderOf(stage))
+    const { rollout, problems, act } = statusIn(world, leaderOf(world))
     expect(act).toBeNull()
     expect(rollout?.nodes.find(({ name }) => name === one?.claim.name)).toMatchObject({
       state: 'failed',
@@ -177,147 +185,147 @@ describe('a command rollout (`muster run --all`)', () => {
       expect.objectContaining({ code: 'errand.halted', message: expect.stringContaining('Unable to lock') }),
     )
     fault = null
-    expect(give(stage, leaderOf(stage), { verb: 'rollout', to: 'resume' }).ok).toBe(true)
-    until(() => guardedCommandIn(stage) === undefined)
+    expect(give(world, leaderOf(world), { verb: 'rollout', to: 'resume' }).ok).toBe(true)
+    until(() => guardedCommandIn(world) === undefined)
     expect(began).toHaveLength(4)
     expect(began.filter((actor) => actor === one)).toHaveLength(2)
   })
 
   test('does not start on the next machine while one is rebooting', async () => {
-    const stage = await ready()
-    give(stage, leaderOf(stage), { ...RUN_ALL, reboots: true })
-    const { began, until } = hosts(stage, () => 'runs')
+    const world = await ready()
+    give(world, leaderOf(world), { ...RUN_ALL, reboots: true })
+    const { began, until } = hosts(world, () => 'runs')
     until(() => began.length === 1)
     const [one] = began
     if (one === undefined) throw new Error('nobody began')
-    stage.switchOff(one)
-    until(() => statusIn(stage, leaderOf(stage)).nodes.some(({ alive }) => !alive))
-    stage.pass(120_000)
+    world.switchOff(one)
+    until(() => statusIn(world, leaderOf(world)).nodes.some(({ alive }) => !alive))
+    world.pass(120_000)
     expect(began).toHaveLength(1)
-    stage.switchOn(one)
+    world.switchOn(one)
     // After the reboot, the host determines the command's result.
-    stage.until(() => orderOf(one)?.hasBooted === true)
+    world.until(() => orderOf(one)?.hasBooted === true)
     expect(orderOf(one)?.process).toBe(`7 ${orderOf(one)?.attempt}`)
-    stage.pass(60_000)
-    expect(planIn(leaderOf(stage)).plan.act?.node).toBe(one.id)
-    stage.tell(one, { kind: 'errand.verdict', attempt: orderOf(one)?.attempt ?? 0, fault: null })
+    world.pass(60_000)
+    expect(planIn(leaderOf(world)).plan.act?.node).toBe(one.id)
+    world.tell(one, { kind: 'errand.verdict', attempt: orderOf(one)?.attempt ?? 0, fault: null })
     until(() => began.length === 2)
-    expect(causes(stage)).not.toContain('unguarded')
+    expect(causes(world)).not.toContain('unguarded')
   })
 
   test('halts instead of running the command again after a power cut', async () => {
-    const stage = await ready()
-    give(stage, leaderOf(stage), RUN_ALL)
-    const { began, until } = hosts(stage, () => 'runs')
+    const world = await ready()
+    give(world, leaderOf(world), RUN_ALL)
+    const { began, until } = hosts(world, () => 'runs')
     until(() => began.length === 1)
     const [one] = began
     if (one === undefined) throw new Error('nobody began')
-    stage.switchOff(one)
-    stage.pass(60_000)
-    stage.switchOn(one)
+    world.switchOff(one)
+    world.pass(60_000)
+    world.switchOn(one)
     const attempt = orderOf(one)?.attempt ?? 0
-    stage.tell(one, { kind: 'errand.verdict', attempt, fault: 'the command did not finish' })
-    until(() => guardedCommandIn(stage)?.state === 'halted')
+    world.tell(one, { kind: 'errand.verdict', attempt, fault: 'the command did not finish' })
+    until(() => guardedCommandIn(world)?.state === 'halted')
     expect(began).toHaveLength(1)
-    expect(guardedCommandIn(stage)).toMatchObject({ failed: one.id, attempt: null })
+    expect(guardedCommandIn(world)).toMatchObject({ failed: one.id, attempt: null })
   })
 
   test('halts on a timeout, and the machine keeps the disruption lock until it has finished', async () => {
-    const stage = await ready()
-    give(stage, leaderOf(stage), { ...RUN_ALL, timeoutMs: 60_000 })
+    const world = await ready()
+    give(world, leaderOf(world), { ...RUN_ALL, timeoutMs: 60_000 })
     let isHeld = true
-    const { began, until } = hosts(stage, () => (isHeld ? 'runs' : null))
-    until(() => guardedCommandIn(stage)?.state === 'halted')
-    expect(guardedCommandIn(stage)?.reason).toContain('after a minute')
-    expect(planIn(leaderOf(stage)).plan.act).toMatchObject({ kind: 'run', node: began[0]?.id })
+    const { began, until } = hosts(world, () => (isHeld ? 'runs' : null))
+    until(() => guardedCommandIn(world)?.state === 'halted')
+    expect(guardedCommandIn(world)?.reason).toContain('after a minute')
+    expect(planIn(leaderOf(world)).plan.act).toMatchObject({ kind: 'run', node: began[0]?.id })
     isHeld = false
-    until(() => planIn(leaderOf(stage)).plan.act === null)
-    expect(guardedCommandIn(stage)).toMatchObject({ state: 'halted', moved: [began[0]?.id] })
+    until(() => planIn(leaderOf(world)).plan.act === null)
+    expect(guardedCommandIn(world)).toMatchObject({ state: 'halted', moved: [began[0]?.id] })
   })
 
   test('reports a missing reboot on every machine until the reboot happens, even after an abort', async () => {
-    const stage = await ready()
-    give(stage, leaderOf(stage), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
-    const { began, until } = hosts(stage)
-    until(() => guardedCommandIn(stage)?.state === 'halted')
+    const world = await ready()
+    give(world, leaderOf(world), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
+    const { began, until } = hosts(world)
+    until(() => guardedCommandIn(world)?.state === 'halted')
     const [one] = began
     if (one === undefined) throw new Error('nobody began')
     const { name } = one.claim
-    for (const actor of stage.actors) {
-      const { rollout, problems, waitingFor } = statusIn(stage, actor)
+    for (const actor of world.actors) {
+      const { rollout, problems, waitingFor } = statusIn(world, actor)
       expect(rollout?.reason).toContain(`the command has ended, but ${name} has not rebooted`)
       expect(rollout?.nodes.find((node) => node.name === name)?.detail).toContain('has to reboot')
       expect(waitingFor.join()).toContain(`${name} to reboot`)
       expect(problems.find(({ code }) => code === 'errand.halted')?.hint).toContain(`reboot ${name}`)
     }
-    give(stage, leaderOf(stage), { verb: 'rollout', to: 'abort' })
-    const hints = (actor: Actor): string[] => statusIn(stage, actor).problems.map(({ hint }) => hint)
-    expect(statusIn(stage, one).problems.map(({ code }) => code)).toEqual(['act.no-reboot'])
-    expect(hints(leaderOf(stage))).toEqual([expect.stringContaining('muster lock break')])
-    stage.switchOff(one)
-    stage.switchOn(one)
-    stage.until(() => stage.actors.every((actor) => hints(actor).length === 0))
-    stage.until(() => planIn(leaderOf(stage)).plan.act === null)
+    give(world, leaderOf(world), { verb: 'rollout', to: 'abort' })
+    const hints = (actor: Actor): string[] => statusIn(world, actor).problems.map(({ hint }) => hint)
+    expect(statusIn(world, one).problems.map(({ code }) => code)).toEqual(['act.no-reboot'])
+    expect(hints(leaderOf(world))).toEqual([expect.stringContaining('muster lock break')])
+    world.switchOff(one)
+    world.switchOn(one)
+    world.until(() => world.actors.every((actor) => hints(actor).length === 0))
+    world.until(() => planIn(leaderOf(world)).plan.act === null)
   })
 
   test('is shown as aborted after an abort, and cannot be aborted once it is done', async () => {
-    const stage = await ready()
+    const world = await ready()
     const abort = { verb: 'rollout', to: 'abort' } as const
     let fault: string | null = null
-    const { until } = hosts(stage, () => fault)
-    give(stage, leaderOf(stage), RUN_ALL)
-    until(() => guardedCommandIn(stage) === undefined)
-    expect(give(stage, leaderOf(stage), abort)).toMatchObject({
+    const { until } = hosts(world, () => fault)
+    give(world, leaderOf(world), RUN_ALL)
+    until(() => guardedCommandIn(world) === undefined)
+    expect(give(world, leaderOf(world), abort)).toMatchObject({
       ok: false,
       message: 'no rollout is under way',
     })
     fault = 'the command exited with code 1'
-    give(stage, leaderOf(stage), { ...RUN_ALL, words: ['false'] })
-    until(() => guardedCommandIn(stage)?.state === 'halted')
-    give(stage, leaderOf(stage), abort)
-    const { rollout } = statusIn(stage, leaderOf(stage))
+    give(world, leaderOf(world), { ...RUN_ALL, words: ['false'] })
+    until(() => guardedCommandIn(world)?.state === 'halted')
+    give(world, leaderOf(world), abort)
+    const { rollout } = statusIn(world, leaderOf(world))
     expect(rollout).toMatchObject({ state: 'aborted', command: 'false; weekly' })
     expect(rollout?.nodes.map(({ state }) => state).sort()).toEqual(['failed', 'waiting', 'waiting'])
   })
 
   test('hides tokens in the status, and hides the command and its output on the public dashboard', async () => {
-    const stage = await ready()
+    const world = await ready()
     const token = `muster1${'abc'.repeat(20)}`
     let fault: string | null | 'runs' = 'runs'
-    const { began, until } = hosts(stage, () => fault)
+    const { began, until } = hosts(world, () => fault)
     const expectHidden = (): void => {
-      const [status, history] = [statusIn(stage, leaderOf(stage)), historyOf(leaderOf(stage).state)]
+      const [status, history] = [statusIn(world, leaderOf(world)), historyOf(leaderOf(world).state)]
       expect(status.rollout?.command).toContain('enrol [secret] hunter2')
       expect(JSON.stringify([status, history])).not.toMatch(/muster1|\u202e/)
       expect(JSON.stringify([publicStatus(status), publicHistory(history)])).not.toMatch(/enrol|hunter2/)
     }
-    give(stage, leaderOf(stage), { ...RUN_ALL, words: ['enrol', token, 'hunter2', '\u202e'] })
+    give(world, leaderOf(world), { ...RUN_ALL, words: ['enrol', token, 'hunter2', '\u202e'] })
     until(() => began.length === 1)
     expectHidden()
     fault = 'the command exited with code 1: hunter2 is wrong'
-    until(() => guardedCommandIn(stage)?.state === 'halted')
+    until(() => guardedCommandIn(world)?.state === 'halted')
     expectHidden()
     fault = null
-    give(stage, leaderOf(stage), { verb: 'rollout', to: 'resume' })
-    until(() => guardedCommandIn(stage) === undefined)
+    give(world, leaderOf(world), { verb: 'rollout', to: 'resume' })
+    until(() => guardedCommandIn(world) === undefined)
     expectHidden()
   })
 
   test('is removed from the plan on abort, while a running command is allowed to finish', async () => {
-    const stage = await ready()
-    give(stage, leaderOf(stage), RUN_ALL)
+    const world = await ready()
+    give(world, leaderOf(world), RUN_ALL)
     let isHeld = true
-    const { began, until } = hosts(stage, () => (isHeld ? 'runs' : 'it failed'))
+    const { began, until } = hosts(world, () => (isHeld ? 'runs' : 'it failed'))
     until(() => began.length === 1)
-    expect(give(stage, leaderOf(stage), RUN_ALL)).toMatchObject({ ok: false, later: true })
-    expect(give(stage, leaderOf(stage), { verb: 'rollout', to: 'abort' }).ok).toBe(true)
-    expect(Object.keys(planIn(leaderOf(stage)).plan)).not.toContain('errand')
+    expect(give(world, leaderOf(world), RUN_ALL)).toMatchObject({ ok: false, later: true })
+    expect(give(world, leaderOf(world), { verb: 'rollout', to: 'abort' }).ok).toBe(true)
+    expect(Object.keys(planIn(leaderOf(world)).plan)).not.toContain('errand')
     isHeld = false
     const [one] = began
     if (one === undefined) throw new Error('nobody began')
-    stage.tell(one, { kind: 'errand.over', process: one.disk?.errand?.process ?? '', code: 0 })
-    until(() => planIn(leaderOf(stage)).plan.act === null)
-    expect(causes(stage).at(-1)).toBe('ran')
+    world.tell(one, { kind: 'errand.over', process: one.disk?.errand?.process ?? '', code: 0 })
+    until(() => planIn(leaderOf(world)).plan.act === null)
+    expect(causes(world).at(-1)).toBe('ran')
     expect(began).toHaveLength(1)
   })
 })

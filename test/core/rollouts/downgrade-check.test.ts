@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
 import { downgradeIn } from '../../../src/core/kubernetes/version-change.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
-import { type Cast, leaderOf, planIn } from '../harness.ts'
+import { leaderOf, planIn, type TestWorld } from '../harness.ts'
 import { running, serversOf, work, workUntil } from '../k3s-harness.ts'
 
 const [OLD, NEW, NEXT_MINOR] = ['v1.30.0+k3s1', 'v1.30.4+k3s1', 'v1.31.0+k3s1']
@@ -13,24 +13,24 @@ const UPGRADED = { version: NEW, artefacts: binary('a') }
 const UNNAMED = { version: null, artefacts: [] }
 const ASKS = { ok: false, hint: expect.stringContaining('--allow-downgrade') }
 
-function ask(stage: Cast, k3s: Partial<KubernetesSettings>, isMeant = false, why: string | null = null) {
-  const leader = leaderOf(stage)
+function ask(world: TestWorld, k3s: Partial<KubernetesSettings>, isMeant = false, why: string | null = null) {
+  const leader = leaderOf(world)
   const before = planIn(leader).plan.settings.k3s
   if (before === null) throw new Error('it runs k3s')
-  const request = `change ${stage.now}`
+  const request = `change ${world.now}`
   const command = { verb: 'config', settings: { k3s: { ...before, ...k3s } }, acceptDowntime: true } as const
-  stage.tell(leader, {
+  world.tell(leader, {
     ...{ kind: 'command', request, who: 'root', why, operator: null },
     command: isMeant ? { ...command, allowDowngrade: true } : command,
   })
-  stage.pass(2_000)
+  world.pass(2_000)
   return leader.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
 }
 
-async function cluster(k3s: Partial<KubernetesSettings>): Promise<Cast> {
-  const stage = await running({ count: 3 }, k3s)
-  stage.pass(2_000)
-  return stage
+async function cluster(k3s: Partial<KubernetesSettings>): Promise<TestWorld> {
+  const world = await running({ count: 3 }, k3s)
+  world.pass(2_000)
+  return world
 }
 
 describe('the k3s downgrade check', () => {
@@ -39,33 +39,33 @@ describe('the k3s downgrade check', () => {
     ['no version and no download', UNNAMED],
     ['another download without a version', { version: null, artefacts: binary('b') }],
   ])('accepts %s only with --allow-downgrade', async (_, k3s) => {
-    const stage = await cluster(UPGRADED)
-    expect(ask(stage, k3s)).toMatchObject(ASKS)
-    expect(planIn(leaderOf(stage)).plan.settings.k3s).toMatchObject(UPGRADED)
-    expect(ask(stage, k3s, true)).toMatchObject({ ok: true })
+    const world = await cluster(UPGRADED)
+    expect(ask(world, k3s)).toMatchObject(ASKS)
+    expect(planIn(leaderOf(world)).plan.settings.k3s).toMatchObject(UPGRADED)
+    expect(ask(world, k3s, true)).toMatchObject({ ok: true })
   })
 
   test('takes the version of the machines’ preinstalled binary into account', async () => {
-    const stage = await cluster(UNNAMED)
-    work(stage, () => ({ version: NEW }))
-    stage.pass(2_000)
-    expect(ask(stage, { version: OLD })).toMatchObject(ASKS)
+    const world = await cluster(UNNAMED)
+    work(world, () => ({ version: NEW }))
+    world.pass(2_000)
+    expect(ask(world, { version: OLD })).toMatchObject(ASKS)
   })
 
   test('allows correcting a target version that no machine has started to use', async () => {
-    const stage = await cluster({ version: OLD })
-    expect(ask(stage, { version: 'v1.30.44+k3s1' })).toMatchObject({ ok: true })
-    expect(ask(stage, { version: NEW })).toMatchObject({ ok: true })
+    const world = await cluster({ version: OLD })
+    expect(ask(world, { version: 'v1.30.44+k3s1' })).toMatchObject({ ok: true })
+    expect(ask(world, { version: NEW })).toMatchObject({ ok: true })
   })
 
   test('always refuses a minor downgrade, whether by version or by reverting to the preinstalled binary', async () => {
-    const stage = await cluster(UNNAMED)
-    ask(stage, { version: NEXT_MINOR })
-    const first = serversOf(stage).find((server) => server !== leaderOf(stage))
-    const isFirstDone = (): boolean => planIn(stage.actor(0)).plan.rollout?.moved.length === 1
-    workUntil(stage, isFirstDone, (actor) => (actor === first ? {} : { prepared: 0 }))
+    const world = await cluster(UNNAMED)
+    ask(world, { version: NEXT_MINOR })
+    const first = serversOf(world).find((server) => server !== leaderOf(world))
+    const isFirstDone = (): boolean => planIn(world.actor(0)).plan.rollout?.moved.length === 1
+    workUntil(world, isFirstDone, (actor) => (actor === first ? {} : { prepared: 0 }))
     for (const back of [{ version: OLD }, UNNAMED])
-      expect(ask(stage, back, true)).toMatchObject({
+      expect(ask(world, back, true)).toMatchObject({
         ok: false,
         message: expect.stringContaining('older minor version'),
       })
@@ -88,12 +88,12 @@ test('leaving out either version or download keeps the binary, and is no downgra
 })
 
 test('the response and the history of a k3s upgrade name the new version', async () => {
-  const stage = await cluster({ version: OLD })
-  expect(ask(stage, { version: NEW })).toMatchObject({
+  const world = await cluster({ version: OLD })
+  expect(ask(world, { version: NEW })).toMatchObject({
     message: `k3s ${NEW} goes to every machine, one after another`,
   })
-  workUntil(stage, () => planIn(leaderOf(stage)).plan.rollout?.state === 'done')
-  const history = historyOf(leaderOf(stage).state).map(({ text }) => text)
+  workUntil(world, () => planIn(leaderOf(world)).plan.rollout?.state === 'done')
+  const history = historyOf(leaderOf(world).state).map(({ text }) => text)
   expect(history).toContain(`host-0 is healthy with k3s ${NEW}`)
   expect(history.at(-1)).toBe(`the cluster has k3s ${NEW} everywhere`)
   expect(history.join()).not.toContain('settings')

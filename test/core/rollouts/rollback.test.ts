@@ -1,83 +1,84 @@
 import { describe, expect, test } from 'vitest'
-import { type Actor, type Cast, leaderOf, planIn, statusIn } from '../harness.ts'
-import { command, type SlotStage, slotted, upgrade } from '../os-harness.ts'
+import { type Actor, leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
+import { command, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
-const serversIn = (stage: Cast): Actor[] =>
-  stage.actors.filter(({ id }) => planIn(leaderOf(stage)).plan.voters.includes(id))
-const agentsIn = (stage: Cast): Actor[] => stage.actors.filter((actor) => !serversIn(stage).includes(actor))
-const osIn = (stage: SlotStage) => planIn(leaderOf(stage)).plan.os
-const bootedBy = (stage: SlotStage, actor: Actor): string | null | undefined =>
-  stage.slots.get(actor)?.facts.booted.digest
-const isOver = (stage: SlotStage): boolean => {
-  const leader = stage.actors.find(({ isOn, state }) => isOn && state.replication.leadership !== null)
+const serversIn = (world: TestWorld): Actor[] =>
+  world.actors.filter(({ id }) => planIn(leaderOf(world)).plan.voters.includes(id))
+const agentsIn = (world: TestWorld): Actor[] =>
+  world.actors.filter((actor) => !serversIn(world).includes(actor))
+const osIn = (world: SlotWorld) => planIn(leaderOf(world)).plan.os
+const bootedBy = (world: SlotWorld, actor: Actor): string | null | undefined =>
+  world.slots.get(actor)?.facts.booted.digest
+const isOver = (world: SlotWorld): boolean => {
+  const leader = world.actors.find(({ isOn, state }) => isOn && state.replication.leadership !== null)
   if (leader === undefined) return false
   const { plan } = planIn(leader)
   return plan.os !== null && plan.members.every(({ id }) => plan.os?.moved.includes(id))
 }
 
-const back = (stage: SlotStage): string =>
-  command(stage, leaderOf(stage), { verb: 'rollout', to: 'rollback' })
+const back = (world: SlotWorld): string =>
+  command(world, leaderOf(world), { verb: 'rollout', to: 'rollback' })
 
 describe('an OS rollback', () => {
   test('returns every machine to its previous image, even if that image’s digest is unknown', async () => {
-    const stage = await slotted({ count: 5 }, null)
-    upgrade(stage, leaderOf(stage), 'good-1')
-    stage.workUntil(() => isOver(stage))
-    expect(back(stage)).toBe('ok')
-    expect(statusIn(stage, leaderOf(stage)).rollout).toMatchObject({
+    const world = await slotted({ count: 5 }, null)
+    upgrade(world, leaderOf(world), 'good-1')
+    world.workUntil(() => isOver(world))
+    expect(back(world)).toBe('ok')
+    expect(statusIn(world, leaderOf(world)).rollout).toMatchObject({
       number: 2,
       target: 'the image before good-1',
       isBack: true,
     })
-    stage.workUntil(() => isOver(stage))
-    expect(stage.boots).toHaveLength(10)
-    for (const actor of stage.actors) expect(bootedBy(stage, actor)).toBeNull()
-    expect(statusIn(stage, stage.actor(0)).problems).toEqual([])
+    world.workUntil(() => isOver(world))
+    expect(world.boots).toHaveLength(10)
+    for (const actor of world.actors) expect(bootedBy(world, actor)).toBeNull()
+    expect(statusIn(world, world.actor(0)).problems).toEqual([])
   })
 
   test('of a halted upgrade reboots only the machines that run the new image', async () => {
-    const stage = await slotted({ count: 5 }, null)
-    upgrade(stage, leaderOf(stage), 'good-1')
-    stage.workUntil(() => osIn(stage)?.moved.length === 1)
-    stage.bad.set('good-1', 'it died')
-    stage.workUntil(() => osIn(stage)?.state === 'halted')
-    const [first, fallen] = stage.boots
+    const world = await slotted({ count: 5 }, null)
+    upgrade(world, leaderOf(world), 'good-1')
+    world.workUntil(() => osIn(world)?.moved.length === 1)
+    world.bad.set('good-1', 'it died')
+    world.workUntil(() => osIn(world)?.state === 'halted')
+    const [first, fallen] = world.boots
     if (fallen === undefined) throw new Error('nobody fell back')
-    expect(back(stage)).toBe('ok')
-    stage.workUntil(() => isOver(stage))
-    expect(stage.boots).toEqual([first, fallen, first])
-    expect(statusIn(stage, fallen).problems).toEqual([])
+    expect(back(world)).toBe('ok')
+    world.workUntil(() => isOver(world))
+    expect(world.boots).toEqual([first, fallen, first])
+    expect(statusIn(world, fallen).problems).toEqual([])
   })
 
   test('rolls back every machine that can, then halts for a machine without a previous image', async () => {
-    const stage = await slotted({ count: 5 }, null)
-    upgrade(stage, leaderOf(stage), 'good-1')
-    stage.workUntil(() => isOver(stage))
-    const [stuck] = serversIn(stage).filter((actor) => actor !== leaderOf(stage))
-    const slot = stuck === undefined ? undefined : stage.slots.get(stuck)
+    const world = await slotted({ count: 5 }, null)
+    upgrade(world, leaderOf(world), 'good-1')
+    world.workUntil(() => isOver(world))
+    const [stuck] = serversIn(world).filter((actor) => actor !== leaderOf(world))
+    const slot = stuck === undefined ? undefined : world.slots.get(stuck)
     if (stuck === undefined || slot === undefined) throw new Error('no server')
     slot.facts = { ...slot.facts, isReversible: false }
-    stage.tell(stuck, { kind: 'os', facts: slot.facts })
-    back(stage)
-    stage.workUntil(() => osIn(stage)?.state === 'halted')
-    expect(stage.actors.filter((actor) => bootedBy(stage, actor) === 'good-1')).toEqual([stuck])
-    expect(osIn(stage)?.reason).toMatch(/^host-\d: there is nothing to roll back to/)
-    const { problems } = statusIn(stage, stuck)
+    world.tell(stuck, { kind: 'os', facts: slot.facts })
+    back(world)
+    world.workUntil(() => osIn(world)?.state === 'halted')
+    expect(world.actors.filter((actor) => bootedBy(world, actor) === 'good-1')).toEqual([stuck])
+    expect(osIn(world)?.reason).toMatch(/^host-\d: there is nothing to roll back to/)
+    const { problems } = statusIn(world, stuck)
     expect(problems.find(({ code }) => code === 'os.halted')?.hint).toMatch(
       /another image with `muster upgrade`/,
     )
   })
 
   test('includes an agent that the new image made unhealthy', async () => {
-    const stage = await slotted({ count: 5 }, null)
-    upgrade(stage, leaderOf(stage), 'good-1')
-    stage.workUntil(() => isOver(stage))
-    const [agent] = agentsIn(stage)
+    const world = await slotted({ count: 5 }, null)
+    upgrade(world, leaderOf(world), 'good-1')
+    world.workUntil(() => isOver(world))
+    const [agent] = agentsIn(world)
     if (agent === undefined) throw new Error('there is no agent')
-    stage.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
-    stage.until(() => statusIn(stage, agent).self.stage !== 'ready')
-    back(stage)
-    stage.workUntil(() => stage.boots.slice(5).includes(agent))
-    expect(bootedBy(stage, agent)).toBeNull()
+    world.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
+    world.until(() => statusIn(world, agent).self.stage !== 'ready')
+    back(world)
+    world.workUntil(() => world.boots.slice(5).includes(agent))
+    expect(bootedBy(world, agent)).toBeNull()
   })
 })

@@ -1,16 +1,16 @@
 import { expect, test } from 'vitest'
 import { type ImageOrigin, versionFrom } from '../../../src/core/plan/os.ts'
 import { type Actor, leaderOf, planIn } from '../harness.ts'
-import { type SlotStage, slotted, upgrade } from '../os-harness.ts'
+import { type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
 /** Runs an OS rollout. `originOf` gives each machine's image origin in staging order, or null if it reports none. */
-async function rolled(originOf: (turn: number) => ImageOrigin | null): Promise<SlotStage> {
-  const stage = await slotted({ count: 3 })
+async function rolled(originOf: (turn: number) => ImageOrigin | null): Promise<SlotWorld> {
+  const world = await slotted({ count: 3 })
   const origins = new Map<Actor, ImageOrigin | null>()
-  upgrade(stage, leaderOf(stage), 'dup')
+  upgrade(world, leaderOf(world), 'dup')
   const tell = (): void => {
-    for (const actor of stage.actors) {
-      const slot = stage.slots.get(actor)
+    for (const actor of world.actors) {
+      const slot = world.slots.get(actor)
       if (slot === undefined || !actor.isOn) continue
       if (slot.facts.armed !== null && !origins.has(actor)) origins.set(actor, originOf(origins.size))
       const origin = origins.get(actor) ?? null
@@ -22,28 +22,28 @@ async function rolled(originOf: (turn: number) => ImageOrigin | null): Promise<S
         booted: booted.digest === 'dup' ? { ...booted, version } : booted,
         armedVersion: armed === null ? null : version,
       }
-      stage.tell(actor, { kind: 'os', facts: slot.facts })
+      world.tell(actor, { kind: 'os', facts: slot.facts })
     }
   }
-  const os = () => planIn(leaderOf(stage)).plan.os
-  stage.workUntil(() => {
+  const os = () => planIn(leaderOf(world)).plan.os
+  world.workUntil(() => {
     tell()
     return os()?.state === 'halted' || os()?.moved.length === 3
   })
-  return stage
+  return world
 }
 
-const osOf = (stage: SlotStage) => planIn(leaderOf(stage)).plan.os
+const osOf = (world: SlotWorld) => planIn(leaderOf(world)).plan.os
 
 const on = (offer: string, repositories = 'amd64'): ImageOrigin => ({ repositories, offer })
 
 test('an OS rollout halts before a machine boots an image built from changed package repositories', async () => {
-  const stage = await rolled((turn) => (turn === 0 ? on('monday') : on('tuesday')))
-  expect(osOf(stage)).toMatchObject({
+  const world = await rolled((turn) => (turn === 0 ? on('monday') : on('tuesday')))
+  expect(osOf(world)).toMatchObject({
     state: 'halted',
     reason: expect.stringMatching(/^host-\d: the repositories changed/),
   })
-  expect(stage.boots).toHaveLength(1)
+  expect(world.boots).toHaveLength(1)
 })
 
 test.each<[string, (turn: number) => ImageOrigin | null]>([
@@ -51,6 +51,6 @@ test.each<[string, (turn: number) => ImageOrigin | null]>([
   ['from different repositories', (turn) => (turn === 1 ? on('theirs', 'arm64') : on('monday'))],
   ['without reporting its origin', (turn) => (turn === 1 ? on('monday') : null)],
 ])('an OS rollout completes if machines stage the image %s', async (_, originOf) => {
-  const stage = await rolled(originOf)
-  expect(osOf(stage)?.moved).toHaveLength(3)
+  const world = await rolled(originOf)
+  expect(osOf(world)?.moved).toHaveLength(3)
 })

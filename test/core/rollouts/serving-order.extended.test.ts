@@ -3,22 +3,22 @@ import { machines, scheduleOf } from '../../../sim/engine/scenario.ts'
 import { runSchedule } from '../../../sim/engine/world.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { publicStatus } from '../../../src/core/status/public-view.ts'
-import { type Actor, type Cast, leaderOf, planIn, statusIn } from '../harness.ts'
+import { type Actor, leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
 import { agentsOf, configure, orderOf, running, serversOf, workUntil } from '../k3s-harness.ts'
 
 const [OLD, NEW] = ['v1.30.0+k3s1', 'v1.30.4+k3s1']
 const FAILURE = 'the workloads check fails: default/till is not ready again'
-const rolloutIn = (stage: Cast) => planIn(leaderOf(stage)).plan.rollout
+const rolloutIn = (world: TestWorld) => planIn(leaderOf(world)).plan.rollout
 
 /** The hosts answer their orders. The checks fail on the `broken` machines while these run the new version. */
-function checkUntil(stage: Cast, state: string, broken: readonly Actor[]): void {
-  workUntil(stage, () => {
-    for (const actor of stage.actors) {
+function checkUntil(world: TestWorld, state: string, broken: readonly Actor[]): void {
+  workUntil(world, () => {
+    for (const actor of world.actors) {
       const { order, baseline } = actor.state.serving
       const isNew = orderOf(actor).version === NEW
       if (order?.phase === 'before' && baseline !== order.change) {
         expect(orderOf(actor).revision).toBe(actor.state.distribution.revision)
-        stage.tell(actor, { kind: 'serving.baseline', change: order.change })
+        world.tell(actor, { kind: 'serving.baseline', change: order.change })
       } else if (order?.phase === 'after') {
         expect(baseline).toBe(order.change)
         const result = {
@@ -26,10 +26,10 @@ function checkUntil(stage: Cast, state: string, broken: readonly Actor[]): void 
           isOverdue: true,
           skipped: null,
         }
-        stage.tell(actor, { kind: 'serving.result', order, result })
+        world.tell(actor, { kind: 'serving.result', order, result })
       }
     }
-    return rolloutIn(stage)?.state === state
+    return rolloutIn(world)?.state === state
   })
 }
 
@@ -39,17 +39,17 @@ test.each([
 ])(
   'a k3s upgrade halts at the first %s that fails a check, every machine says why, and the rollback completes',
   async (_, machinesOf) => {
-    const stage = await running({ count: 5, hasServingChecks: true })
-    const broken = machinesOf(stage)
-    configure(stage, { version: NEW })
-    checkUntil(stage, 'halted', broken)
-    expect(rolloutIn(stage)?.reason).toContain(FAILURE)
+    const world = await running({ count: 5, hasServingChecks: true })
+    const broken = machinesOf(world)
+    configure(world, { version: NEW })
+    checkUntil(world, 'halted', broken)
+    expect(rolloutIn(world)?.reason).toContain(FAILURE)
     expect(broken.filter((actor) => orderOf(actor).version === NEW)).toHaveLength(1)
-    for (const status of stage.actors.map((actor) => statusIn(stage, actor))) {
+    for (const status of world.actors.map((actor) => statusIn(world, actor))) {
       expect(status.rollout?.nodes.map(({ detail }) => detail)).toContain(FAILURE)
       expect(JSON.stringify(publicStatus(status))).not.toContain('default/till')
     }
-    stage.tell(leaderOf(stage), {
+    world.tell(leaderOf(world), {
       kind: 'command',
       request: 'back',
       who: 'root',
@@ -57,13 +57,13 @@ test.each([
       operator: null,
       command: {
         verb: 'config',
-        settings: { k3s: rolloutIn(stage)?.before?.settings ?? null },
+        settings: { k3s: rolloutIn(world)?.before?.settings ?? null },
         acceptDowntime: false,
         allowDowngrade: true,
       },
     })
-    checkUntil(stage, 'done', broken)
-    expect(stage.actors.map((actor) => orderOf(actor).version)).toEqual(stage.actors.map(() => OLD))
+    checkUntil(world, 'done', broken)
+    expect(world.actors.map((actor) => orderOf(actor).version)).toEqual(world.actors.map(() => OLD))
   },
 )
 

@@ -8,45 +8,45 @@ import { agentsOf, configure, factsOf, running, workUntil } from '../k3s-harness
 const NEW = 'v1.31.0+k3s1'
 
 test('an agent’s rollout step ends only when its k3s is ready and runs the requested version', async () => {
-  const stage = await running({ count: 4, cluster: { servers: 3 } })
-  const [agent] = agentsOf(stage)
+  const world = await running({ count: 4, cluster: { servers: 3 } })
+  const [agent] = agentsOf(world)
   if (agent === undefined) throw new Error('no agent')
-  configure(stage, { version: NEW })
-  const rollout = () => planIn(stage.actor(0)).plan.rollout
+  configure(world, { version: NEW })
+  const rollout = () => planIn(world.actor(0)).plan.rollout
   for (const changes of [{ ready: false }, { version: 'v1.30.0+k3s1' }]) {
     const isLate = (actor: typeof agent) => (actor === agent ? changes : {})
-    workUntil(stage, () => rollout()?.under.includes(agent.id) === true, isLate)
+    workUntil(world, () => rollout()?.under.includes(agent.id) === true, isLate)
     let rounds = 0
-    workUntil(stage, () => ++rounds > 100, isLate)
+    workUntil(world, () => ++rounds > 100, isLate)
     expect(rollout()?.under).toEqual([agent.id])
   }
-  workUntil(stage, () => rollout()?.state === 'done')
+  workUntil(world, () => rollout()?.state === 'done')
 })
 
 test('a distribution error is reported as a reason to halt a rollout, but a warning is not', async () => {
-  const stage = await running({ count: 1 })
-  const server = stage.actor(0)
+  const world = await running({ count: 1 })
+  const server = world.actor(0)
   const said = (severity: 'warning' | 'error'): string | null => {
     const problems = [{ code: 'k3s.not-ready' as const, severity, message: 'something is odd', hint: 'look' }]
-    stage.tell(server, { kind: 'distribution', facts: factsOf(stage, server, { problems }) })
+    world.tell(server, { kind: 'distribution', facts: factsOf(world, server, { problems }) })
     return rolloutFacts(server.state)?.problem ?? null
   }
   expect([said('warning'), said('error')]).toEqual([null, 'something is odd'])
 })
 
 test('a full datastore is shown as unhealthy on every machine, but does not halt the rollout that raises its quota', async () => {
-  const stage = await running({ count: 4, cluster: { servers: 3 } })
-  const agents = agentsOf(stage)
+  const world = await running({ count: 4, cluster: { servers: 3 } })
+  const agents = agentsOf(world)
   const isSlow = (actor: Actor): boolean =>
-    stage.now < since + 2 * UPGRADE_ERROR_MS && !agents.includes(actor)
+    world.now < since + 2 * UPGRADE_ERROR_MS && !agents.includes(actor)
   const full = (actor: Actor) => ({
     ...(agents.includes(actor) ? {} : { problems: [spaceAlarm('k3s')] }),
     ...(isSlow(actor) ? { prepared: null } : {}),
   })
-  const since = stage.now
-  workUntil(stage, () => stage.actors.every((actor) => !statusIn(stage, actor).distribution.healthy), full)
-  configure(stage, { version: NEW })
-  const state = () => planIn(stage.actor(0)).plan.rollout?.state
-  workUntil(stage, () => state() !== 'running', full)
+  const since = world.now
+  workUntil(world, () => world.actors.every((actor) => !statusIn(world, actor).distribution.healthy), full)
+  configure(world, { version: NEW })
+  const state = () => planIn(world.actor(0)).plan.rollout?.state
+  workUntil(world, () => state() !== 'running', full)
   expect(state()).toBe('done')
 })

@@ -4,7 +4,7 @@ import { NEVER } from '../../../src/core/base/step.ts'
 import type { AddressOrder } from '../../../src/core/plan/orders.ts'
 import { addressHolder } from '../../../src/core/shared-address/lease.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
-import { type Actor, type Cast, formed, leaderOf, planIn } from '../harness.ts'
+import { type Actor, formed, leaderOf, planIn, type TestWorld } from '../harness.ts'
 
 const ADDRESS = '192.168.0.10'
 
@@ -12,87 +12,87 @@ const orderOf = (actor: Actor): AddressOrder | undefined =>
   actor.effects.findLast((effect) => effect.kind === 'address')?.order
 
 /** Returns the machines whose kernel was told to hold the address now. */
-const holders = ({ actors, now }: Cast): Actor[] =>
+const holders = ({ actors, now }: TestWorld): Actor[] =>
   actors.filter((actor) => {
     const hold = orderOf(actor)?.hold
     return typeof hold === 'object' && hold.until > now
   })
 
 async function held(count = 3) {
-  const stage = await formed({ count, cluster: { address: ADDRESS } })
-  stage.until(() => holders(stage).length > 0)
-  const [holder] = holders(stage)
+  const world = await formed({ count, cluster: { address: ADDRESS } })
+  world.until(() => holders(world).length > 0)
+  const [holder] = holders(world)
   if (holder === undefined) throw new Error('nobody has it')
-  return { stage, holder }
+  return { world, holder }
 }
 
 /** Waits until the address has moved, and returns the elapsed milliseconds. */
-function untilMoved(stage: Cast, from: Actor): number {
-  const began = stage.now
-  stage.until(() => holders(stage).some((actor) => actor !== from))
-  return stage.now - began
+function untilMoved(world: TestWorld, from: Actor): number {
+  const began = world.now
+  world.until(() => holders(world).some((actor) => actor !== from))
+  return world.now - began
 }
 
 describe('the shared address', () => {
   it('is held by one server, which every node can name', async () => {
-    const { stage, holder } = await held(4)
-    stage.pass(30_000)
-    expect(holders(stage)).toEqual([holder])
-    for (const { state } of stage.actors) {
-      expect(addressHolder(state, stage.now)).toBe(holder.id)
-      const { address } = statusOf(state, stage.now).cluster
+    const { world, holder } = await held(4)
+    world.pass(30_000)
+    expect(holders(world)).toEqual([holder])
+    for (const { state } of world.actors) {
+      expect(addressHolder(state, world.now)).toBe(holder.id)
+      const { address } = statusOf(state, world.now).cluster
       expect(address).toEqual({ address: ADDRESS, holder: holder.claim.name })
     }
   })
 
   it('does not move during a leader election', async () => {
-    const { stage } = await held()
-    const leader = leaderOf(stage)
+    const { world } = await held()
+    const leader = leaderOf(world)
     // If the leader has the address, it hands the address to a follower first.
-    stage.tell(leader, { kind: 'address.leave' })
-    untilMoved(stage, leader)
-    const before = holders(stage)
+    world.tell(leader, { kind: 'address.leave' })
+    untilMoved(world, leader)
+    const before = holders(world)
     expect(before).toHaveLength(1)
-    stage.switchOff(leader)
-    stage.pass(20_000)
-    expect(leaderOf(stage)).not.toBe(leader)
-    expect(holders(stage)).toEqual(before)
+    world.switchOff(leader)
+    world.pass(20_000)
+    expect(leaderOf(world)).not.toBe(leader)
+    expect(holders(world)).toEqual(before)
   })
 
   it('moves within six seconds of a power cut, and never earlier than the lease ends', async () => {
-    const { stage, holder } = await held()
+    const { world, holder } = await held()
     const hold = orderOf(holder)?.hold
-    stage.switchOff(holder)
-    const tookMs = untilMoved(stage, holder)
+    world.switchOff(holder)
+    const tookMs = untilMoved(world, holder)
     expect(tookMs).toBeLessThan(6_000)
-    expect(typeof hold === 'object' && hold.until <= stage.now).toBe(true)
+    expect(typeof hold === 'object' && hold.until <= world.now).toBe(true)
   })
 
   it('moves within a second when its holder’s daemon shuts down gracefully', async () => {
-    const { stage, holder } = await held()
-    stage.pass(3_000)
-    stage.tell(holder, { kind: 'address.leave' })
-    expect(untilMoved(stage, holder)).toBeLessThan(1_000)
+    const { world, holder } = await held()
+    world.pass(3_000)
+    world.tell(holder, { kind: 'address.leave' })
+    expect(untilMoved(world, holder)).toBeLessThan(1_000)
     expect(orderOf(holder)?.hold).toBe('no')
   })
 
   it('moves away from a server that runs a guarded command, which may reboot it', async () => {
-    const { stage, holder } = await held()
-    stage.pass(10_000)
+    const { world, holder } = await held()
+    world.pass(10_000)
     const command = { verb: 'act-run', node: holder.id, acceptDowntime: false } as const
-    stage.tell(holder, { kind: 'command', request: 'run', command, who: 'root', why: '', operator: null })
-    stage.until(() => planIn(holder).plan.act !== null)
+    world.tell(holder, { kind: 'command', request: 'run', command, who: 'root', why: '', operator: null })
+    world.until(() => planIn(holder).plan.act !== null)
     const attempt = planIn(holder).plan.act?.attempt ?? 0
-    stage.tell(holder, { kind: 'errand.begin', request: 'begin', attempt, process: '7 7', reboots: false })
-    stage.pass(10_000)
+    world.tell(holder, { kind: 'errand.begin', request: 'begin', attempt, process: '7 7', reboots: false })
+    world.pass(10_000)
     expect(holder.effects).toContainEqual({ kind: 'errand', process: '7 7' })
-    expect(holders(stage)).toHaveLength(1)
-    expect(holders(stage)).not.toContain(holder)
+    expect(holders(world)).toHaveLength(1)
+    expect(holders(world)).not.toContain(holder)
   })
 
   it('is not released for a healthier server that could not obtain the lease', async () => {
-    const { stage, holder } = await held()
-    const other = stage.actors.find((actor) => actor !== holder)
+    const { world, holder } = await held()
+    const other = world.actors.find((actor) => actor !== holder)
     if (other === undefined) throw new Error('one server')
     const request = {
       kind: 'address.ask',
@@ -101,110 +101,110 @@ describe('the shared address', () => {
       holds: false,
       isSet: false,
     } as const
-    stage.tell(holder, { kind: 'address.leave' })
+    world.tell(holder, { kind: 'address.leave' })
     const message = { ...request, voters: 'of another plan.', fitness: 2 } as const
-    stage.tell(holder, { kind: 'message', from: other.id, message })
-    expect(holders(stage)).toEqual([holder])
+    world.tell(holder, { kind: 'message', from: other.id, message })
+    expect(holders(world)).toEqual([holder])
   })
 
   it('returns to a holder that recovers during the handover only after the others had time to take it', async () => {
-    const { stage, holder } = await held()
-    stage.pass(3_000)
+    const { world, holder } = await held()
+    world.pass(3_000)
     const isDropped = () => orderOf(holder)?.hold === 'no'
     // The other servers never learn that the address is free.
-    stage.drop = (from, _to, { kind }) =>
+    world.drop = (from, _to, { kind }) =>
       isDropped() && kind === (from === holder ? 'address.release' : 'address.ask')
-    stage.tell(holder, { kind: 'serving.entry-point', failure: 'port 80 does not answer' })
-    stage.until(isDropped)
-    stage.tell(holder, { kind: 'serving.entry-point', failure: null })
-    stage.pass(1_500)
-    expect(holders(stage)).toEqual([])
-    stage.pass(1_000)
-    expect(holders(stage)).toEqual([holder])
+    world.tell(holder, { kind: 'serving.entry-point', failure: 'port 80 does not answer' })
+    world.until(isDropped)
+    world.tell(holder, { kind: 'serving.entry-point', failure: null })
+    world.pass(1_500)
+    expect(holders(world)).toEqual([])
+    world.pass(1_000)
+    expect(holders(world)).toEqual([holder])
   })
 
   it('is not held by any server without a quorum', async () => {
-    const { stage, holder } = await held()
-    for (const actor of stage.actors) if (actor !== holder) stage.switchOff(actor)
-    stage.pass(5_000)
-    expect(holders(stage)).toEqual([])
+    const { world, holder } = await held()
+    for (const actor of world.actors) if (actor !== holder) world.switchOff(actor)
+    world.pass(5_000)
+    expect(holders(world)).toEqual([])
     expect(orderOf(holder)?.hold).toBe('no')
   })
 
   it('settles on one server if two compete for it and the old holder powers off', async () => {
-    const { stage, holder } = await held()
-    stage.pass(3_000)
-    stage.tell(holder, { kind: 'address.leave' })
-    untilMoved(stage, holder)
-    stage.switchOff(holder)
-    const [next] = holders(stage)
+    const { world, holder } = await held()
+    world.pass(3_000)
+    world.tell(holder, { kind: 'address.leave' })
+    untilMoved(world, holder)
+    world.switchOff(holder)
+    const [next] = holders(world)
     for (let second = 0; second < 10; second++) {
-      stage.pass(1_000)
-      expect(holders(stage)).toEqual([next])
+      world.pass(1_000)
+      expect(holders(world)).toEqual([next])
     }
   })
 
   it('is requested at most once a second by a healthier server', async () => {
-    const { stage, holder } = await held()
-    stage.pass(3_000)
-    const other = stage.actors.find((actor) => actor !== holder)
+    const { world, holder } = await held()
+    world.pass(3_000)
+    const other = world.actors.find((actor) => actor !== holder)
     const last = holder.said.findLast(({ message }) => message.kind === 'address.ask')?.message
     if (other === undefined || last?.kind !== 'address.ask') throw new Error('nobody asked')
-    stage.drop = (from, to) => from === holder || to === holder
+    world.drop = (from, to) => from === holder || to === holder
     const before = other.said.length
     const message = { ...last, asked: last.asked + 1, fitness: 0 } as const
-    stage.tell(other, { kind: 'message', from: holder.id, message })
-    stage.pass(2_500)
+    world.tell(other, { kind: 'message', from: holder.id, message })
+    world.pass(2_500)
     const asked = other.said.slice(before).filter(({ message }) => message.kind === 'address.ask')
     expect(asked.length).toBeGreaterThan(0)
-    expect(asked.length).toBeLessThanOrEqual(3 * (stage.actors.length - 1))
+    expect(asked.length).toBeLessThanOrEqual(3 * (world.actors.length - 1))
   })
 
   it('is dropped as soon as its holder detects that it was suspended', async () => {
-    const { stage, holder } = await held()
+    const { world, holder } = await held()
     holder.state.wallOffsetMs += 60_000
-    stage.drop = () => true
-    stage.tell(holder, { kind: 'timer' })
+    world.drop = () => true
+    world.tell(holder, { kind: 'timer' })
     expect(orderOf(holder)?.hold).toBe('no')
   })
 
   it('is held permanently by a single server, even across a daemon restart', async () => {
-    const { stage, holder } = await held(1)
+    const { world, holder } = await held(1)
     expect(orderOf(holder)?.hold).toEqual({ until: NEVER })
     const before = holder.effects.length
-    stage.restart(holder)
-    stage.pass(30_000)
+    world.restart(holder)
+    world.pass(30_000)
     const since = holder.effects.slice(before)
     const orders = since.flatMap((effect) => (effect.kind === 'address' ? [effect.order.hold] : []))
     expect(orders).not.toContain('no')
   })
 
   it('does not move while a previous daemon run may have left it on the network interface', async () => {
-    const { stage, holder } = await held()
-    stage.pass(3_000)
+    const { world, holder } = await held()
+    world.pass(3_000)
     const hold = orderOf(holder)?.hold
     if (typeof hold !== 'object') throw new Error('the holder has no lease')
-    const unreachable = stage.actors.findLast((actor) => actor !== holder)
-    stage.drop = (from, to, { kind }) => from === unreachable && to === holder && kind === 'address.answer'
-    stage.restart(holder)
-    const isOnInterface = () => orderOf(holder)?.hold === 'as-is' && stage.now < hold.until
-    const others = () => holders(stage).filter((actor) => actor !== holder)
+    const unreachable = world.actors.findLast((actor) => actor !== holder)
+    world.drop = (from, to, { kind }) => from === unreachable && to === holder && kind === 'address.answer'
+    world.restart(holder)
+    const isOnInterface = () => orderOf(holder)?.hold === 'as-is' && world.now < hold.until
+    const others = () => holders(world).filter((actor) => actor !== holder)
     while (isOnInterface()) {
       expect(others()).toEqual([])
-      stage.pass(50)
+      world.pass(50)
     }
-    stage.until(() => others().length > 0)
+    world.until(() => others().length > 0)
   })
 
   it('gets an address.dhcp warning if it lies between the machines’ LAN addresses', async () => {
     const problems = async (address: string) => {
-      const stage = await formed({
+      const world = await formed({
         count: 3,
         cluster: { address },
         claim: (index) => ({ lanAddress: `192.168.0.${100 + 10 * index}` }),
       })
-      stage.pass(10_000)
-      return statusOf(stage.actor(0).state, millis(stage.now)).problems.map(({ code }) => code)
+      world.pass(10_000)
+      return statusOf(world.actor(0).state, millis(world.now)).problems.map(({ code }) => code)
     }
     expect(await problems('192.168.0.115')).toContain('address.dhcp')
     expect(await problems('192.168.0.10')).not.toContain('address.dhcp')

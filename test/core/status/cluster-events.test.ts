@@ -36,7 +36,7 @@ class Watcher {
     // Round-trip the state as if it were stored on disk.
     this.told = deliveredEventsSchema.parse(JSON.parse(JSON.stringify(told)))
     this.mistaken = mistaken
-    return events.map((notice) => clusterEventSchema.parse(notice))
+    return events.map((alert) => clusterEventSchema.parse(alert))
   }
 
   events(afterMs = 0): string[] {
@@ -110,9 +110,9 @@ describe('cluster events', () => {
     const lost = { ...watcher.status.cluster, leader: null }
     watcher.change({ problems: [problem({})], cluster: lost })
     expect(watcher.events(QUORUM_PATIENCE_MS - 1)).toEqual([])
-    const [notice] = watcher.look(1)
-    expect(notice).toMatchObject({ event: 'quorum.lost', severity: 'error' })
-    expect(notice?.message).toContain('rack-2, rack-3 are unreachable')
+    const [alert] = watcher.look(1)
+    expect(alert).toMatchObject({ event: 'quorum.lost', severity: 'error' })
+    expect(alert?.message).toContain('rack-2, rack-3 are unreachable')
     // After a daemon restart, the status has no problems and no leader yet.
     watcher.change({ problems: [] })
     expect(watcher.events(1_000)).toEqual([])
@@ -153,8 +153,8 @@ describe('cluster events', () => {
     const ids: (string | undefined)[] = []
     for (let n = 0; n < 2; n++) {
       const begun = since(watcher.now)
-      const silent = problem({ code: 'node.silent.rack-2', severity: 'warning', since: begun })
-      watcher.change({ nodes: [node(0), node(1, { alive: false }), node(2)], problems: [silent] })
+      const unreachable = problem({ code: 'node.silent.rack-2', severity: 'warning', since: begun })
+      watcher.change({ nodes: [node(0), node(1, { alive: false }), node(2)], problems: [unreachable] })
       ids.push(watcher.look(UNREACHABLE_EVENT_DELAY_MS)[0]?.id)
       watcher.change({ nodes, problems: [] })
       watcher.look()
@@ -176,12 +176,12 @@ describe('cluster events', () => {
     const watcher = new Watcher()
     watcher.look()
     const nodes = [node(0), node(1, { alive: false }), node(2)]
-    const silent = problem({
+    const unreachable = problem({
       code: 'node.silent.rack-2',
       severity: 'warning',
       message: 'rack-2 is unreachable',
     })
-    watcher.change({ nodes, problems: [silent] })
+    watcher.change({ nodes, problems: [unreachable] })
     expect(watcher.events(UNREACHABLE_EVENT_DELAY_MS - 1)).toEqual([])
     expect(watcher.look(1)).toMatchObject([{ event: 'server.lost', message: 'rack-2 is unreachable' }])
     // The problem disappears when the quorum returns, but the server is still lost.
@@ -198,16 +198,16 @@ describe('cluster events', () => {
     const watcher = new Watcher()
     watcher.look()
     const agent = { role: 'agent', alive: false } as const
-    const silent = problem({
+    const unreachable = problem({
       code: 'node.silent.rack-2',
       severity: 'warning',
       message: 'rack-2 is unreachable',
     })
-    watcher.change({ nodes: [node(0), node(1, agent), node(2)], problems: [silent] })
-    const [notice, ...others] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
+    watcher.change({ nodes: [node(0), node(1, agent), node(2)], problems: [unreachable] })
+    const [alert, ...others] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
     expect(others).toEqual([])
-    expect(notice).toMatchObject({ event: 'problem.appeared', severity: 'warning', isShared: true })
-    expect(notice?.message).toBe('rack-2 is unreachable: the machine is off, asleep or disconnected')
+    expect(alert).toMatchObject({ event: 'problem.appeared', severity: 'warning', isShared: true })
+    expect(alert?.message).toBe('rack-2 is unreachable: the machine is off, asleep or disconnected')
     watcher.change({ nodes: [node(0), node(1, { ...agent, alive: true }), node(2)], problems: [] })
     expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 is back' }])
   })
@@ -229,9 +229,9 @@ describe('cluster events', () => {
     const agents = Array.from({ length: 200 }, (_, n) => node(n + 3, { role: 'agent', alive: false }))
     const problems = agents.map(({ name }) => problem({ code: `node.silent.${name}`, severity: 'warning' }))
     watcher.change({ nodes: [node(0), node(1), node(2), ...agents], problems })
-    const [notice, ...others] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
+    const [alert, ...others] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
     expect(others).toEqual([])
-    expect(notice?.message).toMatch(/^rack-4, rack-5, rack-6, rack-7 and \d+ other agents are unreachable/)
+    expect(alert?.message).toMatch(/^rack-4, rack-5, rack-6, rack-7 and \d+ other agents are unreachable/)
     watcher.change({ problems: [...problems, problem({ since: since(START) })] })
     expect(watcher.events()).toContain('quorum.lost')
     watcher.change({
@@ -244,14 +244,14 @@ describe('cluster events', () => {
   it('report a machine that reboots in a rollout only if it stays down too long', () => {
     const watcher = new Watcher()
     watcher.look()
-    const silent = problem({
+    const unreachable = problem({
       code: 'node.silent.rack-2',
       severity: 'warning',
       message: 'rack-2 is unreachable',
     })
     const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 0, by: null }
     for (const turn of [{ act }, { act: null, turns: [act] }]) {
-      watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent], ...turn })
+      watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [unreachable], ...turn })
       expect(watcher.events()).toEqual([])
     }
     expect(watcher.events(MAINTENANCE_EVENT_DELAY_MS - 1)).toEqual([])
@@ -261,8 +261,8 @@ describe('cluster events', () => {
   it('report that a lost server was replaced and has left, not that it is back', () => {
     const watcher = new Watcher()
     watcher.look()
-    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning' })
-    watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent] })
+    const unreachable = problem({ code: 'node.silent.rack-2', severity: 'warning' })
+    watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [unreachable] })
     expect(watcher.events(UNREACHABLE_EVENT_DELAY_MS)).toEqual(['server.lost'])
     watcher.enter('replace-dead', 'rack-2 is dead: another node takes its place')
     expect(watcher.events()).toEqual(['server.replaced'])
@@ -276,8 +276,8 @@ describe('cluster events', () => {
     watcher.look()
     watcher.enter('promote', 'rack-3 is a server now')
     expect(watcher.events()).toEqual([])
-    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning' })
-    watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent] })
+    const unreachable = problem({ code: 'node.silent.rack-2', severity: 'warning' })
+    watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [unreachable] })
     const [lost] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
     watcher.enter('remove', 'rack-2 is leaving the cluster')
     watcher.change({ nodes: [node(0), node(2)], problems: [] })

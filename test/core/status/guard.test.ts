@@ -7,12 +7,12 @@ const planted = (): never => {
 }
 
 test('an exception in one section of the status loses only that section, and members are still listed', async () => {
-  const stage = await formed({ count: 3 })
-  const leader = leaderOf(stage)
-  const whole = statusIn(stage, leader)
+  const world = await formed({ count: 3 })
+  const leader = leaderOf(world)
+  const whole = statusIn(world, leader)
   leader.state.heard.get = planted
   const parts: string[] = []
-  const status = statusOf(leader.state, stage.now, {
+  const status = statusOf(leader.state, world.now, {
     problems: [],
     onBug: (part) => parts.push(part),
   })
@@ -38,9 +38,9 @@ test('a history entry that cannot be formatted is shown by its kind, without aff
 })
 
 test('without the daemon’s error handler, an exception in a problem check propagates to the caller', async () => {
-  const stage = await formed({ count: 3 })
-  const leader = leaderOf(stage)
+  const world = await formed({ count: 3 })
+  const leader = leaderOf(world)
   Object.defineProperty(leader.state.settings.cluster, 'operators', { get: planted })
-  expect(() => statusIn(stage, leader)).toThrow('planted')
-  expect(() => stage.pass(5_000)).toThrow('planted')
+  expect(() => statusIn(world, leader)).toThrow('planted')
+  expect(() => world.pass(5_000)).toThrow('planted')
 })

@@ -27,7 +27,7 @@ const sumOf = (text: string): string => createHash('sha256').update(text).digest
 const shopOf = (text: string): Manifest[] => [{ name: 'shop', url: null, sha256: sumOf(text) }]
 
 /** Creates the only server of a cluster. All of its snapshots have the same content. */
-function ground(
+function setUp(
   changes: Partial<BackupSettings> = {},
   kind: 'etcd' | 'k3s' = 'k3s',
   directory = temporary(),
@@ -115,7 +115,7 @@ const namesOf = async (backups: Backups): Promise<string[]> =>
 
 describe('a server’s datastore backups', () => {
   it('are pruned to the newest, and can be opened for a restore', async () => {
-    const { backups, checked } = ground()
+    const { backups, checked } = setUp()
     for (const name of ['a', 'b', 'c']) await backups.save(name)
     expect(await namesOf(backups)).toEqual(['c', 'b'])
     const opened = await backups.open('b', null)
@@ -128,7 +128,7 @@ describe('a server’s datastore backups', () => {
   })
 
   it('reject invalid and duplicate names', async () => {
-    const { backups } = ground()
+    const { backups } = setUp()
     await backups.save('first')
     await expect(backups.save('first')).rejects.toThrow(/already a backup called first/)
     for (const name of ['../first', 'First', '.first', 'a b', ''])
@@ -137,9 +137,9 @@ describe('a server’s datastore backups', () => {
   })
 
   it('cannot be opened by a cluster with a different distribution', async () => {
-    const { backups, directory } = ground()
+    const { backups, directory } = setUp()
     await backups.save('first')
-    const other = ground({}, 'etcd')
+    const other = setUp({}, 'etcd')
     const path = join(directory, 'backups/first.backup')
     await expect(other.backups.open(path, null)).rejects.toThrow(
       /is a backup of k3s, but this cluster runs etcd/,
@@ -148,7 +148,7 @@ describe('a server’s datastore backups', () => {
 
   it('are fetched from another location if the local copy is damaged', async () => {
     const folder = temporary()
-    const { backups, directory, checked } = ground({ folder })
+    const { backups, directory, checked } = setUp({ folder })
     await backups.save('first')
     const path = join(directory, 'backups/first.backup')
     const bytes = readFileSync(path)
@@ -160,21 +160,21 @@ describe('a server’s datastore backups', () => {
 
   it('are copied to a backup folder once it becomes available, even after a daemon restart', async () => {
     const folder = join(temporary(), 'usb')
-    const first = ground({ folder })
+    const first = setUp({ folder })
     const { places, missing } = await first.backups.save('first')
     expect(places).toMatchObject([{ name: 'rack-1' }])
     expect(missing).toMatchObject([{ name: folder, why: expect.stringContaining('cannot be read') }])
     await first.backups.stop()
-    const again = ground({ folder }, 'k3s', first.directory)
+    const again = setUp({ folder }, 'k3s', first.directory)
     await eventually(() => expect(again.backups.problems()).toMatchObject([{ severity: 'warning' }]))
     await again.backups.stop()
     mkdirSync(folder)
-    ground({ folder }, 'k3s', first.directory)
+    setUp({ folder }, 'k3s', first.directory)
     await eventually(() => expect(existsSync(join(folder, 'first.backup.verified'))).toBe(true))
   })
 
   it('cannot be restored once the unpacked copy is gone', async () => {
-    const { backups, directory } = ground()
+    const { backups, directory } = setUp()
     await backups.save('first')
     const { id } = await backups.open('first', null)
     const command = { verb: 'restore', node: SELF.id, backup: id } as const
@@ -186,9 +186,9 @@ describe('a server’s datastore backups', () => {
   })
 
   it('restore their manifests in another cluster, even if the command does not list them', async () => {
-    const old = ground({}, 'k3s', temporary(), { shop: 'version two' })
+    const old = setUp({}, 'k3s', temporary(), { shop: 'version two' })
     await old.backups.save('last')
-    const { backups, adopted } = ground({}, 'k3s', temporary(), { shop: 'version one' })
+    const { backups, adopted } = setUp({}, 'k3s', temporary(), { shop: 'version one' })
     const { id, takeover } = await backups.open(join(old.directory, 'backups/last.backup'), null)
     const [one, two] = [shopOf('version one'), shopOf('version two')]
     expect(takeover).toEqual({ manifests: two, present: one, isKnown: true, remarks: [] })
@@ -203,7 +203,7 @@ describe('a server’s datastore backups', () => {
   })
 
   it('from a release that saved no manifests restore an empty manifest list', async () => {
-    const { backups } = ground()
+    const { backups } = setUp()
     const { id } = await backups.open(
       join(import.meta.dirname, '../../fixtures/backups/3613af61.backup'),
       null,
@@ -214,7 +214,7 @@ describe('a server’s datastore backups', () => {
   })
 
   it('include exactly one backup before a rollout, even if it is requested twice', async () => {
-    const { backups } = ground()
+    const { backups } = setUp()
     await backups.beforeChange('muster-1-abc')
     await backups.beforeChange('muster-1-abc')
     const names = await namesOf(backups)
@@ -225,7 +225,7 @@ describe('a server’s datastore backups', () => {
   it('follow the schedule even if the clock started ahead, and reach the backup folder once it exists', async () => {
     const folder = join(temporary(), 'usb')
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 86_400_000 })
-    const { backups } = ground({ schedule: { everyMs: 60_000, atMs: 0 }, folder })
+    const { backups } = setUp({ schedule: { everyMs: 60_000, atMs: 0 }, folder })
     vi.useRealTimers()
     const problem = { code: `backup.not-copied.${folder}`, severity: 'warning' }
     await eventually(() => expect(backups.problems()).toMatchObject([problem]))
@@ -245,12 +245,12 @@ describe('a server’s datastore backups', () => {
 
 it('a newly formed cluster has scheduled backups by default, and an older cluster gets a hint to enable them', async () => {
   const unsaid = { usesDefault: true }
-  const founded = ground(unsaid, 'k3s', temporary(), { isNew: true }).backups
-  const older = ground(unsaid).backups
+  const founded = setUp(unsaid, 'k3s', temporary(), { isNew: true }).backups
+  const older = setUp(unsaid).backups
   const others = [
     // The datastore is external, or the configuration says `every: 0s`.
-    ground(unsaid, 'k3s', temporary(), { isNew: true, isOwnDatastore: false }).backups,
-    ground({}, 'k3s', temporary(), { isNew: true }).backups,
+    setUp(unsaid, 'k3s', temporary(), { isNew: true, isOwnDatastore: false }).backups,
+    setUp({}, 'k3s', temporary(), { isNew: true }).backups,
   ]
   await eventually(async () => expect((await founded.list()).backups).toHaveLength(1))
   expect((await founded.list()).backups[0]?.about.isScheduled).toBe(true)
@@ -285,7 +285,7 @@ describe('uploaded images', () => {
 
   async function savedWithImage() {
     const [folder, images] = [temporary(), ['image:1']]
-    const { backups } = ground({ folder }, 'k3s', temporary(), { images })
+    const { backups } = setUp({ folder }, 'k3s', temporary(), { images })
     expect((await backups.save('a')).missing).toEqual([])
     return { folder, images, backups }
   }
@@ -305,7 +305,7 @@ describe('uploaded images', () => {
 
   it('must be in the folder before its copy of the backup counts as complete', async () => {
     const folder = temporary()
-    const { backups } = ground({ folder }, 'k3s', temporary(), { images: ['image:1'] })
+    const { backups } = setUp({ folder }, 'k3s', temporary(), { images: ['image:1'] })
     writeFileSync(join(folder, 'images'), 'a file in place of the directory')
     const { id, places } = await backups.save('a')
     expect(places.map(({ name }) => name)).toContain(folder)
@@ -316,7 +316,7 @@ describe('uploaded images', () => {
 
   it('come back on request in another cluster, whose retention spares them and their backup', async () => {
     const { folder } = await savedWithImage()
-    const { backups, adopted } = ground({ folder }, 'k3s', temporary(), { id: OTHER })
+    const { backups, adopted } = setUp({ folder }, 'k3s', temporary(), { id: OTHER })
     for (const name of ['x', 'y', 'z']) await backups.save(name)
     expect((await backups.open('a', null)).takeover?.remarks).toEqual([
       expect.stringContaining('images of shop'),
@@ -328,7 +328,7 @@ describe('uploaded images', () => {
 
   it('are found beside a backup file, and are reported if they are damaged', async () => {
     const { folder } = await savedWithImage()
-    const open = () => ground().backups.openWithImages(join(folder, 'a.backup'), null)
+    const open = () => setUp().backups.openWithImages(join(folder, 'a.backup'), null)
     expect((await open()).lostImages).toEqual([])
     for (const path of globSync(`${folder}/images/*/*.backup`)) writeFileSync(path, 'x', { flag: 'a' })
     expect((await open()).lostImages).toMatchObject([
@@ -339,7 +339,7 @@ describe('uploaded images', () => {
   it('are read in a drill, which writes nothing to the folder', async () => {
     const { folder, images } = await savedWithImage()
     const before = globSync(`${folder}/**`)
-    const { backups, adopted } = ground({ folder, isDrill: true }, 'k3s', temporary(), { id: OTHER, images })
+    const { backups, adopted } = setUp({ folder, isDrill: true }, 'k3s', temporary(), { id: OTHER, images })
     await backups.openWithImages('a', null)
     await backups.save('trial')
     expect([adopted, globSync(`${folder}/**`)]).toEqual([images, before])
@@ -349,7 +349,7 @@ describe('uploaded images', () => {
 it.each(['3613af61', 'with-settings', 'level-16'])(
   'the older backup %s opens for a recovery',
   async (name) => {
-    const { backups, checked } = ground()
+    const { backups, checked } = setUp()
     const path = join(import.meta.dirname, `../../fixtures/backups/${name}.backup`)
     expect(await backups.openWithImages(path, null)).toMatchObject({ setup: null, lostImages: [] })
     expect(checked).toHaveLength(1)

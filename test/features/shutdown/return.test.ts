@@ -10,8 +10,8 @@ import {
 import { formed, statusIn } from '../../core/harness.ts'
 import { GOING } from '../../core/shutdown/fixtures.ts'
 
-const stage = await formed({ count: 1 })
-const status = statusIn(stage, stage.actor(0))
+const world = await formed({ count: 1 })
+const status = statusIn(world, world.actor(0))
 const BACK: ShutdownRecord = { ...GOING, phase: 'returning' }
 
 /** The shutdown powered off machine a. The other machine was already off. */

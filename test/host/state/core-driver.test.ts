@@ -239,11 +239,11 @@ describe('the core driver', () => {
   })
 
   it('rolls back a trial image even while saves fail, without sending messages', async () => {
-    const stage = await slotted({ count: 3 })
-    upgrade(stage, leaderOf(stage), 'good-1')
-    stage.workUntil(() => stage.boots.length === 1)
-    const [server] = stage.boots
-    const facts = server === undefined ? undefined : stage.slots.get(server)?.facts
+    const world = await slotted({ count: 3 })
+    upgrade(world, leaderOf(world), 'good-1')
+    world.workUntil(() => world.boots.length === 1)
+    const [server] = world.boots
+    const facts = server === undefined ? undefined : world.slots.get(server)?.facts
     if (server === undefined || facts === undefined) throw new Error('nobody booted')
     machine.disk = () => Promise.reject(new Error('no space left'))
     const ordered: OsOrder[] = []
@@ -273,8 +273,8 @@ describe('the core driver', () => {
   })
 
   it('timestamps the plan with the current clock, even after a clock change', async () => {
-    const stage = await slotted({ count: 1 })
-    const { keys, id, disk: durable, settings } = leaderOf(stage)
+    const world = await slotted({ count: 1 })
+    const { keys, id, disk: durable, settings } = leaderOf(world)
     driver = startCoreDriver(keys.crypto, machine, { ...given(), id, settings, durable })
     const isDatedNow = ({ at }: { at: string | null }) => Date.parse(at ?? '') > Date.now() - 60_000
     await eventually(() => expect(driver?.history().some(isDatedNow)).toBe(true))

@@ -153,16 +153,16 @@ it('the rendezvous relays UDP datagrams only for machines with an established co
 })
 
 it('one rendezvous room cannot use up the relay capacity of other rooms', () => {
-  const tolls = new RelayQuotas(DEFAULT_LIMITS)
+  const quotas = new RelayQuotas(DEFAULT_LIMITS)
   const now = performance.now()
   const takeAll = (names: readonly string[]): number => {
     let count = 0
-    for (; tolls.exceeded(names) === null; count += 1) tolls.take(names, now)
+    for (; quotas.exceeded(names) === null; count += 1) quotas.take(names, now)
     return count
   }
   expect(takeAll(['greedy', '192.0.2.1'])).toBe(DEFAULT_LIMITS.maxConnectionsPerSite)
-  expect(tolls.exceeded(['modest', '192.0.2.2'])).toBeNull()
-  const own = tolls.take(['modest', '192.0.2.2'], now)
+  expect(quotas.exceeded(['modest', '192.0.2.2'])).toBeNull()
+  const own = quotas.take(['modest', '192.0.2.2'], now)
   const greedy = new RelayQuotas(DEFAULT_LIMITS)
   const [first, second] = [
     greedy.take(['greedy', '192.0.2.1'], now),
