@@ -15,9 +15,10 @@ import { remoteRelayFeature } from './remote-relay/feature.ts'
 import { rolloutResourceFeature } from './rollout-resource/feature.ts'
 import { shutdownFeature } from './shutdown/feature.ts'
 import { volumesFeature } from './volumes/feature.ts'
+import { readVolumeIndex } from './volumes/recovery-preview.ts'
 
 export function startFeatures(context: FeatureContext): Feature[] {
-  const backups = backupsFeature(context)
+  const backups = backupsFeature(context, () => readVolumeIndex(context))
   const shutdown = shutdownFeature(context, backups)
   const volumes = volumesFeature(context, backups)
   return [
@@ -29,7 +30,7 @@ export function startFeatures(context: FeatureContext): Feature[] {
     appsFeature(context, volumes),
     placementFeature(context, shutdown),
     volumes,
-    recoveryFeature(context, backups),
+    recoveryFeature(context, { ...backups, previewVolumes: volumes.previewVolumes }),
     longhornFeature(context),
     accessFeature(context),
     rolloutResourceFeature(context),

@@ -101,3 +101,11 @@ it('repeating `snapshot recover` does not restore again', async () => {
   await muster(cluster.host(3), 'snapshot recover --yes')
   expect((await historyOf(cluster.host(3))).filter(({ cause }) => cause === 'restore')).toHaveLength(1)
 })
+
+it('a dry run with another backup does not change the list of what the recovery lost', async () => {
+  const host = cluster.host(3)
+  expect(await muster(host, 'snapshot recover empty --keep-settings --dry-run --json')).toContain(
+    '--keep-settings was given',
+  )
+  expect(await muster(host, 'snapshot recover --yes')).toContain('Everything in the backup came back')
+})

@@ -15,6 +15,7 @@ import { copySnapshots, listSnapshots, saveDirectory } from '../../src/features/
 import { sizeOf } from '../../src/features/volumes/tools.ts'
 import { temporary } from '../features/backups/fixtures.ts'
 import { bucketAt } from '../features/backups/served-bucket.ts'
+import { behindFirewall, startTinyproxy } from '../host/base/outbound/tinyproxy.ts'
 
 it.each(['folder', 'record'])(
   'a second backup server that can read only the %s does not upload the volume again',
@@ -74,4 +75,21 @@ it('the key of an interrupted `restic init` is deleted from the bucket, but not 
   for (const claim of ['shop/new', 'shop/used'])
     await expect(store.findOrCreate('key', claim, pace)).rejects.toThrow('init')
   expect([...bucket.objects.keys()]).toEqual(kept)
+})
+
+it('the S3 client and restic both use the proxy in ALL_PROXY', async () => {
+  const { bucket, keys, port } = await bucketAt()
+  const store = bucketStore({
+    address: `http://127.0.0.1:${await behindFirewall(port)}/backups`,
+    region: S3_REGION,
+    credentialsFile: keys,
+    origin: { caFile: null, env: { ALL_PROXY: await startTinyproxy('ConnectPort 1') } },
+    ...PACE,
+  })
+  const config = `volumes/${hash('sha256', 'key').slice(0, 8)}/shop/till/config`
+  bucket.objects.set(config, { bytes: Buffer.alloc(1), at: new Date() })
+  const repository = (await store.find('key', 'shop/till')) ?? expect.fail('the repository was not found')
+  // restic cannot use the fake bucket, so tinyproxy's refusal of the tunnel shows that restic asked it.
+  const refused = listSnapshots({ ...repository, address: 's3:https://s3.shop.test/backups' }, PACE)
+  await expect(refused).rejects.toThrow('Access violation')
 })

@@ -36,6 +36,8 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/features/volumes/decisions.test.ts': [
     'volume.late.NAME',
     'volume.not-off-site.NAME',
+    'volume.same-machine.NAME',
+    'volume.stalled.NAME',
     'volume.unfit.NAME',
     'volume.unscheduled',
   ],

@@ -2,7 +2,7 @@
  * Tests volume backups with complete daemons and the real restic. No app uses the volume, so all tests also run on the
  * fake k3s. test/pods/volumes-with-app.test.ts covers pods and S3. The tests build on each other.
  */
-import { cpSync } from 'node:fs'
+import { cpSync, existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { askText } from '../../lab/machines/api.ts'
@@ -125,6 +125,14 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
       const volume = async () => (await callApi(server, 'GET', '/api/v1/persistentvolumes/pvc-till')).status
       const cancelled = tries(`volume move till --to ${agent.name} --yes`)
       await expect.poll(volume, SOON).toBe(404)
+      await expect
+        .poll(async () => (await till()).order?.progress, SOON)
+        .toContain(`the pod till on ${server.name}`)
+      for (const host of [server, agent])
+        expect(await host.muster(['node', 'remove', agent.name, '--yes'])).toMatchObject({
+          exitCode: 1,
+          stderr: expect.stringContaining(`needs the disk of ${agent.name}`),
+        })
       await muster('volume cancel till')
       expect([(await cancelled).stderr, await volume()]).toEqual([
         expect.stringContaining('cancelled by an operator'),
@@ -251,6 +259,14 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     })
     await Promise.all([server, agent].map((host) => cluster.lab.powerOff(host)))
     await form([await cluster.lab.addHost(), await cluster.lab.addHost()])
+    const preview = async () => (await tries(`snapshot recover ${FOLDER}/last.backup --dry-run`)).stderr
+    expect(await preview()).toMatch(/default\/till: no backup.*\/var\/lib\/usb does not exist/s)
+    await sh(server, `cp -a ${FOLDER} /var/lib/usb`)
+    expect(await preview()).toMatch(
+      /default\/till: .+ old .+ consistent, from node-\d of the lost cluster \w{8}, in \/var\/lib\/usb/,
+    )
+    expect(existsSync(join(server.place.stateDirectory, 'backups/not-recovered.json'))).toBe(false)
+    await sh(server, 'mv /var/lib/usb /var/lib/unplugged')
     await muster(`snapshot restore ${FOLDER}/last.backup --yes`)
     await expect.poll(problems, SOON).toEqual(['volume.not-restored.default/till'])
     await sh(server, `cp -a ${FOLDER} /var/lib/plugged; mv /var/lib/plugged /var/lib/usb`)

@@ -321,10 +321,12 @@ export const PROBLEMS = {
   'volume.not-off-site.NAME':
     'The folder or bucket has no recent backup of the volume NAME together with its app.',
   'volume.not-restored.NAME': 'After disaster recovery, the volume NAME has not been restored yet.',
+  'volume.same-machine.NAME': 'The newest backup of the volume NAME is on the same machine as the volume.',
   'volume.set-aside.NAME': 'A restore or move set the previous data of a volume aside at the time NAME.',
   'volume.shrunk.NAME': 'The volume NAME has suddenly become almost empty.',
   'volume.sparse.NAME':
     'restic 0.14 has too little disk space to restore the sparse files of the volume NAME.',
+  'volume.stalled.NAME': 'A backup, restore or move of the volume NAME stays at one step for too long.',
   'volume.unfit.NAME': 'No consistent copy of the volume NAME is possible, so it is backed up while in use.',
   'volume.unscheduled': 'No volume backups are scheduled, because the cluster predates that feature.',
 

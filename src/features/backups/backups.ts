@@ -31,6 +31,7 @@ import type { BackupListing, ListedBackup } from './list-backups.ts'
 import { holdOpened, openForRestore } from './open-for-restore.ts'
 import { PeerCopies } from './peer-copies.ts'
 import { BackupSaver, nameFor } from './save-backup.ts'
+import { type VolumeIndex } from './saved-settings.ts'
 import { ScheduledBackups } from './scheduled-backups.ts'
 import type { Takeover } from './takeover.ts'
 
@@ -65,6 +66,7 @@ export interface BackupOptions extends Pick<FeatureContext, 'origin' | 'isNew' |
   cluster(): BackupCluster | null
   /** Returns the current network token (null if this machine does not know it), followed by earlier tokens. */
   tokens(): readonly [Token | null, ...Token[]]
+  volumeIndex?(): Promise<VolumeIndex | undefined>
 }
 
 export interface SavedBackup extends ListedBackup {
@@ -82,6 +84,7 @@ export interface RestorableBackup extends CheckedBackup {
 export interface RecoverableBackup extends RestorableBackup {
   /** The cluster settings and list of uploaded images at the time of the backup. Null for backups of 0.3.0 or older. */
   readonly setup: Setup | null
+  readonly volumes?: VolumeIndex | undefined
   /** The container image archives of the backup that could not be copied to this machine, each with the reason. */
   readonly lostImages: readonly (OwnImage & { readonly why: string })[]
 }

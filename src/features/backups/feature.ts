@@ -9,12 +9,16 @@ import type { BackupCluster, Backups } from './backups.ts'
 import { startBackups } from './backups.ts'
 import { lastRestore } from './core/last-restore.ts'
 import { prepareRestore } from './node-backups.ts'
-import { setupOf } from './saved-settings.ts'
+import { setupOf, type VolumeIndex } from './saved-settings.ts'
 
-export function backupsFeature(context: FeatureContext): Feature & Omit<Backups, 'join'> {
+export function backupsFeature(
+  context: FeatureContext,
+  volumeIndex: () => Promise<VolumeIndex | undefined>,
+): Feature & Omit<Backups, 'join'> {
   const { config, driver } = context
   const backups = startBackups({
     ...context,
+    volumeIndex,
     directory: join(config.stateDirectory, 'backups'),
     settings: config.backups,
     distribution: context.datastore,

@@ -81,7 +81,7 @@ export async function openForRestore(
       ...(saved && withSetup ? await imageWarnings(saved, setup?.archives ?? []) : []),
       ...(setup && !withSetup ? setupWarnings(setup, cluster.setup, from) : []),
     ]
-    return { ...checked, setup, lostImages, takeover: { ...takeover, remarks } }
+    return { ...checked, setup, lostImages, volumes: saved?.volumes, takeover: { ...takeover, remarks } }
   } finally {
     await rm(places.work, { recursive: true, force: true })
   }

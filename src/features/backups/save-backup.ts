@@ -81,6 +81,8 @@ export class BackupSaver {
       // Require twice the largest earlier snapshot's size, because the snapshot and its encrypted copy
       // exist at the same time.
       await needSpace(work, 2 * Math.max(0, ...before), name)
+      // List the volumes first, so that the snapshot contains every backup record that the list promises.
+      const volumes = await this.#options.volumeIndex?.()
       const taken = await distribution.save(work)
       // Read the manifests after taking the etcd snapshot, so that a restore never applies manifests
       // older than the data.
@@ -103,7 +105,7 @@ export class BackupSaver {
       const { size: bytes } = await stat(taken.path)
       await needSpace(work, bytes, name)
       await sealBackup(
-        { ...taken, settings: saved },
+        { ...taken, settings: { ...saved, volumes } },
         { ...about, version, status, bytes },
         token,
         local.path(name),

@@ -9,6 +9,15 @@ import { MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/setting
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { type Setup, setupSchema } from './core/setup.ts'
 
+/** The local volumes in a datastore backup, from which a recovery can be previewed without starting that datastore. */
+const volumeIndexSchema = z.object({
+  /** The encryption key of the volume backups. The datastore contains it too. */
+  key: z.string().nullable(),
+  /** `cluster` is the ID of the cluster that held the volume's data, or null if the volume had no backup record. */
+  claims: z.array(z.object({ claim: z.string(), cluster: z.string().nullable() })),
+})
+export type VolumeIndex = z.infer<typeof volumeIndexSchema>
+
 export const savedSettingsSchema = z.object({
   manifests: z
     .array(
@@ -28,6 +37,8 @@ export const savedSettingsSchema = z.object({
    * newer format is ignored, so that the datastore can still be restored.
    */
   setup: setupSchema.optional().catch(undefined),
+  /** Absent in backups of 0.4.0 or older, and if Kubernetes did not respond when the backup was saved. */
+  volumes: volumeIndexSchema.optional().catch(undefined),
 })
 export type SavedSettings = z.infer<typeof savedSettingsSchema>
 

@@ -6,6 +6,7 @@ import { clusterSettingsSchema } from '../../core/plan/cluster-settings.ts'
 import { boundedText, COMMAND_MS, get, IMAGE_MS, post, type RouteTable } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 import { backupSchema, takeoverSchema } from '../backups/api.ts'
+import { volumePreviewSchema } from '../volumes/core/listing.ts'
 
 export const missingSchema = z.array(z.object({ what: z.string(), why: z.string() }))
 
@@ -18,6 +19,8 @@ const previewSchema = z.object({
   wanted: clusterSettingsSchema,
   /** The image archives to add to the plan. This server already has their files. */
   archives: appArchivesSchema,
+  /** The backup that each volume is restored from. Absent if that is unknown until the datastore is restored. */
+  volumes: z.array(volumePreviewSchema).optional(),
   warnings: z.array(z.string()),
 })
 export type RecoveryPreview = Omit<z.infer<typeof previewSchema>, 'backup' | 'takeover'> &

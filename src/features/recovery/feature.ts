@@ -8,8 +8,10 @@ import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall } from '../../host/net/rpc/call.ts'
 import { refusalOf } from '../backups/backups.ts'
+import { type VolumePreviewer } from '../volumes/recovery-preview.ts'
 import { RECOVERY_ROUTES } from './api.ts'
 import { earlierClusterProblems, mayBeReplacement } from './lost-cluster.ts'
+import { NotRecovered } from './not-recovered.ts'
 import { DRILL_CALL, prepareRecovery, type RecoveryBackups } from './prepare.ts'
 import { recoveryProgress } from './progress.ts'
 
@@ -25,8 +27,12 @@ const DRILL: HostProblem = {
   hint: 'if this is a production cluster, remove `backups.drill` from the configuration and restart muster',
 }
 
-export function recoveryFeature(context: FeatureContext, backups: RecoveryBackups): Feature {
+export function recoveryFeature(
+  context: FeatureContext,
+  backups: RecoveryBackups & VolumePreviewer,
+): Feature {
   const { isDrill, folder, s3 } = context.config.backups
+  const notRecovered = new NotRecovered(context.config.stateDirectory)
   let earlier: HostProblem[] = []
   const loop = new ControllerLoop({
     isCoalesced: true,
@@ -46,11 +52,19 @@ export function recoveryFeature(context: FeatureContext, backups: RecoveryBackup
     stop: () => void loop.stop(),
     problems: () => [...(isDrill ? [DRILL] : []), ...earlier.filter(() => mayBeReplacement(context))],
     peerCalls: [handleCall(DRILL_CALL, () => [isDrill])],
+    async aroundCommand(command, _, send) {
+      const answer = await send(command)
+      if (answer.ok && command.verb === 'restore') await notRecovered.noteRestore(command.backup)
+      return answer
+    },
     routes: bindRoutes(RECOVERY_ROUTES, {
-      async prepareRecovery(request, _, isLocal) {
+      async prepareRecovery(request, signal, isLocal) {
         if (!isLocal && isAbsolute(request.from ?? '')) return refused(FILES_OF_MACHINE)
         try {
-          return { ok: true as const, ...(await prepareRecovery(context, backups, request)) }
+          return {
+            ok: true as const,
+            ...(await prepareRecovery(context, backups, notRecovered, request, signal)),
+          }
         } catch (error) {
           const refusal = refusalOf(error)
           if (refusal === null) throw error

@@ -6,18 +6,22 @@ import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { BackupError } from '../backups/backup-errors.ts'
 import { isEncryptedWith } from '../backups/backup-file.ts'
 import { lastRestore } from '../backups/core/last-restore.ts'
+import { unreadableText } from '../backups/core/unreadable.ts'
 import type { BackupListing, ListedBackup } from '../backups/list-backups.ts'
-import { isMisdated, recoveryCandidates } from './core/earlier-clusters.ts'
+import { isMisdated, isNamedMuchNewer, recoveryCandidates } from './core/earlier-clusters.ts'
 
 /** For this long after a cluster is formed, its status suggests restoring any backups found from an earlier cluster. */
 const NEW_MS = 7 * 86_400_000
+
+const formedAtOf = ({ driver }: Pick<FeatureContext, 'driver'>) =>
+  driver.plan()?.history.find(({ cause }) => cause === 'initialised')?.at
 
 /** Whether this server's cluster might be replacing a lost one: it was formed recently, and has restored no backup. */
 export function mayBeReplacement({ driver, self, clock }: FeatureContext): boolean {
   const plan = driver.plan()
   if (plan === null || !isServer(plan, self) || (lastRestore(plan)?.state ?? 'cancelled') !== 'cancelled')
     return false
-  const formedAt = plan.history.find(({ cause }) => cause === 'initialised')?.at
+  const formedAt = formedAtOf({ driver })
   return formedAt != null && clock.now() - formedAt < NEW_MS
 }
 
@@ -65,7 +69,7 @@ export function earlierClusterProblems(
 /** Returns the newest backup of the destroyed cluster that this one replaces. Throws if the choice is uncertain. */
 export function newestOfLostCluster(
   context: FeatureContext,
-  { backups, silent }: BackupListing,
+  { backups, silent, unreadable }: BackupListing,
   token: Token | null,
 ): ListedBackup {
   const byName = 'choose a backup from `muster snapshot list`, and run `muster snapshot recover BACKUP`'
@@ -85,6 +89,20 @@ export function newestOfLostCluster(
     throw new BackupError(
       ['cannot tell which cluster to recover:', ...[first, ...others].map(describe)].join('\n'),
       byName,
+    )
+  const { id } = context.status().cluster
+  const own = backups.filter(({ about }) => about.cluster === id)
+  const since = Math.min(formedAtOf(context) ?? Number.POSITIVE_INFINITY, ...own.map(({ about }) => about.at))
+  if (own[0] !== undefined && own[0].about.at - since >= NEW_MS)
+    throw new BackupError(
+      `this cluster is over a week old and has its own backups, so muster does not assume that it replaces ${describe(first)}`,
+      byName,
+    )
+  const skipped = unreadable.find(({ name }) => isNamedMuchNewer(name, first.about.at))
+  if (skipped !== undefined)
+    throw new BackupError(
+      `${unreadableText(skipped)}; by its name, it is much newer than ${first.about.name}`,
+      `make that file readable, or ${byName}`,
     )
   if (isMisdated(first, backups, context.clock.now()))
     throw new BackupError(

@@ -1,11 +1,8 @@
-/** Downloads a backup and its container images, and previews what `muster snapshot recover` would change. */
-import { join } from 'node:path'
 import * as z from 'zod'
+import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import { writtenKeys } from '../../core/base/settings.ts'
 import { parseToken } from '../../core/base/token.ts'
-import { writeDurably } from '../../host/base/files/durable-file.ts'
-import { readJsonFile } from '../../host/base/files/json.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
@@ -16,9 +13,11 @@ import type { Backups, RecoverableBackup } from '../backups/backups.ts'
 import { differingSettings, type Setup } from '../backups/core/setup.ts'
 import { unreadableText } from '../backups/core/unreadable.ts'
 import { setupOf } from '../backups/saved-settings.ts'
-import { missingSchema, type RecoveryPreview, type RecoveryRequest } from './api.ts'
+import { type VolumePreviewer } from '../volumes/recovery-preview.ts'
+import { type RecoveryPreview, type RecoveryRequest } from './api.ts'
 import { type MergeInputs, type Missing, mergeSettings } from './core/merge-settings.ts'
 import { hasRestored, newestOfLostCluster } from './lost-cluster.ts'
+import { type NotRecovered } from './not-recovered.ts'
 
 export type RecoveryBackups = Pick<Backups, 'list' | 'openWithImages' | 'isDueAfterRestore'>
 
@@ -28,15 +27,13 @@ const NO_SETUP: Missing = {
   what: 'the settings, the shared address, operator keys and uploaded images',
   why: 'this backup does not record them; use `muster config set`, `muster operator add` and `muster app apply --image`',
 }
-const UNKNOWN_SETUP: Missing = {
-  what: 'possibly some settings, keys or images',
-  why: 'only the server on which `muster snapshot recover` began the restore knows which were skipped; run the command there',
-}
 
 export async function prepareRecovery(
   context: FeatureContext,
-  backups: RecoveryBackups,
+  backups: RecoveryBackups & VolumePreviewer,
+  notRecovered: NotRecovered,
   request: RecoveryRequest,
+  signal: AbortSignal,
 ): Promise<{ preview: RecoveryPreview | null; missing: Missing[] }> {
   const { self, cluster } = context.status()
   if (self.role !== 'server')
@@ -44,13 +41,9 @@ export async function prepareRecovery(
       'cannot recover the cluster from here, because this machine is not a server',
       'run the command on a server that `muster status` shows as ready',
     )
-  // The list of unrecoverable settings, keys and images is saved at this path, so that `muster snapshot recover` can
-  // still print the list if it is interrupted and run again.
-  const path = join(context.config.stateDirectory, 'backups', 'not-recovered.json')
   const listing = await backups.list()
   const isRepeated = hasRestored(context, listing.backups)
-  if (request.from === null && isRepeated)
-    return { preview: null, missing: readJsonFile(path, missingSchema) ?? [UNKNOWN_SETUP] }
+  if (request.from === null && isRepeated) return { preview: null, missing: notRecovered.read() }
   await requireUniformDrill(context)
   const token = request.token === null ? null : parseToken(request.token)
   const opened = await backups.openWithImages(
@@ -78,7 +71,11 @@ export async function prepareRecovery(
       what: `the image ${name}`,
       why: `${why}; upload it with \`muster app apply FILE --image ARCHIVE\``,
     })
-  await writeDurably(path, JSON.stringify(missing))
+  notRecovered.previews.set(opened.id, missing)
+  const volumes =
+    opened.volumes && about.cluster !== cluster.id
+      ? await backups.previewVolumes(opened.volumes, signal).catch(errorText)
+      : undefined
   const extraKeys = writtenKeys(wanted).filter(
     (key) => saved === null || !writtenKeys(saved.settings).includes(key),
   )
@@ -89,7 +86,9 @@ export async function prepareRecovery(
     wanted,
     archives:
       saved?.archives.filter(({ sha256 }) => !lostImages.some((lost) => lost.sha256 === sha256)) ?? [],
+    volumes: typeof volumes === 'string' ? undefined : volumes,
     warnings: [
+      ...(typeof volumes === 'string' ? [`the backups of the volumes could not be listed: ${volumes}`] : []),
       ...(newer ? [`a newer backup of the same cluster exists: ${newer.about.name}`] : []),
       ...(request.from === null ? listing.unreadable.map(unreadableText) : []),
       ...extraKeys.map((key) => `the key ${key} stays authorized, although the backup does not list it`),

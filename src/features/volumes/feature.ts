@@ -8,16 +8,18 @@ import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from './api.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
+import { departureHandler, departureVeto } from './departure-veto.ts'
 import { errorOf } from './errors.ts'
 import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
 import { getFile, lendHandler } from './get-file.ts'
 import { deletedClaims, discardCopy, leftoverHandlers, setAsideCopies } from './leftovers.ts'
+import { previewVolumes, type VolumePreviewer } from './recovery-preview.ts'
 import { Volumes } from './volumes.ts'
 
 export function volumesFeature(
   context: FeatureContext,
   backups: Omit<DatastoreBackups, 'settings'>,
-): Feature & Pick<FinalBackups, 'holdClaimsOf'> {
+): Feature & VolumePreviewer & Pick<FinalBackups, 'holdClaimsOf'> {
   const volumes = new Volumes({
     ...context,
     stateDirectory: context.config.stateDirectory,
@@ -42,6 +44,8 @@ export function volumesFeature(
       volumes.stop()
       finalBackups.stop()
     },
+    previewVolumes: (index, signal) => volumes.withServer((server) => previewVolumes(server, index, signal)),
+    veto: (disruption, signal) => departureVeto(context, volumes, disruption, signal),
     holdClaimsOf: (deleted) => finalBackups.holdClaimsOf(deleted),
     problems: () => [...volumes.problems(), ...finalBackups.problems, ...volumes.machine.setAside.problems()],
     routes: bindRoutes(VOLUME_ROUTES, {
@@ -58,6 +62,7 @@ export function volumesFeature(
       handleCall(CLAIMS_CALL, () => finalBackups.claims()),
       ...volumes.peerCalls,
       lendHandler(volumes),
+      departureHandler(volumes),
       ...leftoverHandlers(volumes),
     ],
     metrics: () => [...gaugesOf(volumes.ages())],

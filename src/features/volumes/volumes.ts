@@ -176,10 +176,19 @@ export class Volumes {
     return this.ages()
   }
 
+  /** The volumes and the cluster as of the last pass. Null if there are no volumes, or if they are unknown. */
+  get lastSeen() {
+    return this.#seen
+  }
+
   problems(): HostProblem[] {
     return this.#seen === null
       ? []
-      : [...this.#diskProblems, ...volumeProblems(this.#seen.volumes, this.#seen.view)]
+      : [
+          ...this.#diskProblems,
+          ...this.#scheduler.stalledJobs,
+          ...volumeProblems(this.#seen.volumes, this.#seen.view),
+        ]
   }
 
   /** Aborts all volume jobs without waiting for them, which is safe because a job can be interrupted at any point. */

@@ -4,7 +4,11 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { lastRestore } from '../../../src/features/backups/core/last-restore.ts'
-import { isMisdated, recoveryCandidates } from '../../../src/features/recovery/core/earlier-clusters.ts'
+import {
+  isMisdated,
+  isNamedMuchNewer,
+  recoveryCandidates,
+} from '../../../src/features/recovery/core/earlier-clusters.ts'
 import { type MergeInputs, mergeSettings } from '../../../src/features/recovery/core/merge-settings.ts'
 
 type Some = Partial<ClusterSettings>
@@ -72,7 +76,7 @@ describe('in a disaster recovery, the operator keys', () => {
   })
 })
 
-// A backup is written as its cluster's letter and a number. `b2<a2` is from a cluster that was recovered from a2.
+// A backup is written as its cluster's letter and its hour. `b2<a2` is from a cluster that was recovered from a2.
 it.each([
   ['ignores its own backups', 'z2 z1 a2 a1', 'a2'],
   ['ignores a replacement that was never used', 'b1 a2 a1', 'a2'],
@@ -80,10 +84,22 @@ it.each([
   ['does not mistake a trial cluster for a successor', 'b2<a1 a2 b1 a1', 'b2 a2'],
   ['prefers the cluster whose token it has', 'x2 x1 a2 a1', 'a2'],
   ['does not guess between two clusters', 'b2 b1 a2 a1', 'b2 a2'],
+  ['does not prefer a test cluster that restored the newest backup', 'x2<a2 a2 a1', 'x2 a2'],
+  ['does not pass over a much newer backup', 'b99 a2 a1', 'b99 a2'],
+  ['ignores the much newer backups of another site', 'x99 x98 a2 a1', 'a2'],
 ])('the search for the lost cluster %s', (_, listed, expected) => {
   const backups = listed.split(' ').map((word) => {
     const [id = '', restoredFrom] = word.split('<')
-    return { id, about: { at: 0, cluster: id.charAt(0), isScheduled: true, restoredFrom } }
+    return {
+      id,
+      about: {
+        at: Number(id.slice(1)) * 3_600_000,
+        network: id.charAt(0),
+        cluster: id.charAt(0),
+        isScheduled: true,
+        restoredFrom,
+      },
+    }
   })
   expect(recoveryCandidates(backups, 'z', ({ about }) => about.cluster !== 'x').map(({ id }) => id)).toEqual(
     expected.split(' '),
@@ -110,4 +126,9 @@ it('distrusts a backup that is dated in the future, unless all backups of its cl
   expect(isMisdated(dated(600), [dated(600), dated(-60)], 0)).toBe(true)
   expect(isMisdated(dated(2), [dated(2), dated(-60)], 0)).toBe(false)
   expect(isMisdated(dated(600), [dated(600), dated(300), dated(0, 'new')], 0)).toBe(false)
+})
+
+it('an unreadable backup counts as much newer only by a date in its name', () => {
+  const names = ['shop-20261221-073018', 'shop-20261220-080000', 'last']
+  expect(names.filter((name) => isNamedMuchNewer(name, Date.UTC(2026, 11, 20, 7)))).toEqual([names[0]])
 })

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { backupServerOf, homeFor, nextJob } from '../../../src/features/volumes/core/jobs.ts'
+import { backupServerOf, homeFor, jobsNeedingDisk, nextJob } from '../../../src/features/volumes/core/jobs.ts'
 import { COMMAND, HOW, PAUSE, policyOf } from '../../../src/features/volumes/core/policy.ts'
-import { volumeProblems } from '../../../src/features/volumes/core/problems.ts'
+import { stalledJobProblems, volumeProblems } from '../../../src/features/volumes/core/problems.ts'
 import { offSiteOf, otherServerOf } from '../../../src/features/volumes/core/protection.ts'
 import {
   type ClusterView,
@@ -215,6 +215,39 @@ describe('among a volume’s backups', () => {
     expect(expiredSnapshots([recent, made(-9_000, { volume: 'pvc-2' })])).toEqual([])
   })
 
+  it.each([
+    [
+      'this cluster’s live copy before a test cluster’s backup',
+      made(2, { kind: 'unfit' }),
+      made(1, { cluster: 'test' }),
+      null,
+    ],
+    ['a consistent backup before a slightly newer live copy', made(2), made(1, { kind: 'unfit' }), null],
+    ['an old backup before a much newer live copy', made(4_320), made(1, { kind: 'unfit' }), '--live --at'],
+    [
+      'an old backup before a much newer one of another cluster',
+      made(48),
+      made(1, { cluster: 'test' }),
+      'much newer backup from another',
+    ],
+    [
+      'another cluster’s backup if it has none',
+      made(1, { cluster: 'test' }),
+      made(2, { cluster: 'test' }),
+      'made by another cluster',
+    ],
+  ])(
+    'a restore takes %s, doubts a risky choice, and accepts --at for the other backup',
+    (_, first, other, doubt) => {
+      const all = [other, first]
+      expect(chooseSnapshot(all, { at: null, live: false }, 'ours', NOW)).toBe(first)
+      expect(alternativesTo(first, all, 'ours').doubts).toEqual(
+        doubt === null ? [] : [expect.stringContaining(doubt)],
+      )
+      expect(chooseSnapshot(all, { at: other.at, live: other.kind === 'unfit' }, 'ours', NOW)).toBe(other)
+    },
+  )
+
   const large = { bytes: 21e6 }
   it.each([
     ['dated in the future by 0.3.0', made(-9_000, large), 'dated in the future'],
@@ -289,4 +322,55 @@ it('a volume counts as off site only where an undamaged copy and its app both ar
   expect(state({ copies: [copy('b'), copy('s3', 'rot')] }, 's3')).toEqual(['b', undefined, true])
   expect(state({ copies: [copy('a')], copiedAt: { s3: 1 } }, 's3')).toEqual([null, 1, true])
   expect(state({ cluster: 'lost' }, 's3')).toEqual([null, undefined, false])
+})
+
+it('a backup on the volume’s own machine is a problem until another server has repeated it', () => {
+  const storedOn = (place: string, minutes: number) =>
+    on('a', {
+      ...savedAgo(minutes / 60),
+      keeper: place,
+      copies: [{ place, fault: null, checkedAt: NOW, damage: null }],
+    })
+  const codes = (place: string) => volumeProblems([storedOn(place, 1)], view('a')).map(({ code }) => code)
+  expect([codes('a'), codes('b')]).toEqual([['volume.same-machine.shop/till'], []])
+  expect([jobs(storedOn('a', 4)), jobs(storedOn('a', 4), 'bc'), jobs(storedOn('b', 4))]).toEqual([
+    'b: back up',
+    '',
+    '',
+  ])
+  expect(['', 'b'].map((off) => otherServerOf(storedOn('b', 1), view('a', off)))).toEqual(['b', null])
+})
+
+describe('a job that takes a volume from the machine d to c', () => {
+  const running = (kind: Order['kind'], step: Order['step']): LocalVolume => {
+    const backup = { id: '', at: 0, kind: 'live', bytes: 1, machine: 'd', volume: '', cluster: '' } as const
+    const snapshot =
+      kind === 'restore' ? ({ ...backup, server: 'b', store: 'server', place: 'b' } as const) : null
+    const rest = { id: '', by: 'b', at: 0, cluster: 'ours', to: 'c', object: {}, progress: 'waiting for d' }
+    return on('d', { order: { ...rest, kind, step, snapshot } })
+  }
+
+  it.each([
+    ['move', 'stop', '', 'cd'],
+    ['move', 'stop', 'd', 'cd'],
+    ['move', 'swap', 'c', 'd'],
+    ['restore', 'prepare', '', 'bcd'],
+    ['restore', 'prepare', 'd', 'bc'],
+    ['save', 'prepare', '', ''],
+  ] as const)(
+    'as a %s at the step %s, with "%s" unreachable, blocks the removal of "%s"',
+    (kind, step, off, blocked) => {
+      const isBlocked = (node: string) =>
+        jobsNeedingDisk(node, [running(kind, step)], view('a', off)).length > 0
+      expect([...'abcd'].filter(isBlocked).join('')).toBe(blocked)
+    },
+  )
+
+  it('is reported as stalled sooner if the app is down', () => {
+    const after = (minutes: number, step: Order['step']) =>
+      stalledJobProblems(running('move', step), view('a'), minutes * 60_000)
+    expect([...after(1, 'stop'), ...after(29, 'prepare')]).toEqual([])
+    const problem = { code: 'volume.stalled.shop/till', message: expect.stringContaining('waiting for d') }
+    expect([...after(2, 'stop'), ...after(30, 'prepare')]).toMatchObject([problem, problem])
+  })
 })

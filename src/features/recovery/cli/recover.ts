@@ -19,6 +19,7 @@ import { plain } from '../../../cli/terminal/plain.ts'
 import { tokenOfFile } from '../../../cli/token/read-token.ts'
 import { encodeToken } from '../../../core/base/token.ts'
 import { needsRollout } from '../../../core/kubernetes/settings.ts'
+import { durationText } from '../../../host/api/status-text.ts'
 import { manifestsText } from '../../backups/cli/manifests-text.ts'
 import {
   backupArgument,
@@ -27,6 +28,7 @@ import {
   restoreQuestion,
   versionStep,
 } from '../../backups/cli/restore.ts'
+import { KIND_TEXT, timeText } from '../../volumes/cli/text.ts'
 import { RECOVERY_ROUTES, type RecoveryPreview } from '../api.ts'
 import type { Missing } from '../core/merge-settings.ts'
 import { missingLines, Progress } from './progress.ts'
@@ -93,7 +95,7 @@ async function recover(from: string | undefined, options: Options, context: Cont
   if (options.dryRun) {
     const message = 'Nothing was changed.'
     return options.json
-      ? context.printJson({ ok: true, message, missing: answer.missing })
+      ? context.printJson({ ok: true, message, missing: answer.missing, volumes: preview?.volumes })
       : context.print(message)
   }
   if (preview !== null) await begin(preview, progress, options, context)
@@ -116,7 +118,7 @@ async function recover(from: string | undefined, options: Options, context: Cont
 }
 
 async function showAndAsk(
-  { backup, takeover, current, wanted, archives, warnings }: RecoveryPreview,
+  { backup, takeover, current, wanted, archives, warnings, volumes: previews }: RecoveryPreview,
   missing: readonly Missing[],
   options: Options,
   context: Context,
@@ -133,7 +135,7 @@ async function showAndAsk(
   const volumes =
     backup.cluster === cluster.id
       ? await keptVolumeLines(client, status, backup)
-      : ['Each volume is restored from its newest backup.']
+      : volumeLines(previews, backup.cluster, context.io.now())
   const text = [
     plain(restoreQuestion(backup, context.io.now())),
     plain(`This cluster's machines: ${nodes.map(({ name }) => name).join(', ')}.`),
@@ -148,6 +150,23 @@ async function showAndAsk(
   ].join('\n')
   if (options.yes || options.dryRun) context.io.stderr.write(`${text}\n`)
   else await confirm(text, context.io)
+}
+
+function volumeLines(volumes: RecoveryPreview['volumes'], lostCluster: string, now: Date): string[] {
+  if (volumes === undefined)
+    return [
+      'The backups of the volumes cannot be shown until the datastore is restored. `muster volume list CLAIM` lists them then.',
+    ]
+  const lines = volumes.flatMap(({ claim, backup, doubts, notes }) => [
+    backup === null
+      ? `  ${claim}: no backup`
+      : `  ${claim}: ${durationText(Math.max(0, now.getTime() - backup.at))} old (${timeText(backup.at)}), ${KIND_TEXT[backup.kind]}, from ${backup.machine} of ${backup.cluster === lostCluster ? 'the lost' : 'another'} cluster ${backup.cluster.slice(0, 8)}, in ${backup.place}`,
+    ...doubts.map((doubt) => `    waits for \`muster volume restore ${claim}\`: ${doubt}`),
+    ...notes.map((note) => `    note: ${note}`),
+  ])
+  return lines.length === 0
+    ? []
+    : ['Backups of the volumes, used unless a machine still has the data:', ...lines]
 }
 
 /**

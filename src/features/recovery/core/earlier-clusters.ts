@@ -2,11 +2,13 @@
  * Determines which cluster's backups disaster recovery should restore, if several clusters used the same folder or
  * bucket.
  */
+import { MUCH_NEWER_MS } from '../../backups/core/much-newer.ts'
 
 interface Backup {
   readonly id: string
   readonly about: {
     readonly cluster: string
+    readonly network?: string
     readonly at: number
     readonly isScheduled: boolean
     readonly restoredFrom?: string | undefined
@@ -30,10 +32,19 @@ export function recoveryCandidates<T extends Backup>(
   // every new cluster saves that backup automatically.
   const wasUsed = ({ about }: T): boolean =>
     !about.isScheduled || about.restoredFrom !== undefined || clusters.get(about.cluster)?.length !== 1
-  return [hasNoSuccessor, wasUsed, canDecrypt].reduce(
+  const newest = [...clusters.values()].flatMap((own) => own.slice(0, 1))
+  const likely = [hasNoSuccessor, wasUsed, canDecrypt].reduce(
     (left, test) => (left.some(test) ? left.filter(test) : left),
-    [...clusters.values()].flatMap((own) => own.slice(0, 1)),
+    newest,
   )
+  // Those tests are only evidence, so a cluster that they ruled out stays a candidate in two cases. It has our token
+  // and the likely cluster does not, as when a test cluster restored its backup. Or it has a much newer backup, and is
+  // not merely another site that shares the bucket.
+  const isRival = (one: T, chosen: T): boolean =>
+    (canDecrypt(one) && wasUsed(one) && !canDecrypt(chosen)) ||
+    (one.about.at - chosen.about.at > MUCH_NEWER_MS &&
+      (canDecrypt(one) || one.about.network === chosen.about.network))
+  return newest.filter((one) => likely.some((chosen) => one === chosen || isRival(one, chosen)))
 }
 
 /** The clock difference between machines that is tolerated before a backup counts as dated in the future. */
@@ -49,3 +60,9 @@ export const isMisdated = (
   now: number,
 ): boolean =>
   at > now + SKEW_MS && all.some(({ about }) => about.cluster === cluster && about.at <= now + SKEW_MS)
+
+/** Whether the date at the end of a backup's default name, such as shop-20261220-073018, is much later than `at`. */
+export function isNamedMuchNewer(name: string, at: number): boolean {
+  const digits = /-(\d{8})-(\d{6})$/.exec(name)?.slice(1).join('') ?? ''
+  return digits > new Date(at + MUCH_NEWER_MS).toISOString().replace(/\D/g, '')
+}

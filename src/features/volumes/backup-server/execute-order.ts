@@ -224,11 +224,14 @@ export class OrderRun {
     await this.#update({ step: 'stop' })
     await withdrawVolume(api, this.#order.object, this.#confirm)
     const began = this.#server.clock.monotonic()
-    while ((await stopPods(api, this.#volume.claim, (name) => isAlive(view(), name))) > 0) {
+    for (;;) {
+      const [pod] = await stopPods(api, this.#volume.claim, (name) => isAlive(view(), name))
+      if (pod === undefined) return
+      this.#work.report(`stopping the app: waiting for the pod ${pod} to terminate`)
       if (this.#server.clock.monotonic() - began > PODS_END_MS)
         throw new VolumeError(
-          'the pods that use the volume did not terminate in time',
-          'check `kubectl get pods`. If the pods set nodeName, scale their workload to 0 replicas first',
+          `the pod ${pod} did not terminate in time`,
+          'check that Kubernetes runs on that machine. If the pods set nodeName, scale their workload to 0 replicas first',
         )
       await this.#server.clock.sleep(POD_POLL_MS, this.#work.signal)
     }

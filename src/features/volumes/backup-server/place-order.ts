@@ -11,6 +11,7 @@ import {
   awaitsRecovery,
   type ClusterView,
   isAlive,
+  isCancellable,
   type LocalVolume,
   machineCalled,
   type Order,
@@ -136,8 +137,6 @@ export async function placeOrder(
   return planned
 }
 
-const isCancellable = ({ step }: Order): boolean => step !== 'swap' && step !== 'bind'
-
 /** Cancels a requested volume operation by revoking its lease. If there is none, aborts any scheduled backup. */
 async function cancel(server: BackupServer, volume: LocalVolume, dryRun: boolean): Promise<Planned> {
   const planned = {
@@ -261,7 +260,11 @@ async function backupFor(
         ? `see \`muster volume list ${claim}\`, and make any missing backup location available`
         : 'check that the servers have the folder or bucket in their configuration. To start with an empty volume instead, delete the claim',
     )
-  const { doubts, notes } = alternativesTo(backup, request.at === null ? backups : [])
+  const { doubts, notes } = alternativesTo(
+    backup,
+    request.at === null ? backups : [],
+    record?.cluster ?? cluster,
+  )
   if (isAutomatic && (doubts.length > 0 || silent.some(({ isMissing }) => !isMissing)))
     throw new VolumeError(
       `muster cannot determine which backup to restore: ${[...doubts, ...warnings].join('; ')}`,

@@ -1,6 +1,8 @@
 /** Starts and aborts the volume jobs of one server. */
 
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { type Job, nextJob } from '../core/jobs.ts'
+import { stalledJobProblems } from '../core/problems.ts'
 import { awaitsRecovery, epochOf, type LocalVolume } from '../core/record.ts'
 import { errorOf } from '../errors.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
@@ -25,7 +27,11 @@ export interface SchedulerOptions extends Pick<BackupServer, 'log' | 'clock'> {
 const renewalOf = ({ record }: LocalVolume): string =>
   `${record?.order?.id} ${record?.order?.by} ${record?.order?.at}`
 
+const progressOf = ({ record }: LocalVolume): string =>
+  `${record?.order?.id} ${record?.order?.step} ${record?.order?.progress}`
+
 export class Scheduler {
+  stalledJobs: readonly HostProblem[] = []
   /** The volumes as they were last read from Kubernetes, or null if they are unknown. */
   volumes: readonly LocalVolume[] | null = null
   readonly #options: SchedulerOptions
@@ -36,6 +42,8 @@ export class Scheduler {
    * detect expired leases.
    */
   #renewals = new Map<string, number>()
+  /** When each job's current progress text was first seen, by the same clock. */
+  #progress = new Map<string, number>()
   readonly #jobEndedAt = new Map<string, number>()
   #announcedAt = Number.NEGATIVE_INFINITY
 
@@ -66,6 +74,10 @@ export class Scheduler {
     this.volumes = volumes
     const now = server.clock.monotonic()
     this.#renewals = new Map(volumes.map(renewalOf).map((key) => [key, this.#renewals.get(key) ?? now]))
+    this.#progress = new Map(volumes.map(progressOf).map((key) => [key, this.#progress.get(key) ?? now]))
+    this.stalledJobs = volumes.flatMap((one) =>
+      stalledJobProblems(one, view, now - (this.#progress.get(progressOf(one)) ?? now)),
+    )
     const orders = volumes.filter(({ record }) => record?.order).length
     for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
       const running = this.#running.get(volume.claim)

@@ -1,13 +1,17 @@
 /** Decides a server's next job for a volume, and where volumes and their backups are placed. */
+
+import { isBackupOnOwnMachine } from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
   isAlive,
+  isCancellable,
   type LocalVolume,
   type Machine,
   machineCalled,
   type Order,
   placesOf,
+  type Reason,
 } from './record.ts'
 import { preferring } from './snapshots.ts'
 
@@ -28,6 +32,8 @@ const LEASE_MS = 120_000
 const COPY_RETRY_MS = 60_000
 /** The delay before a failed backup is retried. It is long, because each attempt may pause the app. */
 const RETRY_MS = 5 * 60_000
+/** The delay before another server repeats a backup that was stored on the volume's own machine. */
+const RELOCATE_MS = 3 * 60_000
 /**
  * The delay before retrying a volume's automatic restore after disaster recovery. It is short, because the volume's app
  * is down until the restore succeeds.
@@ -49,6 +55,8 @@ export function nextJob(volume: LocalVolume, view: ClusterView, elapsed: Elapsed
     const isKept = view.machines.some(({ id, isServer }) => isServer && id === record?.keeper)
     const isSettled = isKept && record?.fault === null && (!needsCopy || source?.alive)
     if (restedMs >= (isSettled ? view.everyMs : Math.min(view.everyMs, RETRY_MS))) return 'back up'
+    const isOtherMachine = machineCalled(view, machine)?.id !== view.self
+    if (isBackupOnOwnMachine(volume) && isOtherMachine && restedMs >= RELOCATE_MS) return 'back up'
   }
   if (needsCopy && source?.id === view.self && elapsed.sinceJob >= COPY_RETRY_MS) return 'copy'
   return isResponsible && record?.left.some((name) => isAlive(view, name)) ? 'retire' : null
@@ -114,4 +122,22 @@ export function homeFor(
     .find((name) => usable.includes(name))
   const load = (name: string): number => all.filter((other) => homeOf(other) === name).length
   return ofNeighbour ?? usable.toSorted((a, b) => load(a) - load(b))[0] ?? null
+}
+
+/** Describes the running moves and restores that read from or write to the disk of the machine with the ID `node`. */
+export function jobsNeedingDisk(node: string, volumes: readonly LocalVolume[], view: ClusterView): Reason[] {
+  const leaving = view.machines.find(({ id }) => id === node)
+  return volumes.flatMap(({ claim, machine, record }) => {
+    const order = record?.order
+    if (!leaving || !order || order.kind === 'save') return []
+    // A job that cannot be cancelled waits for an unreachable machine until that machine is removed.
+    if (!leaving.alive && !isCancellable(order)) return []
+    // The volume's current machine also counts for a restore, because a failed restore returns to its data.
+    const hasData = machine === leaving.name && (leaving.alive || order.kind === 'move')
+    if (!hasData && order.to !== leaving.name && order.snapshot?.server !== node) return []
+    return {
+      message: `the ${order.kind} of the volume ${claim} to ${order.to} needs the disk of ${leaving.name} (${order.progress})`,
+      hint: `wait until \`muster volume list\` shows that the ${order.kind} has ended${isCancellable(order) ? `, or run \`muster volume cancel ${claim}\`` : ''}`,
+    }
+  })
 }

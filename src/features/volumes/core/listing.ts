@@ -78,6 +78,16 @@ export const plannedSchema = z.object({
 })
 export type Planned = Inferred<typeof plannedSchema>
 
+export const volumePreviewSchema = z.object({
+  claim: z.string(),
+  /** The backup that a restore takes by default. */
+  backup: foundSchema.nullable(),
+  /** The reasons why disaster recovery leaves the restore to an operator. */
+  doubts: z.array(z.string()),
+  notes: z.array(z.string()),
+})
+export type VolumePreview = z.infer<typeof volumePreviewSchema>
+
 export function listed(volume: LocalVolume, view: ClusterView): ListedVolume {
   const { claim, machine, path, policy, record } = volume
   const isAwaitingRestore = awaitsRecovery(volume, view)

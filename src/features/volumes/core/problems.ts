@@ -2,11 +2,12 @@
 
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { COMMAND, DUMP_FILE, HOW, PAUSE } from './policy.ts'
-import { offSiteOf } from './protection.ts'
+import { isBackupOnOwnMachine, offSiteOf } from './protection.ts'
 import {
   awaitsRecovery,
   type ClusterView,
   isAlive,
+  isCancellable,
   type LocalVolume,
   machineCalled,
   type Reason,
@@ -72,6 +73,15 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
     )
   } else if (fault !== null)
     warn(`volume.failed.${claim}`, `the last backup of ${claim} failed: ${fault.message}`, fault.hint)
+  if (
+    isBackupOnOwnMachine(volume) &&
+    view.machines.some(({ name, isServer }) => isServer && name !== volume.machine)
+  )
+    warn(
+      `volume.same-machine.${claim}`,
+      `no other server has the newest backup of ${claim}: it is on ${volume.machine}, like the volume`,
+      `check that another server is ready and has free disk space; ${view.everyMs ? 'muster then repeats the backup there within five minutes' : `then run ${save}`}`,
+    )
   if (backup?.isTooSparse)
     warn(
       `volume.sparse.${claim}`,
@@ -122,6 +132,29 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
       `run ${save} to verify the backups again. If that fails too, check the disk, move the repository aside (docs/volumes.md gives its path), and create a new backup`,
     )
   return found
+}
+
+/** Reports a requested backup, restore or move whose step and progress text have not changed for `unchangedMs`. */
+export function stalledJobProblems(
+  { claim, record }: LocalVolume,
+  view: ClusterView,
+  unchangedMs: number,
+): HostProblem[] {
+  const order = record?.order
+  if (!order) return []
+  // The step `prepare` copies data while the app runs. In the later steps, the app is down.
+  const minutes = order.step === 'prepare' ? 30 : 2
+  if (unchangedMs < minutes * 60_000) return []
+  const server = view.machines.find(({ id }) => id === order.by)?.name ?? 'no server'
+  const cancel = isCancellable(order) ? `. To stop the job, run \`muster volume cancel ${claim}\`` : ''
+  return [
+    {
+      code: `volume.stalled.${claim}`,
+      severity: 'warning',
+      message: `the ${order.kind} of ${claim}, which ${server} runs, has been at the same step for over ${minutes} minutes: ${order.progress}`,
+      hint: `check the named machines with \`muster status\`${cancel}`,
+    },
+  ]
 }
 
 const UNDER_WAY: Reason = {

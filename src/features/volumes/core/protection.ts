@@ -19,14 +19,18 @@ export function copiedTimes(record: VolumeRecord): Record<string, number> {
 }
 
 /**
- * Returns the server that stores a volume's newest backup. Returns null if that backup is unusable, or if it is on the
- * same machine as the volume.
+ * Returns the server that stores a volume's newest backup. Returns null if that backup is unusable, if it is on the same
+ * machine as the volume, or if that server is unreachable.
  */
 export function otherServerOf(volume: LocalVolume, view: ClusterView): string | null {
   const [copy] = volume.record?.copies ?? []
   if (copy?.damage !== null || copy.place === volume.machine || awaitsRecovery(volume, view)) return null
-  return machineCalled(view, copy.place)?.isServer ? copy.place : null
+  const server = machineCalled(view, copy.place)
+  return server?.isServer && server.alive ? copy.place : null
 }
+
+export const isBackupOnOwnMachine = ({ record, machine }: LocalVolume): boolean =>
+  record?.copies[0]?.place === machine
 
 /**
  * Returns the location and time of a volume's newest off-site backup. A location counts only if it also has a datastore

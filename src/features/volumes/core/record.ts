@@ -178,3 +178,5 @@ export const placesOf = (record: VolumeRecord | null): string[] =>
 /** Returns a fencing token that changes whenever a volume operation is requested, taken over or cancelled. */
 export const epochOf = (record: VolumeRecord | null): string =>
   record?.order ? `${record.order.id} ${record.order.by}` : `${record?.outcome?.id} ${record?.cancellation}`
+
+export const isCancellable = ({ step }: Order): boolean => step !== 'swap' && step !== 'bind'

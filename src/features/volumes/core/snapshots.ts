@@ -1,6 +1,7 @@
 /** Chooses which of a PersistentVolumeClaim's restic snapshots to restore, and which to prune. */
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
+import { MUCH_NEWER_MS } from '../../backups/core/much-newer.ts'
 
 /**
  * How a backup was taken. `unfit` is a possibly inconsistent copy of a running app's files. It is the fallback if a
@@ -72,7 +73,7 @@ export const preferring = <T>(all: readonly T[], test: (one: T) => boolean): rea
 /**
  * Chooses the backup to restore (rule 19 of docs/protocol.md). If several locations have that backup, it returns the
  * copy that is listed first.
- * @param cluster backups from this cluster are preferred, because a test cluster may write to the same bucket
+ * @param cluster backups from this cluster rank before all others, because a test cluster may write to the same bucket
  */
 export function chooseSnapshot<T extends Snapshot>(
   found: readonly T[],
@@ -85,9 +86,9 @@ export function chooseSnapshot<T extends Snapshot>(
     at === null ? all : all.filter((one) => one.at <= at).sort((a, b) => b.at - a.at)
   const isMisdated = (one: T): boolean => one.serial === undefined && one.at > now + SKEW_MS
   const preferences = [
+    (one: T) => one.at === at || one.cluster === cluster,
     (one: T) => one.at === at || !hasShrunk(one),
     (one: T) => live || one.kind !== 'unfit',
-    (one: T) => one.cluster === cluster,
     (one: T) => one.at === at || !isMisdated(one),
   ]
   return preferences.reduce((rest, test) => preferring(rest, test), candidates)[0] ?? null
@@ -96,31 +97,45 @@ export function chooseSnapshot<T extends Snapshot>(
 /**
  * Describes other backups that the user might want to restore instead of `chosen`. The result has `notes`, which are
  * informational, and `doubts`, which are serious enough to prevent an automatic restore.
+ * @param cluster the cluster whose data is to be restored
  */
 export function alternativesTo(
   chosen: Snapshot,
   found: readonly Snapshot[],
+  cluster = chosen.cluster,
 ): { doubts: string[]; notes: string[] } {
-  const others = newestFirst(found).filter(
-    ({ at, kind }) => at !== chosen.at && (kind !== 'unfit' || kind === chosen.kind),
-  )
-  const mention = (what: string, test: (one: Snapshot) => boolean): string[] => {
-    const at = others.find(test)?.at
-    return at === undefined
-      ? []
-      : [`there is ${what}, which --at ${new Date(at).toISOString().slice(0, 19)}Z restores`]
+  const all = newestFirst(found).filter(({ at }) => at !== chosen.at)
+  const comparable = all.filter(({ kind }) => kind !== 'unfit' || kind === chosen.kind)
+  const mention = (what: string, test: (one: Snapshot) => boolean, among = comparable): string[] => {
+    const other = among.find(test)
+    if (other === undefined) return []
+    const flags = `${other.kind === 'unfit' ? '--live ' : ''}--at ${new Date(other.at).toISOString().slice(0, 19)}Z`
+    return [`there is ${what}, which ${flags} restores`]
   }
   const isLater = (one: Snapshot): boolean => serialOf(one) > serialOf(chosen)
+  const isMuchNewer = (one: Snapshot): boolean => isLater(one) && one.at - chosen.at > MUCH_NEWER_MS
   const isOurs = (one: Snapshot): boolean => one.cluster === chosen.cluster
   const isLarger = ({ bytes }: Snapshot): boolean => hasShrunk({ bytes: chosen.bytes, baseline: bytes })
   return {
     doubts: [
+      ...(chosen.cluster === cluster
+        ? []
+        : [`the backup was made by another cluster, ${chosen.cluster.slice(0, 8)}`]),
+      ...mention(
+        'a much newer live copy',
+        (one) => isOurs(one) && isMuchNewer(one) && !comparable.includes(one),
+        all,
+      ),
+      ...mention('a much newer backup from another cluster', (one) => !isOurs(one) && isMuchNewer(one), all),
       ...mention(
         'a newer backup that is almost empty',
         (one) => isOurs(one) && isLater(one) && hasShrunk(one),
       ),
       ...mention('a backup dated in the future', (one) => isOurs(one) && isLater(one) && !hasShrunk(one)),
-      ...mention('a much larger backup', (one) => chosen.baseline === undefined && isLarger(one)),
+      ...mention(
+        'a much larger backup',
+        (one) => (chosen.baseline === undefined || hasShrunk(chosen)) && isLarger(one),
+      ),
     ],
     notes: [
       ...mention(
@@ -131,7 +146,10 @@ export function alternativesTo(
         'a backup with a later date from a wrong clock',
         (one) => !isLater(one) && one.at > chosen.at,
       ),
-      ...mention('a newer backup from another cluster', (one) => isLater(one) && !isOurs(one)),
+      ...mention(
+        'a newer backup from another cluster',
+        (one) => isLater(one) && !isOurs(one) && !isMuchNewer(one),
+      ),
     ],
   }
 }

@@ -36,21 +36,21 @@ export async function podsUsing(api: Requests, claim: string, containerName?: st
 }
 
 /**
- * Deletes the PersistentVolumeClaim's pods, and returns how many existed. It does not evict them, as a disruption
- * budget could block that.
+ * Deletes the PersistentVolumeClaim's pods, and returns those that existed, as "POD on MACHINE". It does not evict
+ * them, as a disruption budget could block that.
  */
 export async function stopPods(
   api: Requests,
   claim: string,
   isAlive: (machine: string) => boolean,
-): Promise<number> {
+): Promise<string[]> {
   const placed = (await podsUsing(api, claim)).filter(({ machine }) => machine !== null)
   for (const pod of placed) {
     // Force the deletion: a dead machine's kubelet never confirms it, and a StatefulSet would wait forever.
     if (!isAlive(pod.machine ?? '')) await deletePod(api, pod, { anyUid: true, gracePeriodSeconds: 0 })
     else if (!pod.isLeaving) await deletePod(api, pod, { anyUid: true })
   }
-  return placed.length
+  return placed.map(({ name, machine }) => `${name} on ${machine}`)
 }
 
 /** Lists the hostPaths that pods outside kube-system can write to, except for devices and sockets. */

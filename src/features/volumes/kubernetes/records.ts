@@ -111,6 +111,12 @@ export async function dropRecord(api: Requests, volume: string): Promise<void> {
 
 const secretSchema = z.object({ data: z.object({ key: z.base64().min(1) }) })
 
+/** Returns the cluster's encryption key for volume backups, or null if it has not been created yet. */
+export async function existingKey(api: Requests): Promise<string | null> {
+  const secret = await readObject(api, secretPath('kube-system', SECRET), secretSchema)
+  return secret && atob(secret.data.key)
+}
+
 /**
  * Returns the cluster's encryption key for volume backups, and creates it on first use.
  * @param file stores a copy of the key, because a restored datastore may predate the key
