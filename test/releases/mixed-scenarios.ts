@@ -59,7 +59,7 @@ export function testMixedCluster(commit: string, level: number): void {
   })
   afterAll(() => rmSync(made.directory, { recursive: true }))
 
-  it('forms with the earlier release, survives a rolling update and downgrade, and admits an old machine', async ({
+  it('a cluster formed by the earlier release survives a rolling update and downgrade, and admits an old machine', async ({
     onTestFinished,
   }) => {
     const { lab } = await createCluster({ name: 'mixed', hosts: 3, distribution: 'etcd' })
@@ -92,7 +92,7 @@ export function testMixedCluster(commit: string, level: number): void {
   })
 
   it.for([1, 2])(
-    'is formed by three machines, %i of them with the earlier release',
+    'three machines form a cluster when %i of them run the earlier release',
     async (old, { onTestFinished }) => {
       const { lab } = await createCluster({ name: `founded-${old}`, hosts: 3, distribution: 'etcd' })
       onTestFinished(() => lab.destroy())
@@ -143,7 +143,7 @@ export function testMixedCluster(commit: string, level: number): void {
     ['has k3s, which the others get', true],
     ['has none, so that one of them downloads it', false],
   ] as const)(
-    'forms a k3s with a server of the earlier release that %s',
+    'a k3s cluster forms with a server of the earlier release that %s',
     async ([, hasK3s], { onTestFinished }) => {
       const cluster = await createK3sCluster({
         name: `mixed-k3s-${hasK3s}`,

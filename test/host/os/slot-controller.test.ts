@@ -219,7 +219,7 @@ describe('a machine’s rollout step', () => {
   })
 })
 
-test('an image that was never armed gets a second trial even if arming reboots, unless the engine refuses', async () => {
+test('an image that was never armed gets a second trial even if arming reboots, unless the attempt is refused', async () => {
   machine.declares = { ...NO_TRAITS, armReboots: true }
   machine.fallback = { from: NEW, attempt: 7, reason: 'never-armed', evidence: '' }
   const slots = start()

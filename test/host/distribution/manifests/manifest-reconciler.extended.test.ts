@@ -49,7 +49,7 @@ async function server(
     ...{ bytesPerSecond: null, origin: { caFile: null, env: {} } },
   })
   const logged: string[] = []
-  const keeper = new ManifestReconciler({
+  const reconciler = new ManifestReconciler({
     log: (_, event) => logged.push(event),
     expected: kind,
     dataDirectory: made.root,
@@ -58,7 +58,7 @@ async function server(
   let renewing: NodeJS.Timeout | undefined
   onTestFinished(async () => {
     clearInterval(renewing)
-    await keeper.stop()
+    await reconciler.stop()
     await content.stop()
   })
   const order = async (texts: Readonly<Record<string, string>>, more: Partial<ManifestsOrder> = {}) => {
@@ -67,13 +67,13 @@ async function server(
     )
     const renew = (): void => {
       const until = millis(performance.now() + 60_000)
-      keeper.apply({ kind, planned, isWanted: true, due: Object.keys(texts), until, ...more })
+      reconciler.apply({ kind, planned, isWanted: true, due: Object.keys(texts), until, ...more })
     }
     clearInterval(renewing)
     renewing = setInterval(renew, 1_000)
     renew()
   }
-  return { ...made, keeper, content, order, logged }
+  return { ...made, reconciler, content, order, logged }
 }
 
 const [ONE, TWO] = ['kind: One', 'kind: Two']
@@ -93,15 +93,21 @@ describe('the manifest reconciler, with one app on disk and no other manifest in
       find: vi.fn<Content['find']>(async () => null),
       ensure: vi.fn<Content['ensure']>(() => new Promise(() => undefined)),
     }
-    const keeper = new ManifestReconciler({
+    const reconciler = new ManifestReconciler({
       log: () => undefined,
       expected: 'k0s',
       dataDirectory: root,
       content,
     })
-    onTestFinished(() => keeper.stop())
+    onTestFinished(() => reconciler.stop())
     const order = (planned: ManifestsOrder['planned'], due = planned.map(({ name }) => name)): void =>
-      keeper.apply({ kind: 'k0s', planned, isWanted: true, due, until: millis(performance.now() + 600_000) })
+      reconciler.apply({
+        kind: 'k0s',
+        planned,
+        isWanted: true,
+        due,
+        until: millis(performance.now() + 600_000),
+      })
     /** Lists each download and whether it was cancelled. */
     const downloads = () =>
       content.ensure.mock.calls.map(([{ name }, options]) => [name, options?.signal?.aborted])
@@ -187,11 +193,11 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
   })
 
   test('withdraws manifests that an earlier daemon left, and its own when it stops', async () => {
-    const { keeper, order, seen } = await server(kind, ({ write }) => write('shop', ONE))
+    const { reconciler, order, seen } = await server(kind, ({ write }) => write('shop', ONE))
     await expect.poll(() => seen('shop')).toBe('left alone')
     await order({ shop: TWO })
     await expect.poll(() => seen('shop')).toBe(TWO)
-    await keeper.stop()
+    await reconciler.stop()
     expect(seen('shop')).toBe('left alone')
   })
 
@@ -219,14 +225,14 @@ test('the guard process withdraws the manifests if the daemon does not renew its
 })
 
 test('a manifest that cannot be fetched is a problem on a server, and an agent fetches none', async () => {
-  const { root, keeper, content, order, directory } = await server('k3s')
+  const { root, reconciler, content, order, directory } = await server('k3s')
   const planned = [
     { name: 'shop', url: `file://${root.replaceAll(' ', '%20')}/gone`, sha256: 'a'.repeat(64) },
   ]
   await order({}, { planned })
-  await expect.poll(() => keeper.problems()).toMatchObject([{ code: 'k3s.not-fetched' }])
+  await expect.poll(() => reconciler.problems()).toMatchObject([{ code: 'k3s.not-fetched' }])
   await order({}, { planned, isWanted: false })
-  await expect.poll(() => [keeper.problems(), content.facts()]).toEqual([[], []])
+  await expect.poll(() => [reconciler.problems(), content.facts()]).toEqual([[], []])
   expect(existsSync(directory.path)).toBe(false)
 })
 
@@ -242,7 +248,7 @@ test('a manifest is written once, however long its lease is renewed', async () =
 })
 
 test('an expired or superseded desired state writes no manifest', async () => {
-  const { keeper, content, order, seen, logged } = await server('k3s')
+  const { reconciler, content, order, seen, logged } = await server('k3s')
   const [one, two, bar] = [
     await content.adoptText('shop', ONE),
     await content.adoptText('shop', TWO),
@@ -256,10 +262,10 @@ test('an expired or superseded desired state writes no manifest', async () => {
   } as const
   const { find } = content
   vi.spyOn(content, 'find').mockImplementationOnce((sha256) => {
-    keeper.apply({ ...given, planned: [two, bar] })
+    reconciler.apply({ ...given, planned: [two, bar] })
     return find(sha256)
   })
-  keeper.apply({ ...given, planned: [one] })
+  reconciler.apply({ ...given, planned: [one] })
   await expect.poll(() => [seen('shop'), logged.length]).toEqual([TWO, 1])
   await order({ shop: TWO }, { until: millis(0) })
   await expect.poll(() => seen('shop')).toBe('left alone')
@@ -267,10 +273,10 @@ test('an expired or superseded desired state writes no manifest', async () => {
 })
 
 test('a desired state that arrives during daemon shutdown writes no manifest', async () => {
-  const { keeper, content, logged } = await server('k3s')
+  const { reconciler, content, logged } = await server('k3s')
   const planned = [await content.adoptText('shop', ONE)]
-  const stopped = keeper.stop()
-  keeper.apply({
+  const stopped = reconciler.stop()
+  reconciler.apply({
     kind: 'k3s',
     planned,
     isWanted: true,
@@ -282,43 +288,43 @@ test('a desired state that arrives during daemon shutdown writes no manifest', a
 })
 
 test('an unwritable manifest directory is reported and retried', async () => {
-  const { keeper, content, directory, logged } = await server('k3s')
+  const { reconciler, content, directory, logged } = await server('k3s')
   mkdirSync(dirname(directory.path), { recursive: true })
   writeFileSync(directory.path, '')
   const planned = [await content.adoptText('shop', ONE)]
-  keeper.apply({
+  reconciler.apply({
     kind: 'k3s',
     planned,
     isWanted: true,
     due: ['shop'],
     until: millis(performance.now() + 600_000),
   })
-  await expect.poll(() => keeper.problems()).toHaveLength(1)
+  await expect.poll(() => reconciler.problems()).toHaveLength(1)
   rmSync(directory.path)
-  await expect.poll(() => [keeper.problems(), logged]).toEqual([[], ['manifest.placed']])
+  await expect.poll(() => [reconciler.problems(), logged]).toEqual([[], ['manifest.placed']])
 })
 
 test('the manifest reconciler changes no file on a machine without Kubernetes', async () => {
   const { content } = await server('k3s')
   const { root, write, seen } = disk('k0s')
   write('shop', ONE)
-  const keeper = new ManifestReconciler({
+  const reconciler = new ManifestReconciler({
     log: () => undefined,
     expected: 'etcd',
     dataDirectory: root,
     content,
   })
-  await keeper.stop()
-  expect([seen('shop'), keeper.problems()]).toEqual([ONE, []])
+  await reconciler.stop()
+  expect([seen('shop'), reconciler.problems()]).toEqual([ONE, []])
 })
 
 test('the manifest reconciler stops cleanly if the distribution has no manifest directory', async () => {
   const { content } = await server('k3s')
-  const keeper = new ManifestReconciler({
+  const reconciler = new ManifestReconciler({
     log: () => undefined,
     expected: 'none',
     dataDirectory: null,
     content,
   })
-  await expect(keeper.stop()).resolves.toBeUndefined()
+  await expect(reconciler.stop()).resolves.toBeUndefined()
 })

@@ -83,7 +83,7 @@ describe('CoreDNS', () => {
   )
 
   it.each([K0S, K3S])(
-    'loses the machine names only if they belong to the cluster that removes them',
+    'has the machine names cleared only if the expected machine wrote them',
     async (corefile) => {
       const maps: Record<string, Data> = { coredns: { Corefile: corefile } }
       await update(apiWith(maps))

@@ -161,7 +161,7 @@ it('an up-to-date MicroOS finishes its upgrade without a reboot', async () => {
 })
 
 describe('a `ref:` source', () => {
-  it('is used as the version if it is immutable, and otherwise gets a timestamp', async () => {
+  it('identifies the image if it is immutable, and otherwise gets a timestamp', async () => {
     const named = async (source: string, kind: SlotKind) => (await offer(source, kind)).images[0]?.digest
     expect(await named('ref:pc-kernel=2', 'snap')).toBe('pc-kernel=2')
     expect(await named(`ref:debian:stable@${COMMIT}`, 'ostree')).toBe(COMMIT)
