@@ -15,7 +15,7 @@ import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
 
 /** Confirms a row only after it is synced. */
 const SERVER = `busybox mkdir -p /www/cgi-bin
-busybox printf '#!%s sh\\n%s\\n' $(busybox which busybox) 'echo $QUERY_STRING >>/www/data/rows && busybox sync /www/data/rows && busybox printf "\\r\\nok"' >/www/cgi-bin/add
+busybox printf '#!/usr/bin/busybox sh\\n%s\\n' 'echo $QUERY_STRING >>/www/data/rows && busybox sync /www/data/rows && busybox printf "\\r\\nok"' >/www/cgi-bin/add
 busybox chmod +x /www/cgi-bin/add
 exec busybox httpd -f -p 8080 -h /www`
 const LEDGER = `apiVersion: v1
@@ -95,10 +95,13 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     })
     await supplyAddOns(cluster.lab, testedK3s.images ?? '')
     await form(cluster.host(1), 'mkdir')
+  })
+  afterAll(() => cluster?.lab.destroy())
+
+  it('starts, and confirms a row', async () => {
     await succeeds(apply(LEDGER, await upload('ledger:1', SERVER)))
     await expectAllRows()
   })
-  afterAll(() => cluster?.lab.destroy())
 
   it('is rolled back after a typo in its image tag', async () => {
     await breakWith(() => succeeds(apply(LEDGER.replace('ledger:1', 'ledger:l'))))
