@@ -1,0 +1,33 @@
+/** Connects this process to the remote API of a lab machine, through a loopback port that can fail on demand. */
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { type AddressInfo, connect, createServer } from 'node:net'
+import { dirname, join } from 'node:path'
+import { pipeline } from 'node:stream'
+import type { LabHost } from '../../machines/host.ts'
+import { until } from '../../machines/until.ts'
+
+/** Runs on the machine. A Unix socket crosses the boundary of its network namespace. */
+const BRIDGE = `net.createServer((client) =>
+  stream.pipeline(client, net.connect({ host: '127.0.0.1', port: 7948, noDelay: true }), client, () => {}),
+).listen(process.argv[1])`
+
+/** @param admits is asked for each connection, and the CLI opens one connection for each request */
+export async function openUplink(
+  host: LabHost,
+  name: string,
+  admits: () => boolean,
+): Promise<{ readonly address: string } & Disposable> {
+  host.spawn([process.execPath, '-e', BRIDGE, `/run/${name}.sock`])
+  const path = join(dirname(host.place.socket()), `${name}.sock`)
+  await until(`the bridge on ${host.name}`, () => existsSync(path))
+  const server = createServer({ noDelay: true }, (client) => {
+    if (admits()) pipeline(client, connect(path), client, () => undefined)
+    else client.destroy()
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return {
+    address: `127.0.0.1:${(server.address() as AddressInfo).port}`,
+    [Symbol.dispose]: () => void server.close(),
+  }
+}
