@@ -76,7 +76,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
 
   // No test runs these.
   'no test has kompose': ['kompose '],
-  'it needs the real kubectl': ['kubectl create secret '],
+  'test/pods/app-tasks.test.ts runs it': ['kubectl create secret '],
   'the package lists install these, and the package tests run this build': [
     'apt install e2fsprogs',
     'npm run build',
