@@ -314,6 +314,7 @@ describe('the voter set', () => {
 
   test('keeps a server whose etcd join was aborted if etcd becomes unhealthy after the removal has begun', async () => {
     const world = await running({ count: 3, cluster: { servers: 3 } })
+    world.until(() => leaderOf(world).state.heartbeats.view.datastore !== null)
     const { state, step } = copyOf(leaderOf(world), world.now)
     const certified = planIn(leaderOf(world))
     const node = certified.plan.voters.find((id) => id !== state.id) ?? expect.fail()

@@ -89,8 +89,7 @@ describe('an OS rollback with a datastore restore', () => {
   test('lets `muster run` take the lock while paused, and restores only after the lock is released', async () => {
     const { world, holder } = await upgraded()
     const plan = () => planIn(leaderOf(world)).plan
-    const agent = world.actors.find((actor) => !serversIn(world).includes(actor)) ?? expect.fail()
-    const run = { verb: 'act-run', node: agent.id, acceptDowntime: false } as const
+    const run = { verb: 'act-run', node: holder.id, acceptDowntime: true } as const
     expect(back(world)).toBe('ok')
     go(world, () => planIn(holder).plan.act?.kind === 'reboot', told(world))
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'pause' })).toBe('ok')
@@ -99,13 +98,13 @@ describe('an OS rollback with a datastore restore', () => {
     // If the rollback were running, the restore would get the lock first.
     const running: Plan = { ...plan(), os: { ...(plan().os ?? expect.fail()), state: 'running' } }
     const leader = copyOf(leaderOf(world), world.now)
-    expect(commandLockError(leader.step(), running, run, agent.id)?.message).toContain('about to restore')
+    expect(commandLockError(leader.step(), running, run, holder.id)?.message).toContain('about to restore')
 
-    expect(command(world, agent, run)).toBe('ok')
+    expect(command(world, holder, run)).toBe('ok')
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'resume' })).toBe('ok')
     world.pass(3_000)
     expect(plan()).toMatchObject({ act: { kind: 'run' }, os: { restore: { isBegun: false } } })
-    world.tell(agent, { kind: 'errand.cancel', attempt: plan().acts })
+    world.tell(holder, { kind: 'errand.cancel', attempt: plan().acts })
     go(world, () => isOver(world), told(world))
     expect(plan().os?.restore?.isBegun).toBe(true)
   })
