@@ -23,7 +23,7 @@ exit codes: 0 all killed, 1 one survived or its text is not in the core any more
 interface Fate {
   readonly name: string
   readonly fate: 'killed' | 'survived' | 'lost'
-  /** Seeds until the bug was noticed, or that it survived. */
+  /** The number of seeds that ran before the bug was detected or the search ended. */
   readonly seeds: number
   readonly seconds: number
   readonly by: string

@@ -76,7 +76,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   let doing: { readonly key: string; readonly at: number } | null = null
   let looking = false
   let told = ''
-  /** The attempt for which the machine is about to reboot. */
+  /** The attempt for which the machine has been drained before a rollback. */
   let leaving: number | null = null
   let heal: (() => void) | null = null
   let awakeMs = 0

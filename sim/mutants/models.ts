@@ -1,7 +1,7 @@
-/** Bugs for the exhaustive models. All need three machines at most, and few seeds would meet them. */
+/** Planted bugs for the exhaustive models. Each needs at most three machines, but few random seeds would expose it. */
 import type { Mutant } from './mutant.ts'
 
-/** Elections and entries count by the newest entry's voters only, as in Raft's changes of one server. */
+/** Counts only the newest entry's voters in elections and commits, as in Raft's single-server changes. */
 const NEW_MAJORITY = {
   file: 'plan/joint-config.ts',
   from: 'const sets = [outgoing, incoming]',

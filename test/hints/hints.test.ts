@@ -1,4 +1,7 @@
-/** Whoever adds a problem plays it below or in another test, or writes down why nobody can. */
+/**
+ * Every problem code needs a scenario that follows its hint, here or in another test, or a stated reason why it has
+ * none.
+ */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -12,7 +15,7 @@ const ROOT = join(import.meta.dirname, '../..')
 
 const PLAYS = { ...MACHINE_PLAYS, ...CONFIG_PLAYS }
 
-/** By the test. */
+/** Problem codes, keyed by the test file that covers them. */
 const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/shared-address/lease.test.ts': ['address.dhcp'],
   'test/core/in-recovery.test.ts': ['boot.passive', 'boot.recovery', 'node.recovery.NAME'],
@@ -104,7 +107,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/releases/first.test.ts': ['release.too-old'],
 }
 
-/** By the reason why no test plays them. */
+/** Problem codes, keyed by the reason why no test follows their hint. */
 const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
   'it ends by itself, or tells what is so, and nothing need be done': [
     'shutdown.under-way',
@@ -272,34 +275,37 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
     ],
 }
 
-/** Without the words in capitals, which only a running cluster can fill in. */
+/** Removes the upper-case placeholders, which only a running cluster can fill in. */
 const fixedPartOf = (row: string): string => row.replace(/^(KIND|CODE)\.|\.(NAME|PART)$/g, '')
 
-describe('a problem', () => {
+describe('every problem code', () => {
   const listed: readonly string[] = [
     ...Object.keys(PLAYS),
     ...Object.values(PLAYED_ELSEWHERE).flat(),
     ...Object.values(NOT_RUN).flat(),
   ]
 
-  it('has a cure that a test plays, or a reason why nobody can', () => {
+  it('has a test that follows its hint, or a stated reason why not', () => {
     expect(
       Object.keys(PROBLEMS).filter((row) => !listed.includes(row)),
       'play its hint in scenarios.ts or config-scenarios.ts, or list it in PLAYED_ELSEWHERE or NOT_RUN of this file',
     ).toEqual([])
   })
 
-  it('is listed here only once', () => {
+  it('appears only once in the lists of this file', () => {
     expect(listed.filter((row, i) => listed.indexOf(row) !== i)).toEqual([])
   })
 
-  it.each(Object.entries(PLAYED_ELSEWHERE))('is played by %s, as is said here', (file, rows) => {
-    const text = readFileSync(join(ROOT, file), 'utf8')
-    expect(rows.filter((row) => !text.includes(fixedPartOf(row)))).toEqual([])
-  })
+  it.each(Object.entries(PLAYED_ELSEWHERE))(
+    'that is listed as covered by %s appears in that file',
+    (file, rows) => {
+      const text = readFileSync(join(ROOT, file), 'utf8')
+      expect(rows.filter((row) => !text.includes(fixedPartOf(row)))).toEqual([])
+    },
+  )
 })
 
-describe('is gone once its hint was followed:', () => {
+describe('following its hint resolves the problem', () => {
   let machine: HintMachine
   let deferred: (() => void)[]
   beforeEach(async () => {

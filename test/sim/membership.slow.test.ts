@@ -106,7 +106,7 @@ describe('simulated server loss:', () => {
     expect(voters).toHaveLength(3)
   })
 
-  test('the removal of a lost server completes despite an interruption, and releases the disruption lock', async () => {
+  test('the removal of a lost server completes despite leader crashes, and releases the disruption lock', async () => {
     const { servers } = await roles()
     const [gone, leader] = servers
     if (gone === undefined || leader === undefined) throw new Error('no servers')

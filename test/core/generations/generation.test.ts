@@ -346,7 +346,7 @@ describe('a new cluster generation', () => {
     expect(a.state.durable.consent).not.toBeNull()
   })
 
-  test('is not followed on the strength of the token or of another server’s confirmation alone', async () => {
+  test('is not adopted by a member with only another server’s confirmation or the token', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     world.switchOn(other)

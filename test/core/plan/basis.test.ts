@@ -45,7 +45,7 @@ function atOnce(world: TestWorld, ...commands: [Command, Basis?][]): string[] {
     )
 }
 
-test('only the first of two concurrent changes with the same basis is committed', async () => {
+test('only the first of two concurrent changes that were based on the same settings is committed', async () => {
   const world = await cluster()
   const basis = { settings: { operators: [] } }
   const answers = atOnce(world, [setApp('blog', '2')], [setKey('anna'), basis], [setKey('ben'), basis])
@@ -53,7 +53,7 @@ test('only the first of two concurrent changes with the same basis is committed'
   expect(planIn(leaderOf(world)).plan.settings.operators).toEqual(['anna'])
 })
 
-test('a change of one app outdates only the basis of that app', async () => {
+test('a change to one app makes pending commands stale only for that app', async () => {
   const answers = atOnce(
     await cluster(),
     [setApp('shop', '2'), { app: SHOP }],
@@ -63,7 +63,7 @@ test('a change of one app outdates only the basis of that app', async () => {
   expect(answers).toEqual(['ok', 'ok', 'outdated'])
 })
 
-test('a basis with another machine of the same name, or another OS rollout, is outdated', async () => {
+test('a command is stale if its node name now belongs to another machine, or another OS rollout has started', async () => {
   const world = await cluster()
   const { name = '', id = '' } = planIn(leaderOf(world)).plan.members[0] ?? {}
   const bases = [{ member: { name, id: 'former' } }, { osRollout: 1 }, { member: { name, id }, osRollout: 0 }]
@@ -74,6 +74,6 @@ test('a basis with another machine of the same name, or another OS rollout, is o
   ])
 })
 
-test('commands of older clients, which send no basis, are accepted', async () => {
+test('commands from older clients are accepted without the check for concurrent changes', async () => {
   expect(atOnce(await cluster(), [setKey('anna')], [setKey('ben')])).toEqual(['ok', 'ok'])
 })

@@ -5,7 +5,7 @@ import { refuseMistakenName } from '../../../src/features/apps/cli/app-name.ts'
 import { neutralValues, packChart, unreadValues } from '../../../src/features/apps/cli/charts/chart-files.ts'
 import { inNamespace, scoped } from '../../../src/features/apps/cli/namespace.ts'
 
-describe('a derived name', () => {
+describe('an app name derived from a file name', () => {
   const objectsOf = (list: string): AppObject[] =>
     list.split(' ').map((word) => {
       const [kind = '', name = ''] = word.replace('PVC', 'PersistentVolumeClaim').split('/')
