@@ -5,7 +5,7 @@ import { chmodSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ProblemRow } from '../../src/core/base/problem.ts'
 import { EDGEVPN, EDGEVPN_YAML, read, TOKEN } from '../config/config-files.ts'
-import type { HintMachine, Plays } from './scenarios.ts'
+import type { HintMachine, HintScenarios } from './scenarios.ts'
 
 type Fix = string | ((hint: string, machine: HintMachine) => unknown)
 
@@ -57,7 +57,7 @@ const NAMESPACE = 'apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n'
 const zone = (value: string): string =>
   `## template: jinja\n${muster(`distribution: {args: ["--node-label=zone=${value}"]}`)}`
 
-export const CONFIG_PLAYS: Plays = {
+export const CONFIG_SCENARIOS: HintScenarios = {
   'config.address-ipv6': edited(muster('address: "2001:db8::10"'), muster('address: 192.0.2.10')),
   'config.backup-keys': edited(BUCKET, rewrite('keys', KEYS), { keys: ['aws_access_key_id = a\n', 0o600] }),
   'config.cut-token': edited(edgevpn(EDGEVPN.slice(0, 300)), edgevpn(EDGEVPN), {}, 'config.edgevpn-token'),

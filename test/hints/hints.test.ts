@@ -8,15 +8,15 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { ProblemRow } from '../../src/core/base/problem.ts'
 import { PROBLEMS } from '../../src/core/base/problem-table.ts'
-import { CONFIG_PLAYS } from './config-scenarios.ts'
-import { type HintMachine, MACHINE_PLAYS, machineAt } from './scenarios.ts'
+import { CONFIG_SCENARIOS } from './config-scenarios.ts'
+import { type HintMachine, MACHINE_SCENARIOS, machineAt } from './scenarios.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
-const PLAYS = { ...MACHINE_PLAYS, ...CONFIG_PLAYS }
+const SCENARIOS = { ...MACHINE_SCENARIOS, ...CONFIG_SCENARIOS }
 
 /** Problem codes, keyed by the test file that covers them. */
-const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
+const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/shared-address/lease.test.ts': ['address.dhcp'],
   'test/core/in-recovery.test.ts': ['boot.passive', 'boot.recovery', 'node.recovery.NAME'],
   'test/core/gossip/release-compatibility.test.ts': ['release.below-level'],
@@ -109,7 +109,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
 
 /** Problem codes, keyed by the reason why no test follows their hint. */
 const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
-  'it ends by itself, or tells what is so, and nothing need be done': [
+  'it is informational or resolves itself': [
     'shutdown.under-way',
     'KIND.file-aside',
     'KIND.interface-missing',
@@ -137,7 +137,7 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
     'servers.far',
     'spares.far',
   ],
-  'it answers a command, and says where or when to give that instead': [
+  'it refuses a command, and says where or when to run it': [
     'KIND.no-address',
     'KIND.not-a-server',
     'KIND.not-serving-yet',
@@ -150,7 +150,7 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
     'datastore.restore-failed',
     'k3s.former-token',
   ],
-  'it takes a k3s or k0s that runs: their own words are read in test/host/distribution, and provoked in test/k3s and test/k0s':
+  'it needs a running k3s or k0s, whose errors are parsed in test/host/distribution, and provoked in test/k3s and test/k0s':
     [
       'KIND.bad-argument',
       'KIND.ca-mismatch',
@@ -184,7 +184,7 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
       'rollout.few-servers',
       'rollout.halted',
     ],
-  'it takes a kernel, a clock, a disk or a device that a test cannot change': [
+  'it needs a kernel, a clock, a disk or a device that a test cannot change': [
     'KIND.clock-past',
     'address.not-set',
     'disk.keys-failed',
@@ -205,7 +205,7 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
     'watchdog.none',
     'watchdog.off',
   ],
-  'it takes other machines or networks than a test has: the tests of its part provoke it': [
+  'it needs other machines or networks, so the tests of its component provoke it': [
     'disk.keeper-fails.NAME',
     'CODE.NAME',
     'act.ghost',
@@ -259,20 +259,19 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
     'token.former-there',
     'token.refused',
   ],
-  'only a change to muster ends it': ['bug.PART'],
-  'a person has to find out first which machine is right: its hint says how, and no command is right for all':
-    [
-      'datastore.backup-missing',
-      'datastore.failed',
-      'datastore.no-data',
-      'datastore.wrong-cluster',
-      'node.removed',
-      'node.revoked',
-      'plan.conflict',
-      'reset.failed',
-      'state.damaged',
-      'state.restored',
-    ],
+  'only a change to muster fixes it': ['bug.PART'],
+  'an operator must first find out which machine is right, so no single command fixes it': [
+    'datastore.backup-missing',
+    'datastore.failed',
+    'datastore.no-data',
+    'datastore.wrong-cluster',
+    'node.removed',
+    'node.revoked',
+    'plan.conflict',
+    'reset.failed',
+    'state.damaged',
+    'state.restored',
+  ],
 }
 
 /** Removes the upper-case placeholders, which only a running cluster can fill in. */
@@ -280,15 +279,15 @@ const fixedPartOf = (row: string): string => row.replace(/^(KIND|CODE)\.|\.(NAME
 
 describe('every problem code', () => {
   const listed: readonly string[] = [
-    ...Object.keys(PLAYS),
-    ...Object.values(PLAYED_ELSEWHERE).flat(),
+    ...Object.keys(SCENARIOS),
+    ...Object.values(TESTED_ELSEWHERE).flat(),
     ...Object.values(NOT_RUN).flat(),
   ]
 
   it('has a test that follows its hint, or a stated reason why not', () => {
     expect(
       Object.keys(PROBLEMS).filter((row) => !listed.includes(row)),
-      'play its hint in scenarios.ts or config-scenarios.ts, or list it in PLAYED_ELSEWHERE or NOT_RUN of this file',
+      'follow its hint in scenarios.ts or config-scenarios.ts, or list it in TESTED_ELSEWHERE or NOT_RUN of this file',
     ).toEqual([])
   })
 
@@ -296,7 +295,7 @@ describe('every problem code', () => {
     expect(listed.filter((row, i) => listed.indexOf(row) !== i)).toEqual([])
   })
 
-  it.each(Object.entries(PLAYED_ELSEWHERE))(
+  it.each(Object.entries(TESTED_ELSEWHERE))(
     'that is listed as covered by %s appears in that file',
     (file, rows) => {
       const text = readFileSync(join(ROOT, file), 'utf8')
@@ -323,9 +322,9 @@ describe('following its hint resolves the problem', () => {
     'listen.port-taken': ['iproute2'],
   }
 
-  for (const [row, play] of Object.entries(PLAYS))
+  for (const [row, scenario] of Object.entries(SCENARIOS))
     it(row, { tags: tags[row] ?? [] }, async () => {
-      const { look, follow } = await play(machine)
+      const { look, follow } = await scenario(machine)
       const problem = (await look()).find(({ code }) => code === row.replace('KIND', 'k3s'))
       expect(problem?.hint, 'it does not appear').toBeTruthy()
       await follow(problem?.hint ?? '')

@@ -43,7 +43,7 @@ interface HintScenario {
   follow(hint: string): unknown
 }
 
-export type Plays = {
+export type HintScenarios = {
   readonly [Row in ProblemRow]?: (machine: HintMachine) => HintScenario | Promise<HintScenario>
 }
 
@@ -184,7 +184,7 @@ const dropIn =
     }
   }
 
-export const MACHINE_PLAYS: Plays = {
+export const MACHINE_SCENARIOS: HintScenarios = {
   'KIND.no-binary': wrongProgram(null),
   'KIND.wrong-version': wrongProgram(script('v1.32.1+k3s1')),
   'KIND.no-program': wrongProgram('<html>403 Forbidden, and no program at all</html>'),

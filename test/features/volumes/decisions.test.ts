@@ -21,7 +21,7 @@ const HOUR = 3_600_000
 const NOW = Date.UTC(2026, 11, 20, 12)
 
 /** a, b and c are servers, and d is an agent. */
-const view = (self: string, silent = '', more: Partial<ClusterView> = {}): ClusterView => ({
+const view = (self: string, unreachable = '', more: Partial<ClusterView> = {}): ClusterView => ({
   cluster: 'ours',
   self,
   isLeader: self === 'a',
@@ -31,7 +31,7 @@ const view = (self: string, silent = '', more: Partial<ClusterView> = {}): Clust
     address: id,
     isServer: id !== 'd',
     isReady: true,
-    alive: !silent.includes(id),
+    alive: !unreachable.includes(id),
   })),
   everyMs: HOUR,
   now: NOW,
@@ -62,12 +62,16 @@ const savedAgo = (hours: number, misfit: string | null = null): Partial<VolumeRe
     misfit,
   },
 })
-const jobs = (volume: LocalVolume, silent = '', more: Partial<ClusterView> = {}, ms = 0): string =>
+const jobs = (volume: LocalVolume, unreachable = '', more: Partial<ClusterView> = {}, ms = 0): string =>
   [...'abc']
     .flatMap((self) => {
-      const job = silent.includes(self)
+      const job = unreachable.includes(self)
         ? null
-        : nextJob(volume, view(self, silent, more), { sinceRenewal: ms, sinceAnnouncement: ms, sinceJob: ms })
+        : nextJob(volume, view(self, unreachable, more), {
+            sinceRenewal: ms,
+            sinceAnnouncement: ms,
+            sinceJob: ms,
+          })
       return job === null ? [] : `${self}: ${job}`
     })
     .join(', ')
@@ -84,16 +88,16 @@ describe('a volume backup', () => {
 
   it('stays on the same backup server while that is alive, and uses the volume’s machine only as a last resort', () => {
     expect(
-      ['', 'b', 'ab'].map((silent) => backupServerOf(on('c', savedAgo(1)), view('c', silent))?.id),
+      ['', 'b', 'ab'].map((unreachable) => backupServerOf(on('c', savedAgo(1)), view('c', unreachable))?.id),
     ).toEqual(['b', 'a', 'c'])
   })
 
   it('goes to a witness only while no other server can take it', () => {
-    const keeper = (silent: string) => {
-      const machines = view('a', silent).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
-      return backupServerOf(on('a', savedAgo(1)), view('a', silent, { machines }))?.id
+    const backupServer = (unreachable: string) => {
+      const machines = view('a', unreachable).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
+      return backupServerOf(on('a', savedAgo(1)), view('a', unreachable, { machines }))?.id
     }
-    expect([keeper(''), keeper('c')]).toEqual(['c', 'b'])
+    expect([backupServer(''), backupServer('c')]).toEqual(['c', 'b'])
   })
 
   it('is made early after a failure, after its server has left, or if the last one is dated in the future', () => {
@@ -125,7 +129,7 @@ it.each([
   ['bind', 0, '', 'b: finish'],
 ] as const)(
   'a restore job of server b at step %s, idle for %d h, with "%s" unreachable, leads to: %s',
-  (step, hours, silent, expected) => {
+  (step, hours, unreachable, expected) => {
     const order: Order = {
       id: '',
       kind: 'restore',
@@ -139,7 +143,7 @@ it.each([
       object: {},
       progress: '',
     }
-    expect(jobs(on('d', { order }), silent, {}, hours * HOUR)).toBe(expected)
+    expect(jobs(on('d', { order }), unreachable, {}, hours * HOUR)).toBe(expected)
   },
 )
 
