@@ -335,7 +335,7 @@ describe('the voter set', () => {
     expect(losesVote(true)).toBe(true)
   })
 
-  test('is not reduced by a new leader on the strength of servers that it has not heard from', async () => {
+  test('is not reduced by a new leader before enough of the remaining servers have responded', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     settle(world)
     const before = leaderOf(world)
@@ -351,7 +351,7 @@ describe('the voter set', () => {
     expect(answer.message).toContain('only 1 of 2 servers answer')
   })
 
-  test('does not keep a server by cancelling its removal if it was revoked or the lock number differs', async () => {
+  test('cannot cancel the removal of a revoked server, or a removal under another lock number', async () => {
     const world = await formed({ count: 3, cluster: { servers: 3 } })
     const { plan } = planIn(leaderOf(world))
     const [node] = plan.voters
