@@ -1,6 +1,6 @@
 /**
  * Three stock Debian machines without iptables, whose only way out is a proxy, run apps through a k3s upgrade.
- * K3S_BIN and K3S_BIN_NEXT must have the layout of an official release.
+ * It needs K3S_IMAGES, and K3S_BIN and K3S_BIN_NEXT in the layout of an official release.
  */
 import { cpSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
