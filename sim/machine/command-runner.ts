@@ -28,6 +28,7 @@ interface Turn {
   readonly order: GuardedCommandOrder
   readonly process: string
   isRunning: boolean
+  isCancelled?: true
   request: string | null
 }
 
@@ -46,7 +47,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
     })
 
   const ask = (one: Turn): void => {
-    if (one.isRunning) return
+    if (one.isRunning || one.isCancelled) return
     if (machine.state !== null && !machine.paused) {
       asked += 1
       const request = `order ${machine.index} ${asked}`
@@ -100,6 +101,11 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
   return {
     order: (order) => {
       if (turn?.isRunning === true) return
+      // Like the real runner, wait for the answer to a pending request, and run the command if it is permitted.
+      if (order === null && turn?.request != null) {
+        turn.isCancelled = true
+        return
+      }
       turn = null
       if (order === null) return
       if (order.process !== null) {
