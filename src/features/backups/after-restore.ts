@@ -6,8 +6,8 @@ import type { Digest } from '../../core/base/ids.ts'
 import { digestSchema } from '../../core/base/record.ts'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
 import { readJsonFile } from '../../host/base/files/json.ts'
-import type { BackupOptions } from './backups.ts'
 import { type BackupSaver, nameFor } from './save-backup.ts'
+import type { BackupOptions } from './types.ts'
 
 /**
  * A datastore restore that this server has requested. `index` is the plan's version number at the time of the request,

@@ -4,13 +4,11 @@ import { isAbsolute } from 'node:path'
 import { parseToken } from '../../core/base/token.ts'
 import { FILES_OF_MACHINE } from '../../host/api/remote-access.ts'
 import type { PartOf } from '../../host/api/route.ts'
-import type { BoundRoute } from '../../host/api/routing.ts'
-import { bindRoutes } from '../../host/api/routing.ts'
-import type { BackupDocument } from './api.ts'
-import { BACKUP_ROUTES } from './api.ts'
-import type { Backups } from './backups.ts'
-import { type RestorableBackup, refusalOf, type SavedBackup } from './backups.ts'
+import { type BoundRoute, bindRoutes } from '../../host/api/routing.ts'
+import { BACKUP_ROUTES, type BackupDocument } from './api.ts'
+import { type Backups, refusalOf } from './backups.ts'
 import type { ListedBackup } from './list-backups.ts'
+import type { RestorableBackup, SavedBackup } from './types.ts'
 
 export const backupRoutes = (backups: Pick<Backups, 'list' | 'save' | 'open'>): BoundRoute[] =>
   bindRoutes(BACKUP_ROUTES, {

@@ -3,13 +3,13 @@ import { join } from 'node:path'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { BackupError } from './backup-errors.ts'
-import type { BackupCluster, BackupOptions } from './backups.ts'
 import { type BackupDestination, BackupFolder } from './destination.ts'
 import { ExternalCopies } from './external-copies.ts'
 import { ImageCopies } from './image-copies.ts'
 import { type BackupListing, listBackups } from './list-backups.ts'
 import { BackupPeer } from './peers.ts'
 import { S3Destination } from './s3-destination.ts'
+import type { BackupCluster, BackupOptions } from './types.ts'
 
 export class BackupPlaces {
   /** The backups on this machine's disk. */

@@ -9,85 +9,26 @@
 
 import type { BackupSettings } from '../../config/local/backups.ts'
 import { errorText } from '../../core/base/error-text.ts'
-import type { Digest, NodeId } from '../../core/base/ids.ts'
+import type { Digest } from '../../core/base/ids.ts'
 import type { Explanation, HostProblem } from '../../core/base/problem.ts'
 import { type Token, TokenError } from '../../core/base/token.ts'
 import type { Manifest } from '../../core/kubernetes/settings.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
-import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
-import type { Distribution } from '../../host/distribution/reconciler/reconciler.ts'
-import type { Content } from '../../host/downloads/content.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { BackupAfterRestore } from './after-restore.ts'
 import { BackupError } from './backup-errors.ts'
-import type { CheckedBackup } from './backup-file.ts'
 import { BackupPlaces } from './backup-places.ts'
-import type { LastRestore } from './core/last-restore.ts'
-import type { OwnImage, Setup } from './core/setup.ts'
 import { DefaultSchedule } from './default-schedule.ts'
-import type { BackupListing, ListedBackup } from './list-backups.ts'
+import type { BackupListing } from './list-backups.ts'
 import { holdOpened, openForRestore } from './open-for-restore.ts'
 import { PeerCopies } from './peer-copies.ts'
 import { BackupSaver, nameFor } from './save-backup.ts'
-import { type VolumeIndex } from './saved-settings.ts'
 import { ScheduledBackups } from './scheduled-backups.ts'
-import type { Takeover } from './takeover.ts'
+import type { BackupOptions, RecoverableBackup, RestorableBackup, SavedBackup } from './types.ts'
 
 export type { BackupSettings }
-
-export interface BackupCluster {
-  readonly id: Digest
-  readonly network: string
-  readonly kind: 'etcd' | 'k3s' | 'k0s'
-  readonly self: { readonly id: NodeId; readonly name: string }
-  readonly setup: Setup
-  readonly lastRestore: LastRestore | null
-  /** The plan's format level. */
-  readonly level?: number | undefined
-  readonly isReady: boolean
-  readonly isRestoring: boolean
-  readonly isOwnDatastore: boolean
-  readonly isFounder: boolean
-  /** All servers, including this machine if it is a server. */
-  readonly servers: readonly { readonly id: NodeId; readonly name: string; readonly alive: boolean }[]
-}
-
-export interface BackupOptions extends Pick<FeatureContext, 'origin' | 'isNew' | 'clock' | 'log' | 'count'> {
-  readonly directory: string
-  readonly settings: BackupSettings
-  readonly distribution: Pick<Distribution, 'save' | 'checkBackup'>
-  /** The file store that holds the manifests. */
-  readonly content: Pick<Content, 'find' | 'ensure' | 'adoptLocal' | 'withhold'>
-  /** The bandwidth limit for transfers to other servers. */
-  readonly bytesPerSecond: number | null
-  /** Returns the cluster to back up, or null if this machine is not in a cluster that has a datastore. */
-  cluster(): BackupCluster | null
-  /** Returns the current network token (null if this machine does not know it), followed by earlier tokens. */
-  tokens(): readonly [Token | null, ...Token[]]
-  volumeIndex?(): Promise<VolumeIndex | undefined>
-}
-
-export interface SavedBackup extends ListedBackup {
-  /** The reachable servers and the external destinations that did not get a copy. */
-  readonly missing: readonly { readonly name: string; readonly why: string; readonly hint: string }[]
-}
-
-export interface RestorableBackup extends CheckedBackup {
-  /**
-   * How restoring this backup would change the cluster's manifests. Null if the cluster runs etcd without Kubernetes.
-   */
-  readonly takeover: Takeover | null
-}
-
-export interface RecoverableBackup extends RestorableBackup {
-  /** The cluster settings and list of uploaded images at the time of the backup. Null for backups of 0.3.0 or older. */
-  readonly setup: Setup | null
-  readonly volumes?: VolumeIndex | undefined
-  /** The container image archives of the backup that could not be copied to this machine, each with the reason. */
-  readonly lostImages: readonly (OwnImage & { readonly why: string })[]
-}
 
 /** The operations on datastore backups. They throw BackupError or DatastoreError. */
 export interface Backups {

@@ -5,11 +5,11 @@ import { digest, nodeId } from '../../core/base/ids.ts'
 import { manifestsOf } from '../../core/kubernetes/settings.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { backupRoutes } from './backup-answers.ts'
-import type { BackupCluster, Backups } from './backups.ts'
-import { startBackups } from './backups.ts'
+import { type Backups, startBackups } from './backups.ts'
 import { lastRestore } from './core/last-restore.ts'
 import { prepareRestore } from './node-backups.ts'
 import { setupOf, type VolumeIndex } from './saved-settings.ts'
+import type { BackupCluster } from './types.ts'
 
 export function backupsFeature(
   context: FeatureContext,

@@ -7,8 +7,8 @@ import type { WriteLog } from '../../host/base/log/log.ts'
 import { BackupError } from './backup-errors.ts'
 import { checkBackup } from './backup-file.ts'
 import type { BackupPlaces } from './backup-places.ts'
-import type { BackupCluster } from './backups.ts'
 import type { S3Destination } from './s3-destination.ts'
+import type { BackupCluster } from './types.ts'
 
 /**
  * Returns the local path of a backup file, after downloading the file to a temporary directory if necessary.

@@ -12,9 +12,9 @@ import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import { needSpace } from '../../host/downloads/store.ts'
 import { type BackupHeader, checkBackup, isEncryptedWith, openBackup, sealBackup } from './backup-file.ts'
-import type { BackupOptions } from './backups.ts'
 import { type OwnImage, ownImagesOf } from './core/setup.ts'
 import type { BackupDestination, Subfolder } from './destination.ts'
+import type { BackupOptions } from './types.ts'
 
 /**
  * Returns the file name of an image archive's encrypted off-site copy. The name depends on the network token, so that

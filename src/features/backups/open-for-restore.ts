@@ -12,11 +12,11 @@ import { placeOf } from '../../host/net/shared-address/network-interface.ts'
 import { BackupError, otherToken } from './backup-errors.ts'
 import { checkBackup, isEncryptedWith, openBackup } from './backup-file.ts'
 import { type BackupPlaces, isServer } from './backup-places.ts'
-import type { BackupOptions, RecoverableBackup } from './backups.ts'
 import { ownImagesOf, type Setup } from './core/setup.ts'
 import { BackupFolder } from './destination.ts'
 import { findBackup } from './find-backup.ts'
 import { adoptManifests, imageWarnings, setupWarnings, takeoverOf, unpackManifests } from './takeover.ts'
+import type { BackupOptions, RecoverableBackup } from './types.ts'
 
 /** How long the user has to confirm a restore. */
 const OPENED_MS = 60 * 60_000

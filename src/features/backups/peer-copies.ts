@@ -10,11 +10,11 @@ import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { asBackupError, type BackupError } from './backup-errors.ts'
 import { type CheckedBackup, checkBackup } from './backup-file.ts'
 import { type BackupPlaces, isServer } from './backup-places.ts'
-import type { BackupCluster, BackupOptions } from './backups.ts'
 import type { DefaultSchedule } from './default-schedule.ts'
 import { applyRetention } from './external-copies.ts'
 import { backupsOfCluster, beyondRetention, withListTimeout } from './list-backups.ts'
 import { type BackupPeer, serveBackups } from './peers.ts'
+import type { BackupCluster, BackupOptions } from './types.ts'
 
 export class PeerCopies {
   /** The backups that this server could not copy, by name. */

@@ -8,7 +8,6 @@ import { needSpace } from '../../host/downloads/store.ts'
 import { BackupError } from './backup-errors.ts'
 import { BACKUP_NAME, type CheckedBackup, sealBackup } from './backup-file.ts'
 import type { BackupPlaces } from './backup-places.ts'
-import type { BackupCluster, BackupOptions, SavedBackup } from './backups.ts'
 import type { Occasion } from './core/schedule.ts'
 import { ownImagesOf } from './core/setup.ts'
 import { applyRetention } from './external-copies.ts'
@@ -16,6 +15,7 @@ import { imageName } from './image-copies.ts'
 import { backupsOfCluster, type ListedBackup } from './list-backups.ts'
 import type { PeerCopies } from './peer-copies.ts'
 import { settingsToSave } from './saved-settings.ts'
+import type { BackupCluster, BackupOptions, SavedBackup } from './types.ts'
 
 export class BackupSaver {
   readonly #options: BackupOptions

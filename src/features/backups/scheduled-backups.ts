@@ -7,13 +7,13 @@ import type { Clock } from '../../host/base/clock.ts'
 import type { BackupError } from './backup-errors.ts'
 import { type BackupPlaces, isServer } from './backup-places.ts'
 import { backupProblems, UNSCHEDULED } from './backup-problems.ts'
-import type { BackupCluster, BackupOptions } from './backups.ts'
 import { type BackupSeen, dueSince, isOwnWindow, newestBackup, overdueMs } from './core/schedule.ts'
 import { DAILY, type DefaultSchedule } from './default-schedule.ts'
 import { backupsOfCluster, type ListedBackup, scheduleView, scheduleViewOfStored } from './list-backups.ts'
 import { deleteStaleUnpacked } from './open-for-restore.ts'
 import type { PeerCopies } from './peer-copies.ts'
 import type { BackupSaver } from './save-backup.ts'
+import type { BackupCluster, BackupOptions } from './types.ts'
 
 /** How often a server asks the others for backups that it missed while it was offline. */
 const CATCH_UP_MS = 10 * 60_000
