@@ -107,6 +107,8 @@ export class Cloud {
       [`${SEED}/user-data`]: userData,
       [`${SEED}/meta-data`]: `instance-id: ${host.name}\nlocal-hostname: ${hostName ?? host.name}\n`,
       '/etc/cloud/cloud.cfg.d/99-lab.cfg': CLOUD_SETTINGS,
+      // In a container with cgroup v1, systemd can miss the exit of a failed unit's last process.
+      '/etc/systemd/system/cloud-.service.d/lab.conf': '[Service]\nTimeoutStopSec=10\n',
       '/root/customize-image': `rm -f /etc/systemd/system-generators/cloud-init-generator /var/lib/dbus/machine-id
         systemctl mask systemd-networkd.service systemd-networkd.socket systemd-networkd-wait-online.service
         systemctl mask systemd-pstore.service fstrim.timer apt-daily.timer apt-daily-upgrade.timer

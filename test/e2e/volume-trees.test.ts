@@ -99,6 +99,8 @@ it.each(SEEDS.flatMap((seed) => Object.entries(CP).map(([name, cp]) => [seed, na
       (await execa`find ${(await copyConsistently(copy)).path} -type f -links 1 -printf ${'%p %i %C@\n'}`)
         .stdout
     expect(await filesAfterUpdate(), 'unchanged files are not copied again').toBe(await filesAfterUpdate())
+    // The early Rust cp of Debian 12 refuses names that are not UTF-8, which a restore passes to it.
+    if (process.env.RUST_CP === undefined) vi.unstubAllEnvs()
     for (const [snapshot, original] of backups)
       expect(await describeAfter([], await rig.restore(snapshot))).toBe(original)
   },
