@@ -61,7 +61,7 @@ describe('the import check reports forbidden imports', () => {
       'core must not import src/features/volumes/core/jobs.ts',
     ],
     [
-      'src/features/apps/planted.ts',
+      'src/features/alerts/planted.ts',
       "import '../volumes/api.ts'",
       'feature must not import src/features/volumes/api.ts',
     ],

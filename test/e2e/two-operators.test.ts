@@ -1,4 +1,4 @@
-/** OPERATOR_SEED=N selects other commands, and OPERATOR_ROUNDS=N runs N times as many. MUSTER_TELL=1 prints them. */
+/** TEST_SEED=N selects other commands, and TEST_LONG=1 runs three times as many. TEST_TRACE=1 prints them. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -8,10 +8,10 @@ import { storedObjects, writeFiles } from '../../lab/operator/pair/objects.ts'
 import { type Objects, violations } from '../../lab/operator/pair/oracle.ts'
 import { type ClusterName, drawRounds, GUEST_KEYS } from '../../lab/operator/pair/rounds.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
+import { TEST_LONG, TEST_SEED, TEST_TRACE } from '../options.ts'
 import { startAll } from './cluster.ts'
 
-const SEED = Number(process.env.OPERATOR_SEED ?? 1)
-const LENGTH = Number(process.env.OPERATOR_ROUNDS ?? 1)
+const LENGTH = TEST_LONG ? 3 : 1
 
 it('concurrent commands on two clusters lose no update, and change only what they name', {
   timeout: LENGTH * 900_000,
@@ -45,9 +45,9 @@ it('concurrent commands on two clusters lose no update, and change only what the
   const read = async (): Promise<Objects> =>
     Object.fromEntries([...(await readShop()), ...(await readDepot()), ...anna.contexts(), ...ben.contexts()])
 
-  let transcript = `OPERATOR_SEED=${SEED}\n`
+  let transcript = `TEST_SEED=${TEST_SEED}\n`
   let before = await read()
-  for (const [index, round] of drawRounds(SEED, LENGTH * 20).entries()) {
+  for (const [index, round] of drawRounds(TEST_SEED, LENGTH * 20).entries()) {
     const outcomes = await performAtOnce(laptops, round)
     const text = outcomes
       .map(
@@ -55,7 +55,7 @@ it('concurrent commands on two clusters lose no update, and change only what the
           `${index}. ${operator} on ${cluster}: ${line} (${mode}): exit code ${exitCode}\n${output}`,
       )
       .join('')
-    if (process.env.MUSTER_TELL === '1') process.stderr.write(text)
+    if (TEST_TRACE) process.stderr.write(text)
     transcript += text
     const after = await read()
     expect(violations(before, outcomes, after), transcript).toEqual([])
