@@ -375,9 +375,9 @@ it('manages the cluster from the laptop with an operator key', async () => {
 it('authorizes a colleague’s key, which works until it is removed', async () => {
   // root on the laptop acts as the colleague, because it has its own contexts.
   const key = publicKeyIn(await shop.shell(laptop, `muster operator new ${HOME}/key.pem`))
-  await shop.type(laptop, COMMANDS.authorizeColleague, { fill: { '12D3KooW…': key } })
+  await shop.type(laptop, COMMANDS.authorizeColleague, { fill: { PUBLIC_KEY: key } })
   const [, id = ''] = /^rack-1 server (\w+)$/m.exec(await shop.type(laptop, COMMANDS.listServerIds)) ?? []
-  const fill = { '192.0.2.11': rack1.address, '12D3KooW…': id }
+  const fill = { '192.0.2.11': rack1.address, SERVER_ID: id }
   await shop.eventually('rack-1 accepts the key', () =>
     shop.typeAsRoot(laptop, COMMANDS.addColleagueContext, { fill }),
   )
