@@ -127,7 +127,7 @@ describe('a machine with an unlisted interface, after one account was removed fr
   })
 })
 
-it('the machine has not contacted a metadata service', async () => {
+it('a machine that boots muster’s OS image contacts no cloud metadata service', async () => {
   expect(await site.captured('udp port 67')).toContain('Request from')
   expect(await site.captured('host 169.254.169.254 or tcp dst port 80 or tcp dst port 443')).toBe('')
   expect(await site.captured('udp port 53 or udp port 5355')).not.toMatch(

@@ -119,13 +119,16 @@ function runScenario(program: string, archives: string): void {
     expect(await serving.end()).toBe(0)
   })
 
-  step('the app answers the laptop, confined by AppArmor', async () => {
-    expect(await page('/')).toBe('Welcome to the shop.')
-    expect.soft(await page('/till/profile')).toBe('cri-containerd.apparmor.d (enforce)')
-    expect(await typeSlowly(`${SCENARIO.kubeconfig.text} | grep server:`)).toContain(
-      `https://${ADDRESS}:6443`,
-    )
-  })
+  step(
+    'the app responds to requests from the laptop, and runs under an enforced AppArmor profile',
+    async () => {
+      expect(await page('/')).toBe('Welcome to the shop.')
+      expect.soft(await page('/till/profile')).toBe('cri-containerd.apparmor.d (enforce)')
+      expect(await typeSlowly(`${SCENARIO.kubeconfig.text} | grep server:`)).toContain(
+        `https://${ADDRESS}:6443`,
+      )
+    },
+  )
 
   step('the app answers again after a power cut, with the data on its volume', async () => {
     const before = await page('/till/')

@@ -109,7 +109,7 @@ step(
   },
 )
 
-step('the user reaches the cluster without further setup', async () => {
+step('after a network installation, the laptop’s CLI reaches the cluster without further setup', async () => {
   const { nodes } = await whenReady()
   const version = expect.stringMatching(/^20\d\d\.\d\d\.\d\d-\d{4}$/)
   expect(nodes).toMatchObject([{ role: 'server', os: { slot: 'active', version } }])

@@ -126,7 +126,7 @@ it('the installer prompts on the machine’s screen, and erases Windows only aft
   await answers('(2 GB). Delete it? [y/N]', 'y\n', IS_UP)
 })
 
-it('reinstalls only once with --wipe, although the USB stick remains first in the boot order', async () => {
+it('the USB installer reinstalls only once with --wipe, although the USB stick remains first in the boot order', async () => {
   await using machine = await machineWith(image, await stickFor('anew', '--wipe', NIC))
   await machine.powerOn()
   await onScreen(machine, IS_UP)
@@ -244,7 +244,7 @@ it('with --dhcp, blank and --wipe machines are installed, and another boots its 
   expect(laptop.text).toContain(`--wipe ${InstallLan.interfaceOf(3)}`)
 })
 
-it('writes a USB stick, requires --overwrite if it has data, and refuses a mounted device', async () => {
+it('`image stick` writes a USB stick, requires --overwrite if it has data, and refuses a mounted device', async () => {
   const { stdout: device } = await execa('losetup', ['--find', '--show', await zeros('stick', '300M')])
   try {
     expect(await makeStick(device)).toMatchObject({

@@ -102,7 +102,7 @@ it('the firmware rejects an unsigned GRUB, and the laptop reports it', async () 
   await laptop.until('That program is not signed')
 })
 
-it('installs arm64 machines from a USB stick and over the network', async () => {
+it('the installer installs arm64 machines from a USB stick and over the network with Secure Boot', async () => {
   const board: Board = { ...AS_SOLD, arch: 'arm64' }
   const arm = await makeImage('arm64')
   await using first = await switchedOn(board, await stickOf(arm))

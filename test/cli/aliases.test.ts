@@ -32,18 +32,20 @@ describe.each([
   })
 })
 
-it('does not treat a cluster name or an argument as an alias', () => {
+it('command alias resolution does not treat a cluster name or an argument as an alias', () => {
   for (const line of ['--cluster page status', 'logs act', 'run -- act run'])
     expect(resolveAlias(line.split(' ')).join(' ')).toBe(line)
 })
 
-it('runs an alias against a remote cluster, whose name appears in the hints', async () => {
+it('a command alias works against a remote cluster, whose name appears in the hints', async () => {
   const { newKey, type } = laptop(lab().directory)
   const key = await newKey('me.pem')
   const member = await startMember()
   member.lets({ operators: [key.id] })
   await type(['context', 'add', 'shop', member.address, '--key', key.file, '--yes'])
-  expect((await type(['--cluster', 'shop', 'act', 'list'])).stdout).toMatch(/^no disruption lock is held.*\n$/)
+  expect((await type(['--cluster', 'shop', 'act', 'list'])).stdout).toMatch(
+    /^no disruption lock is held.*\n$/,
+  )
   const { stderr } = await type(['--cluster', 'shop', 'act', 'break', 'first'])
   expect(stderr).toContain('`muster --cluster shop lock list`')
 })

@@ -14,12 +14,12 @@ it.each([
   ['1d', 86_400_000],
   ['2 days 1h', 176_400_000],
   ['168h', 604_800_000],
-])('parses the duration %s', (text, ms) => {
+])('the CLI parses the duration %s', (text, ms) => {
   expect(parseDuration(text)).toBe(ms)
 })
 
 it.each(['', '5', 's', '1M', '-5s', '0s', '8d', '1h30', '169h', '1e3s', 'Infinitys', '５s'])(
-  'rejects the invalid duration %j',
+  'the CLI rejects the invalid duration %j',
   (text) => {
     expect(() => parseDuration(text)).toThrow('is not a duration')
   },
@@ -36,6 +36,6 @@ it.each([
   [7_200_000, '2 h'],
   [11_520_000, '3 h 12 min'],
   [172_800_000, '2 days'],
-])('formats %d ms as %s', (ms, text) => {
+])('the CLI formats %d ms as %s', (ms, text) => {
   expect(durationText(ms)).toBe(text)
 })

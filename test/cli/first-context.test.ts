@@ -82,7 +82,7 @@ it('`image serve` warns that the image allows no remote access once the first me
   expect(await adviceAfter(member(1))).toContain('lacks `remote` or `operators`')
 })
 
-it('a site without an open port gets a context with its rendezvous and all of its servers', async () => {
+it('`image serve` saves the rendezvous and all servers in the CLI context of a site without an open port', async () => {
   cluster = { ...cluster, port: 0, rendezvous: ['192.0.2.7:4002'] }
   const servers = [1, 2, 3, 4, 5].map((number) => member(number))
   expect(await adviceAfter(...servers)).toContain('muster --cluster shop-12 status')
@@ -90,7 +90,7 @@ it('a site without an open port gets a context with its rendezvous and all of it
   expect(Object.keys(site()?.members ?? {})).toEqual(servers.map(({ id }) => id))
 })
 
-it('a context stops trusting the token once a cluster with a single server is complete', async () => {
+it('a new CLI context stops trusting unknown token holders once all machines of a single-server cluster have joined', async () => {
   cluster = { ...cluster, port: 0, rendezvous: ['192.0.2.7:4002'] }
   await adviceAfter(member(1), { ...member(2), role: 'agent' }, { ...member(3), role: 'agent' })
   expect(site()?.seen).toEqual(expect.any(String))

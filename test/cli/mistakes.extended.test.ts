@@ -25,7 +25,7 @@ async function shop() {
   return { ...here, ...member, own, other, muster, saved }
 }
 
-it('removing or demoting one’s own key needs --remove-own-key', async () => {
+it('removing or demoting one’s own operator key needs --remove-own-key', async () => {
   const { muster, own, other, daemon } = await shop()
   for (const line of [
     `operator remove ${own.id}`,
@@ -43,7 +43,7 @@ it('removing or demoting one’s own key needs --remove-own-key', async () => {
   }
 })
 
-it('removing an absent key succeeds, unless it is mistyped or no leader confirms its absence', async () => {
+it('`operator remove` of an absent key succeeds, unless it is mistyped or no leader confirms its absence', async () => {
   const { muster, other, daemon } = await shop()
   const absent = `operator remove 12D3KooW${'a'.repeat(44)} --yes`
   expect(await muster(absent)).toMatchObject({
@@ -58,7 +58,7 @@ it('removing an absent key succeeds, unless it is mistyped or no leader confirms
   expect(await muster(absent)).toMatchObject({ code: 1 })
 })
 
-it('a context moves to another cluster only with --replace, and a running command does not move it back', async () => {
+it('a CLI context moves to another cluster only with --replace, and a running command does not move it back', async () => {
   const { muster, own, saved, contexts } = await shop()
   const before = saved()
   const depot = await startMember()
@@ -71,13 +71,13 @@ it('a context moves to another cluster only with --replace, and a running comman
   expect(Object.keys(saved().members)).toEqual([depot.id])
 })
 
-it('a dry run does not save the new shared address in the context', async () => {
+it('`config set address --dry-run` does not save the new shared address in the CLI context', async () => {
   const { muster, contexts } = await shop()
   expect(await muster('config set address 192.0.2.77 --dry-run')).toMatchObject({ code: 0 })
   expect(readFileSync(contexts, 'utf8')).not.toContain('192.0.2.77')
 })
 
-it('a file without a token or a distribution is valid, and applies to a cluster without Kubernetes', async () => {
+it('a configuration file without a token or a distribution is valid, and applies to a cluster without Kubernetes', async () => {
   const { muster, daemon } = await shop()
   const file = join(lab().directory, 'common.yaml')
   writeFileSync(file, 'muster: {replace_after: 15m}\n')
@@ -91,7 +91,7 @@ it('a file without a token or a distribution is valid, and applies to a cluster 
   ])
 })
 
-it('an edit keeps a concurrent change of another setting, and is refused for the same setting', async () => {
+it('a settings edit keeps a concurrent change of another setting, and is refused if both change the same setting', async () => {
   const base = (await startMember()).daemon.planSettings?.settings ?? expect.unreachable()
   const ours = { ...base, maxNodes: 20 }
   expect(mergeSettings(base, ours, { ...base, servers: 5 })).toEqual({ ...ours, servers: 5 })
@@ -115,7 +115,7 @@ it('prompts and status hints name the default cluster', async () => {
     expect((await muster(line)).stdout).toContain('`muster --cluster shop rollout rollback`')
 })
 
-it('hints get --cluster for exactly the commands that work remotely', async () => {
+it('commands suggested in hints include --cluster if and only if they work remotely', async () => {
   const local = /^(up|doctor|adopt|reset|run|bundle|screen|disk|config print|exec-credential|api-proxy)\b/
   const wrong = (await allSubcommands()).filter(({ name, command }) => {
     const isRemote = command.options.some(({ long }) => long === '--socket') && !local.test(name)

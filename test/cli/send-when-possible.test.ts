@@ -11,24 +11,30 @@ const BUSY = no('another server is leaving', 'wait', true)
 it.each([
   ['remove', 'the same machine', node(0).id],
   ['promote', 'the server’s replacement', 'rack-1'],
-])('node %s waits out a temporary refusal, and then addresses %s', async (verb, _, target) => {
-  const order = vi.spyOn(lab().daemon, 'order').mockResolvedValueOnce(BUSY).mockResolvedValue(yes('done'))
-  await lab().start()
-  const stderr = 'Waiting (at most 5 min): another server is leaving\n'
-  expect(await run(at(verb, 'rack-1'))).toEqual({ code: 0, stdout: 'done\n', stderr })
-  expect(order.mock.lastCall?.[0]).toEqual({ verb, node: target })
-})
+])(
+  '`node %s` waits while the cluster is busy, and then sends the command for %s',
+  async (verb, _, target) => {
+    const order = vi.spyOn(lab().daemon, 'order').mockResolvedValueOnce(BUSY).mockResolvedValue(yes('done'))
+    await lab().start()
+    const stderr = 'Waiting (at most 5 min): another server is leaving\n'
+    expect(await run(at(verb, 'rack-1'))).toEqual({ code: 0, stdout: 'done\n', stderr })
+    expect(order.mock.lastCall?.[0]).toEqual({ verb, node: target })
+  },
+)
 
-it('reports the refusal when the wait times out', async () => {
+it('`node demote` exits with 1 and the reason if the cluster is still busy at the timeout', async () => {
   await lab().start()
   lab().daemon.answer = BUSY
   const { code, stderr } = await run(at('demote', 'rack-1'), { timeout: AbortSignal.abort() })
   expect([code, stderr]).toEqual([1, 'muster: another server is leaving\n  hint: wait\n'])
 })
 
-it.each([NO_LEADER, LEADER_TIMEOUT])('does not repeat a command after $message', async (answer) => {
-  await lab().start()
-  lab().daemon.answer = answer
-  expect((await run(at('demote', 'rack-1'))).code).toBe(1)
-  expect(lab().daemon.orders).toHaveLength(1)
-})
+it.each([NO_LEADER, LEADER_TIMEOUT])(
+  '`node demote` is not retried after the error $message',
+  async (answer) => {
+    await lab().start()
+    lab().daemon.answer = answer
+    expect((await run(at('demote', 'rack-1'))).code).toBe(1)
+    expect(lab().daemon.orders).toHaveLength(1)
+  },
+)

@@ -211,8 +211,8 @@ nothing stands in the way of the upgrade
   })
 })
 
-describe('a repeated upgrade', () => {
-  it('changes nothing while it is under way, and does not ignore other options', async () => {
+describe('`muster upgrade` with the same image again', () => {
+  it('changes nothing while that rollout is in progress, and fails if the options differ', async () => {
     await lab().start()
     const target = { version: 'v2', images: [parseImage(IMAGE, null)] }
     lab().daemon.pastUpgrades = () => ({

@@ -91,7 +91,7 @@ write_files:
     ['only partly checked', 'muster:\n  token: {{ token }}\n'],
     ['covers only the installation', `#cloud-config\napt: {proxy: "http://proxy.example"}\n${BLOCK}`],
     ['no-break spaces', BLOCK.replaceAll(' ', '\u00a0')],
-  ])('warns with "%s"', async (warning, text) => {
+  ])('succeeds for questionable input, with the warning "%s"', async (warning, text) => {
     expect(await userData(text)).toMatchObject({ code: 0, stderr: expect.stringContaining(warning) })
   })
 
@@ -143,7 +143,7 @@ write_files:
     ['more than one YAML document', `#cloud-config\n${BLOCK}---\nhostname: a\n`, []],
     ['Kairos block', `#cloud-config\nk3s: {enabled: true}\n${BLOCK}`, []],
     ['cannot share YAML anchors', `#cloud-config\nx: &t ${TOKEN}\nmuster: {token: *t}\n`, []],
-  ])('refuses with "%s"', async (message, text, options) => {
+  ])('rejects invalid input with the error "%s"', async (message, text, options) => {
     const { code, stdout, stderr } = await userData(text, ...options)
     expect({ code, stdout }).toEqual({ code: 2, stdout: '' })
     expect(stderr).toContain(message)

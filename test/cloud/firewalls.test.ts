@@ -48,7 +48,7 @@ it.each([
     stop: 'systemctl stop firewalld',
   },
 ])(
-  'the doctor reports what $name blocks, and its commands open it',
+  '`muster doctor` reports the traffic that $name blocks, and the suggested commands allow it',
   async ({ name, start, openPorts, forbid, stop }) => {
     const block = `muster:\n  token: ${tokenFor(2)}\n`
     const boot = async (keys: string): Promise<DebianMachine> =>

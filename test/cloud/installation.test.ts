@@ -61,7 +61,7 @@ it('the installation waits for the network and for the lock of apt', async () =>
   await readyStatus(machine)
 })
 
-it('it works as vendor data, and a new instance ID neither reinstalls muster nor changes the cluster', async () => {
+it('generated user data also works as vendor data, and a new instance ID neither reinstalls muster nor changes the cluster', async () => {
   const machine = await cloud().boot({
     userData: await cloud().userData(MESH_ONLY),
     machineId: '',

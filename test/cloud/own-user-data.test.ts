@@ -47,7 +47,7 @@ it.each<[string, 'done' | 'error', () => object]>([
     'done',
     () => ({ runcmd: ['until systemctl is-active --quiet muster; do sleep 5; done'] }),
   ],
-])('muster starts with %s, and cloud-init reports "%s"', async (_, status, keys) => {
+])('muster starts from user data that has %s, and cloud-init reports "%s"', async (_, status, keys) => {
   const machine = await bootWith(cloud(), keys())
   await expectInstalled(machine)
   expect((await cloudInitStatus(machine)).stdout).toContain(`status: ${status}`)

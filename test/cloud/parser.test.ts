@@ -155,7 +155,7 @@ it('cloud-init reads the same values from the generated user data, also after Ji
   await fc.assert(property, { numRuns: 500, maxSkipsPerRun: 1, endOnFailure: true })
 })
 
-it('a file with a stray character is refused, or keeps the meaning that cloud-init gives it', async () => {
+it('a user-data file with a stray character is refused, or keeps the meaning that cloud-init gives it', async () => {
   const property = fc.asyncProperty(
     file,
     fc.nat(),

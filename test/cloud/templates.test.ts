@@ -58,7 +58,7 @@ it.each([
   },
 )
 
-it('nothing listens without a configuration, even if a preset enables all of muster’s units', async () => {
+it('muster opens no port without a configuration, even if a systemd preset enables all of muster’s units', async () => {
   const customize = `${INSTALL.package()}\n${ENABLE_ALL}`
   const machine = await cloud().boot({
     userData: '#cloud-config\n{}\n',
@@ -80,7 +80,7 @@ it('user data that does not configure muster leaves the service disabled', async
   expect(await unitState(machine, 'muster-user-data')).toBe('static inactive')
 })
 
-it('reboots and updates keep what the owner has enabled and disabled', async () => {
+it('reboots and package updates keep muster’s systemd units enabled or disabled as the owner set them', async () => {
   const machine = await cloud().boot({ userData: TOP_LEVEL, machineId: '', customize: INSTALL.package() })
   const { cluster } = await readyStatus(machine)
   await reboot(machine)

@@ -31,7 +31,7 @@ it.each([
   expect(errorsOf([written(events)]).map((error) => error.message)).toEqual([message])
 })
 
-it('names the length limit when it rejects a webhook URL that is too long', () => {
+it('a webhook URL that is too long is rejected with an error that names the length limit', () => {
   const withLength = (length: number): string =>
     written(`webhook: "${'https://ntfy.sh/'.padEnd(length, 'x')}"`)
   expect(read([withLength(2_048)]).events?.format).toBe('ntfy')

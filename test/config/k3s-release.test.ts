@@ -32,6 +32,6 @@ it.each([
   ['MUSTER_K3S_MIRROR', 'https://mirror.example/?key=1'],
   ['MUSTER_K3S_TESTED', '1.36'],
   ['MUSTER_K3S_TESTED', 'v1.36.3+k3s1 amd64=abc'],
-])('rejects the invalid environment variable %s=%s', (name, value) => {
+])('the k3s download settings reject the invalid environment variable %s=%s', (name, value) => {
   expect(read({ [name]: value }).refused).toEqual([name])
 })

@@ -272,7 +272,7 @@ test('the format level cannot be raised during an OS rollout, and an OS rollback
   expect(give(world, back)).toBe('ok')
 })
 
-describe('the marker of a factory reset', () => {
+describe('the record that a machine was removed for a factory reset', () => {
   const MARK = '0123abcd'
   function outliveHistory(world: TestWorld): void {
     for (let i = 0; i < HISTORY_MAX; i++)

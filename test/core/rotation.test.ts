@@ -76,7 +76,7 @@ describe('a token rotation', () => {
   })
 
   test.each(['moved to another machine', 'started before an agent has the new secret'])(
-    'is reported to the host at start-up on a node that was %s',
+    'is passed to the network layer at start-up on a node that was %s',
     async (how) => {
       const world = await running({ count: 4 })
       const agent = first(agentsOf(world))

@@ -4,16 +4,16 @@ import { commandsPage, keysPage } from './reference-pages.ts'
 
 const CURE = 'rewrite the page with `npx vitest run test/docs -u`'
 
-describe('the reference', () => {
-  it('shows the verbs as their help does', async () => {
+describe('the generated reference documentation', () => {
+  it('matches the help text of the commands', async () => {
     await expect(commandsPage(), CURE).toMatchFileSnapshot('../../docs/commands.md')
   })
 
-  it('shows the keys as reference.yaml explains them', async () => {
+  it('matches the configuration keys in reference.yaml', async () => {
     await expect(keysPage(), CURE).toMatchFileSnapshot('../../docs/configuration.md')
   })
 
-  it('has each key, or its section', () => {
+  it('covers every configuration key or its section', () => {
     const shown = [...keysPage().matchAll(/\*\*`([\w.]+)`\*\*/g)].map(([, key]) => `${key}.`)
     expect(musterKeys().filter((key) => !shown.some((each) => `${key}.`.startsWith(each)))).toEqual([])
   })

@@ -10,7 +10,7 @@ async function drop(host: LabHost, rule: string): Promise<void> {
 }
 const open = (host: LabHost) => host.exec(['nft', 'delete', 'table', 'inet', 'guard'])
 
-it('a firewall is reported on both sides, before bootstrap and later on the mesh', async (test) => {
+it('a firewall that blocks a peer is reported on both machines, before bootstrap and later on the mesh', async (test) => {
   // Two machines would bootstrap without the third, so make them wait until the firewall is reported.
   const { lab, host } = await createCluster({
     name: 'firewall',

@@ -4,7 +4,7 @@ import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { outputOf } from '../../lab/machines/remote-site.ts'
 import { createCluster, PATIENCE_MS, untilReady, untilSeen } from './cluster.ts'
 
-it('machines form a cluster through the proxy and the rendezvous, and an operator reaches it that way', {
+it('machines that can connect only to an HTTP proxy form a cluster through a rendezvous, and an operator reaches it the same way', {
   timeout: 3 * PATIENCE_MS,
 }, async ({ onTestFinished }) => {
   const cluster = await createCluster({ name: 'proxy', hosts: 4, expect: 2 })

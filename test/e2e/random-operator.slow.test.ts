@@ -12,7 +12,7 @@ import { theProgram } from './cluster.ts'
 
 const ROUNDS = TEST_LONG ? 3 : 1
 
-it('whatever an operator types, no daemon fails, nothing reports a bug, and the cluster gets ready', {
+it('random operator commands crash no daemon and cause no internal error, and the cluster becomes ready', {
   timeout: ROUNDS * 3_600_000,
 }, async ({ onTestFinished }) => {
   const steps = await drawSteps(TEST_SEED, ROUNDS)

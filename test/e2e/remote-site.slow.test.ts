@@ -30,7 +30,7 @@ async function prepareInOffice(lab: Lab) {
   return { built: built.contexts, served: served.contexts }
 }
 
-it('a site behind NAT stays reachable, and errors name the failed part', {
+it('an operator reaches a site behind NAT through a rendezvous, and connection errors name the part that failed', {
   timeout: 4 * PATIENCE_MS,
 }, async ({ onTestFinished, annotate }) => {
   const wires = await remoteSiteWires(3)

@@ -13,7 +13,7 @@ import { startAll } from './cluster.ts'
 
 const LENGTH = TEST_LONG ? 3 : 1
 
-it('concurrent commands on two clusters lose no update, and change only what they name', {
+it('two operators’ concurrent commands on two clusters lose no update, and change only their targets', {
   timeout: LENGTH * 900_000,
 }, async () => {
   await using opened = new AsyncDisposableStack()

@@ -70,7 +70,7 @@ describe('three controllers with k0s and a worker', () => {
       expect(await callAs(host, ADMINS.k0s, 'GET', `${NOTES}/too-late`)).toMatchObject({ status: 404 })
   })
 
-  itNeeds([], 'restore that backup on new machines after the loss of all machines', async () => {
+  itNeeds([], 'restore a backup on new machines after the loss of all machines', async () => {
     const { hosts, cluster } = k0sCluster
     await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
     for (const host of hosts) {

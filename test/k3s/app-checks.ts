@@ -127,7 +127,7 @@ export function appChecks(of: () => AppCluster): void {
     expect(await isThere('/api/v1/namespaces/later/configmaps/late')).toBe(true)
   })
 
-  it('a namespace may come after its objects', async () => {
+  it('`app apply` succeeds if a manifest lists a Namespace after the objects in it', async () => {
     await done(
       apply(
         'back.yaml',

@@ -44,7 +44,7 @@ async function succeeds(words: string[], input = ''): Promise<void> {
 }
 const applies = (name: string, text: string): Promise<void> => succeeds(['apply', '-', '--name', name], text)
 
-it('a Job with a new image is replaced', async () => {
+it('`app apply` replaces a Job whose image has changed', async () => {
   const job = (image: string): string => `apiVersion: batch/v1
 kind: Job
 metadata: {name: migrate}
@@ -55,7 +55,7 @@ spec: {suspend: true, template: {spec: {restartPolicy: Never, containers: [{name
   expect((await apps.call('GET', '/apis/batch/v1/namespaces/default/jobs/migrate')).text).toContain('shop:2')
 })
 
-it('an app can be removed after its operator', async () => {
+it('an app with custom resources can be removed after their CRD was removed', async () => {
   const definition = `apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: tills.shop.example}

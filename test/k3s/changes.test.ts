@@ -18,7 +18,7 @@ import { itNeeds, testedK3s } from './tested-program.ts'
 /** Three servers, and two agents where there can be any. */
 const COUNT = testedK3s.has.includes('node') ? 5 : 3
 
-describe(`${COUNT} machines that fetch k3s`, () => {
+describe('machines that download their k3s binary', () => {
   const scratch = mkdtempSync(join(tmpdir(), 'muster-releases-'))
   let cluster: Cluster
   let origin: OriginServer
@@ -187,26 +187,30 @@ describe(`${COUNT} machines that fetch k3s`, () => {
     expect(await pids()).toEqual(before)
   })
 
-  itNeeds([], 'lose no more than one server to a flag that k3s does not know', async () => {
-    await apply(server(0), 'unknown-flag', configWith(first, '--no-such-flag=1'))
-    const view = await untilView(hosts, 'a machine reports the unknown flag', (seen) =>
-      [...seen.values()].some((status) => errorsOf(status).some(({ code }) => code === 'k3s.unknown-flag')),
-    )
-    const faulty = [...view.values()].filter((status) => errorsOf(status).length > 0)
-    expect(faulty.map(errorsOf)).toMatchObject([
-      [
-        {
-          message: expect.stringContaining('no-such-flag'),
-          hint: expect.stringContaining('muster.distribution.args'),
-        },
-      ],
-    ])
-    const untouched = servers.filter(({ host }) => host.name !== faulty[0]?.self.name)
-    for (const each of untouched) await each.untilReady()
-    await apply(server(0), 'no-flag', configWith(first))
-    await untilRun(first)
-    await expectOneCluster(cluster, hosts, 3)
-  })
+  itNeeds(
+    [],
+    'fail on only one server when an unknown k3s flag is rolled out, and recover once it is removed',
+    async () => {
+      await apply(server(0), 'unknown-flag', configWith(first, '--no-such-flag=1'))
+      const view = await untilView(hosts, 'a machine reports the unknown flag', (seen) =>
+        [...seen.values()].some((status) => errorsOf(status).some(({ code }) => code === 'k3s.unknown-flag')),
+      )
+      const faulty = [...view.values()].filter((status) => errorsOf(status).length > 0)
+      expect(faulty.map(errorsOf)).toMatchObject([
+        [
+          {
+            message: expect.stringContaining('no-such-flag'),
+            hint: expect.stringContaining('muster.distribution.args'),
+          },
+        ],
+      ])
+      const untouched = servers.filter(({ host }) => host.name !== faulty[0]?.self.name)
+      for (const each of untouched) await each.untilReady()
+      await apply(server(0), 'no-flag', configWith(first))
+      await untilRun(first)
+      await expectOneCluster(cluster, hosts, 3)
+    },
+  )
 
   itNeeds(
     ['versions'],

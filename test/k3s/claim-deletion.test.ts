@@ -12,7 +12,7 @@ import { SOON, succeeds } from './volume-checks.ts'
 
 const CLAIMS = '/api/v1/namespaces/default/persistentvolumeclaims'
 
-describeNeeds(['node'], 'the claim of an app', () => {
+describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
   let cluster: Cluster
   let server: LabHost
   const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: PATIENCE_MS })
@@ -36,7 +36,7 @@ describeNeeds(['node'], 'the claim of an app', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('is backed up before it is deleted, and a rollback names the backup', async () => {
+  it('is backed up before it is deleted, and an app rollback prints the command that restores it', async () => {
     await install('till', true)
     expect(await muster('app remove till --dry-run')).toContain('first backs up default/till')
     await muster('app remove till --yes')
@@ -61,7 +61,7 @@ describeNeeds(['node'], 'the claim of an app', () => {
     await expect.poll(() => exists('stock'), SOON).toBe(false)
   })
 
-  it('outlasts its deletion through the API while its backup fails, until it gets the annotation from the hint', async () => {
+  it('is kept after a deletion through muster’s API while its backup fails, until it is annotated with backup=none', async () => {
     await install('menu', false)
     const post = (path: string, body: object) =>
       succeeds(

@@ -17,7 +17,7 @@ describe('a server that joins', () => {
   })
   afterAll(() => machines.lab.destroy())
 
-  itNeeds([], 'is not started before a server answers', async () => {
+  itNeeds([], 'does not start k3s while no existing server responds', async () => {
     const order = planOf(first, joiner, [first])
     await first.stop()
     joiner.start().apply('join', order)

@@ -118,7 +118,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
     expect(await uidOf(leader, 2)).toBe(uid)
   })
 
-  it('a power cut in a paused rollout deletes nothing, and a rollback leaves the manifest alone', async () => {
+  it('a power cut in a paused settings rollout deletes no app objects, and a settings rollback keeps the newer manifest', async () => {
     const [leader, other] = await leaderAndOther()
     // The leader's rollout step is the last, and cannot begin while an earlier step runs.
     await muster(leader, 'config', 'set', 'distribution.env.MOTTO', 'paused', '--yes')

@@ -22,7 +22,7 @@ const eventually = <T>(what: string, check: () => Promise<T>) =>
 
 itNeeds(
   ['fake'],
-  'a restore cleans up servers, agents and an agent that was off',
+  'a datastore restore stops stale pods once on every machine, including an agent that was off',
   async ({ onTestFinished }) => {
     const cluster = await createK3sCluster({ name: 'k3s-restored-pods', hosts: 5 })
     const { lab } = cluster

@@ -7,7 +7,7 @@ import type { K3sMachine } from './machines.ts'
 import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 import { UpgradeSite } from './upgrade-site.ts'
 
-describeNeeds(['node'], 'an agent with an image that cannot start containers', () => {
+describeNeeds(['node'], 'an agent with an OS image that cannot start containers', () => {
   let site: UpgradeSite
   let api: K3sMachine
   let agent: LabHost
@@ -35,7 +35,7 @@ describeNeeds(['node'], 'an agent with an image that cannot start containers', (
     await expect(site.muster('upgrade', image, '--yes')).rejects.toThrow('has already failed')
   })
 
-  itNeeds(['night'], 'keeps the image once the owner accepts it', async () => {
+  itNeeds(['night'], 'keeps the image if its Node is annotated to skip the pod check', async () => {
     const metadata = { annotations: { 'muster.dev/skip-checks': 'pod' } }
     expect((await api.call('PATCH', `/api/v1/nodes/${agent.name}`, { metadata })).status).toBe(200)
     await site.muster('rollout', 'limit', '--health-deadline', '10m', '--yes')

@@ -23,7 +23,7 @@ async function reaches(from: LabHost, to: LabHost): Promise<boolean> {
   return (await from.exec(['ping', '-c1', '-W1', to.address])).exitCode === 0
 }
 
-describe('a lab', () => {
+describe('the test lab of simulated machines', () => {
   let lab: Lab
   let one: LabHost
   let two: LabHost

@@ -193,7 +193,7 @@ const k3sStarts = (): Promise<string[]> =>
 
 let token: string
 
-it('builds the package, and makes a token on the laptop', async () => {
+it('a user who follows the manual builds the package, and makes a token on the laptop', async () => {
   const [first, ...others] = BLOCKS.onLaptop
   if (first === undefined) throw new Error('the block is empty')
   // The checkout is on this computer, whose system must stay as it is. So only the build runs here.
@@ -209,7 +209,7 @@ it('builds the package, and makes a token on the laptop', async () => {
   )
 })
 
-it('forms a cluster of three from the file with only the token, and reaches it with kubectl', async () => {
+it('a user who follows the manual forms a cluster of three from a token-only configuration, and reaches it with kubectl', async () => {
   now.servers = [rack1, rack2, rack3]
   now.version = releases.first.version
   await Promise.all(now.servers.map((rack) => install(rack, token)))
@@ -223,7 +223,7 @@ it('forms a cluster of three from the file with only the token, and reaches it w
   expect(status).toContain(`k3s ${now.version}, healthy: rack-`)
 })
 
-it('sets the shared address, and reaches Kubernetes there', async () => {
+it('a user who follows the manual sets the shared address, and reaches Kubernetes there', async () => {
   await shop.type(rack1, COMMANDS.setAddress, AT_ADDRESS)
   await shop.eventually('the address answers', () => shop.shell(laptop, `ping -c 1 -W 1 ${ADDRESS}`))
   await getKubeconfig()
@@ -231,7 +231,7 @@ it('sets the shared address, and reaches Kubernetes there', async () => {
   await expectHealthy()
 })
 
-it('applies an app, which answers at the shared address', async () => {
+it('a user who follows the manual applies an app, which answers at the shared address', async () => {
   const offer = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: offer, namespace: default}\ndata: {a: b}\n'
   now.greeting = 'welcome'
   rack1.write('shop.yaml', `${appManifest(now.greeting)}---\n${offer}`)
@@ -241,7 +241,7 @@ it('applies an app, which answers at the shared address', async () => {
   await expectHealthy()
 })
 
-it('lists the deleted objects when an app is updated, and does not restart k3s', async () => {
+it('a user who follows the manual lists the deleted objects when an app is updated, and does not restart k3s', async () => {
   const starts = await k3sStarts()
   expect(await updateApp(rack2, 'new-prices')).toMatch(/offer[\s\S]*\[y\/N\]/)
   await expectHealthy()
@@ -249,7 +249,7 @@ it('lists the deleted objects when an app is updated, and does not restart k3s',
   expect(await k3sStarts()).toEqual(starts)
 })
 
-it('shows an app’s history and manifest, and rolls back its last update', async () => {
+it('a user who follows the manual shows an app’s history and manifest, and rolls back its last update', async () => {
   await updateApp(rack2, 'typo')
   await soonShown(rack2, COMMANDS.appHistory, (output) => expect(output).toMatch(/^3 /m))
   expect(await shop.typeAsRoot(rack2, COMMANDS.showApp)).toContain('greeting: typo')
@@ -258,7 +258,7 @@ it('shows an app’s history and manifest, and rolls back its last update', asyn
   await expectHealthy()
 })
 
-it('adds a machine with the pinned token, and makes it a spare', async () => {
+it('a user who follows the manual adds a machine with the pinned token, and makes it a spare', async () => {
   const pinned = tokenIn(await shop.typeAsRoot(rack2, COMMANDS.pin))
   expect(pinned).not.toBe(token)
   await install(rack4, pinned)
@@ -268,7 +268,7 @@ it('adds a machine with the pinned token, and makes it a spare', async () => {
   await shop.typeAsRoot(rack1, COMMANDS.approve, { fill: { NAME: rack4.name } })
 })
 
-it('changes a muster setting without restarting k3s', async () => {
+it('a user who follows the manual changes a muster setting without restarting k3s', async () => {
   const starts = await k3sStarts()
   await shop.typeAsRoot(rack3, COMMANDS.set, { fill: { KEY: 'replace_after', VALUE: '30m' } })
   await expectHealthy()
@@ -281,7 +281,7 @@ it('changes a muster setting without restarting k3s', async () => {
   expect(await k3sStarts()).toEqual(starts)
 })
 
-it('rolls back a k3s setting without undoing a later app update', async () => {
+it('a user who follows the manual rolls back a k3s setting without undoing a later app update', async () => {
   const hasIt = async (rack: DebianMachine): Promise<boolean> =>
     (await shop.shell(rack, 'systemctl cat k3s; cat /etc/rancher/k3s/config.yaml')).includes('traefik')
   expect(await shop.type(rack1, COMMANDS.addArgument)).toContain(shownOutput(COMMANDS.addArgument))
@@ -294,19 +294,23 @@ it('rolls back a k3s setting without undoing a later app update', async () => {
   await expectHealthy()
 })
 
-itNeeds(['versions'], 'upgrades k3s from a file on one server, with a pause', async () => {
-  if (releases.next === null) throw new Error('there is no next release')
-  rack1.receive(releases.next.path, 'k3s')
-  await shop.typeAsRoot(rack1, COMMANDS.upgrade)
-  await shop.typeAsRoot(rack1, COMMANDS.pause)
-  expect(await shop.typeAsRoot(rack1, COMMANDS.showRollout)).toContain('paused')
-  await shop.typeAsRoot(rack1, COMMANDS.resume)
-  await watchRollout()
-  now.version = releases.next.version
-  await expectHealthy()
-})
+itNeeds(
+  ['versions'],
+  'a user who follows the manual upgrades k3s from a file on one server, with a pause',
+  async () => {
+    if (releases.next === null) throw new Error('there is no next release')
+    rack1.receive(releases.next.path, 'k3s')
+    await shop.typeAsRoot(rack1, COMMANDS.upgrade)
+    await shop.typeAsRoot(rack1, COMMANDS.pause)
+    expect(await shop.typeAsRoot(rack1, COMMANDS.showRollout)).toContain('paused')
+    await shop.typeAsRoot(rack1, COMMANDS.resume)
+    await watchRollout()
+    now.version = releases.next.version
+    await expectHealthy()
+  },
+)
 
-it('reboots the server that has the shared address', async () => {
+it('a user who follows the manual reboots the server that has the shared address, and the cluster is healthy again', async () => {
   const holder = (await shop.status(rack1)).cluster.address?.holder
   const rack = now.servers.find(({ name }) => name === holder)
   if (rack === undefined) throw new Error(`the address is at ${holder}`)
@@ -315,7 +319,7 @@ it('reboots the server that has the shared address', async () => {
   await expectHealthy()
 })
 
-it('updates the packages of all machines, and reboots only the one that requires it', async () => {
+it('a user who follows the manual updates the packages of all machines, and reboots only the one that requires it', async () => {
   const boots = members().map((rack) => rack.boots + (rack === rack2 ? 1 : 0))
   await shop.shell(rack2, 'touch /run/reboot-required')
   await shop.typeAsRoot(rack1, COMMANDS.updatePackages)
@@ -325,7 +329,7 @@ it('updates the packages of all machines, and reboots only the one that requires
   await soonShown(rack3, COMMANDS.history, (output) => expect(output).toContain('weekly updates'))
 })
 
-it('restarts muster with a changed configuration file, without restarting k3s', async () => {
+it('a user who follows the manual restarts muster with a changed configuration file, without restarting k3s', async () => {
   const starts = await k3sStarts()
   const added = [FILES.backupFolder, FILES.remote].map((file) => filled(file, { 'muster:\n': '' })).join('')
   for (const rack of now.servers) {
@@ -336,7 +340,7 @@ it('restarts muster with a changed configuration file, without restarting k3s', 
   expect(await k3sStarts()).toEqual(starts)
 })
 
-it('restores a backup, which keeps earlier objects and removes later ones', async () => {
+it('a user who follows the manual restores a backup, which keeps earlier objects and removes later ones', async () => {
   await writeConfigMap('before')
   let name = ''
   for (const command of BLOCKS.backUpAndRestore) {
@@ -358,7 +362,7 @@ it('restores a backup, which keeps earlier objects and removes later ones', asyn
   expect(await configMaps()).toHaveProperty('before')
 })
 
-it('manages the cluster from the laptop with an operator key', async () => {
+it('a user who follows the manual manages the cluster from the laptop with an operator key', async () => {
   const key = publicKeyIn(await shop.type(laptop, COMMANDS.newKey))
   for (const command of BLOCKS.allowKey)
     await shop.type(rack1, command, command.text.includes('…') ? { fill: { '12D3KooW…': key } } : {})
@@ -372,7 +376,7 @@ it('manages the cluster from the laptop with an operator key', async () => {
   expect(await shop.type(laptop, COMMANDS.status)).toContain('shop-12: formed, 4 of 4 machines')
 })
 
-it('authorizes a colleague’s key, which works until it is removed', async () => {
+it('a user who follows the manual authorizes a colleague’s key, which works until it is removed', async () => {
   // root on the laptop acts as the colleague, because it has its own contexts.
   const key = publicKeyIn(await shop.shell(laptop, `muster operator new ${HOME}/key.pem`))
   await shop.type(laptop, COMMANDS.authorizeColleague, { fill: { PUBLIC_KEY: key } })
@@ -386,7 +390,7 @@ it('authorizes a colleague’s key, which works until it is removed', async () =
   await soonShown(laptop, COMMANDS.sites, (output) => expect(output).not.toMatch(/^shop-12 +formed /m))
 })
 
-it('runs a rendezvous from the same package', async () => {
+it('a user who follows the manual runs a rendezvous from the same package', async () => {
   const [start, showLog] = BLOCKS.runRendezvous
   if (start === undefined || showLog === undefined) throw new Error('the block has lost a command')
   await shop.typeAsRoot(laptop, start)
@@ -396,7 +400,7 @@ it('runs a rendezvous from the same package', async () => {
   await shop.shell(laptop, 'systemctl disable --now muster-rendezvous')
 })
 
-it('runs doctor, logs, events and support on a healthy cluster, without exposing the token', async () => {
+it('a user who follows the manual runs doctor, logs, events and support on a healthy cluster, without exposing the token', async () => {
   expect(await shop.typeAsRoot(rack4, COMMANDS.doctor)).not.toMatch(/^no /m)
   expect(await shop.typeAsRoot(rack1, COMMANDS.logs, { fill: { NODE: rack4.name } })).toMatch(/\bready\b/)
   expect(await shop.typeAsRoot(rack1, COMMANDS.events)).toContain('rollout')
@@ -406,14 +410,14 @@ it('runs doctor, logs, events and support on a healthy cluster, without exposing
   expect(await shop.shell(rack1, `tar -xOf ${HOME}/muster-support-*`)).not.toContain(token)
 })
 
-it('compacts and defragments etcd on a server', async () => {
+it('a user who follows the manual compacts and defragments etcd on a server', async () => {
   expect(await shop.typeInOneShell(rack2, BLOCKS.shrinkDatastore)).toMatch(
     /compacted revision \d+\nFinished defrag/,
   )
   await expectHealthy()
 })
 
-it('makes the fourth machine a server, and an agent again', async () => {
+it('a user who follows the manual promotes an agent to a server, and demotes it again', async () => {
   await shop.typeAsRoot(rack1, COMMANDS.promote, { fill: { NAME: rack4.name } })
   Object.assign(now, { servers: [rack1, rack2, rack3, rack4], agents: [] })
   await expectHealthy()
@@ -422,7 +426,7 @@ it('makes the fourth machine a server, and an agent again', async () => {
   await expectHealthy()
 })
 
-it('gives a wiped machine its old name with `node replace`', async () => {
+it('a user who follows the manual gives a wiped machine its old name with `node replace`', async () => {
   const before = (await shop.status(rack4)).self.id
   // Stop the daemon first. A running daemon would leave the cluster, which frees the name automatically.
   await shop.shell(rack4, 'systemctl stop muster; muster reset --yes; rm -r /etc/rancher/node')
@@ -437,7 +441,7 @@ it('gives a wiped machine its old name with `node replace`', async () => {
   await expectHealthy()
 })
 
-it('removes the fourth machine from the cluster, and muster from that machine', async () => {
+it('a user who follows the manual removes the fourth machine from the cluster, and muster from that machine', async () => {
   const [onServer, ...onMachine] = BLOCKS.remove
   if (onServer === undefined) throw new Error('the block is empty')
   await shop.typeAsRoot(rack1, onServer)
@@ -456,7 +460,7 @@ it('removes the fourth machine from the cluster, and muster from that machine', 
   await expectHealthy()
 })
 
-it('removes the app', async () => {
+it('a user who follows the manual removes an app, which deletes its objects', async () => {
   await shop.typeAsRoot(rack3, COMMANDS.removeApp)
   now.greeting = null
   await shop.eventually('its objects are gone', async () =>
@@ -466,7 +470,7 @@ it('removes the app', async () => {
   await expectHealthy()
 })
 
-it('has run every command that script.ts takes from the manual', () => {
+it('the walkthrough has run every command that script.ts takes from the manual', () => {
   const { askApp, upgrade, pause, showRollout, resume } = COMMANDS
   const leftOut = [
     ...(RUNS_PODS ? [] : [askApp]),

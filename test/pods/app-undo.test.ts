@@ -98,7 +98,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('starts, and confirms a row', async () => {
+  it('starts and acknowledges a write', async () => {
     await succeeds(apply(LEDGER, await upload('ledger:1', SERVER)))
     await expectAllRows()
   })
@@ -168,7 +168,7 @@ spec:
     expect(await muster('app rollback notes --wait')).toContain('notes is ready')
   })
 
-  it('comes back with every confirmed row and its history after the loss of all machines', async () => {
+  it('is recovered with every acknowledged write and its version history after the loss of all machines', async () => {
     await muster('volume save shop/books')
     await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +1 of 1 volumes/)
     await muster('snapshot save last')

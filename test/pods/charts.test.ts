@@ -138,7 +138,7 @@ else
     beforeAll(setUp)
     afterAll(() => lab?.destroy())
 
-    it('a chart archive is installed from a server without Helm, with its CRD and without its test', async () => {
+    it('a chart archive is installed from a server without the Helm CLI, including its CRD but not its test hook', async () => {
       expect(await outputOf(muster(`app apply ${TILL}-1.0.0.tgz --namespace shop --wait`))).toContain(
         'till is ready',
       )

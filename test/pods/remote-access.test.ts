@@ -118,7 +118,7 @@ function scenario(): void {
   })
   afterAll(() => cluster?.lab.destroy())
 
-  it('kubectl and helm work under the name of the key', async () => {
+  it('kubectl and helm work, and authenticate as a user named after the operator key', async () => {
     expect(await succeeds(as('anna', 'muster kubectl auth whoami'))).toContain(
       `muster:${keys.anna}:root@${site.office.name}`,
     )
@@ -136,7 +136,7 @@ function scenario(): void {
     await succeeds(as('anna', 'kubectl rollout status ds/web'))
   })
 
-  it('logs -f, exec and port-forward work', async () => {
+  it('kubectl logs -f, exec and port-forward work', async () => {
     const pod = await succeeds(as('anna', 'kubectl get pods -l app=web -o name | tail -1'))
     const logs = await session('anna', `kubectl logs -f ${pod}`, 'started')
     const exec = await as(
@@ -149,7 +149,7 @@ function scenario(): void {
     expect(await succeeds(as('anna', 'curl -sS 127.0.0.1:8080'))).toBe('hello')
   })
 
-  it('forward reaches SSH and a Service, but no address and no Service without pods', async () => {
+  it('`muster forward` reaches SSH and a Service, but refuses an IP address and a Service that selects no pods', async () => {
     const machine = cluster.host(SERVERS)
     const input = await succeeds(as('anna', 'ssh-keygen -qt ed25519 -N "" -f id; cat id.pub'))
     const sshd = `mkdir -p /var/lib/anna/.ssh; cd /var/lib/anna; cat >.ssh/authorized_keys

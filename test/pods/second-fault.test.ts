@@ -122,7 +122,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     for (const host of [server, agent]) await host.exec(['curl', 'http://127.0.0.1:5000/stop'])
   })
 
-  it('keep their last pods ready, and move where they can', async () => {
+  it('are rescheduled if they can move, and otherwise keep their last pod marked as ready', async () => {
     await untilAt('shop', /^agent,\w+,server$/)
     for (const app of ['single', 'pinned', 'database'] as const) await untilAt(app, /^agent$/)
     await expect.poll(() => answers('database'), soon).toBe(true)

@@ -84,7 +84,7 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     await applyDefect(host, 'none')
   })
 
-  it('skips the test pod on a full Node', async () => {
+  it('skips the serving check’s test pod if its Node has reached max-pods', async () => {
     const pods = await kubectl(
       'get pods -A -o name --field-selector=status.phase!=Succeeded,status.phase!=Failed',
     )

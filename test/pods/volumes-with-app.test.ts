@@ -206,7 +206,7 @@ function scenario(): void {
     await form([server, agent])
   })
 
-  it('lose nothing when they move', async () => {
+  it('lose no data when they move to another machine', async () => {
     const sale = await lastSale()
     if ((await listedOn(server, TILL.claim)).machine === agent.name) await muster('volume move till --yes')
     await muster(`${written('volume move').replace('rack-2', agent.name)} --yes`)
@@ -241,7 +241,7 @@ function scenario(): void {
     await expect.poll(() => inPod(TILL, 'cat a z'), SOON).toBe('saved\nsaved')
   })
 
-  it('make a dump if an annotation says so', async () => {
+  it('are backed up with a dump if the claim has a backup-command annotation', async () => {
     const annotate = (rest: string) =>
       kubectl('annotate', '--overwrite', 'pvc', 'till', `muster.dev/backup-command${rest}`)
     const consistent = new Date((await listedOn(server, TILL.claim)).backup?.at ?? 0).toISOString()

@@ -66,14 +66,14 @@ afterAll(async () => {
   rmSync(made.directory, { recursive: true })
 })
 
-it('changes settings through either release, and reports which machine blocks a higher format level', async () => {
+it('a remote operator changes settings through old and new servers, and is told which machine blocks a higher format level', async () => {
   for (const index of [1, 2]) {
     await done(at(index, 'config', 'set', 'max_nodes', `1${index}`, '--yes'))
     expect((await at(index, 'level', 'raise', '--yes')).stderr).toContain('muster on node-1 is too old')
   }
 })
 
-it('uploads a file only once, and the 0.2.0 server downloads it from its peers', {
+it('a remote upgrade uploads a file only once, and the 0.2.0 server downloads it from its peers', {
   timeout: 6 * PATIENCE_MS,
 }, async () => {
   expect((await done(at(2, 'upgrade', IMAGE, '--dry-run'))).stderr).toContain('sent 9 MiB of 9 MiB')
@@ -82,7 +82,7 @@ it('uploads a file only once, and the 0.2.0 server downloads it from its peers',
     await untilSeen(members, `${host.name} runs it`, () => machines.running(host) === 'v2')
 })
 
-it('warns about an old fallback slot when raising the level, and then refuses to roll back', async () => {
+it('`level raise` warns about a fallback OS slot with an old muster, and a rollback to it is then refused', async () => {
   const old = cluster.host(1)
   await untilSeen(members, 'the upgrade is over', async () => (await statusOf(old)).rollout?.state === 'done')
   await old.stop()

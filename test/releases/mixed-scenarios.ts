@@ -109,7 +109,7 @@ export function testMixedCluster(commit: string, level: number): void {
     },
   )
 
-  it('applies changed manifests through either release during a rolling update', async ({
+  it('changed manifests are applied through either release during a rolling update', async ({
     onTestFinished,
   }) => {
     const cluster = await createK3sCluster({ name: 'mixed-apps', hosts: 3, settings: withShop('founded') })

@@ -20,7 +20,7 @@ describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('with release %s', (commit) =>
   afterAll(() => rmSync(made.directory, { recursive: true }))
 
   it.for(['server', 'agent', 'server and agent'])(
-    'a server reaches its agent when this release is on the %s',
+    'a server’s reset and shutdown requests reach its agent when muster is updated on the %s',
     async (updated, { onTestFinished }) => {
       const roles = updated.split(' and ')
       const { lab } = await createCluster({

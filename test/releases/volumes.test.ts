@@ -12,7 +12,7 @@ import { testedK3s } from '../k3s/tested-program.ts'
 import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
 import { expectUnderstood } from './mixed-scenarios.ts'
 
-it('each release backs up, restores and moves a volume on a machine of the other', async ({
+it('in a cluster with two muster releases, each backs up, restores and moves a volume on a machine that runs the other', async ({
   onTestFinished,
 }) => {
   const made = await release(RELEASE_BEFORE)

@@ -3,7 +3,7 @@ import { execaNode } from 'execa'
 import { expect, it } from 'vitest'
 
 // The simulation needs its own process, because it redirects imports.
-it('locks no machine out of its encrypted disk in a few simulated clusters', {
+it('no machine is locked out of its encrypted disk in a few simulated clusters', {
   timeout: 60_000,
 }, async () => {
   const { stdout } = await execaNode(

@@ -52,6 +52,9 @@ describe('a cluster of 0.2.0 that is updated, loses two of three servers, and is
 })
 
 // In seed 3, an earlier core saves the downtime of a member. Seeds 27 and 35 enable failover.
-test.each([3, 27, 35])('the cores of earlier releases break no rule in mixed seed %i', async (seed) => {
-  expect((await runSchedule(drawMixed(seed), null)).violation).toBeNull()
-})
+test.each([3, 27, 35])(
+  'a simulated cluster of current and earlier releases violates no protocol rule with seed %i',
+  async (seed) => {
+    expect((await runSchedule(drawMixed(seed), null)).violation).toBeNull()
+  },
+)

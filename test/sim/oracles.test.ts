@@ -23,7 +23,7 @@ import {
 
 beforeEach(begin)
 
-describe('the oracle for rule 1 (one genesis)', () => {
+describe('the simulator’s check that only one cluster is bootstrapped (rule 1)', () => {
   test('detects a second certified genesis', async () => {
     const world = await history()
     const [a, b] = [world.actor(0), world.actor(1)]
@@ -34,7 +34,7 @@ describe('the oracle for rule 1 (one genesis)', () => {
     broken(1, 'two geneses are certified')
   })
 
-  test('reports an exemption if more machines made promises than the rule covers', async () => {
+  test('is waived, with a reason, if more machines took part in bootstrap than the expected count allows', async () => {
     const world = await createWorld({ count: 5, expect: 9 })
     for (const actor of world.actors) {
       written(actor, { founding: { term: term(1), candidate: world.actor(0).id, accepted: null } })
@@ -43,7 +43,7 @@ describe('the oracle for rule 1 (one genesis)', () => {
   })
 })
 
-describe('the oracle for rule 2 (binding signatures) during bootstrap', () => {
+describe('the simulator’s check that nodes honour what they signed during bootstrap (rule 2)', () => {
   const founding = (inTerm: number, candidate: Actor) => ({
     term: term(inTerm),
     candidate: candidate.id,
@@ -104,7 +104,7 @@ describe('the oracle for rule 2 (binding signatures) during bootstrap', () => {
   })
 })
 
-describe('the oracle for rule 2 (binding signatures) on voters', () => {
+describe('the simulator’s check that voters honour what they signed (rule 2)', () => {
   const voting = (inTerm: number, vote: Actor | null) => ({
     term: term(inTerm),
     vote: vote?.id ?? null,
@@ -165,7 +165,7 @@ describe('the oracle for rule 2 (binding signatures) on voters', () => {
   })
 })
 
-describe('the oracle for rule 3 (one leader, one plan)', () => {
+describe('the simulator’s check for rule 3 (one leader, one plan)', () => {
   const lead = (of: Actor, inTerm: number): Message => ({
     kind: 'lead',
     era: planIn(of).plan.era.slice(0, 8),
@@ -238,7 +238,7 @@ describe('the oracle for rule 3 (one leader, one plan)', () => {
   })
 })
 
-describe('the datastore oracle (rules 4 and 9)', () => {
+describe('the simulator’s datastore check (rules 4 and 9)', () => {
   const order = (actor: Actor, changes: Partial<Extract<DistributionOrder, { kind: 'etcd' }>>): void => {
     const { plan } = planIn(actor)
     const [member] = plan.members
@@ -338,7 +338,7 @@ describe('the datastore oracle (rules 4 and 9)', () => {
   })
 })
 
-describe('the oracle for rule 2 (binding signatures) on node records', () => {
+describe('the simulator’s check of signed node records (rule 2)', () => {
   test('detects a sequence number that is reused or not reserved', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     const [a, b] = [world.actor(0), world.actor(1)]
@@ -356,7 +356,7 @@ describe('the oracle for rule 2 (binding signatures) on node records', () => {
   })
 })
 
-describe('the oracle for rule 6 (one server down at a time)', () => {
+describe('the simulator’s check for rule 6 (one server down at a time)', () => {
   /** Returns a machine whose own plan gives it the disruption lock. */
   const inStep = (actor: Actor, kind: 'reboot' | 'upgrade', attempt: number) => {
     const certified = planIn(actor)
@@ -382,7 +382,7 @@ describe('the oracle for rule 6 (one server down at a time)', () => {
   })
 })
 
-describe('the oracle for rule 11 (progress)', () => {
+describe('the simulator’s check for rule 11 (progress)', () => {
   test('detects a false report of a stale disk', async () => {
     const world = await history()
     oracles.logged(machineOf(world.actor(0)), 'state.restored', {})

@@ -7,7 +7,7 @@ import { begin, broken, certify, diskOf, forget, found, history, written } from 
 
 beforeEach(begin)
 
-describe('the plan oracle detects', () => {
+describe('the simulator’s check of the cluster plan detects', () => {
   async function changed(change: (plan: Plan) => Plan, first = (plan: Plan) => plan): Promise<void> {
     const world = await history(4)
     const a = world.actor(0)

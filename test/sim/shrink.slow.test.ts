@@ -61,7 +61,7 @@ describe('the first failing schedule for a planted bug', () => {
   })
 })
 
-test('a passing seed is not shrunk', async () => {
+test('the simulator does not shrink the fault schedule of a passing seed', async () => {
   expect(await shrink(drawSchedule(5), 10)).toBeNull()
   const { status, stdout } = run(false, '--seed', '5', '--shrink')
   expect(status).toBe(0)

@@ -50,7 +50,7 @@ function follower(world: TestWorld): Actor {
   return first
 }
 
-describe('a server’s manifest lease', async () => {
+describe('the lease that lets a server give manifests to Kubernetes', async () => {
   const world = await withShop(3)
   const [leader, other] = [leaderOf(world), follower(world)]
   const { plan, index, term } = planIn(leader)
@@ -231,7 +231,7 @@ describe('a server that missed a manifest update', () => {
   })
 })
 
-test('every server withdraws its manifests while the datastore is restored', async () => {
+test('every server stops giving manifests to Kubernetes while the datastore is restored', async () => {
   const world = await withShop(3)
   const leader = leaderOf(world)
   const command = { verb: 'restore', node: leader.id, backup: planIn(leader).plan.era } as const

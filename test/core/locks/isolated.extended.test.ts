@@ -55,7 +55,7 @@ async function cutOff(seen: Seen = {}): Promise<{ world: SlotWorld; server: Acto
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
-describe('a server that is isolated during a trial boot', () => {
+describe('a server that is isolated during the trial boot of a new OS image', () => {
   test('falls back without permits after the health deadline and the isolation timeout, and gives the reason', async () => {
     const { world, server } = await cutOff()
     world.pass(ISOLATED_MS - 10_000)
@@ -141,7 +141,7 @@ describe('a server that is isolated during a trial boot', () => {
     expect(stepOf(late.server)).toEqual({ kind: 'wait' })
   })
 
-  test('does not count the time in which its process was frozen', async () => {
+  test('does not count time in which its process was frozen towards the fallback timeout', async () => {
     const { world, server } = await cutOff()
     world.pass(10_000)
     const { leaderless } = server.state.os

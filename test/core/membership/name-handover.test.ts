@@ -42,7 +42,7 @@ async function withDeadServer(count = 4) {
   return { world, leader, replacement, name, send, leaveDatastore }
 }
 
-test('a replacement starts Kubernetes only under its final name, and is promoted after that', async () => {
+test('a replacement for a dead server starts Kubernetes only under its final name, and is promoted after that', async () => {
   const { world, leader, replacement, name, send, leaveDatastore } = await withDeadServer()
   const promote = () => send({ verb: 'promote', node: name })
   expect(send({ verb: 'remove', node: name })).toMatchObject({ ok: true })
@@ -68,7 +68,7 @@ test('a replacement starts Kubernetes only under its final name, and is promoted
   expect(memberOf(planIn(leader).plan, replacement.id)).toMatchObject({ name, role: 'server' })
 })
 
-test('a replacement that joined before the removal keeps running, but is not promoted before its rename', async () => {
+test('a replacement that joined before the dead server’s removal keeps running, but is promoted only after it takes over the name', async () => {
   const { world, leader, replacement, name, send, leaveDatastore } = await withDeadServer()
   world.switchOn(replacement)
   workUntil(world, () => replacement.state.distribution.ready)

@@ -58,7 +58,7 @@ test('after `lock break`, a machine disarms its trial boot before it can start a
   expect(isWanted()).toBe(true)
 })
 
-test('a trial boot caused by a power cut falls back after an abort, but only with the disruption lock; otherwise the image is just rejected', async () => {
+test('an OS image that a power cut booted is rolled back after a rollout abort, and is only marked as rejected without the disruption lock', async () => {
   const { world, server } = await armed()
   const { os, act } = planIn(server).plan
   if (os === null) throw new Error('no rollout')

@@ -12,7 +12,7 @@ async function made(count = 5) {
   return { world, actor, genesis, certificate, id, holds }
 }
 
-describe('a genesis', () => {
+describe('a genesis (a cluster’s initial plan)', () => {
   test('can be verified with only its certificate', async () => {
     const { genesis, certificate, id, holds } = await made()
     expect(holds({ genesis, certificate })).toBe(id)

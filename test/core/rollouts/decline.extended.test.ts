@@ -12,7 +12,7 @@ const hostSays = (world: SlotWorld, actor: Actor, changes: object): void => {
   world.tell(actor, { kind: 'os', facts: slot.facts })
 }
 
-test('an unhealthy server keeps the disruption lock without permits, because the upgrade may repair it', async () => {
+test('an unhealthy server keeps the disruption lock while it waits for permission to reboot, because the OS upgrade may repair it', async () => {
   const world = await slotted({ count: 3 })
   world.drop = (_from, _to, { kind }) => kind === 'permit'
   upgrade(world, leaderOf(world), 'good-1')
@@ -54,7 +54,7 @@ test('an agent never reboots for a rollout step that it declined, unless the dec
   expect(stepAfter(base)).toBeUndefined()
 })
 
-test('a server that declined its rollout step still falls back from a failing image that a power cut booted', async () => {
+test('a server rolls back an unhealthy OS image that it booted unplanned, even if it had declined to upgrade', async () => {
   const world = await slotted({ count: 3 })
   const healthDeadlineMs = 600_000
   upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs })
@@ -81,7 +81,7 @@ test('a failing trial boot falls back even outside the maintenance window', asyn
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
 
-test('during a rollback, a machine that counts as rolled back does not confirm the rejected image', async () => {
+test('during an OS rollback, a machine that is recorded as rolled back but runs the rejected image does not mark it as good', async () => {
   const world = await slotted({ count: 3 })
   upgrade(world, leaderOf(world), 'good-1')
   world.workUntil(() => planIn(leaderOf(world)).plan.os?.moved.length === 3)

@@ -78,11 +78,11 @@ test.each([
   ['v1.30.4+k3s1', 'v1.30.4-rc1+k3s1', false],
   ['v1.30.10+k3s1', 'v1.30.9+k3s1', false],
   ['v1.31.0+k0s.0', 'v1.30.9+k0s.1', false],
-])('%s after %s is a downgrade: %s', (version, before, isOne) => {
+])('the downgrade check for installing %s over %s returns %s', (version, before, isOne) => {
   expect(downgradeIn({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(isOne)
 })
 
-test('leaving out either version or download keeps the binary, and is no downgrade', () => {
+test('omitting only the k3s version or only its download from the settings does not count as a downgrade', () => {
   for (const half of [{ version: null }, { artefacts: [] }])
     expect(downgradeIn(UPGRADED, { ...UPGRADED, ...half }, [NEW])).toBeNull()
 })

@@ -68,7 +68,7 @@ test.each([
 )
 
 test.each([1, 3])(
-  'in a cluster of %i, one machine tries an image on which no pod starts, and falls back',
+  'in an OS rollout to %i machines, only one boots an image on which no pod starts, and it falls back',
   async (count) => {
     const policy = { ...DEFAULT_POLICY, healthDeadlineMs: 60_000, acceptDowntime: count === 1 }
     const faults = [{ kind: 'upgrade', at: 120_000, machine: 0, image: 'podless-1', policy } as const]

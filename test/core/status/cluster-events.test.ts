@@ -406,7 +406,7 @@ it('a cluster-wide problem is one shared event, even if members notice it at sli
   expect(idsOfSame(over[0]?.id ?? '')).toContain(`${second[0]?.id}:over`)
 })
 
-it('announces each set-aside copy of a volume once', () => {
+it('each stale volume copy that was moved aside produces exactly one event', () => {
   const watcher = new Watcher()
   watcher.look()
   watcher.change({

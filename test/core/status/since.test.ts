@@ -8,7 +8,7 @@ const LATER = millis(100)
 const see = (clock: SinceClock, observer: 'core' | 'host', at: number, ...keys: string[]) =>
   noteSeen(clock, observer, new Set(keys), () => millis(at))
 
-it('a problem keeps its start time when the core takes over reporting it from the host', () => {
+it('a status problem keeps its start time when another component takes over reporting it', () => {
   const clock: SinceClock = new Map()
   see(clock, 'host', 1, CODE)
   expect(see(clock, 'core', 2)).toEqual({ appeared: [], gone: [] })

@@ -103,7 +103,7 @@ it('`muster forward` allows only machines and Service pods as targets, and refus
   expect((await site.muster(`operator forward rack-2:${port} --port ${port}`)).stderr).toContain('EADDRINUSE')
 })
 
-it('closes both ends of a tunnel when the key is removed, and explains why new connections fail', async () => {
+it('`muster forward` closes both ends of a tunnel when the operator key is removed, and explains why new connections fail', async () => {
   const site = await startSite()
   const accepted: Socket[] = []
   const port = await serve((socket) => accepted.push(socket.pipe(socket)))

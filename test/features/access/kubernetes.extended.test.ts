@@ -37,23 +37,26 @@ async function credentialOf(site: Site, context: string) {
 it.each([
   ['operator', 'cluster-admin'],
   ['reader', 'muster:view-without-logs'],
-] as const)('the %s gets a one-hour certificate for the role %s', async (role, clusterRole) => {
-  const site = await startSite()
-  const before = Date.now() - 1_000
-  const { certificate, expiry } = await credentialOf(site, role)
-  const group = `muster:${role}s`
-  const { id } = site.keys[role]
-  expect(certificate.subject).toBe(`O=${group}\nO=muster:${id}\nCN=muster:${id}:${nameFor(whoAmI())}`)
-  const issued = certificate.validToDate.getTime() - 60 * MINUTE
-  expect(issued).toBeGreaterThanOrEqual(before)
-  expect(issued).toBeLessThanOrEqual(Date.now())
-  expect(certificate.validFromDate.getTime()).toBe(issued - 10 * MINUTE)
-  // The laptop's clock, NOW, differs from the server's clock.
-  expect(expiry).toBe(NOW.getTime() + 50 * MINUTE)
-  expect([...site.objects.values()]).toMatchObject([
-    { roleRef: { name: clusterRole }, subjects: [{ kind: 'Group', name: group }] },
-  ])
-})
+] as const)(
+  'the %s key gets a one-hour Kubernetes client certificate for the ClusterRole %s',
+  async (role, clusterRole) => {
+    const site = await startSite()
+    const before = Date.now() - 1_000
+    const { certificate, expiry } = await credentialOf(site, role)
+    const group = `muster:${role}s`
+    const { id } = site.keys[role]
+    expect(certificate.subject).toBe(`O=${group}\nO=muster:${id}\nCN=muster:${id}:${nameFor(whoAmI())}`)
+    const issued = certificate.validToDate.getTime() - 60 * MINUTE
+    expect(issued).toBeGreaterThanOrEqual(before)
+    expect(issued).toBeLessThanOrEqual(Date.now())
+    expect(certificate.validFromDate.getTime()).toBe(issued - 10 * MINUTE)
+    // The laptop's clock, NOW, differs from the server's clock.
+    expect(expiry).toBe(NOW.getTime() + 50 * MINUTE)
+    expect([...site.objects.values()]).toMatchObject([
+      { roleRef: { name: clusterRole }, subjects: [{ kind: 'Group', name: group }] },
+    ])
+  },
+)
 
 it('a reader may read pod logs only outside kube-system, and nowhere once the binding has no subjects', async () => {
   const site = await startSite()
@@ -171,7 +174,7 @@ it('the kubeconfig has no secret, and its plugin starts a proxy that finds a wor
   await expect(whoami()).rejects.toMatchObject({ code: 'ECONNRESET' })
 })
 
-it('the kubeconfig for --address connects directly', async () => {
+it('`kubeconfig --exec --address` points directly at the API server instead of a local proxy', async () => {
   const site = await startSite()
   expect(parse((await site.muster('reader kubeconfig --exec --address lan')).stdout)).toMatchObject({
     clusters: [{ cluster: { server: site.server } }],

@@ -113,12 +113,12 @@ beforeEach(async () => {
   await lab().start()
 })
 
-it('the new image is sent before the manifest, and the previous image stays', async () => {
+it('`app apply --image` distributes the new container image before the manifest, and does not delete the previous image', async () => {
   const { commands, stderr } = await apply('shop:2', await saved(['shop:2']))
   expect(commands, stderr).toMatchObject([{ add: { images: [SHOP] } }, { verb: 'manifest' }])
 })
 
-it('the manifest is not applied while a machine lacks the image', async () => {
+it('`app apply --image` does not apply the manifest while a machine lacks the container image', async () => {
   const { commands, stderr } = await apply('shop:2', await saved(['shop:2']), {
     isArriving: false,
   })
@@ -219,19 +219,22 @@ it.for([
     { ready: [], faults: { [FORMER.sha256]: expect.stringContaining('containerd') } },
   ],
   ['has no kubelet needs no import', false, { ready: [FORMER.sha256] }],
-] as const)('without containerd, a machine that %s', async ([, runsPods, report]) => {
-  const images = new AppImages({
-    architecture: 'amd64',
-    clock: SYSTEM_CLOCK,
-    log: () => undefined,
-    runsPods: () => runsPods,
-    containerd: () => null,
-    driver: { plan: () => ({ archives: [FORMER] }) } as never,
-    content: { keep: async () => [], find: async () => 'archive' } as never,
-  })
-  onTestFinished(() => images.stop())
-  await expect.poll(() => images.report()).toMatchObject(report)
-})
+] as const)(
+  'when app images are imported without containerd, a machine that %s',
+  async ([, runsPods, report]) => {
+    const images = new AppImages({
+      architecture: 'amd64',
+      clock: SYSTEM_CLOCK,
+      log: () => undefined,
+      runsPods: () => runsPods,
+      containerd: () => null,
+      driver: { plan: () => ({ archives: [FORMER] }) } as never,
+      content: { keep: async () => [], find: async () => 'archive' } as never,
+    })
+    onTestFinished(() => images.stop())
+    await expect.poll(() => images.report()).toMatchObject(report)
+  },
+)
 
 it('disaster recovery names the images of an app that the backup lacks', async () => {
   const packed = gzipSync(

@@ -55,7 +55,7 @@ it('--namespace does not apply to a kind that the cluster reports as cluster-sco
   ).toBeNull()
 })
 
-describe('a chart', () => {
+describe('a Helm chart', () => {
   const filesOf = (files: Record<string, string>) =>
     Object.entries(files).map(([path, text]) => ({
       path,
@@ -67,7 +67,7 @@ describe('a chart', () => {
     ['kind: Pod', ['values-live.yaml', 'sites/rome.yml']],
     ['.Files.Glob "sites/*"', ['values-live.yaml']],
     ['.Files.Get (printf "values-%s.yaml" .Values.site)', []],
-  ])('with the template `%s` is uploaded without %j', ([template, omitted]) => {
+  ])('with the template `%s` is uploaded without the unused values files %j', ([template, omitted]) => {
     const others = [
       'values.yaml',
       'values-live.yaml',
@@ -90,9 +90,12 @@ describe('a chart', () => {
     ['---\nport: 80\nimage: {tag: 1}', '"image": {}\n'],
     ['debug: no', '"debug": false\n'],
     ['# none', '"global": {}\n'],
-  ] as const)('with the defaults %j has its values reset by %j', async ([defaults, neutral]) => {
-    expect(await neutralValues(await packChart(filesOf({ 'values.yaml': defaults })))).toBe(neutral)
-  })
+  ] as const)(
+    'with the defaults %j is reset to them by passing the values %j',
+    async ([defaults, neutral]) => {
+      expect(await neutralValues(await packChart(filesOf({ 'values.yaml': defaults })))).toBe(neutral)
+    },
+  )
 
   it.for([
     Buffer.from('archive'),

@@ -183,7 +183,7 @@ describe('muster app apply without Helm', () => {
     ['needs an exact version', () => ['oci://registry.example/till', '--version', '^1', '--pull-in-cluster']],
     ['must be an https:// URL', () => ['till', '--repo', 'http://charts.example']],
     ['cannot move a release', () => [file('till.tgz', ARCHIVE), '--namespace', 'other']],
-  ])('refuses with "%s"', async ([message, words]) => {
+  ])('rejects invalid chart input with the error "%s"', async ([message, words]) => {
     expect(await apply(...words())).toMatchObject({ code: 2, stderr: expect.stringContaining(message) })
   })
 
@@ -194,7 +194,7 @@ describe('muster app apply without Helm', () => {
     ['overrides the failure policy', 'k3s', { isPolicyOverridden: true }],
     ['takes over the existing Helm release', 'k3s', { rendered: '' }],
     ['cannot preview', 'k3s', { objects: [{ group: '', kind: 'Service', namespace: 'shop', name: 'till' }] }],
-  ])('stops with "%s"', async ([message, kind, changes]) => {
+  ])('does not apply a chart when it reports "%s"', async ([message, kind, changes]) => {
     useDistribution(kind)
     release = { ...release, ...changes }
     expect((await apply(file('till.tgz', ARCHIVE))).stderr).toContain(message)
@@ -266,7 +266,7 @@ it('a server reports a missing chart archive, and serves it once a bundle has br
   expect(readFileSync(join(directory, `server/static/muster-charts/${download.sha256}.tgz`))).toEqual(ARCHIVE)
 })
 
-describe('the progress of a chart', () => {
+describe('the status check of a Helm chart installation', () => {
   type Revision = readonly [hash: string, status: string, description?: string]
   const HOOK_FAILED: Revision = ['NEW', 'failed', 'hook failed']
 
@@ -312,7 +312,7 @@ describe('the progress of a chart', () => {
     ['pending', [['NEW', 'failed', 'status forced by helm-set-status']]],
     ['failed', [['OLD', 'deployed'], HOOK_FAILED, ['NEW', 'pending-upgrade']]],
     ['deployed', [HOOK_FAILED, ['NEW', 'deployed']]],
-  ])('is %s with the revisions %j', async ([kind, revisions]) => {
+  ])('reports %s for the release revisions %j', async ([kind, revisions]) => {
     expect(await check(revisions)).toMatchObject({ kind, patches: [] })
   })
 
@@ -320,7 +320,7 @@ describe('the progress of a chart', () => {
     expect((await check([['NEW', 'deployed']], { digest: 'd1' })).kind).toBe('pending')
   })
 
-  it('takes an error only from the command that installs', async () => {
+  it('reports errors from `helm install` in the Job’s log, but not from `helm status`', async () => {
     const log = '++ helm status till\nError: release: not found\n+ helm install till\n'
     expect((await check([], { log })).kind).toBe('pending')
     expect(await check([], { log: `${log}Error: schema:\n- port\n+ exit\n` })).toMatchObject({

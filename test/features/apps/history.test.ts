@@ -60,8 +60,8 @@ const UPLOADS = [...'abcdef'].map((image) => upload(image))
 const SIX = recorded(...[...'abcdef'].map((image, i) => plan(i, image, UPLOADS.slice(0, i + 1))))
 const NOW = plan(5, 'f', UPLOADS)
 
-describe('an uploaded image', () => {
-  it('is deleted when its version leaves the last five, unless a pod uses it', () => {
+describe('an uploaded container image', () => {
+  it('is deleted once none of the app’s last five versions needs it, unless a pod uses it', () => {
     expect(contentsOf(SIX)).toBe('bcdef')
     expect(unusedArchives(SIX, NOW, [])).toEqual([upload('a')])
     expect(unusedArchives(SIX, NOW, ['a'])).toEqual([])
@@ -74,7 +74,7 @@ describe('an uploaded image', () => {
     ['the server lacks the manifest', { ...plan(6, null, UPLOADS), unread: ['shop'] }],
     ['the server lags behind', plan(4, 'e', UPLOADS)],
     ['another app names it', plan(6, 'a', UPLOADS, { name: 'till' })],
-  ])('stays if %s', ([, seen]) => {
+  ])('is not garbage-collected if %s', ([, seen]) => {
     expect(unusedArchives(recordVersions(SIX, seen), seen, [])).toEqual([])
   })
 
@@ -89,18 +89,18 @@ describe('an uploaded image', () => {
   })
 })
 
-it('retrying a failed chart does not push out earlier versions', () => {
+it('retrying a failed Helm chart does not evict earlier versions from the app history', () => {
   expect(contentsOf(recordVersions(SIX, plan(6, 'f', UPLOADS, { sha256: 'retried' })))).toBe('bcdef')
 })
 
-it('disk pressure deletes the oldest versions first, and spares the previous version of an app that is not ready', () => {
+it('disk pressure deletes the oldest app versions first, and spares the previous version of an app that is not ready', () => {
   const trimmed = (times: number, ready: string[]): History =>
     times === 0 ? SIX : trimOldest(trimmed(times - 1, ready), NOW, [], ready)
   expect([trimmed(1, []), trimmed(9, []), trimmed(9, ['shop'])].map(contentsOf)).toEqual(['cdef', 'ef', 'f'])
   expect(trimOldest(SIX, NOW, [...'bcde'], ['shop'])).toBe(SIX)
 })
 
-it('a manifest larger than one Secret is read back whole, and not at all if a part is lost', async () => {
+it('the app history returns a manifest that spans several Secrets completely, or not at all if one is lost', async () => {
   const [api, text] = [fakeKubeSystem(), randomBytes(1_500_000).toString('base64')]
   const history = await changeHistory(
     api,
@@ -114,7 +114,7 @@ it('a manifest larger than one Secret is read back whole, and not at all if a pa
 })
 
 it.for([1, 2, 3, 4, 5, 6, 7, 8])(
-  'lagging and crashing servers keep each listed version in order, readable and with its image (seed %i)',
+  'the app history stays ordered and readable, and keeps its images, while servers lag and crash (seed %i)',
   async (seed) => {
     let draws = 0
     const below = (limit: number): number =>

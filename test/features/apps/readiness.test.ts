@@ -33,12 +33,12 @@ async function reasons(lists: Lists, kind = 'Deployment'): Promise<string> {
   return blockers.map(({ reason }) => reason).join('\n')
 }
 
-describe('an app', () => {
-  it('is ready regardless of other apps', async () => {
+describe('the readiness check of an app', () => {
+  it('ignores the workloads of other apps', async () => {
     expect(await reasons({ deployments: [TILL, workload('other')] })).toBe('')
   })
 
-  it('is not ready while only its previous version runs', async () => {
+  it('does not pass while only the previous version runs', async () => {
     const unseen = { ...TILL, metadata: { ...TILL.metadata, generation: 2 } }
     expect(await reasons({ deployments: [unseen] })).toContain('updated pods are not ready')
     const deployments = [{ ...TILL, status: { replicas: 2, updatedReplicas: 1 } }]
@@ -46,7 +46,7 @@ describe('an app', () => {
     expect(await reasons({ deployments, pods })).toContain('cannot pull the image shop/till:3')
   })
 
-  it('waits for a claim that only its pod names', async () => {
+  it('waits for an unbound claim that a pod uses, even if the manifest does not define it', async () => {
     const pods = [pod('till', null, { spec: claiming('data'), status: {} })]
     expect(await reasons({ pods, persistentvolumeclaims: [{ metadata: named('data') }] })).toContain(
       'shop/data: it has no volume',
@@ -58,7 +58,7 @@ describe('an app', () => {
     ['Job', { jobs: [{ metadata: named('till') }] }, 'it has not completed'],
     ['Service', { services: [service('till', { type: 'LoadBalancer' })] }, 'no address'],
     ['Ingress', { ingresses: [ingress('till', 'nginx')] }, 'no Ingress controller for the class nginx'],
-  ] as const)('waits for its %s', async ([kind, lists, reason]) => {
+  ] as const)('waits until the app’s %s is ready', async ([kind, lists, reason]) => {
     expect(await reasons(lists, kind)).toContain(reason)
   })
 

@@ -61,7 +61,7 @@ describe('a folder passed to `app apply`', () => {
   })
 })
 
-it('a Flux Kustomization in kustomization.yaml is a manifest', async () => {
+it('`app apply` reads a Flux Kustomization in kustomization.yaml as a plain manifest, without running kustomize', async () => {
   const text = 'apiVersion: kustomize.toolkit.fluxcd.io/v1\nkind: Kustomization\nmetadata: {name: a}'
   expect(await read({ 'kustomization.yaml': text }, ['kustomization.yaml'])).toMatchObject({
     text,
@@ -69,7 +69,7 @@ it('a Flux Kustomization in kustomization.yaml is a manifest', async () => {
   })
 })
 
-it('an empty file on the command line is an error', async () => {
+it('`app apply` fails if one of the given manifest files is empty', async () => {
   await expect(read({ 'a.yaml': map('a'), 'b.yaml': '' }, ['a.yaml', 'b.yaml'])).rejects.toThrow('is empty')
 })
 
@@ -90,7 +90,7 @@ describe('app apply --namespace', () => {
     `${map('a')}  namespace: ''`,
     `${map('a')}  namespace: "no"`,
     `apiVersion: v1\nkind: List\nitems:\n- ${json('a')}\n- ${json('a')}`,
-  ])('is set in %j', (text) => {
+  ])('sets metadata.namespace in the manifest %j', (text) => {
     const expected = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'a', namespace: 'no' } }
     expect(valuesOf(inNamespace(text, 'no').text)).toEqual(valuesOf(text).map(() => expected))
   })

@@ -276,7 +276,7 @@ describe('the status', () => {
   })
 })
 
-describe('uploaded images', () => {
+describe('backups of uploaded container images', () => {
   const OTHER = digest('cd'.repeat(32))
   const storedIn = (folder: string) =>
     globSync(`${folder}/images/*/*.backup`)
@@ -290,7 +290,7 @@ describe('uploaded images', () => {
     return { folder, images, backups }
   }
 
-  it('are stored once, for as long as a backup needs them', async () => {
+  it('are stored once, for as long as a datastore backup needs them', async () => {
     const { folder, images, backups } = await savedWithImage()
     const stored = storedIn(folder)
     await backups.save('b')
@@ -303,7 +303,7 @@ describe('uploaded images', () => {
     expect(storedIn(folder)).not.toEqual(stored)
   })
 
-  it('must be in the folder before its copy of the backup counts as complete', async () => {
+  it('must reach the backup folder before the datastore backup there counts as complete', async () => {
     const folder = temporary()
     const { backups } = setUp({ folder }, 'k3s', temporary(), { images: ['image:1'] })
     writeFileSync(join(folder, 'images'), 'a file in place of the directory')
@@ -314,7 +314,7 @@ describe('uploaded images', () => {
     expect(await backups.completeCopies((await backups.save('b')).id)).toEqual([SELF.name, folder])
   })
 
-  it('come back on request in another cluster, whose retention spares them and their backup', async () => {
+  it('can be restored in another cluster, whose retention does not delete them', async () => {
     const { folder } = await savedWithImage()
     const { backups, adopted } = setUp({ folder }, 'k3s', temporary(), { id: OTHER })
     for (const name of ['x', 'y', 'z']) await backups.save(name)
@@ -336,7 +336,7 @@ describe('uploaded images', () => {
     ])
   })
 
-  it('are read in a drill, which writes nothing to the folder', async () => {
+  it('are read in a recovery drill, which writes nothing to the backup folder', async () => {
     const { folder, images } = await savedWithImage()
     const before = globSync(`${folder}/**`)
     const { backups, adopted } = setUp({ folder, isDrill: true }, 'k3s', temporary(), { id: OTHER, images })
@@ -347,7 +347,7 @@ describe('uploaded images', () => {
 })
 
 it.each(['3613af61', 'with-settings', 'level-16'])(
-  'the older backup %s opens for a recovery',
+  'the backup %s from an earlier release can be opened for disaster recovery',
   async (name) => {
     const { backups, checked } = setUp()
     const path = join(import.meta.dirname, `../../fixtures/backups/${name}.backup`)

@@ -169,6 +169,6 @@ it.each([
   },
 )
 
-it('does not warn about unreachable machines in a cluster without encryption', () => {
+it('removing a machine gives no disk-unlock warning about unreachable machines in a cluster without encryption', () => {
   expect(departureWarnings([{ id: 'a', name: 'a', disk: 'unknown' }], 'unencrypted')).toEqual([])
 })

@@ -78,7 +78,7 @@ it.each([
   },
 )
 
-it('a disk that is 70 % full gets no more images', () => {
+it('container images are not pre-pulled onto a disk that is 70 % full', () => {
   expect([0.69, 0.7].map((used) => hasRoomForImages({ disks: [{ path: '/', used }] }))).toEqual([true, false])
 })
 

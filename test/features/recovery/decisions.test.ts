@@ -87,7 +87,7 @@ it.each([
   ['does not prefer a test cluster that restored the newest backup', 'x2<a2 a2 a1', 'x2 a2'],
   ['does not pass over a much newer backup', 'b99 a2 a1', 'b99 a2'],
   ['ignores the much newer backups of another site', 'x99 x98 a2 a1', 'a2'],
-])('the search for the lost cluster %s', (_, listed, expected) => {
+])('choosing the backup for a disaster recovery %s', (_, listed, expected) => {
   const backups = listed.split(' ').map((word) => {
     const [id = '', restoredFrom] = word.split('<')
     return {
@@ -118,7 +118,7 @@ it.each([
   expect(lastRestore({ history, settings: CLUSTER })?.state).toBe(state)
 })
 
-it('distrusts a backup that is dated in the future, unless all backups of its cluster are', () => {
+it('disaster recovery distrusts a backup that is dated in the future, unless all backups of its cluster are', () => {
   const dated = (minutes: number, cluster = 'lost') => ({
     id: '',
     about: { at: minutes * 60_000, cluster, isScheduled: true },
@@ -128,7 +128,7 @@ it('distrusts a backup that is dated in the future, unless all backups of its cl
   expect(isMisdated(dated(600), [dated(600), dated(300), dated(0, 'new')], 0)).toBe(false)
 })
 
-it('an unreadable backup counts as much newer only by a date in its name', () => {
+it('disaster recovery treats an unreadable backup as much newer than the chosen one only if the date in its name says so', () => {
   const names = ['shop-20261221-073018', 'shop-20261220-080000', 'last']
   expect(names.filter((name) => isNamedMuchNewer(name, Date.UTC(2026, 11, 20, 7)))).toEqual([names[0]])
 })

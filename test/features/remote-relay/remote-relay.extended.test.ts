@@ -142,7 +142,7 @@ it('a context from `image build` reaches its site after a token rotation, and th
   )
 })
 
-it('a context survives the loss of a server and a restart of the rendezvous', async () => {
+it('the remote CLI still reaches a cluster after the loss of a server and a restart of the rendezvous', async () => {
   const { startServer, status, stopRendezvous, startRendezvous } = await setUp()
   const servers = [await startServer(), await startServer()] as const
   const nodes = servers.flatMap(({ daemon }, i) =>
@@ -158,7 +158,7 @@ it('a context survives the loss of a server and a restart of the rendezvous', as
   await eventually(async () => expect(await status()).toMatchObject(SUCCESS))
 })
 
-it('a context prefers the direct path, falls back, and returns to the direct path', async () => {
+it('the remote CLI prefers a direct connection, falls back to the rendezvous, and connects directly again when it can', async () => {
   const { startServer, status, type, address, me, context } = await setUp()
   const server = await startServer()
   await type(['context', 'add', 'shop', server.address, '--rendezvous', address, '--key', me.file, '--yes'])
@@ -273,7 +273,7 @@ it('a site can register although another network has filled the rendezvous', asy
   expect(await status()).toMatchObject(SUCCESS)
 })
 
-it('a read moves on to the next server if the first is not ready', async () => {
+it('a remote status request tries the next server if the first returns HTTP 503', async () => {
   const { at, me, stopRendezvous } = await setUp()
   stopRendezvous()
   const ready = await startMember()
@@ -296,7 +296,7 @@ it('a read moves on to the next server if the first is not ready', async () => {
   expect((await clientOver(transport).status()).self.id).toBe(ready.id)
 })
 
-it('any command refreshes an old member list', async () => {
+it('a remote command other than `status` also refreshes an outdated member list in the CLI context', async () => {
   const { startServer, status, type, context, contexts } = await setUp()
   const { daemon } = await startServer()
   await status()

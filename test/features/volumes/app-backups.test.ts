@@ -21,16 +21,19 @@ it.each([
   ['configmaps', 'binaryData'],
   ['services', 'spec'],
   ['ingresses', 'spec'],
-])('backs up the datastore when one of the %s is created, and when its %s changes', async (plural, field) => {
-  const world = await settledWorld()
-  for (const value of ['old', 'new']) {
-    const stored = world.kubernetes.put(plural, { metadata, [field]: { value } })
-    await world.run(11 * MINUTE)
-    expect(world.datastoreBackups.at(-1)?.objects.get(`${plural}/till`)).toBe(stored)
-  }
-})
+])(
+  'a server backs up the datastore when one of the %s is created, and when its %s changes',
+  async (plural, field) => {
+    const world = await settledWorld()
+    for (const value of ['old', 'new']) {
+      const stored = world.kubernetes.put(plural, { metadata, [field]: { value } })
+      await world.run(11 * MINUTE)
+      expect(world.datastoreBackups.at(-1)?.objects.get(`${plural}/till`)).toBe(stored)
+    }
+  },
+)
 
-it('makes one backup in ten minutes for a ConfigMap that keeps changing, and none for its annotations', async () => {
+it('a ConfigMap that keeps changing triggers one datastore backup per ten minutes, and annotation changes trigger none', async () => {
   const world = await settledWorld()
   world.every(MINUTE, () =>
     world.kubernetes.put('configmaps', {
@@ -42,7 +45,7 @@ it('makes one backup in ten minutes for a ConfigMap that keeps changing, and non
   expect(world.datastoreBackups).toHaveLength(3)
 })
 
-it('backs up a changed custom resource beside a kind that cannot be listed, and ignores generated ones', async () => {
+it('a changed custom resource triggers a datastore backup even if another kind cannot be listed, but a generated one does not', async () => {
   const world = await settledWorld()
   const { kubernetes } = world
   const groups = { 'helm.cattle.io': ['broken', 'helmcharts'], 'k3s.cattle.io': ['etcdsnapshotfiles'] }

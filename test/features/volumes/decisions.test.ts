@@ -241,7 +241,7 @@ describe('among a volume’s backups', () => {
       'made by another cluster',
     ],
   ])(
-    'a restore takes %s, doubts a risky choice, and accepts --at for the other backup',
+    'a restore takes %s, warns about a risky choice, and accepts --at for the other backup',
     (_, first, other, doubt) => {
       const all = [other, first]
       expect(chooseSnapshot(all, { at: null, live: false }, 'ours', NOW)).toBe(first)
@@ -256,14 +256,14 @@ describe('among a volume’s backups', () => {
   it.each([
     ['dated in the future by 0.3.0', made(-9_000, large), 'dated in the future'],
     ['of an emptied volume', made(0, { bytes: 4_096, baseline: 21e6 }), 'almost empty'],
-  ])('one %s is restored only on request, and stops an automatic restore', (_, odd, doubt) => {
+  ])('a backup %s is restored only on request, and stops an automatic restore', (_, odd, doubt) => {
     const good = made(1, large)
     const chosen = (at: number | null) => chooseSnapshot([odd, good], { at, live: false }, 'ours', NOW)
     expect([chosen(null), chosen(odd.at)]).toEqual([good, odd])
     expect(alternativesTo(good, [odd, good]).doubts).toEqual([expect.stringContaining(doubt)])
   })
 
-  it('a restore names the last backup of an earlier claim, and doubts an empty backup by 0.3.0', () => {
+  it('a restore names the last backup of an earlier claim, and warns about an empty backup from 0.3.0', () => {
     const [former, fresh] = [made(1, large), made(0, { volume: 'pvc-2' })]
     expect(alternativesTo(fresh, [former, fresh])).toEqual({
       doubts: ['there is a much larger backup, which --at 2026-12-20T11:00:00Z restores'],
@@ -306,7 +306,7 @@ it('volume problems are reported by code, and disappear once their cause is fixe
   expect(volumeProblems([], view('a', '', { everyMs: null }))).toEqual([])
 })
 
-it('a volume counts as off site only where an undamaged copy and its app both are, and an overdue copy is a problem', () => {
+it('a volume counts as backed up off site only if one location has an intact copy and its app, and an overdue copy is reported', () => {
   const copy = (place: string, damage: string | null = null) => ({
     place,
     fault: null,

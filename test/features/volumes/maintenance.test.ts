@@ -19,13 +19,13 @@ function maintainBucket(tools: Partial<BackupServer['tools']>) {
   )
 }
 
-it('records damage that restic finds in the bucket, but not a failed connection', async () => {
+it('volume backup maintenance records damage that restic finds in the bucket, but not a failed connection', async () => {
   const failingWith = (error: Error) => maintainBucket({ readBack: () => Promise.reject(error) })
   expect(await failingWith(new DamagedRepository('bad pack'))).toMatchObject({ damage: 'bad pack' })
   await expect(failingWith(new Error('connection refused'))).rejects.toThrow('could not be checked')
 })
 
-it('prunes its own backups in the bucket, and never those of the lost cluster', async () => {
+it('a recovered cluster prunes its own volume backups in the bucket, and never those of the lost cluster', async () => {
   const daily = Array.from({ length: 200 }, (_, day): Snapshot => {
     const cluster = day < 100 ? 'lost' : 'first'
     return {

@@ -8,11 +8,14 @@ it.each([
   [4, FAULTS],
   // After a clock jump, muster 0.3.0 drops the sequence number from the volume's record, and a restore follows.
   [104, undefined],
-] as const)('the volume jobs keep rules 18 to 21 in seed %d with the faults %j', async (seed, faults) => {
-  const scenario = new Scenario(seed, faults)
-  expect(await scenario.run()).toBeNull()
-  expect([...scenario.events]).toContain('recovered')
-})
+] as const)(
+  'simulated volume backups and restores violate none of the safety rules 18 to 21 with seed %d and the faults %j',
+  async (seed, faults) => {
+    const scenario = new Scenario(seed, faults)
+    expect(await scenario.run()).toBeNull()
+    expect([...scenario.events]).toContain('recovered')
+  },
+)
 
 it.each(volumeMutants)('the planted bug $name matches one place in the source', ({ file, from }) => {
   expect(

@@ -51,7 +51,7 @@ it('the previous cluster settings are remembered across a restart', async () => 
   expect(remember()()).toEqual(first)
 })
 
-it('the previous settings are the last fully rolled-out ones, not those of a halted rollout', () => {
+it('a settings rollback targets the last fully rolled-out settings, not those of a halted rollout', () => {
   const before = remember()
   planned(first)
   before()
@@ -63,7 +63,7 @@ it('the previous settings are the last fully rolled-out ones, not those of a hal
   expect(before()).toEqual(first)
 })
 
-it('an unrelated plan change keeps the previous settings', () => {
+it('an unrelated plan change does not overwrite the settings that are saved for a rollback', () => {
   const before = remember()
   planned(first)
   before()
@@ -73,7 +73,7 @@ it('an unrelated plan change keeps the previous settings', () => {
   expect(before()).toEqual(first)
 })
 
-it('the previous settings ignore manifest changes and carry the current manifests', () => {
+it('the settings saved for a rollback keep the current manifests, and a manifest change does not count as a settings change', () => {
   const before = remember()
   const shop = (digit: string) => [{ name: 'shop', url: null, sha256: digit.repeat(64) }]
   for (const [settings, digit] of [

@@ -34,7 +34,7 @@ describe.each([false, true])('the controller loop (shared timer: %s)', (isCoales
     expect((await pass(3)).woken.aborted).toBe(false)
   })
 
-  it('signals wake-ups to the running pass, and coalesces them into one further pass', async () => {
+  it('notifies a running reconciliation of new triggers, and runs only once more for all of them', async () => {
     const { loop, passes, pass } = start()
     const first = await pass(1)
     loop.wake()
@@ -47,7 +47,7 @@ describe.each([false, true])('the controller loop (shared timer: %s)', (isCoales
     expect(passes).toHaveLength(2)
   })
 
-  it('retries, and resets the failure count after a success or a wake-up', async () => {
+  it('retries a failed reconciliation, and resets the failure count after a success or a wake-up', async () => {
     const counts: number[] = []
     const onError = (_: unknown, failures: number): number => (counts.push(failures) === 3 ? HOUR_MS : 0)
     const { loop, passes, pass } = start({ onError })
@@ -109,7 +109,7 @@ describe.each([false, true])('the controller loop (shared timer: %s)', (isCoales
   })
 })
 
-it('the back-off doubles up to its limit', () => {
+it('the retry back-off doubles with each failure, up to its limit', () => {
   const pauses = [1, 2, 3, 4, 5_000].map((failures) => backOffMs(failures, 500, 3_000))
   expect(pauses).toEqual([500, 1_000, 2_000, 3_000, 3_000])
 })

@@ -6,7 +6,7 @@ import { trackFailedImages } from '../../../src/host/os/failed-images.ts'
 import { leaderOf, planIn, statusIn } from '../../core/harness.ts'
 import { OLD, slotted, upgrade } from '../../core/os-harness.ts'
 
-test('after a return to the good image, the warning ends, and a restarted daemon remembers the failed image', async ({
+test('an upgrade back to the good OS image clears the fallback warning, and a restarted daemon remembers the failed image', async ({
   onTestFinished,
 }) => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-failed-'))

@@ -116,7 +116,7 @@ test('unreadable slots are reported with the reason until they become readable',
   await expectFacts({ booted: { slot: 'active', digest: OLD, version: null }, problem })
 })
 
-test('the slot controller keeps reopening a running trial, in case another program marks the boot as good', async () => {
+test('an unconfirmed OS image is repeatedly marked as on trial, in case another program marks the boot as good', async () => {
   let held = 0
   machine.begin = async () => {
     if (machine.isTried) held += 1
@@ -152,7 +152,7 @@ test('a recovered cluster that reuses a rollout number does not boot the earlier
   expect(machine.armed).toEqual({ attempt: 7, digest: wanted })
 })
 
-describe('a machine’s rollout step', () => {
+describe('a machine’s step in an OS rollout', () => {
   test('stages, drains, arms, reboots once, confirms and uncordons, in that order', async () => {
     let slots = start()
     // Its maintenance window is not known yet.
@@ -219,7 +219,7 @@ describe('a machine’s rollout step', () => {
   })
 })
 
-test('an image that was never armed gets a second trial even if arming reboots, unless the attempt is refused', async () => {
+test('an OS image that was never set to boot is tried again, even with an update tool that reboots, unless the attempt is refused', async () => {
   machine.declares = { ...NO_TRAITS, armReboots: true }
   machine.fallback = { from: NEW, attempt: 7, reason: 'never-armed', evidence: '' }
   const slots = start()
@@ -232,7 +232,7 @@ test('an image that was never armed gets a second trial even if arming reboots, 
   await expectFacts({ drained: null, fallback: { attempt: 7, reason: 'another image' } })
 })
 
-describe('a requested rollback to the previous image', () => {
+describe('a requested rollback to the previous OS image', () => {
   beforeEach(() => {
     machine.booted = NEW
     machine.reversible = 7
@@ -394,7 +394,7 @@ describe('a reboot that does not happen', () => {
   })
 })
 
-describe('if staging also arms the image, the slot controller', () => {
+describe('with an update tool that sets an image to boot next as soon as it is staged, an OS upgrade', () => {
   const emptied = (): void => running?.apply(order({ kind: 'drain', attempt: 7 }))
 
   test('prefetches early, but stages and drains only in the machine’s rollout step', async () => {
@@ -410,7 +410,7 @@ describe('if staging also arms the image, the slot controller', () => {
     expect(machine.calls).toEqual(['prefetch', 'stage b', 'arm 7', 'empty'])
   })
 
-  test('disarms the image if the drain fails', async () => {
+  test('cancels the boot of the new image if the drain fails', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     const empty = () =>
       Promise.reject(new DrainError('default/web did not leave', 'let it run elsewhere too'))
@@ -438,7 +438,7 @@ describe('if staging also arms the image, the slot controller', () => {
     expect(machine.calls).toEqual([])
   })
 
-  test('drains first if disarming would need a reboot, and lets the engine reboot', async () => {
+  test('drains first if cancelling would need a reboot, and lets the tool reboot', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true, armReboots: true, rollbackReboots: true }
     const arm = machine.arm
     machine.arm = async (trial) => {

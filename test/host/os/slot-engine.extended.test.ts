@@ -51,7 +51,7 @@ it.each([
   ['Talos v1.12.4', () => new TalosFake('v1.12.4')],
   ['Talos v1.13.2', () => new TalosFake('v1.13.2')],
   ['Ubuntu Core', () => new SnapFake(true)],
-])('%s does not reboot during staging', async (_, make) => {
+])('%s does not reboot while an OS image is staged', async (_, make) => {
   const machine = make()
   try {
     const engine = await machine.engine()

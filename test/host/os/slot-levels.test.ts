@@ -15,7 +15,7 @@ const slots = (...digests: (string | null)[]) => ({
   reversible: null,
 })
 
-it('a slot is assumed to have the first format level until this muster has run on its image', async () => {
+it('an OS slot is assumed to support only the oldest data format level until this muster has run on its image', async () => {
   const directory = temporary()
   const boot = (...digests: (string | null)[]) => trackSlotLevels(directory, false)(slots(...digests))
   expect(await boot(null, null)).toEqual({ fallback: FIRST_LEVEL, recovery: null })
@@ -24,7 +24,7 @@ it('a slot is assumed to have the first format level until this muster has run o
   expect(await boot('b', 'a', 'b')).toEqual({ fallback: LEVEL, recovery: LEVEL })
 })
 
-it('all slots have the current format level on a machine that this muster installed', async () => {
+it('all OS slots support the current data format level on a machine that this muster installed', async () => {
   const directory = temporary()
   await trackSlotLevels(directory, true)(slots(null, null, null))
   expect(await trackSlotLevels(directory, false)(slots('a', null, null))).toEqual({

@@ -80,7 +80,7 @@ async function change(
 
 describe('if Kubernetes did not answer the serving checks before a change,', () => {
   test.each([NO_PODS, till({ isReady: false }), null])(
-    'an image has to pass all checks (%#)',
+    'a new OS image has to pass all checks (%#)',
     async (after) => {
       expect((await change(null, after)).failure).toContain('its result before the change is unknown')
     },
@@ -157,11 +157,11 @@ test.each([
   ['registry.example.org:5001/pause:3.10', false],
   ['example.org/rancher/mirrored-pause:3.10', false],
   ['busybox', false],
-])('an agent may ask for a test pod of %s: %s', (image, isAllowed) => {
+])('the pause-image allowlist for an agent’s test pod accepts %s: %s', (image, isAllowed) => {
   expect(isSandboxImage(image, 'registry.example.org:5000/pause:3.10', null)).toBe(isAllowed)
 })
 
-test('other servers probe the NodePort, which their kube-proxy does not intercept', async () => {
+test('the serving check has other servers probe the NodePort, which their kube-proxy does not intercept', async () => {
   const { machine, round } = start({ phase: 'before' }, {})
   await round()
   expect(machine.probeFromLan).toHaveBeenCalledWith(30_080)
@@ -246,7 +246,7 @@ test.each([
   expect(changes).toEqual(expected)
 })
 
-test('an image fails if the directory of a volume is missing after the reboot', async () => {
+test('a new OS image fails its serving check if the directory of a volume is missing after the reboot', async () => {
   const { failure } = await change({ volumes: ['/tmp'] }, { volumes: ['/tmp', '/unmounted/till'] })
   expect(failure).toMatch(/^the volumes check fails: .*\/unmounted\/till/)
 })
@@ -254,9 +254,12 @@ test('an image fails if the directory of a volume is missing after the reboot', 
 test.each([
   ['lost full-size packets fail the image', 'packet-size', 'the packet-size check fails: timeout'],
   ['blocked egress does not fail the image', 'egress', null],
-])('with a baseline of muster 0.4.0, %s', async (_, check, failure) => {
-  const outcomes = { pod: PASSED, service: PASSED, dns: PASSED, workloads: PASSED }
-  const { machine, round } = start({}, {}, { change: 'a', image: 'pause', outcomes, workloads: [] })
-  machine.probeFromPod = async () => ({ ...wholePodNetwork(PASSED), [check]: failed('timeout') })
-  expect(await round()).toMatchObject({ failure })
-})
+])(
+  'when an OS upgrade is checked against results that muster 0.4.0 recorded, %s',
+  async (_, check, failure) => {
+    const outcomes = { pod: PASSED, service: PASSED, dns: PASSED, workloads: PASSED }
+    const { machine, round } = start({}, {}, { change: 'a', image: 'pause', outcomes, workloads: [] })
+    machine.probeFromPod = async () => ({ ...wholePodNetwork(PASSED), [check]: failed('timeout') })
+    expect(await round()).toMatchObject({ failure })
+  },
+)

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { nodeId } from '../../../src/core/base/ids.ts'
 import { readBootstrapLevels, saveBootstrapLevels } from '../../../src/host/state/bootstrap-levels-file.ts'
 
-it('the founders’ format levels are read back, and are empty if the file is missing or damaged', async () => {
+it('the saved format levels of a cluster’s initial members are read back, and are empty if the file is missing or damaged', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-founders-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   expect(readBootstrapLevels(directory)).toEqual([])

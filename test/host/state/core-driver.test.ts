@@ -127,7 +127,7 @@ class Notes implements CoreHost {
   }
 }
 
-describe('the core driver', () => {
+describe('the daemon’s driver of the consensus state machine', () => {
   let machine: Notes
   let driver: CoreDriver | null = null
   beforeEach(() => {
@@ -156,7 +156,7 @@ describe('the core driver', () => {
     expect(machine.done[0]).toBe('saved')
   })
 
-  it('stores the levels of the founders before its promise, and sends the promise last', async () => {
+  it('saves the initial members’ format levels and then its bootstrap promise, before it sends the promise', async () => {
     const node = run()
     await eventually(() => expect(machine.done).toEqual(['saved']))
     node.handle({ kind: 'connected', peer })

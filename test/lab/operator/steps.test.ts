@@ -11,22 +11,22 @@ const linesOf = (steps: readonly Step[]): string[] =>
     step.kind === 'type' ? [`${step.words.join(' ').replace(/^--cluster \w+ /, '')} `] : [],
   )
 
-describe('the random operator', () => {
-  it('has a valid value for every key', () => {
+describe('the CLI fuzzer', () => {
+  it('has a valid value for every configuration key', () => {
     const random = randomFrom(1, 'values')
     // Several, because a value of a list or a section has only some of its fields.
     for (const key of [...musterKeys(), ...clusterKeys()])
       for (let i = 0; i < 20; i++) expect(rightValue(key, random), key).toBeDefined()
   })
 
-  it('types every verb in one round, except those that are listed with their reason', async () => {
+  it('runs every subcommand in one round, except those that are exempted with a reason', async () => {
     const lines = linesOf(await drawSteps(1, 1))
     const names = (await allSubcommands()).map(({ name }) => name)
     const missing = names.filter((name) => !lines.some((line) => line.startsWith(`${name} `)))
     expect(missing.toSorted()).toEqual(Object.keys(NOT_DRAWN).toSorted())
   })
 
-  it('sets every key of the cluster in one round, and writes every key into a file unless it is listed', async () => {
+  it('sets every cluster setting in one round, and writes every non-exempt key into a configuration file', async () => {
     const steps = await drawSteps(1, 1)
     const sets = linesOf(steps).filter((line) => line.startsWith('config set '))
     expect(clusterKeys().filter((key) => !sets.some((line) => line.includes(` ${key} `)))).toEqual([])

@@ -188,7 +188,7 @@ it('a machine reports the rendezvous limit that blocks its registration, until t
   await eventually(() => expect(rendezvous.problems()).not.toContainEqual(problem))
 })
 
-it('a machine reports the limit that prevents a connection to another machine', async () => {
+it('a machine reports the rendezvous limit that prevents a connection to another machine', async () => {
   const full = await points.open(`127.0.0.1:${await freePort()}`, points.directory(), { maxConnections: 0 })
   const token = newToken()
   const machines = [await home(token, [addressOf(full)]), await home(token, [addressOf(full)])]

@@ -39,7 +39,7 @@ it('a proxy URL without a scheme defaults to http://', () => {
   )
 })
 
-it('each setting comes from the environment, or else from /etc/default/muster, or else from /etc/environment', () => {
+it('each proxy or CA variable comes from the environment, or else from /etc/default/muster, or else from /etc/environment', () => {
   const root = temporaryDirectory()
   mkdirSync(`${root}/etc/default`, { recursive: true })
   writeFileSync(
@@ -54,7 +54,7 @@ it('each setting comes from the environment, or else from /etc/default/muster, o
   })
 })
 
-it('a Go program gets curl’s settings in its own syntax, and cannot bypass a malformed proxy', () => {
+it('proxy variables are translated from curl’s syntax for Go programs, and a malformed proxy does not allow direct connections', () => {
   expect(goVariables({ all_proxy: 'me:50%@proxy:1', http_proxy: 'proxy:x', no_proxy: '.a b' })).toEqual({
     HTTPS_PROXY: 'http://me:50%25@proxy:1/',
     HTTP_PROXY: 'http://malformed-proxy-setting.invalid',

@@ -58,6 +58,6 @@ it('a local etcd learner that serves no clients is recognised, so that it can be
   expect(seen.members.at(-1)).toMatchObject({ node: order.self.name, isLearner: true })
 })
 
-it('the member state is unknown if the local etcd refuses connections', async () => {
+it('the etcd member state is unknown if the local etcd refuses connections', async () => {
   expect(await poll(null, refused)).toMatchObject({ memberState: 'unknown', isEarly: false, members: [] })
 })

@@ -40,7 +40,7 @@ it.each(['<html>', 'null', '{}', '[]', '{"items":[{}]}'])(
   },
 )
 
-it('conditions and taints are parsed unchanged, so that a patch can write them back', () => {
+it('pod conditions and Node taints are parsed unchanged, so that a patch can write them back', () => {
   const conditions = [{ type: 'Ready', status: 'True', observedGeneration: 2 }]
   const taints = [{ key: 'gpu', effect: 'NoExecute', timeAdded: '2026-01-02T03:00:00Z' }]
   expect(podSchema.parse({ metadata: POD, status: { conditions } }).status.conditions).toEqual(conditions)
@@ -65,7 +65,7 @@ it('an eviction falls back to policy/v1beta1', async () => {
   ])
 })
 
-it('a deletion has a UID precondition by default, and accepts that the pod is gone', async () => {
+it('a pod deletion has a UID precondition by default, and accepts that the pod is gone', async () => {
   const api = responding(404)
   await deletePod(api, POD)
   await deletePod(api, POD, { anyUid: true, gracePeriodSeconds: 0 })

@@ -216,7 +216,7 @@ describe.each(['k3s', 'k0s'] as const)('the manifest reconciler for %s', (kind) 
   })
 })
 
-test('the guard process withdraws the manifests if the daemon does not renew its lease', async () => {
+test('a watchdog process hides the manifests from k3s if the daemon does not renew its lease', async () => {
   const { directory, write, seen } = disk('k3s')
   write('shop', ONE)
   const guard = startManifestGuard(directory)
@@ -247,7 +247,7 @@ test('a manifest is written once, however long its lease is renewed', async () =
   await expect.poll(() => [seen('till'), logged.length]).toEqual([ONE, 3])
 })
 
-test('an expired or superseded desired state writes no manifest', async () => {
+test('the manifest reconciler writes no file for an expired or superseded desired state', async () => {
   const { reconciler, content, order, seen, logged } = await server('k3s')
   const [one, two, bar] = [
     await content.adoptText('shop', ONE),

@@ -79,18 +79,18 @@ describe('datastore data from another cluster or a later epoch', () => {
   })
 })
 
-it('data from an earlier epoch is moved aside to initialise or join, but never for an existing member', async () => {
+it('datastore data from an earlier epoch is moved aside to initialise or join, but never for an existing member', async () => {
   expect(await meets('initialise', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('join', { epoch: 1 })).toEqual(['aside', 'epoch 2'])
   expect(await meets('run', { epoch: 1 })).toEqual(['end', 'datastore.foreign-data'])
 })
 
-it('the data of a broken bootstrap is moved aside before initialising again', async () => {
+it('the datastore data of a broken bootstrap is moved aside before initialising again', async () => {
   expect(await meets('initialise', {})).toEqual(['epoch 2'])
   expect(await meets('initialise', {}, { isBootstrapBroken: true })).toEqual(['aside', 'epoch 2'])
 })
 
-it('an empty data directory gets an epoch marker to initialise or join, but is a problem for an existing member', async () => {
+it('an empty datastore directory is accepted for initialising or joining, but is reported as a problem on an existing member', async () => {
   expect(await meets('initialise', null)).toEqual(['epoch 2'])
   expect(await meets('join', { epoch: 1, isPresent: false })).toEqual(['epoch 2'])
   expect(await meets('run', null)).toEqual(['datastore.no-data'])

@@ -227,7 +227,7 @@ describe('a direct WireGuard path', () => {
   })
 })
 
-it('only announced endpoints are tried, and a direct path never goes through the tunnel', () => {
+it('WireGuard endpoint selection tries only announced endpoints, and keeps one that works directly', () => {
   const endpoints = fc.subarray([A, B, C])
   const poll = fc.record({
     gapMs: fc.integer({ min: 1, max: 60_000 }),

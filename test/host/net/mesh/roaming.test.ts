@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { Roaming } from '../../../../src/host/net/mesh/roaming.ts'
 
-it('peers get a roaming packet only when the local address changes or a connection breaks', () => {
+it('mesh peers get a packet that updates their WireGuard endpoint only when the local address changes or a connection breaks', () => {
   let address = '192.168.1.10'
   let connected = ['a', 'b']
   let moves = 0

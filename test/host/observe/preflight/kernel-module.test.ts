@@ -39,11 +39,14 @@ it.each([
 it.each([
   ['ID="rocky"\nID_LIKE="rhel centos fedora"', 'kernel-modules-extra'],
   ['ID=ubuntu\nID_LIKE=debian', 'linux-modules-extra'],
-])('names the missing modules of Kubernetes and their package for %j', async (system, name) => {
-  kernelWith('kernel/fs/overlay.ko\nkernel/net/bridge.ko\n', 'kernel/drivers/net/veth.ko.xz:\n')
-  mkdirSync(join(root, 'etc'))
-  writeFileSync(join(root, 'etc/os-release'), system)
-  const [problem] = await kubernetesModuleProblems(root)
-  expect(problem?.message).toMatch(/needs: br_netfilter, .*xt_comment, .*nft_compat$/)
-  expect(problem?.hint).toContain(`install ${name}-${release()}`)
-})
+])(
+  'the preflight check names the missing kernel modules for Kubernetes, and their package on %j',
+  async (system, name) => {
+    kernelWith('kernel/fs/overlay.ko\nkernel/net/bridge.ko\n', 'kernel/drivers/net/veth.ko.xz:\n')
+    mkdirSync(join(root, 'etc'))
+    writeFileSync(join(root, 'etc/os-release'), system)
+    const [problem] = await kubernetesModuleProblems(root)
+    expect(problem?.message).toMatch(/needs: br_netfilter, .*xt_comment, .*nft_compat$/)
+    expect(problem?.hint).toContain(`install ${name}-${release()}`)
+  },
+)

@@ -6,7 +6,7 @@ import { FlatcarFake } from './flatcar-fake.ts'
 it.each([
   ['locksmithd.service', () => new FlatcarFake()],
   ['bootc-fetch-apply-updates.timer', () => new BootcFake()],
-])('staging is refused with a hint while %s could reboot the machine', async (unit, make) => {
+])('staging an OS image is refused with a hint while %s could reboot the machine', async (unit, make) => {
   const machine = make()
   try {
     machine.rebootsAutomatically = true

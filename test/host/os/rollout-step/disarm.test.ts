@@ -54,7 +54,7 @@ afterEach(async () => {
   await rm(directory, { recursive: true })
 })
 
-test('an armed image that was never booted is disarmed without a reboot', async () => {
+test('an OS image that booted without muster’s order is rejected without another reboot', async () => {
   machine.armed = { attempt: 7, digest: NEW }
   await expectFacts({ armed: 7, trial: null })
   machine.boot()
@@ -66,7 +66,7 @@ test('an armed image that was never booted is disarmed without a reboot', async 
   expect(machine.calls).toEqual(['rollback 7'])
 })
 
-test('an image that differs from the first machine’s is disarmed, and the rollout step fails with the reason', async () => {
+test('an OS image that differs from the first machine’s is no longer set to boot next, and the rollout step fails with the reason', async () => {
   slots.apply(order({ kind: 'stage' }))
   await expectFacts({ staged: 1 })
   slots.apply(order({ kind: 'drain', attempt: 7 }))
@@ -76,7 +76,7 @@ test('an image that differs from the first machine’s is disarmed, and the roll
   expect(machine.calls).toEqual(['stage b', 'arm 7', 'rollback 7'])
 })
 
-test('if staging also arms, an interrupted staging that the tool completed is undone', async () => {
+test('a cancelled OS upgrade resets the next boot if the update tool switched it before being killed', async () => {
   machine.declares = { ...NO_TRAITS, stageArms: true }
   const { status } = machine
   let next = 'active'
@@ -100,7 +100,7 @@ test('if staging also arms, an interrupted staging that the tool completed is un
   expect(machine.calls).toEqual(['unstage'])
 })
 
-test('an engine that cannot disarm without a reboot reports which image boots next', async () => {
+test('a cancelled OS upgrade reports that its image still boots next if undoing that would need a reboot', async () => {
   machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
   machine.armed = { attempt: 7, digest: NEW }
   slots.apply(order({ kind: 'rest' }))

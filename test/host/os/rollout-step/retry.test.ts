@@ -67,7 +67,7 @@ afterEach(async () => {
   await machine.remove()
 })
 
-it('a machine can retry an image that it has rolled back', async () => {
+it('a machine can retry an OS image that it has rolled back', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   expect(await reboot()).toBe('v2')
@@ -119,7 +119,7 @@ it('after a power cut at any step, an image is reported as staged only if it can
   }
 })
 
-it('an image is armed again if the maintenance window closed before the reboot', async () => {
+it('an OS image is set to boot again in the next attempt if the maintenance window closed before the reboot', async () => {
   await order({ kind: 'stage' }, { staged: 1 })
   await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
   await order({ kind: 'stage' }, { staged: 1, drained: null })

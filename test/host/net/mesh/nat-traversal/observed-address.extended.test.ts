@@ -64,7 +64,7 @@ it('a machine behind a router announces its public endpoint, and each learns the
   await vi.waitFor(() => expect(a.watched.natOf(home.id)).toBe('steady'), SOON)
 })
 
-it('an unusable endpoint is not announced, even if a peer reports it', async () => {
+it('a machine does not announce a loopback WireGuard endpoint, even if a peer observes it there', async () => {
   const first = await peers.start()
   const home = await peers.start({ listen: [], peers: [first.address] })
   const sees = new Map([[home.id, '127.0.0.1:51871']])

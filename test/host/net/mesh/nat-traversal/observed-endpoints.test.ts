@@ -106,7 +106,7 @@ describe('when peers are polled in rotation for a machine’s public endpoint,',
   })
 })
 
-it('a machine without an observed endpoint announces its own port at its router’s address', () => {
+it('a machine announces its router’s IP with its own WireGuard port until a peer observes its public endpoint', () => {
   expect(publicEndpoints([], own, PORT, '198.51.100.7').endpoints).toEqual([`198.51.100.7:${PORT}`])
   const seen = [{ endpoint: '198.51.100.7:61001', dialled: null }]
   expect(publicEndpoints(seen, own, PORT, '198.51.100.7').endpoints).toEqual(['198.51.100.7:61001'])

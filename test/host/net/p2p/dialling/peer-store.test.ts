@@ -65,7 +65,7 @@ it('a configured host counts as connected if one of its ports answers, unless th
   expect(targets.isHostConnected(second)).toBe(true)
 })
 
-it('a connected machine is not missing if another of its addresses is unreachable', () => {
+it('an unreachable configured peer address counts as connected if its machine is connected at another address', () => {
   const targets = new PeerStore(
     'self',
     (peer) => peer === 'rented',

@@ -52,7 +52,7 @@ function measured(connection: Connection, pingMs: () => number, meshMs: number |
 }
 const being = [{ id: 'peer', ms: null }]
 
-describe('a peer', () => {
+describe('in latency measurement, a peer', () => {
   it('is reported as being measured at first, and no longer once its latency proves low', async () => {
     const { told } = measured(await besides(), () => 3)
     expect(told).toEqual([being])
