@@ -113,7 +113,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
     await breakWith(async () =>
       succeeds(apply(LEDGER.replace('first', 'second'), await upload('ledger:1', 'exit 1'))),
     )
-    await muster('app rollback ledger')
+    await muster('app rollback ledger --wait')
     await expectAllRows()
   })
 
@@ -126,7 +126,9 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
 
   it('gets its last write back with the printed command, after a renamed claim deleted its volume', async () => {
     await breakWith(() =>
-      succeeds(apply(LEDGER.replace('name: books', 'name: boks').replace('first', 'third'))),
+      succeeds(
+        apply(LEDGER.replace('name: books', 'name: boks').replace('first', 'third'), '--name ledger --yes'),
+      ),
     )
     const { stderr } = await tries('app rollback ledger --yes --wait')
     await muster(

@@ -96,6 +96,7 @@ export async function changeSettings(
   const lines = diffLines(changes, about)
   if (options.dryRun === true) {
     if (options.json !== true) context.print([...lines, ...deletions, ...(note ? [note] : [])].join('\n'))
+    else for (const line of deletions) context.printNote(line)
     await requireAccepted(await settingsCommand(current, wanted, options, context), options, context, preview)
     return options.json === true ? context.printJson(preview) : undefined
   }

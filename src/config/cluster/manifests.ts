@@ -6,7 +6,12 @@ import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import { type ConfigIssue, type ConfigLocation, shown } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
-import { type ChartDownload, valuesWarnings } from '../manifest/chart-manifest.ts'
+import {
+  type ChartDownload,
+  exposedFilesWarnings,
+  extraValuesFiles,
+  valuesWarnings,
+} from '../manifest/chart-manifest.ts'
 import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
 import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
@@ -82,6 +87,7 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
       advise(valuesWarnings(item.values ?? '', 'values'))
       const archive = file === undefined ? undefined : fromFile(file, place, inputs)
       if (archive === null) return []
+      if (archive !== undefined) advise(exposedFilesWarnings(extraValuesFiles(archive.bytes)))
       const text = readChartEntry(kept, item, archive?.bytes ?? download, kind)
       if (typeof text !== 'string') {
         bootstrapErrors.push({ ...place, ...text })

@@ -1,5 +1,6 @@
 /** Wraps a Helm chart and its values in a manifest for k3s' Helm controller. */
 
+import { gunzipSync } from 'node:zlib'
 import { stringify } from 'yaml'
 import * as z from 'zod'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
@@ -86,6 +87,35 @@ export const valuesWarnings = (text: string, file: string): ManifestIssue[] =>
   ]
     .flat()
     .slice(0, WARNINGS_MAX)
+
+/** Helm's own limit for an unpacked chart. */
+export const UNPACKED_BYTES_MAX = 100 * 1024 ** 2
+/** Matches the name field of a tar header, for a file that is named like values. Helm's own folders do not count. */
+const EXTRA_VALUES =
+  /^[\w.-]+\/((?!templates\/|crds\/|charts\/|ci\/|values\.yaml\0)[\w./-]*(?:values|secret)[\w./-]*\.ya?ml)\0/i
+
+/** Lists the further values files in a chart's archive. It does not unpack them, because configuration is read synchronously. */
+export function extraValuesFiles(archive: Uint8Array): string[] {
+  try {
+    const tar = gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX })
+    return Array.from(
+      { length: tar.length / 512 },
+      (_, block) => EXTRA_VALUES.exec(tar.toString('latin1', 512 * block, 512 * block + 100))?.[1] ?? [],
+    ).flat()
+  } catch {
+    return []
+  }
+}
+
+export const exposedFilesWarnings = (paths: readonly string[]): ManifestIssue[] =>
+  paths.length === 0
+    ? []
+    : [
+        {
+          message: `read-only keys can read the chart’s files, including ${paths.join(', ')}`,
+          hint: 'keep secret values outside the chart, or list their files in .helmignore',
+        },
+      ]
 
 export const hasValues = (files: readonly string[]): boolean =>
   files.some((text) =>

@@ -83,6 +83,8 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
 })
 export type Readiness = z.infer<typeof readinessSchema>
 
+export const workloadKindSchema = z.enum(['Deployment', 'StatefulSet', 'DaemonSet'])
+
 export const WORKLOAD_ROUTES = {
   /** Returns the readiness of one app, or of all apps for `*`. An app is omitted if its readiness is unknown. */
   readiness: get('/v1/apps/readiness', 'read', {
@@ -102,10 +104,15 @@ export const WORKLOAD_ROUTES = {
     needsServer: true,
     isSecret: true,
   }),
-  /** Deletes a StatefulSet's outdated pods that are not ready, because they would block its rollback. */
-  replaceStuckPods: post('/v1/apps/stuck-pods', 'datastore', {
-    request: z.strictObject({ namespace: objectName, name: objectName }),
-    answer: z.object({ pods: z.array(z.string()) }),
+  /** Restarts a workload that uses one of `images`, and deletes the pods that would block a StatefulSet's rollback. */
+  finishRollback: post('/v1/apps/rollback-pods', 'datastore', {
+    request: z.strictObject({
+      kind: workloadKindSchema,
+      namespace: objectName,
+      name: objectName,
+      images: z.array(boundedText(384)).max(4_096),
+    }),
+    answer: z.object({ isRestarted: z.boolean(), pods: z.array(z.string()) }),
     needsServer: true,
   }),
   /** Creates a namespace unless it exists. The namespace belongs to no app, so removing an app never deletes it. */

@@ -14,7 +14,7 @@ import { ALL_APPS, REASON_MAX, servedKindSchema } from './app-report.ts'
 import { type Apps, noApiHere, rethrowForClient } from './apps.ts'
 import { ClusterObjects } from './cluster-objects.ts'
 import { readCluster, readinessOf } from './readiness.ts'
-import { replaceStuckPods } from './stuck-pods.ts'
+import { replaceStuckPods, restartIfUsing } from './rollback-pods.ts'
 
 const READINESS_CALL = peerCall({
   about: 'app-readiness',
@@ -89,9 +89,11 @@ export function workloadRoutes(
         )
         return { lines: context.withoutSecrets(log).match(/.+/g) ?? [] }
       },
-      replaceStuckPods: async (owner) => ({
-        pods: await withApi((api) => replaceStuckPods(api, context.clock, owner)),
-      }),
+      finishRollback: ({ images, ...workload }) =>
+        withApi(async (api) => ({
+          isRestarted: await restartIfUsing(api, context.clock, workload, images),
+          pods: workload.kind === 'StatefulSet' ? await replaceStuckPods(api, context.clock, workload) : [],
+        })),
       async createNamespace(metadata) {
         const body = { apiVersion: 'v1', kind: 'Namespace', metadata }
         const created = await withApi((api) =>

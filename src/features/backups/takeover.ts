@@ -139,9 +139,12 @@ export async function imageWarnings(
   for (const { name, packed } of manifests) {
     if (packed === null) continue
     const named = new Set<string>()
-    for await (const object of manifestObjects(await promisify(gunzip)(Buffer.from(packed, 'base64'))))
+    for await (const object of manifestObjects(await promisify(gunzip)(Buffer.from(packed, 'base64')))) {
+      if (at(object, 'kind') === 'HelmChart')
+        warnings.push(`The images of the Helm chart in ${name} cannot be checked before the restore.`)
       for (const image of containersOf(object).map((container) => at(container, 'image')))
         if (typeof image === 'string') named.add(fullImageName(image))
+    }
     const absent = [...named.difference(uploaded)]
     if (absent.length > 0)
       warnings.push(

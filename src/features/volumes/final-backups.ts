@@ -24,7 +24,7 @@ import { backupServerOf } from './core/jobs.ts'
 import { policyOf } from './core/policy.ts'
 import type { LocalVolume, Order } from './core/record.ts'
 import { errorOf } from './errors.ts'
-import { parentsOf, readClaims, setHeld } from './kubernetes/claims.ts'
+import { parentsOf, readAncestors, readClaims, setHeld } from './kubernetes/claims.ts'
 import { readInventory } from './kubernetes/inventory.ts'
 import { podsUsing } from './kubernetes/pods.ts'
 import { changeRecord } from './kubernetes/records.ts'
@@ -83,9 +83,7 @@ export class FinalBackups {
       const claims = await readClaims(api)
       if (claims.length === 0) return []
       const { volumes } = await readInventory(api)
-      const namespaces = (await listObjects(api, '/api/v1/namespaces', objectSchema)).map(
-        ({ metadata }) => metadata,
-      )
+      const ancestors = await readAncestors(api)
       const erased = (await listObjects(api, '/api/v1/persistentvolumes', objectSchema)).flatMap(
         ({ metadata, spec }) =>
           ['Delete', 'Recycle'].includes(spec.persistentVolumeReclaimPolicy) ? metadata.name : [],
@@ -99,7 +97,7 @@ export class FinalBackups {
         const pods = isDeleted ? await podsUsing(api, claim) : []
         states.push({
           claim,
-          parents: parentsOf(stored, namespaces),
+          parents: parentsOf(stored, ancestors),
           isDeleted,
           isInUse: pods.some(({ machine, isLeaving }) => machine !== null && !isLeaving),
           error: failureOf(volume, metadata.uid),

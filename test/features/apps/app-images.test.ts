@@ -11,6 +11,7 @@ import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { openArchive } from '../../../src/features/apps/cli/image-archive.ts'
 import { checkImages } from '../../../src/features/apps/cli/image-checks.ts'
 import { AppImages } from '../../../src/features/apps/images/app-images.ts'
+import { restartIfUsing } from '../../../src/features/apps/rollback-pods.ts'
 import { imageWarnings } from '../../../src/features/backups/takeover.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { useDaemon } from '../../cli/daemon.ts'
@@ -243,4 +244,26 @@ it('disaster recovery names the images of an app that the backup lacks', async (
   expect(
     await imageWarnings({ manifests: [{ name: 'shop', sha256: '', url: null, packed }] }, [FORMER]),
   ).toEqual([expect.stringContaining(`them: ${SHOP}.`)])
+})
+
+it.for([
+  ['shop:2', ['GET', 'PATCH']],
+  ['redis:7', ['GET']],
+] as const)(
+  'a rollback to an earlier build of shop:2 sends a Deployment with %s the requests %j',
+  async ([image, expected]) => {
+    const sent: string[] = []
+    const request = async (method: string, path: string): Promise<string> => {
+      sent.push(`${method} ${path}`)
+      return JSON.stringify({ spec: { template: { spec: { containers: [{ image }] } } } })
+    }
+    await restartIfUsing({ request }, SYSTEM_CLOCK, { kind: 'Deployment', namespace: 'a', name: 'b' }, [SHOP])
+    expect(sent).toEqual(expected.map((method) => `${method} /apis/apps/v1/namespaces/a/deployments/b`))
+  },
+)
+
+it('a dry run asks the leader about the upload, and an upload warns if the daemon never frees old ones', async () => {
+  await apply('shop:2', await saved(['shop:2']), { flags: ['--dry-run'] })
+  expect(lab().daemon.orders.at(-1)?.command).toMatchObject({ verb: 'archives', dryRun: true })
+  expect((await apply('shop:2', await saved(['shop:2']))).stderr).toContain('earlier uploads of shop stay')
 })

@@ -1,5 +1,9 @@
 import { describe, expect, it } from 'vitest'
-import { chartManifest, chartOfManifest } from '../../../src/config/manifest/chart-manifest.ts'
+import {
+  chartManifest,
+  chartOfManifest,
+  extraValuesFiles,
+} from '../../../src/config/manifest/chart-manifest.ts'
 import type { AppObject, AppReport } from '../../../src/features/apps/app-report.ts'
 import { refuseMistakenName } from '../../../src/features/apps/cli/app-name.ts'
 import { neutralValues, packChart, unreadValues } from '../../../src/features/apps/cli/charts/chart-files.ts'
@@ -28,6 +32,8 @@ describe('an app name derived from a file name', () => {
 
   it.for<[string, string, string?]>([
     ['Namespace/live PVC/shop', 'Namespace/live PVC/blog'],
+    ['Deployment/web PVC/shop', 'Deployment/web PVC/blog'],
+    ['Secret/key Deployment/db PVC/db', 'Secret/key ConfigMap/hours'],
     ['Secret/pull PVC/shop', 'Secret/pull Deployment/blog'],
     ['PVC/data Deployment/shop', 'PVC/data Deployment/blog'],
     ['Deployment/redis Deployment/shop PVC/shop', 'Deployment/redis Deployment/blog'],
@@ -38,7 +44,7 @@ describe('an app name derived from a file name', () => {
 
   it.for<[string, string, string?]>([
     ['Namespace/live', 'Namespace/live Deployment/shop'],
-    ['Deployment/shop PVC/old', 'Deployment/shop PVC/new'],
+    ['Deployment/shop PVC/old', 'Deployment/shop'],
     ['Service/shop Deployment/shop', 'Service/shop StatefulSet/shop'],
     ['ConfigMap/Hours', 'ConfigMap/hours', 'metadata.name: Invalid value'],
   ])('updates %s to %s', (given) => {
@@ -65,6 +71,7 @@ describe('a Helm chart', () => {
 
   it.for<[string, string[]]>([
     ['kind: Pod', ['values-live.yaml', 'sites/rome.yml']],
+    ['tpl .Values.config .', ['values-live.yaml']],
     ['.Files.Glob "sites/*"', ['values-live.yaml']],
     ['.Files.Get (printf "values-%s.yaml" .Values.site)', []],
   ])('with the template `%s` is uploaded without the unused values files %j', ([template, omitted]) => {
@@ -84,6 +91,11 @@ describe('a Helm chart', () => {
         [],
       ),
     ).toEqual(omitted)
+  })
+
+  it('has its further values files found in its archive', async () => {
+    const files = filesOf({ 'values.yaml': 'a', 'values-live.yaml': 'a', 'templates/secret.yaml': 'a' })
+    expect(extraValuesFiles(await packChart(files))).toEqual(['values-live.yaml'])
   })
 
   it.for([

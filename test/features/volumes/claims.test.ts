@@ -11,7 +11,7 @@ import {
   recordSchema,
 } from '../../../src/features/volumes/core/record.ts'
 import type { Snapshot } from '../../../src/features/volumes/core/snapshots.ts'
-import { parentsOf, readClaims } from '../../../src/features/volumes/kubernetes/claims.ts'
+import { parentsOf, readAncestors, readClaims } from '../../../src/features/volumes/kubernetes/claims.ts'
 
 const volumeWith = (outcome: { id: string; ok: boolean } | null): LocalVolume => ({
   name: 'new',
@@ -38,7 +38,7 @@ it.for([
   ['CustomResourceDefinition', null, 'clusters.postgresql.cnpg.io', true],
   ['Deployment', 'shop', 'db', false],
 ] as const)(
-  'deleting the %s %s/%s deletes a claim that an operator owns: %s',
+  'deleting the %s %s/%s deletes the claim of an operator’s StatefulSet: %s',
   async ([kind, namespace, name, isDeleted]) => {
     const ownerReferences = [{ apiVersion: 'postgresql.cnpg.io/v1', kind: 'Cluster', name: 'db' }]
     const metadata = {
@@ -47,8 +47,17 @@ it.for([
       annotations: { 'meta.helm.sh/release-name': 'till' },
       ownerReferences,
     }
-    const stored = await readClaims({ request: async () => JSON.stringify({ items: [{ metadata }] }) })
-    const claims = stored.map((each) => ({ ...each, parents: parentsOf(each, []) }))
+    const claim = {
+      namespace: 'shop',
+      name: 'books',
+      ownerReferences: [{ kind: 'StatefulSet', name: 'books' }],
+    }
+    const api = {
+      request: async (_: string, path: string) =>
+        JSON.stringify({ items: [{ metadata: path.includes('statefulsets') ? metadata : claim }] }),
+    }
+    const ancestors = await readAncestors(api)
+    const claims = (await readClaims(api)).map((each) => ({ ...each, parents: parentsOf(each, ancestors) }))
     expect(claimsDeletedWith([{ kind, namespace, name }], claims)).toEqual(isDeleted ? ['shop/books'] : [])
   },
 )

@@ -1,10 +1,16 @@
 /** Distributes the images of `app apply --image` before the manifest is applied. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { confirmAndSend, levelLines, raiseFor } from '../../../cli/framework/cluster-command.ts'
+import {
+  confirmAndSend,
+  levelLines,
+  raiseFor,
+  requireAccepted,
+} from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { sendFile } from '../../../cli/rollout/send-file.ts'
+import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { type Archive } from '../../../core/kubernetes/app-archives.ts'
@@ -71,6 +77,14 @@ export async function archivesFor(
 export const archiveLine = ({ archive: { images, size } }: GivenArchive): string =>
   `${joinNames(images)} would be copied to all machines: ${inMebibytes(size)}`
 
+export async function requireUploadsAccepted(
+  { name, uploads }: AppChange,
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  for (const { archive } of uploads) await requireAccepted(change(name, archive), options, context)
+}
+
 export async function bringImages(
   { name: app, uploads: given, reinstated }: AppChange,
   options: AppOptions,
@@ -82,6 +96,15 @@ export async function bringImages(
     await raiseFor(change(app, null), options, context)
   }
   const client = context.connect(options)
+  if (
+    await client
+      .routes(HISTORY_ROUTES)
+      .appHistory({ app })
+      .then(() => false, isUnknownRoute)
+  )
+    context.printNote(
+      `warning: earlier uploads of ${app} stay on the machines’ disks until you update muster on the servers`,
+    )
   for (const { file, archive } of given) {
     // Do a dry run first, so that a rejection comes before an upload of several gigabytes.
     await confirmAndSend({ ...change(app, archive), dryRun: true }, null, options, context)
@@ -90,9 +113,7 @@ export async function bringImages(
   }
   for (const archive of reinstated) {
     await confirmAndSend(change(app, archive), null, options, context)
-    context.printNote(
-      `The earlier build of ${joinNames(archive.images)} is back. Running pods keep their image until they restart.`,
-    )
+    context.printNote(`The earlier build of ${joinNames(archive.images)} is back.`)
   }
   await untilOnMachines(
     [...given.map(({ archive }) => archive), ...reinstated].map(({ sha256 }) => sha256),

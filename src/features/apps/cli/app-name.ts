@@ -2,8 +2,9 @@
 
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
+import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { type AppObject, type AppReport, objectText } from '../app-report.ts'
-import { inBoth, objectsText, without } from './deletions.ts'
+import { inBoth, objectsText, unknownDeletions, without } from './deletions.ts'
 import type { Present, Target } from './types.ts'
 
 const VERSION = /[-_.]v?\d+(\.\d+)+([-+.][\w.+-]*)?$/i
@@ -52,6 +53,10 @@ function difference(stored: readonly AppObject[], wanted: readonly AppObject[]):
     (isSwapped(isDistinctive) && !common.some(isDistinctive))
   )
     return `has only ${objectsText(common)} in common with this manifest`
+  const losesDatabase =
+    dropped.some(isWorkload) && dropped.some((each) => isClaim(each) || each.kind === 'StatefulSet')
+  if (isSwapped(isClaim) || (losesDatabase && !common.some(isDistinctive)))
+    return `has ${objectsText(dropped.filter(isDistinctive))}, which this manifest lacks`
   const keepsEntrance =
     common.some(({ kind }) => kind === 'Service') && !isSwapped(({ kind }) => kind === 'Service')
   return isSwapped(isWorkload) && (dropped.some(isClaim) || !(keepsEntrance || common.some(isWorkload)))
@@ -81,6 +86,11 @@ function whyAnotherApp(
 
 /** Throws if a derived name would replace a different app, or make a second app of an existing one. */
 export function refuseMistakenName({ name, old, others }: Present, target: Target): void {
+  if (old?.objects === null && old.sha256 !== sha256Hex(target.text))
+    throw new UsageError(
+      unknownDeletions(name),
+      `if this manifest is an update of that app, pass \`--name ${name}\``,
+    )
   const why = old && whyAnotherApp(old, target)
   if (why)
     throw new UsageError(

@@ -5,7 +5,7 @@ import { CliError } from '../../../cli/framework/errors.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { untilClaimsDeleted, withClaimBackups } from '../../volumes/cli/claim-deletion.ts'
-import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
+import { APP_ROUTES, WORKLOAD_ROUTES, workloadKindSchema } from '../api.ts'
 import type { AppObject, AppReport, ReleaseReport } from '../app-report.ts'
 import { archivesFor, bringImages, requireImagesKept } from './app-images.ts'
 import type { AppChange } from './change.ts'
@@ -61,28 +61,44 @@ export async function carryOut(
   const objects = chart ? await deployedObjects(app, chart, options, context) : target.objects
   const hasNewClaim = (added ?? []).some(({ kind }) => kind === 'PersistentVolumeClaim')
   await requireWhole(app, hasNewClaim || (!chart && missing.length > 0), options, context)
-  if (options.isRollback) await replaceStuckPods(objects, options, context)
+  if (options.isRollback)
+    await finishRollback(
+      objects,
+      reinstated.flatMap(({ images }) => images),
+      options,
+      context,
+    )
   await requireImagesKept(change, options, context)
   await untilClaimsDeleted(claims, timeoutMs, options, context)
   return objects
 }
 
-async function replaceStuckPods(
+/** `images` are the tags that have returned to an earlier build. */
+async function finishRollback(
   objects: readonly AppObject[],
+  images: string[],
   options: AppOptions,
   context: Context,
 ): Promise<void> {
   const routes = context.connect(options).routes(WORKLOAD_ROUTES)
-  for (const { group, kind, namespace, name } of objects) {
-    if (group !== 'apps' || kind !== 'StatefulSet') continue
+  for (const { group, namespace, name, ...object } of objects) {
+    const kind = workloadKindSchema.safeParse(object.kind).data
+    if (group !== 'apps' || kind === undefined || (kind !== 'StatefulSet' && images.length === 0)) continue
     try {
-      for (const pod of (await routes.replaceStuckPods({ namespace: namespace ?? 'default', name })).pods)
+      const { isRestarted, pods } = await routes.finishRollback({
+        kind,
+        namespace: namespace ?? 'default',
+        name,
+        images,
+      })
+      if (isRestarted) context.printNote(`Restarting the ${kind} ${name} with the earlier build.`)
+      for (const pod of pods)
         context.printNote(`Replacing the pod ${pod}, which is not ready and would block the rollback.`)
     } catch (error) {
       throw new CliError(
         'MUSTER_E_NOT_REACHED',
-        `the manifest is applied, but the StatefulSet ${name} may keep a broken pod: ${errorText(error)}`,
-        'delete its pods that are not ready',
+        `the manifest is applied, but the ${kind} ${name} may keep pods of the newer version: ${errorText(error)}`,
+        'delete those pods',
       )
     }
   }

@@ -4,7 +4,7 @@ import type { Archive } from '../../../core/kubernetes/app-archives.ts'
 import { backupLines, claimsToBackUp, restoreHints } from '../../volumes/cli/claim-deletion.ts'
 import { APP_ROUTES } from '../api.ts'
 import type { AppReport, ServedKind } from '../app-report.ts'
-import { archiveLine, archivesFor } from './app-images.ts'
+import { archiveLine, archivesFor, requireUploadsAccepted } from './app-images.ts'
 import { refuseMistakenName } from './app-name.ts'
 import { carryOut } from './carry-out.ts'
 import { type AppChange, changeOf } from './change.ts'
@@ -51,6 +51,7 @@ export async function deploy(
       : context.print([message, ...more].map(shown).join('\n'))
   if (options.dryRun) {
     if (!isSameManifest) await requireManifestAccepted(name, sha256, options, context)
+    await requireUploadsAccepted(change, options, context)
     return print([...warnings, ...change.uploads.map(archiveLine), ...hints])
   }
   if (change.warnings.length > 0) await warnAndAsk(warnings, options, context)

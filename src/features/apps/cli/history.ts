@@ -110,7 +110,7 @@ async function historyOf(
   if (app !== undefined && app.sha256 !== versions.at(-1)?.sha256)
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
-      `the servers have not recorded the current version of ${name} yet`,
+      `the servers have not recorded the current version of ${name} yet, or somebody else has just changed the app`,
       'try again in a moment; `muster status` shows whether they can get its manifest',
     )
   if (versions.length > 0) return { versions, current: app && versions.at(-1) }

@@ -124,7 +124,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
       throw new CliError(
         'MUSTER_E_REFUSED',
         `Helm could not uninstall the release ${name}`,
-        `run \`helm uninstall ${name} --namespace ${after.orphanNamespace}\`, with --no-hooks if a hook fails. Then remove the app again`,
+        `run \`helm uninstall ${name} --namespace ${after.orphanNamespace}\` against this cluster, with --no-hooks if a hook fails. Then remove the app again`,
       )
   }
   await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)

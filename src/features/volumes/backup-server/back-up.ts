@@ -130,7 +130,7 @@ export async function sourceOf(
   if (state === 'unknown' && record?.backup)
     throw new VolumeError(
       `${path} on ${machine} is not the directory that was saved before, so muster does not back it up: an empty replacement directory must not become the volume’s newest backup`,
-      `${restore}. If the directory already has the correct data, reset its backup record instead with \`kubectl -n kube-system delete configmap ${recordName(name)}\``,
+      `${restore}. If the directory already has the correct data, reset its backup record instead with \`muster kubectl -n kube-system delete configmap ${recordName(name)}\` (on a server, plain kubectl)`,
     )
   return source
 }

@@ -7,8 +7,14 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { CLAIM_ROUTES, VOLUME_ROUTES } from '../api.ts'
-import { type ClaimState, claimsDeletedWith, type DeletedObject, heldClaimHint } from '../core/claims.ts'
-import { newestFirst } from '../core/snapshots.ts'
+import {
+  type ClaimState,
+  claimsDeletedWith,
+  type DeletedObject,
+  heldClaimHint,
+  parentKey,
+} from '../core/claims.ts'
+import { hasShrunk, newestFirst, preferring } from '../core/snapshots.ts'
 import { accepted, followOrder } from './follow.ts'
 import { timeText } from './text.ts'
 
@@ -27,18 +33,35 @@ const noBackup = (what: string, error: unknown): CliError =>
     'nothing was deleted. Fix the cause, or pass --skip-volume-backup to delete the data without a new backup',
   )
 
-async function listClaims(client: DaemonClient): Promise<readonly Pick<ClaimState, 'claim' | 'parents'>[]> {
+async function listClaims(
+  deleted: readonly DeletedObject[],
+  client: DaemonClient,
+  context: Context,
+): Promise<readonly Pick<ClaimState, 'claim' | 'parents'>[]> {
   try {
-    return accepted(await client.routes(CLAIM_ROUTES).claims()).claims
+    const answer = await client.routes(CLAIM_ROUTES).claims()
+    // A busy Kubernetes API can miss one deadline.
+    return accepted(answer.ok ? answer : await client.routes(CLAIM_ROUTES).claims()).claims
   } catch (error) {
     if (!isUnknownRoute(error)) throw error
-    // 0.4.0 knows only the names of the claims. @until 16
+    // 0.4.0 knows only the names of the claims, so any possible owner in a claim's namespace counts. @until 16
     const { volumes } = accepted(await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
+    const owners = deleted.filter(
+      ({ kind }) => !OWNS_NO_CLAIM.test(kind) && !/^(PersistentVolumeClaim|Namespace)$/.test(kind),
+    )
+    if (owners.length > 0 && volumes.length > 0)
+      context.printNote(
+        'warning: this server’s muster is too old to find claims outside the namespaces of the deleted objects',
+      )
     return volumes
       .filter(({ isScheduled }) => isScheduled)
       .map(({ claim }) => ({
         claim,
-        parents: [`PersistentVolumeClaim ${claim}`, `Namespace ${claim.split('/')[0]}`],
+        parents: [
+          `PersistentVolumeClaim ${claim}`,
+          `Namespace ${claim.split('/')[0]}`,
+          ...owners.filter(({ namespace }) => claim.startsWith(`${namespace ?? 'default'}/`)).map(parentKey),
+        ],
       }))
   }
 }
@@ -55,7 +78,7 @@ export async function claimsToBackUp(
     !(await client.settings()).settings.volumeBackupsMs
   )
     return []
-  const all = await listClaims(client).catch((error: unknown) => {
+  const all = await listClaims(deleted, client, context).catch((error: unknown) => {
     if (options.skipVolumeBackup) return []
     throw noBackup('the volumes that this change may delete', error)
   })
@@ -153,10 +176,15 @@ export async function restoreHints(claims: readonly string[], client: DaemonClie
     if (listing.volumes.some((volume) => volume.claim === claim)) return []
     const found = await routes.volumeBackups({ claim }, AbortSignal.timeout(20_000)).catch(() => null)
     const { id } = (await client.status()).cluster
-    const last = newestFirst(found?.ok ? found.backups : []).find(({ cluster }) => cluster === id)
+    const own = newestFirst(found?.ok ? found.backups : []).filter(({ cluster }) => cluster === id)
+    const [last] = preferring(own, (backup) => !hasShrunk(backup))
+    const isAmbiguous = last !== own[0] || own.some(({ volume }) => volume !== last?.volume)
+    const more = isAmbiguous
+      ? ` Check \`muster volume list ${claim}\` first, because the volume was emptied or recreated before.`
+      : ''
     return last === undefined
       ? []
-      : `${claim} starts empty. To get its earlier data back, run \`muster volume restore ${claim} --at ${timeText(last.at)}\` once its pod has started.`
+      : `${claim} starts empty. To get its earlier data back, run \`muster volume restore ${claim} --at ${timeText(last.at)}\` once its pod has started.${more}`
   })
   return (await Promise.all(hints)).flat()
 }

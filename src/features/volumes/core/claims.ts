@@ -1,7 +1,6 @@
 /** Decides which PersistentVolumeClaims a deletion destroys, and when a deleted claim may go. */
 
 import * as z from 'zod'
-import type { Inferred } from '../../../core/base/inferred.ts'
 import { HOW } from './policy.ts'
 import { awaitsRecovery, type ClusterView, claimSchema, type LocalVolume, machineCalled } from './record.ts'
 import type { Snapshot } from './snapshots.ts'
@@ -9,7 +8,7 @@ import type { Snapshot } from './snapshots.ts'
 export const claimStateSchema = z.object({
   claim: claimSchema,
   /** The objects whose deletion also deletes the claim, as {@link parentKey} names them. */
-  parents: z.array(z.string()),
+  parents: z.array(z.string()).readonly(),
   /** True if the claim is terminating. */
   isDeleted: z.boolean(),
   /** True if a terminating claim is mounted by a pod that is not terminating. */
@@ -17,7 +16,7 @@ export const claimStateSchema = z.object({
   /** Why the final backup of a terminating claim has failed. */
   error: z.string().nullable(),
 })
-export type ClaimState = Inferred<typeof claimStateSchema>
+export type ClaimState = z.infer<typeof claimStateSchema>
 
 export interface DeletedObject {
   readonly kind: string
@@ -55,7 +54,7 @@ export function awaitsFinalBackup(volume: LocalVolume, uid: string, view: Cluste
 
 export function heldClaimHint(claim: string): string {
   const [namespace, name] = claim.split('/')
-  return `muster keeps the claim, and keeps trying. To delete it without that backup, run \`kubectl annotate --overwrite -n ${namespace} pvc ${name} ${HOW}=none\``
+  return `muster keeps the claim, and keeps trying. To delete it without that backup, run \`muster kubectl annotate --overwrite -n ${namespace} pvc ${name} ${HOW}=none\` (on a server, plain kubectl)`
 }
 
 const NEW_VOLUME_MS = 3_600_000

@@ -6,23 +6,20 @@ import {
   pathOf,
   type Requests,
 } from '../../../host/distribution/kubernetes/objects.ts'
-import {
-  listOf,
-  type Metadata,
-  metadataSchema,
-  section,
-  text,
-} from '../../../host/distribution/kubernetes/schemas.ts'
+import { listOf, metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
 import { parentKey } from '../core/claims.ts'
 
 const FINALIZER = 'muster.dev/final-backup'
 
+const ownedSchema = metadataSchema.extend({
+  finalizers: listOf(z.string()),
+  ownerReferences: listOf(z.object({ apiVersion: text, kind: text, name: text })),
+})
+type Ancestor = z.infer<typeof ownedSchema>
+
 const storedSchema = z
   .object({
-    metadata: metadataSchema.extend({
-      finalizers: listOf(z.string()),
-      ownerReferences: listOf(z.object({ apiVersion: text, kind: text, name: text })),
-    }),
+    metadata: ownedSchema,
     spec: section({ volumeName: text }),
   })
   .transform(({ metadata, spec }) => ({
@@ -46,27 +43,35 @@ export async function setHeld(api: Requests, claim: StoredClaim, isHeld: boolean
   })
 }
 
+/** Reads the objects through which a deletion can reach a claim, keyed by {@link parentKey}. */
+export async function readAncestors(api: Requests): Promise<Map<string, Ancestor>> {
+  const ancestors = new Map<string, Ancestor>()
+  for (const [kind, path] of Object.entries({
+    Namespace: '/api/v1/namespaces',
+    StatefulSet: '/apis/apps/v1/statefulsets',
+  }))
+    for (const { metadata } of await listObjects(api, path, z.object({ metadata: ownedSchema })))
+      ancestors.set(parentKey({ ...metadata, kind }), metadata)
+  return ancestors
+}
+
 /** Lists the objects whose deletion deletes the claim. `Addon` stands for a whole manifest, also with k0s. */
-export function parentsOf({ metadata }: StoredClaim, namespaces: readonly Metadata[]): string[] {
+export function parentsOf({ metadata }: StoredClaim, ancestors: ReadonlyMap<string, Ancestor>): string[] {
   const { namespace } = metadata
-  const parents = [
-    { kind: 'PersistentVolumeClaim', name: metadata.name },
-    { kind: 'Namespace', name: namespace },
-    ...metadata.ownerReferences.flatMap((owner) => [
-      owner,
-      { kind: 'CustomResourceDefinition', name: `*.${owner.apiVersion.split('/')[0]}` },
+  const key = (kind: string, name?: string): string[] =>
+    name === undefined ? [] : [parentKey({ kind, namespace, name })]
+  const ownersOf = ({ ownerReferences, annotations, labels }: Ancestor): string[] => [
+    ...ownerReferences.flatMap(({ apiVersion, kind, name }) => [
+      ...key(kind, name),
+      ...key('CustomResourceDefinition', `*.${apiVersion.split('/')[0]}`),
     ]),
-    ...[metadata, ...namespaces.filter(({ name }) => name === namespace)].flatMap(
-      ({ annotations, labels }) => [
-        { kind: 'HelmChart', name: annotations['meta.helm.sh/release-name'] },
-        {
-          kind: 'Addon',
-          name: annotations['objectset.rio.cattle.io/owner-name'] ?? labels['k0s.k0sproject.io/stack'],
-        },
-      ],
-    ),
-    // A chart's StatefulSet passes only its labels on to the claims that it owns.
-    { kind: 'HelmChart', name: metadata.ownerReferences[0] && metadata.labels['app.kubernetes.io/instance'] },
+    ...key('HelmChart', annotations['meta.helm.sh/release-name']),
+    ...key('Addon', annotations['objectset.rio.cattle.io/owner-name'] ?? labels['k0s.k0sproject.io/stack']),
   ]
-  return parents.flatMap(({ kind, name }) => (name === undefined ? [] : parentKey({ kind, namespace, name })))
+  const direct = [
+    ...key('PersistentVolumeClaim', metadata.name),
+    ...key('Namespace', namespace),
+    ...ownersOf(metadata),
+  ]
+  return [...direct, ...direct.flatMap((parent) => ancestors.get(parent) ?? []).flatMap(ownersOf)]
 }

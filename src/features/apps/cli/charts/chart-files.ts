@@ -2,12 +2,10 @@
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { packTar, unpackTar } from 'modern-tar'
 import { stringify } from 'yaml'
-import type { Chart } from '../../../../config/manifest/chart-manifest.ts'
+import { type Chart, UNPACKED_BYTES_MAX } from '../../../../config/manifest/chart-manifest.ts'
 import { yamlDocuments } from '../../../../config/manifest/kubernetes-yaml.ts'
 import { isRecord } from '../../../../host/base/files/json.ts'
 
-/** Helm's own limit for an unpacked chart. */
-const UNPACKED_BYTES_MAX = 100 * 1024 ** 2
 const HELM_FILE =
   /^(charts\/[^/]+\/)*((templates|crds)\/.*|charts\/[^/]+\.tgz|(Chart|requirements)\.(yaml|lock)|values\.(yaml|schema\.json))$/
 const NAMED_LIKE_VALUES = /values|secret/i
@@ -41,7 +39,9 @@ export function unreadValues(files: readonly ChartFile[], values: readonly strin
     ...files.filter(({ path }) => HELM_FILE.test(path)).map(({ body }) => body.toString()),
     ...values,
   ].join('\n')
-  if (!/\.Files\b/.test(code)) return possibleValues(files)
+  // Values from an earlier command can read files through `tpl`, and so can a packed library chart.
+  if (!/\.Files\b|\btpl\b/.test(code) && !files.some(({ path }) => path.endsWith('.tgz')))
+    return possibleValues(files)
   return possibleValues(files).filter((path) => {
     const stem = /^(values|secrets?)[-_.](?=[^/]+$)/.exec(path)?.[0]
     return (

@@ -15,6 +15,8 @@ import {
   type ChartReference,
   chartError,
   EXACT_VERSION,
+  exposedFilesWarnings,
+  extraValuesFiles,
   valuesWarnings,
 } from '../../../../config/manifest/chart-manifest.ts'
 import { joinNames } from '../../../../core/base/join-names.ts'
@@ -74,13 +76,15 @@ export async function chartFrom(
   if (error !== null) throw new UsageError(error.message, error.hint)
   const chart = await identified({ source, values })
   const exposed = [
-    ...(form === 'remote' || 'chart' in source ? [] : possibleValues(await chartFiles(source))),
+    ...('chart' in source
+      ? []
+      : form === 'remote'
+        ? extraValuesFiles(source)
+        : possibleValues(await chartFiles(source))),
     ...(options.values ?? []).filter((path) => relative(first, path) === 'values.yaml'),
   ]
-  if (exposed.length > 0)
-    context.printNote(
-      `warning: read-only keys can read the chart’s files, including ${exposed.join(', ')}. Keep secret values outside the chart, or list their files in .helmignore`,
-    )
+  for (const { message, hint } of exposedFilesWarnings(exposed))
+    context.printNote(`warning: ${message} (${hint})`)
   return chart
 }
 

@@ -46,9 +46,17 @@ export async function chartTarget(
     let why = chart.download ? 'only the servers have its archive' : 'helm is not on the PATH'
     try {
       const flags = templateFlags(release, (await client.status()).distribution.version, kinds)
-      const rendered = chart.download
-        ? null
-        : await renderChart(name, release.namespace, chart, flags, context)
+      const render = (given: readonly string[]) => renderChart(name, release.namespace, chart, given, context)
+      // Many charts fail an upgrade if `lookup` does not find their password, and it finds nothing outside the cluster.
+      const asInstallation = async (error: unknown): Promise<string | null> => {
+        if (release.rendered === null) throw error
+        const installed = await render(flags.filter((flag) => flag !== '--is-upgrade'))
+        context.printNote(
+          'warning: the chart cannot be previewed as an upgrade, so Helm may also delete objects that only an installation has',
+        )
+        return installed
+      }
+      const rendered = chart.download ? null : await render(flags).catch(asInstallation)
       if (rendered !== null) return previewOf(rendered, release, kinds)
     } catch (error) {
       if (options.dryRun) throw error

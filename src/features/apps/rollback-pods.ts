@@ -1,8 +1,8 @@
-/**
- * Finishes the rollback of a StatefulSet. Kubernetes waits for a pod to become ready before it replaces that pod, so a
- * pod of the broken version stays until someone deletes it.
- */
+/** Replaces the pods that would keep running the broken version after a rollback. */
+
 import * as z from 'zod'
+import { at, containersOf } from '../../config/manifest/object-checks.ts'
+import { fullImageName } from '../../core/status/apps/images.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import {
   type ObjectName,
@@ -23,7 +23,10 @@ const statefulSetSchema = z.object({
   status: section({ observedGeneration: count, updateRevision: text }),
 })
 
-/** Deletes the outdated pods that are not ready, and returns their names. */
+/**
+ * Deletes a StatefulSet's outdated pods that are not ready, and returns their names. Kubernetes would wait for them to
+ * become ready before it replaces them.
+ */
 export async function replaceStuckPods(api: Requests, clock: Clock, owner: ObjectName): Promise<string[]> {
   const read = () => readObject(api, pathOf('/apis/apps/v1', 'statefulsets', owner), statefulSetSchema)
   let set = await read()
@@ -46,4 +49,20 @@ export async function replaceStuckPods(api: Requests, clock: Clock, owner: Objec
   )
   for (const { metadata } of stuck) await deletePod(api, metadata)
   return stuck.map(({ metadata }) => metadata.name)
+}
+
+/** Restarts a workload like `kubectl rollout restart` if it uses one of the images, and returns whether it does. */
+export async function restartIfUsing(
+  api: Requests,
+  clock: Clock,
+  workload: ObjectName & { readonly kind: string },
+  images: readonly string[],
+): Promise<boolean> {
+  const path = pathOf('/apis/apps/v1', `${workload.kind.toLowerCase()}s`, workload)
+  const containers = containersOf(await readObject(api, path, z.unknown()))
+  if (!containers.some((container) => images.includes(fullImageName(String(at(container, 'image'))))))
+    return false
+  const annotations = { 'kubectl.kubernetes.io/restartedAt': new Date(clock.now()).toISOString() }
+  await api.request('PATCH', path, { spec: { template: { metadata: { annotations } } } })
+  return true
 }
