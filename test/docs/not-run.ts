@@ -95,9 +95,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'systemctl disable --now k3s &&',
   ],
   'no test has Proxmox or Multipass': ['qm ', 'multipass '],
-  'no test has firewalld; test/e2e/relayed-udp.slow.test.ts opens only the ports of the mesh': [
-    'firewall-cmd ',
-  ],
+  'test/cloud/firewalls.test.ts runs the equivalent commands that the doctor prints': ['firewall-cmd '],
   'these are rules for a chain of the reader’s own nftables': ['tcp dport 7946', 'ip saddr 10.42.'],
   'no test has the image of kube-vip': [
     'muster config unset distribution.kubevip',
