@@ -1,9 +1,10 @@
 /** Creates a test's configuration files in a temporary directory. */
-import { expect } from 'vitest'
+
 import { createHash } from 'node:crypto'
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
+import { expect } from 'vitest'
 import {
   ConfigError,
   type ConfigInputs,

@@ -1,6 +1,6 @@
 /** Defines the context that every command receives, and the options that commands share. */
 
-import { Command } from 'commander'
+import type { Command } from 'commander'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'

@@ -4,7 +4,7 @@ import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { EVENT_FORMATS } from './event-keys.ts'
+import type { EVENT_FORMATS } from './event-keys.ts'
 
 export type EventFormat = (typeof EVENT_FORMATS)[number]
 

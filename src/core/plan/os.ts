@@ -5,7 +5,7 @@
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import { countSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
-import { imageIdSchema, osReleaseSchema, osSchema, policySchema, VERSION_MAX } from './os-schema.ts'
+import { imageIdSchema, type osReleaseSchema, type osSchema, policySchema, VERSION_MAX } from './os-schema.ts'
 import type { Plan } from './plan.ts'
 
 export type OsRelease = z.infer<typeof osReleaseSchema>

@@ -79,7 +79,9 @@ describe('snapshot', () => {
     await lab().start()
     const found = await listBackups([], [{ name: 'rack-1' }, { name: 'rack-2' }])
     lab().daemon.found = found
-    expect((await run(at('list'))).stdout.replaceAll(/\s+/g, ' ').trim()).toMatch(/an agent.*`muster snapshot list` on rack-1 or rack-2$/)
+    expect((await run(at('list'))).stdout.replaceAll(/\s+/g, ' ').trim()).toMatch(
+      /an agent.*`muster snapshot list` on rack-1 or rack-2$/,
+    )
   })
 
   it('restore shows what would be lost, and requires confirmation', async () => {

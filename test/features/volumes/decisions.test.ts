@@ -371,10 +371,10 @@ describe('a job that takes a volume from the machine d to c', () => {
   )
 
   it('is reported as stalled sooner if the app is down', () => {
-    const after = (minutes: number, step: Order['step']) =>
+    const problemsAfter = (minutes: number, step: Order['step']) =>
       stalledJobProblems(running('move', step), view('a'), minutes * 60_000)
-    expect([...after(1, 'stop'), ...after(29, 'prepare')]).toEqual([])
+    expect([...problemsAfter(1, 'stop'), ...problemsAfter(29, 'prepare')]).toEqual([])
     const problem = { code: 'volume.stalled.shop/till', message: expect.stringContaining('waiting for d') }
-    expect([...after(2, 'stop'), ...after(30, 'prepare')]).toMatchObject([problem, problem])
+    expect([...problemsAfter(2, 'stop'), ...problemsAfter(30, 'prepare')]).toMatchObject([problem, problem])
   })
 })

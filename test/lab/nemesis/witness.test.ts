@@ -55,7 +55,7 @@ function status(nodes: readonly { readonly id: string; readonly address: string 
 const permitted = (host: string, act: string, attempt: number) => on(host, 'act.permitted', { act, attempt })
 const done = (host: string, attempt: number) => on(host, 'act.done', { act: 'join', attempt })
 
-describe('the nemesis log checker', () => {
+describe('the nemesis log checker, with logs that break no rule,', () => {
   it.for<[Rule, string, News[]]>([
     [
       'genesis',

@@ -26,9 +26,6 @@ import { streamsOf } from './streams/streams.ts'
 import { createSwarm } from './swarm.ts'
 import type { Network, NetworkOptions } from './types.ts'
 
-export type { RecordRules } from './discovery/dht.ts'
-export type { NetworkCallbacks } from './network-callbacks.ts'
-
 export async function startNetwork(options: NetworkOptions): Promise<Network> {
   const { isInside, members = () => 0 } = options
   const pathTo = (peer: string) => options.pathTo?.(nodeId(peer)) ?? null

@@ -22,7 +22,7 @@ import { setBounded } from '../../../core/base/bounded-map.ts'
 import { bytesOf } from '../../../core/base/codec.ts'
 import type { Crypto } from '../../../core/base/crypto.ts'
 import { digest, type NodeId } from '../../../core/base/ids.ts'
-import { Secret } from '../../../core/base/secret.ts'
+import type { Secret } from '../../../core/base/secret.ts'
 import { publicKeyOf } from './peer-id.ts'
 
 export function createCrypto(identity: Identity): Crypto {
