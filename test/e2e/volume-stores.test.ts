@@ -7,10 +7,12 @@ import { PACE } from '../../lab/volumes/rig.ts'
 import { randomFrom } from '../../sim/engine/random.ts'
 import { SimulatedServer } from '../../sim/volumes/server.ts'
 import { Host, World } from '../../sim/volumes/world.ts'
+import { TOOLS } from '../../src/features/volumes/backup-server/backup-server.ts'
 import { ownRepository } from '../../src/features/volumes/backup-server/repositories.ts'
 import { readTemplate } from '../../src/features/volumes/backup-server/repository-template.ts'
 import { bucketStore, directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
 import { recordSchema } from '../../src/features/volumes/core/record.ts'
+import { previewVolumes } from '../../src/features/volumes/recovery-preview.ts'
 import { copySnapshots, listSnapshots, saveDirectory } from '../../src/features/volumes/restic.ts'
 import { sizeOf } from '../../src/features/volumes/tools.ts'
 import { temporary } from '../features/backups/fixtures.ts'
@@ -92,4 +94,36 @@ it('the S3 client and restic both use the proxy in ALL_PROXY', async () => {
   // restic cannot use the fake bucket, so tinyproxy's refusal of the tunnel shows that restic asked it.
   const refused = listSnapshots({ ...repository, address: 's3:https://s3.shop.test/backups' }, PACE)
   await expect(refused).rejects.toThrow('Access violation')
+})
+
+it('a recovery preview reads the lost cluster’s repositories with the key from its datastore backup', async () => {
+  const [volume, folder] = [temporary(), directoryStore('folder', temporary(), () => 'usb')]
+  await execa('touch', ['books'], { cwd: volume })
+  const repository = await folder.findOrCreate('lost key', 'shop/till', PACE)
+  for (const [cluster, at] of Object.entries({ lost: 1e9, test: 2e9 })) {
+    const tags = {
+      kind: 'live',
+      bytes: 1,
+      baseline: 0,
+      machine: 'd',
+      volume: 'pvc-1',
+      cluster,
+      at,
+      serial: at,
+    } as const
+    await saveDirectory(repository, volume, tags, { ...PACE, distrustsTimes: false })
+  }
+  const { server } = new SimulatedServer(new World(randomFrom(1, '')), new Host('a', true), new Map())
+  const own = directoryStore('server', temporary(), () => 'server')
+  const claims = ['shop/till', 'shop/new'].map((claim) => ({ claim, cluster: 'lost' }))
+  expect(
+    await previewVolumes(
+      { ...server, tools: TOOLS, own, external: [folder] },
+      { key: 'lost key', claims },
+      PACE.signal,
+    ),
+  ).toMatchObject([
+    { backup: { cluster: 'lost', at: 1e9, place: 'usb' }, doubts: [expect.stringContaining('much newer')] },
+    { backup: null },
+  ])
 })

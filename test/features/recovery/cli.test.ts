@@ -62,3 +62,28 @@ it('refuses a backup that this version of Kubernetes cannot read', async () => {
 it('`snapshot recover` fails with a list of what was not restored if an app stays down', async () => {
   expect(await recover(null)).toMatch(/is incomplete.*shop\/till: it crashes.*till:1: it is lost/s)
 })
+
+it('shows the age and origin of each volume’s backup, and which volume waits for a decision', async () => {
+  running('v1.33.10+k3s1')
+  const shown = await preview()
+  const made = {
+    id: 'a'.repeat(64),
+    at: 0,
+    kind: 'consistent',
+    bytes: 1,
+    machine: 'node-1',
+    volume: 'pvc-1',
+  } as const
+  const backup = {
+    ...made,
+    cluster: shown.backup.cluster,
+    server: '',
+    store: 'folder',
+    place: '/mnt/usb',
+  } as const
+  const volumes = [{ claim: 'shop/till', backup, doubts: ['there is a much newer live copy'], notes: [] }]
+  const takeover = { manifests: [], isKnown: true, present: [], remarks: [] }
+  expect(await recover({ ...shown, takeover, volumes }, { stdin: 'n\n' })).toMatch(
+    /shop\/till: .+ old .+ consistent, from node-1 of the lost cluster \w{8}, in \/mnt\/usb\n +waits for .* much newer/,
+  )
+})
