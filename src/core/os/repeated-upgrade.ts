@@ -65,11 +65,19 @@ export function answerToRepeat(
         )
       : null
   }
-  const failure = isRetry ? undefined : failed.find(({ digest }) => isImageOf(target, digest))
-  return failure === undefined
-    ? null
-    : no(
-        `this image has already failed in this cluster, on ${failure.reason}`,
-        'use a corrected image. If the image was not the cause, add --retry',
-      )
+  return isRetry ? null : failedImageError(failed, target, 'add --retry')
+}
+
+/** Refuses an image that has failed before. `howToRetry` completes the hint. */
+export function failedImageError(
+  failed: readonly FailedImage[],
+  target: ImageUpgrade['target'],
+  howToRetry: string,
+): CommandAnswer | null {
+  const failure = failed.find(({ digest }) => isImageOf(target, digest))
+  if (failure === undefined) return null
+  return no(
+    `this image has already failed in this cluster, on ${failure.reason}`,
+    `use a corrected image. If the image was not the cause, ${howToRetry}`,
+  )
 }

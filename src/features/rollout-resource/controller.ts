@@ -6,6 +6,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
+import { type FailedImage, failedImageError } from '../../core/os/repeated-upgrade.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { HistoryEntry } from '../../core/status/status.ts'
 import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
@@ -37,6 +38,7 @@ import {
 
 export interface RolloutControllerOptions extends LocalControlPlane, Pick<FeatureContext, 'clock' | 'log'> {
   history(): readonly HistoryEntry[]
+  failedImages(): Promise<readonly FailedImage[]>
   order(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
 }
@@ -160,7 +162,11 @@ class LeaderTerm {
       if (next?.kind === 'order') {
         const { command, once, why } = next
         const by = { who: orderedBy(resource), why, operator: null, once }
-        const answer = await this.#options.order(command, by)
+        const refusal =
+          command.verb === 'upgrade' && !next.isRetry
+            ? failedImageError(await this.#options.failedImages(), command.target, 'raise `resume`')
+            : null
+        const answer = refusal ?? (await this.#options.order(command, by))
         this.#options.log('info', 'rollouts.ordered', { name, verb: command.verb, ok: answer.ok })
         this.#work.set(name, { ...work, answer })
         if (!answer.ok && answer.later) return

@@ -53,6 +53,8 @@ export interface ReconcileStep {
         readonly command: Command
         readonly once: IdempotencyKey
         readonly why: string | null
+        /** Set if the user has raised `resume`, which allows an image that has failed before. */
+        readonly isRetry?: true
       }
 }
 
@@ -102,7 +104,11 @@ export function reconcileRollout(
   }
   const once = { name: `${uid} ${generation}`, index: noted.index }
   const message = answer === null ? 'about to start' : textOf(answer)
-  return { status: wait(message), next: { kind: 'order', command, once, why: spec.why ?? null } }
+  const isRetry = action === 'upgrade' && spec.resume > (status.resume ?? 0)
+  return {
+    status: wait(message),
+    next: { kind: 'order', command, once, why: spec.why ?? null, ...(isRetry && { isRetry }) },
+  }
 }
 
 const textOf = ({ message, hint }: { readonly message: string; readonly hint: string | null }): string =>

@@ -27,6 +27,7 @@ class Cluster {
   readonly orders: { readonly command: Command; readonly by: CommandIssuer }[] = []
   readonly history: HistoryEntry[] = []
   rollout: StatusRollout | null = null
+  failed: { digest: string; reason: string }[] = []
   index = 7
   leader = 'a'
 
@@ -77,6 +78,7 @@ function serverOf(
     status,
     clock: SYSTEM_CLOCK,
     history: () => cluster.history,
+    failedImages: async () => cluster.failed,
     kubeconfig: async () => api.kubeconfig(),
     order: async (command, by) => cluster.order(command, by),
     image: async () => ({ ok: false, message: 'no images here', hint: 'none' }),
@@ -138,6 +140,18 @@ describe('the Rollout controller', () => {
       by: { who: 'Kubernetes, Rollout os (2)' },
     })
     expect(said.filter((line) => !line.startsWith('rollouts.ordered'))).toEqual([])
+  })
+
+  it('refuses an image that has failed in this cluster, until `resume` is raised', async (test) => {
+    await using api = await ApiServerFake.start()
+    const cluster = new Cluster()
+    cluster.failed = [{ digest: 'a'.repeat(64), reason: 'rack-1: died' }]
+    serverOf(cluster, api, 'a', test)
+    await create(api, 'os')
+    expect((await untilPhase(api, 'os', 'Refused')).status.message).toMatch(/rack-1: died.*raise `resume`/)
+    expect(cluster.orders).toEqual([])
+    await api.ask('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
+    await untilPhase(api, 'os', 'Running')
   })
 })
 
