@@ -101,6 +101,8 @@ async function setUp(limits: Partial<Limits> = {}) {
     async startServer(readers: NodeId[] = []) {
       const member = await startMember()
       member.lets({ operators: [me.id], readers })
+      const { current } = member.daemon
+      member.daemon.current = { ...current, cluster: { ...current.cluster, network: TOKEN.network } }
       const logged = Promise.withResolvers<void>()
       const registration = new Registration(at, member.credentials, {
         self: member.id,
