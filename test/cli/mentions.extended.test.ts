@@ -63,6 +63,8 @@ async function unknownIn(mention: string): Promise<string | null> {
       return word
     commands.push(word)
   }
+  // The arguments of `muster kubectl` belong to kubectl.
+  if (commands[0] === 'kubectl') return null
   const help = await helpOf(commands)
   // These keys accept k3s arguments as values.
   const own = words.findIndex((word) => /^distribution\.(agent\.)?args$/.test(word))
