@@ -180,7 +180,7 @@ describe('muster --cluster NAME upgrade FILE', () => {
       if (offset > 0) await member.stop()
     }
     const cut = await computer.type([...UPGRADE, at('system.img'), '--yes'], { timeout: AbortSignal.abort() })
-    expect(cut).toMatchObject({ code: 1, stderr: expect.stringContaining('to resume the upload') })
+    expect(cut).toMatchObject({ code: 3, stderr: expect.stringContaining('to resume the upload') })
     await stopDaemon()
     await startDaemon()
     await member.listenAgain()
