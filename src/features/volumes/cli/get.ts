@@ -69,10 +69,14 @@ export function addVolumeGet(volume: Command, context: Context): void {
     })
 }
 
+async function requireAbsent(path: string): Promise<void> {
+  if (await lstat(path).catch(() => null)) throw new Error('it already exists')
+}
+
 /** Downloads under a temporary name, so that `output` is either complete or absent. */
 async function download(lines: AsyncGenerator<FileLine, void>, output: string, signal: AbortSignal) {
   try {
-    if (await lstat(output).catch(() => null)) throw new Error('it already exists')
+    await requireAbsent(output)
     await using scratch = await mkdtempDisposable(join(dirname(output), '.muster-get-'))
     const part = join(scratch.path, 'part')
     const { value: header } = await lines.next()
@@ -82,7 +86,10 @@ async function download(lines: AsyncGenerator<FileLine, void>, output: string, s
     )
     await writeFile(part, input, { mode: 0o600 })
     signal.throwIfAborted()
-    await rename(header.tarDepth === null ? part : await extract(part, header.tarDepth), output)
+    const complete = header.tarDepth === null ? part : await extract(part, header.tarDepth)
+    // Another command may have created the output during the download.
+    await requireAbsent(output)
+    await rename(complete, output)
     return header
   } catch (error) {
     if (error instanceof HintedError) throw error
