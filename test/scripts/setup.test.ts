@@ -97,8 +97,15 @@ describe('scripts/setup.mjs', () => {
     expect(setUp()).toMatchObject({ status: 1, stderr: expect.stringContaining('omit optional packages') })
   })
 
-  it.for(['pnpm.cjs', 'yarn.js'])('installs with npm if %s runs the script, or asks for npm', (runner) => {
-    const env = { npm_execpath: join(root, runner), PATH: root }
+  it('names the npm command and installs nothing if Yarn runs the script', () => {
+    const env = { npm_config_user_agent: 'yarn/1.22.22', npm_lifecycle_event: 'test' }
+    const result = spawnSync(process.execPath, [join(root, 'scripts/setup.mjs')], { encoding: 'utf8', env })
+    expect(result).toMatchObject({ status: 1, stderr: expect.stringContaining('npm run test') })
+    expect(calls()).toBe('')
+  })
+
+  it('installs with npm if pnpm runs the script, or asks for npm', () => {
+    const env = { npm_execpath: join(root, 'pnpm.cjs'), PATH: root }
     const run = () =>
       spawnSync(process.execPath, [join(root, 'scripts/setup.mjs')], { encoding: 'utf8', env })
     expect(run()).toMatchObject({ status: 1, stderr: expect.stringContaining('needs npm') })
