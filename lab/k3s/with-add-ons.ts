@@ -23,7 +23,7 @@ export const CONTAINERD_PATH = `${AGENT}/etc/containerd/config-v3.toml.d/lab.tom
 export const CONTAINERD =
   "version = 3\n[plugins.'io.containerd.cri.v1.runtime']\nrestrict_oom_score_adj = true\n"
 /** This file points to the machine itself. Otherwise CoreDNS would forward to a name server outside the lab. */
-const RESOLVER_PATH = '/etc/resolv.lab.conf'
+export const RESOLVER_PATH = '/etc/resolv.lab.conf'
 
 /** muster does nothing with the metrics server. */
 export const WITHOUT_METRICS = '--disable=metrics-server'

@@ -2,7 +2,7 @@
 import { chmodSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
+import { EXAMPLE_APP, RESOLVER_PATH, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { findProgram } from '../../lab/machines/program.ts'
 import { command, filled, shownFile } from '../../lab/manual/pages.ts'
@@ -75,5 +75,14 @@ describeNeeds(['containerd', 'images'], 'the everyday app tasks of the manual', 
     await setPassword('right')
     await laptop(`${kubectl('rollout restart')}; ${kubectl('rollout status')}`)
     await expect.poll(() => laptop(`curl -fsS -m 5 ${cluster.host(1).address}`), POLL).toContain('Welcome')
+  })
+
+  it('need no step for CoreDNS to follow a changed name server of its machine', async () => {
+    const onServer = (script: string) => succeeds(cluster.host(1).exec(['sh', '-ec', script]))
+    const line = `nameserver ${cluster.host(2).address}`
+    await onServer(`echo ${line} >${RESOLVER_PATH}`)
+    await expect
+      .poll(() => onServer('cat /proc/$(pgrep -ox coredns)/root/etc/resolv.conf'), POLL)
+      .toContain(line)
   })
 })
