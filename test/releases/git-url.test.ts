@@ -31,7 +31,8 @@ it('npx muster up forms a cluster after an installation from a git URL', async (
   const project = join(directory, 'project')
   mkdirSync(project)
   writeFileSync(join(project, 'package.json'), '{"private": true}')
-  const options = { cwd: project, env: { PATH, HOME: process.env.HOME }, extendEnv: false }
+  const { HOME, NODE_EXTRA_CA_CERTS } = process.env
+  const options = { cwd: project, env: { PATH, HOME, NODE_EXTRA_CA_CERTS }, extendEnv: false }
   // npm 12 refuses git URLs without the flag, and needs a newer Node.js than the system may have.
   const install = ['install', '--allow-git=root', '--prefer-offline', `git+file://${repository}`]
   const env = { ...options.env, PATH: `${dirname(process.execPath)}:${PATH}` }
