@@ -29,7 +29,8 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     await applyChart('1.0.0', 'exit 0', '--wait')
     // The test runs kubectl on the first server, so Helm must run on another.
     await kubectl(`cordon ${site.cluster.host(1).name}`)
-    await applyChart('2.0.0', 'busybox sleep 20')
+    // The command waits for Helm, and may give up during the outage.
+    const upgrading = Promise.allSettled([applyChart('2.0.0', 'busybox sleep 20')])
     const hookUid = () => kubectl('get pod migrate -o jsonpath={.metadata.uid}')
     const firstHook = await eventually('the hook runs', hookUid)
     const name = await kubectl(
@@ -40,6 +41,7 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     await eventually('Helm runs the hook again', async () => (await hookUid()) !== firstHook)
     console.log(`the upgrade continued after ${Math.round(performance.now() - cutAt)} ms`)
     expect.soft(performance.now() - cutAt).toBeLessThan(120_000)
+    await upgrading
     await applyChart('3.0.0', 'exit 0', '--wait')
     expect(await kubectl('get configmap ledger -o jsonpath={.data.version}')).toBe('v3.0.0')
   })
