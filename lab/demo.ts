@@ -18,7 +18,7 @@ import { installMissing } from './machines/packages.ts'
 import { whyNoNamespaces } from './machines/privileges.ts'
 import { findProgram } from './machines/program.ts'
 import { cleanStale } from './machines/registry.ts'
-import { hasContact, isDistributed, isFounded, isMeshed, isReady } from './machines/view.ts'
+import { hasContact, isDistributed, isFormed, isMeshed, isReady } from './machines/view.ts'
 import { StatusWatch } from './machines/watch.ts'
 
 /** The `--json` output. Times count from the first daemon's start, and are null for events that did not occur. */
@@ -35,7 +35,7 @@ interface Timings {
   /** When a node first discovered another node. */
   firstContactMs: number | null
   /** When all nodes had the genesis. */
-  foundedMs: number | null
+  formedMs: number | null
   /** Every node had a mesh path to every other; null where there is no mesh. */
   meshMs: number | null
   /** Every server's datastore member was a healthy voter; null with kind none. */
@@ -96,14 +96,14 @@ async function runScenario(
   narrator: Narrator,
 ): Promise<Report> {
   const { nodes } = options
-  const timings: Timings = { firstContactMs: null, foundedMs: null, meshMs: null, distributionMs: null }
+  const timings: Timings = { firstContactMs: null, formedMs: null, meshMs: null, distributionMs: null }
   const watch = new StatusWatch(() => environment.hosts, nodes > 5 ? 400 : 100)
   const checks: Check[] = []
   watch.onChange((change) => narrator.tell(change))
   watch.onChange(({ atMs }) => {
     const { view } = watch
     if (hasContact(view)) timings.firstContactMs ??= atMs
-    if (isFounded(view, nodes)) timings.foundedMs ??= atMs
+    if (isFormed(view, nodes)) timings.formedMs ??= atMs
     if (environment.kind === 'namespaces' && isMeshed(view, nodes)) timings.meshMs ??= atMs
     if (environment.distribution !== 'none' && isDistributed(view, nodes)) timings.distributionMs ??= atMs
   })
@@ -115,7 +115,7 @@ async function runScenario(
       .until(
         'a ready cluster',
         (view) => isReady(view, nodes) && isDistributed(view, nodes),
-        environment.patienceMs,
+        environment.timeoutMs,
       )
       .catch((error: unknown) => {
         narrator.say(narrator.bad(errorText(error)))
@@ -135,9 +135,9 @@ async function runScenario(
       checks.push({ name: 'chaos', ok: false, seen: 'not begun: the cluster was not whole' })
     }
     if (options.rollout !== null && environment.slots !== null) {
-      const isWhole = checks.every((item) => item.ok)
+      const isHealthy = checks.every((item) => item.ok)
       checks.push(
-        ...(isWhole
+        ...(isHealthy
           ? await rollout(environment, environment.slots, watch, options.rollout === 'bad', narrator)
           : [{ name: 'rollout', ok: false, seen: 'not begun: the cluster was not whole' }]),
       )
@@ -167,7 +167,7 @@ function summarise({ timings, checks, notChecked }: Report, narrator: Narrator):
   narrator.heading('From the first start')
   const times = [
     ['first contact', timings.firstContactMs],
-    ['founded', timings.foundedMs],
+    ['founded', timings.formedMs],
     ['mesh', timings.meshMs],
     ['datastore', timings.distributionMs],
   ] as const

@@ -28,13 +28,14 @@ import type { DatastoreServer } from './machines/writer.ts'
 import { CREDENTIALS, finalChecks, membersOf } from './nemesis/checks.ts'
 import { Clients } from './nemesis/clients.ts'
 import { Clock } from './nemesis/clock.ts'
-import { type Baseline, baselineOf, countsOf, unmoved } from './nemesis/counts.ts'
-import { type NemesisStage, play } from './nemesis/faults.ts'
+import { type Baseline, baselineOf, countsOf, zeroCounts } from './nemesis/counts.ts'
+import { injectFault, type NemesisStage } from './nemesis/faults.ts'
 import { NemesisHosts } from './nemesis/hosts.ts'
 import { Ledger } from './nemesis/ledger.ts'
 import { LogTail } from './nemesis/logs.ts'
 import { type NemesisOptions, parseOptions, USAGE } from './nemesis/options.ts'
-import { isWhole } from './nemesis/recovered.ts'
+import { isRecovered } from './nemesis/recovered.ts'
+import { RuleChecker } from './nemesis/rule-checker.ts'
 import {
   drawSchedule,
   type Lane,
@@ -42,7 +43,6 @@ import {
   type Schedule,
   type ScheduleOptions,
 } from './nemesis/schedule.ts'
-import { Witness } from './nemesis/witness.ts'
 
 /** The `--json` output. */
 interface Report {
@@ -58,7 +58,7 @@ interface Report {
  * Far more than forming and healing take. A daemon started while its clock is an hour ahead learns the age of
  * its paths only from WireGuard's next handshake, up to 145 s later.
  */
-const PATIENCE_MS = 180_000
+const TIMEOUT_MS = 180_000
 /** Slightly longer than it takes to detect an unreachable node. */
 const LASTING_MS = UNREACHABLE_AFTER_MS + 1_000
 /** A generous timeout for a server to return. */
@@ -105,9 +105,9 @@ async function run(options: NemesisOptions, narrator: Narrator): Promise<Report>
 class Nemesis {
   readonly #options: NemesisOptions
   readonly #narrator: Narrator
-  readonly #crew: NemesisHosts
+  readonly #fleet: NemesisHosts
   readonly #watch: StatusWatch
-  readonly #witness = new Witness()
+  readonly #checker = new RuleChecker()
   readonly #ledger = new Ledger()
   readonly #injected = new Map<NemesisFault, number>()
   readonly #leftOut = new Map<NemesisFault, string>()
@@ -124,10 +124,10 @@ class Nemesis {
     if (smallDisk === undefined || jumping === undefined) throw new Error('two hosts are needed')
     const clock = Clock.of(lab, jumping)
     if (clock === null) this.#leftOut.set('clock', 'libfaketime is not installed')
-    this.#crew = new NemesisHosts({ lab, smallDisk, clock })
+    this.#fleet = new NemesisHosts({ lab, smallDisk, clock })
     this.#watch = new StatusWatch(() => lab.hosts, 200)
     this.#watch.onChange(({ host, after }) => {
-      if (after !== null) this.#witness.status(host.name, after)
+      if (after !== null) this.#checker.status(host.name, after)
     })
     this.#tails = lab.hosts.map((host) => ({ host, tail: new LogTail(host) }))
   }
@@ -145,12 +145,12 @@ class Nemesis {
     }
     const counts = countsOf(
       { faults: this.#injected, leftOut: this.#leftOut },
-      this.#witness,
+      this.#checker,
       this.#baseline,
       this.#ledger,
     )
     await this.#check('every fault was injected, and had an effect', () => {
-      const still = unmoved(counts)
+      const still = zeroCounts(counts)
       if (still.length > 0) throw new Error(`zero: ${still.join(', ')}`)
       return `${[...this.#injected.values()].reduce((sum, count) => sum + count, 0)} faults`
     })
@@ -165,7 +165,7 @@ class Nemesis {
   }
 
   async #form(): Promise<string> {
-    for (const host of this.#crew.hosts) await this.#crew.start(host)
+    for (const host of this.#fleet.hosts) await this.#fleet.start(host)
     const took = await this.#untilRecovered()
     return `after ${(took / 1_000).toFixed(1)} s`
   }
@@ -175,10 +175,10 @@ class Nemesis {
     let since: number | null = null
     const hasLasted = (view: LabView): boolean => {
       const now = this.#watch.elapsedMs()
-      since = isWhole(view, this.#crew.hosts.length) ? (since ?? now) : null
+      since = isRecovered(view, this.#fleet.hosts.length) ? (since ?? now) : null
       return since !== null && now - since >= LASTING_MS
     }
-    const now = await this.#watch.until('a whole cluster', hasLasted, PATIENCE_MS)
+    const now = await this.#watch.until('a whole cluster', hasLasted, TIMEOUT_MS)
     return since ?? now
   }
 
@@ -187,10 +187,10 @@ class Nemesis {
     const [first] = servers
     if (first === undefined) throw new Error('nobody is a server')
     const datastoreId = (await membersOf(first)).header.cluster_id
-    this.#baseline = baselineOf(this.#witness)
+    this.#baseline = baselineOf(this.#checker)
     const lanes: Record<Lane, LabHost[]> = {
       servers: servers.map(({ host }) => host),
-      agents: this.#crew.hosts.filter((host) => servers.every((server) => server.host !== host)),
+      agents: this.#fleet.hosts.filter((host) => servers.every((server) => server.host !== host)),
     }
     if (lanes.agents.length === 0) this.#leftOut.set('wipe', 'there are no agents')
     const schedule = this.#draw(lanes)
@@ -220,19 +220,19 @@ class Nemesis {
     }
     const { view } = this.#watch
     const evidence = {
-      crew: this.#crew,
+      fleet: this.#fleet,
       view,
       servers,
       datastoreId,
       ledger: this.#ledger,
-      witness: this.#witness,
+      checker: this.#checker,
     }
     this.#checks.push(...(await finalChecks(evidence)))
   }
 
   #draw(lanes: Readonly<Record<Lane, readonly LabHost[]>>): Schedule {
     const laneOf = (host: LabHost): Lane => (lanes.servers.includes(host) ? 'servers' : 'agents')
-    const { smallDisk, clock } = this.#crew
+    const { smallDisk, clock } = this.#fleet
     const options: ScheduleOptions = {
       ...this.#options.pace,
       agents: lanes.agents.length,
@@ -248,7 +248,7 @@ class Nemesis {
     schedule: Schedule,
   ): Promise<void> {
     const stage: NemesisStage = {
-      crew: this.#crew,
+      fleet: this.#fleet,
       lanes,
       leader: () => this.#leader(lanes[lane]),
       say: (host, text) => this.#narrator.event(this.#watch.elapsedMs(), host, text),
@@ -263,7 +263,7 @@ class Nemesis {
       if (remaining.size === 0 && this.#watch.elapsedMs() >= endsAt) return
       remaining.delete(step.kind)
       if (step.waitsUntilHealthy && lane === 'servers') await this.#untilServersHealthy(lanes.servers)
-      await play(stage, lane, step)
+      await injectFault(stage, lane, step)
       this.#injected.set(step.kind, (this.#injected.get(step.kind) ?? 0) + 1)
       await stage.pass(step.restMs)
     }
@@ -291,13 +291,13 @@ class Nemesis {
 
   async #heal(): Promise<void> {
     this.#narrator.event(this.#watch.elapsedMs(), null, 'the last fault has ended')
-    const { lab, clock } = this.#crew
+    const { lab, clock } = this.#fleet
     await lab.heal()
     if (clock !== null && clock.offset !== 0) await clock.set(0)
   }
 
   #servers(): DatastoreServer[] {
-    return this.#crew.hosts.flatMap((host) => {
+    return this.#fleet.hosts.flatMap((host) => {
       const self = this.#watch.view.get(host.index)?.self
       return self?.role === 'server' && self.address !== null ? [{ host, address: self.address }] : []
     })
@@ -307,10 +307,10 @@ class Nemesis {
   async #poll(): Promise<void> {
     for (;;) {
       const isLast = this.#isOver
-      this.#witness.lines(
+      this.#checker.lines(
         this.#tails.flatMap(({ host, tail }) => tail.news().map((line) => ({ host: host.name, line }))),
       )
-      await this.#crew.restartExited()
+      await this.#fleet.restartExited()
       if (isLast) return
       await sleep(POLL_MS)
     }

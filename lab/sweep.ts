@@ -22,7 +22,7 @@ const STAGE_MS = { fake: 1_000, real: 5_000 } as const
 const say = (line: string): void => console.log(`${process.uptime().toFixed(0).padStart(5)} s  ${line}`)
 
 async function main(args: readonly string[]): Promise<number> {
-  const { seed, sizes, phases, patienceMs, logs, real } = parseOptions(
+  const { seed, sizes, phases, timeoutMs, logs, real } = parseOptions(
     args,
     process.env,
     randomInt(1, 1_000_000),
@@ -31,8 +31,9 @@ async function main(args: readonly string[]): Promise<number> {
   await installMissing('lab', say)
   if (real !== null) await installMissing('pods', say)
   const program = await findProgram()
-  const played: Phase[] = []
-  const onCut = ({ phase }: Cut, where: string): void => say(`cut ${played.push(phase)}, ${phase}: ${where}`)
+  const completed: Phase[] = []
+  const onCut = ({ phase }: Cut, where: string): void =>
+    say(`cut ${completed.push(phase)}, ${phase}: ${where}`)
 
   for (const [index, hosts] of sizes.entries()) {
     // Each cluster has its own seed, so that it can be rerun alone.
@@ -51,17 +52,17 @@ async function main(args: readonly string[]): Promise<number> {
     })
     try {
       if (!lab.losesUnsynced) throw new Error('a true power cut needs loop devices')
-      await new Lifecycle(await Site.prepare(lab, program, real), { cuts, patienceMs, onCut, say }).play()
+      await new Lifecycle(await Site.prepare(lab, program, real), { cuts, timeoutMs, onCut, say }).play()
     } catch (error) {
       for (const host of lab.hosts.slice(0, hosts)) await show(host, logs)
-      say(`FAILED after cut ${played.length} (--seed ${own} --nodes ${hosts}): ${errorText(error)}`)
+      say(`FAILED after cut ${completed.length} (--seed ${own} --nodes ${hosts}): ${errorText(error)}`)
       return 1
     } finally {
       await lab.destroy()
     }
   }
-  const counts = phases.map((phase) => `${phase} ${played.filter((each) => each === phase).length}`)
-  say(`all ${played.length} cuts passed: ${counts.join(', ')}`)
+  const counts = phases.map((phase) => `${phase} ${completed.filter((each) => each === phase).length}`)
+  say(`all ${completed.length} cuts passed: ${counts.join(', ')}`)
   return 0
 }
 

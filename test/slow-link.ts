@@ -2,26 +2,26 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 
-export interface SlowLine {
+export interface SlowLink {
   readonly port: number
   close(): void
 }
 
 /** To a port of this machine. Holds up the first answer over each connection. */
-export const slowLine = (to: number, heldMs: number): Promise<SlowLine> =>
-  openLine(to, (near, far) => {
+export const slowLink = (to: number, heldMs: number): Promise<SlowLink> =>
+  openLink(to, (near, far) => {
     near.pipe(far)
     setTimeout(() => far.pipe(near), heldMs)
   })
 
 /** To a port of this machine. Delays everything, each way. */
-export const longLine = (to: number, ms: number): Promise<SlowLine> =>
-  openLine(to, (near, far) => {
+export const delayedLink = (to: number, ms: number): Promise<SlowLink> =>
+  openLink(to, (near, far) => {
     near.on('data', (bytes) => setTimeout(() => far.write(bytes), ms))
     far.on('data', (bytes) => setTimeout(() => near.write(bytes), ms))
   })
 
-async function openLine(to: number, join: (near: Socket, far: Socket) => void): Promise<SlowLine> {
+async function openLink(to: number, join: (near: Socket, far: Socket) => void): Promise<SlowLink> {
   const sockets = new Set<Socket>()
   const server = createServer((near) => {
     const far = connect(to, '127.0.0.1')

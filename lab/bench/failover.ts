@@ -8,7 +8,7 @@ const RUNS_MIN = 5
 
 export async function failover(bench: Bench): Promise<Figure[]> {
   const killed: number[] = []
-  const powerless: number[] = []
+  const afterPowerCut: number[] = []
   const runs = Math.max(RUNS_MIN, bench.runs)
   await withLab(bench, 3, 'none', async (setting) => {
     const { lab, watch } = setting
@@ -32,7 +32,7 @@ export async function failover(bench: Bench): Promise<Figure[]> {
         },
         60_000,
       )
-      const samples = isPowerCut ? powerless : killed
+      const samples = isPowerCut ? afterPowerCut : killed
       samples.push((performance.now() - at) / 1_000)
       if (isPowerCut) await lab.powerOn(leader)
       await leader.startDaemon()
@@ -49,7 +49,7 @@ export async function failover(bench: Bench): Promise<Figure[]> {
     {
       name: 'leader without power to a new leader',
       unit: 's',
-      samples: powerless,
+      samples: afterPowerCut,
       // The others notice only silence, and elections wait 2.5 to 4 s for that.
       target: null,
     },

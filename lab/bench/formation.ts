@@ -3,7 +3,7 @@ import { isDistributed, isMeshed } from '../machines/view.ts'
 import type { Figure } from './figure.ts'
 import { type Bench, startAll, withLab } from './setting.ts'
 
-const PATIENCE_MS = 120_000
+const TIMEOUT_MS = 120_000
 
 export async function formation(bench: Bench): Promise<Figure[]> {
   const mesh: number[] = []
@@ -13,8 +13,8 @@ export async function formation(bench: Bench): Promise<Figure[]> {
     await withLab(bench, 3, 'etcd', async (setting) => {
       const { watch } = setting
       await startAll(setting)
-      mesh.push((await watch.until('mesh', (view) => isMeshed(view, 3), PATIENCE_MS)) / 1_000)
-      datastore.push((await watch.until('etcd', (view) => isDistributed(view, 3), PATIENCE_MS)) / 1_000)
+      mesh.push((await watch.until('mesh', (view) => isMeshed(view, 3), TIMEOUT_MS)) / 1_000)
+      datastore.push((await watch.until('etcd', (view) => isDistributed(view, 3), TIMEOUT_MS)) / 1_000)
     })
   }
   return [

@@ -45,7 +45,7 @@ export interface Compared {
 }
 
 /** Alternates between both after a warm-up, so that drift of this machine affects both. */
-export async function inTurns(
+export async function alternate(
   runs: number,
   one: ThroughputRun,
   other: ThroughputRun,

@@ -6,7 +6,7 @@ import { type BenchKubernetes, kubernetesOf } from './kubernetes.ts'
 import { type Bench, startAll, withLab } from './setting.ts'
 
 /** For the real programs on a busy machine. */
-const PATIENCE_MS = 1_200_000
+const TIMEOUT_MS = 1_200_000
 const SERVERS = 3
 
 const isFormed = (view: LabView): boolean => isReady(view, SERVERS) && isDistributed(view, SERVERS)
@@ -48,7 +48,7 @@ function byMuster(bench: Bench, { kind, settings, prepare }: BenchKubernetes): P
     async (setting) => {
       await prepare(setting.lab)
       await startAll(setting)
-      return (await setting.watch.until('three ready servers', isFormed, PATIENCE_MS)) / 1_000
+      return (await setting.watch.until('three ready servers', isFormed, TIMEOUT_MS)) / 1_000
     },
     { settings },
   )
@@ -58,7 +58,7 @@ function byHand(bench: Bench, kubernetes: BenchKubernetes): Promise<number> {
   return withLab(bench, SERVERS, kubernetes.kind, async ({ lab }) => {
     await kubernetes.prepare(lab)
     const start = performance.now()
-    await startByHand(kubernetes, lab.hosts, PATIENCE_MS)
+    await startByHand(kubernetes, lab.hosts, TIMEOUT_MS)
     return (performance.now() - start) / 1_000
   })
 }

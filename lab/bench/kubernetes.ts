@@ -4,7 +4,7 @@
  */
 import { constants } from 'node:fs'
 import { join } from 'node:path'
-import { UNSEEN, WITHOUT_PARTS as WITHOUT_PARTS_OF_K0S } from '../k0s/in-namespaces.ts'
+import { SKIP_PREFLIGHT, WITHOUT_PARTS as WITHOUT_PARTS_OF_K0S } from '../k0s/in-namespaces.ts'
 import { installK3s } from '../k3s/install.ts'
 import { provision } from '../k3s/provision.ts'
 import { WITHOUT_PARTS } from '../k3s/without-kubelet.ts'
@@ -16,7 +16,7 @@ import { fileIn } from '../machines/real-program.ts'
 
 export const VERSION = 'v1.33.10+k3s1'
 /** As slow as k3s. */
-const TEMPO = 1
+const TIME_SCALE = 1
 
 export interface BenchKubernetes {
   readonly kind: 'k3s' | 'k0s'
@@ -34,11 +34,11 @@ export interface BenchKubernetes {
 export function kubernetesOf(env: NodeJS.ProcessEnv): BenchKubernetes {
   const k0s = fileIn(env, 'K0S_BIN')
   if (k0s !== null) {
-    const args = [UNSEEN, WITHOUT_PARTS_OF_K0S]
+    const args = [SKIP_PREFLIGHT, WITHOUT_PARTS_OF_K0S]
     const images = fileIn(env, 'K0S_IMAGES', constants.R_OK)
     return {
       ...{ kind: 'k0s', isReal: true, program: k0s, args, admin: ADMINS.k0s },
-      settings: { bin: k0s, args, agent: { args: [UNSEEN] } },
+      settings: { bin: k0s, args, agent: { args: [SKIP_PREFLIGHT] } },
       prepare: (lab) => bring(images, '/var/lib/k0s/images', lab.hosts),
     }
   }
@@ -50,7 +50,7 @@ export function kubernetesOf(env: NodeJS.ProcessEnv): BenchKubernetes {
     settings: { bin: program, ...(args.length > 0 ? { args } : {}) },
     prepare: async (lab) => {
       if (k3s === null)
-        await installK3s(join(lab.directory, 'shared/k3s'), { version: VERSION, tempo: TEMPO })
+        await installK3s(join(lab.directory, 'shared/k3s'), { version: VERSION, timeScale: TIME_SCALE })
       else for (const host of lab.hosts) await provision(host, k3s)
     },
   }

@@ -8,11 +8,11 @@ import type { StatusNode } from '../../src/core/status/status.ts'
 import type { LabHost } from '../machines/host.ts'
 import { nodeOf } from '../machines/view.ts'
 import type { Figure } from './figure.ts'
-import { between, inTurns, repeated } from './iperf.ts'
+import { alternate, between, repeated } from './iperf.ts'
 import { PLAIN_ADDRESS, plainTunnel } from './plain-tunnel.ts'
 import { type Bench, startAll, untilReady, withLab } from './setting.ts'
 
-const PATIENCE_MS = 120_000
+const TIMEOUT_MS = 120_000
 
 export async function throughput(bench: Bench): Promise<Figure[]> {
   return withLab(bench, 3, 'none', async (setting) => {
@@ -32,9 +32,9 @@ export async function throughput(bench: Bench): Promise<Figure[]> {
     const runs = Math.max(3, bench.runs)
     const [mesh, plain] = [between(one, two, meshAddress), between(one, two, PLAIN_ADDRESS)]
     const until = (what: string, test: (path: StatusNode | undefined) => boolean): Promise<unknown> =>
-      one.untilStatus(what, (seen) => test(nodeOf(seen, twoId)), PATIENCE_MS)
+      one.untilStatus(what, (seen) => test(nodeOf(seen, twoId)), TIMEOUT_MS)
 
-    const direct = await inTurns(runs, mesh, plain, bench.say)
+    const direct = await alternate(runs, mesh, plain, bench.say)
     // Traffic makes a dead path noticeable.
     one.spawn(['ping', '-i', '0.5', meshAddress])
     await block([one, two], (other) => `ip saddr ${other.address} drop`)
@@ -42,7 +42,7 @@ export async function throughput(bench: Bench): Promise<Figure[]> {
     const relayed = await repeated(runs, mesh)
     await block([one, two], () => `udp dport ${MESH_PORT} drop`)
     await until('the path is over TCP', (path) => path?.relay?.via === null)
-    const overTcp = await inTurns(runs, mesh, plain, bench.say)
+    const overTcp = await alternate(runs, mesh, plain, bench.say)
     return [
       {
         name: 'mesh throughput over plain WireGuard',

@@ -11,7 +11,7 @@ import { QemuMachine } from './qemu.ts'
 import { startSwitch } from './switch.ts'
 
 const SSH_PORT = 22
-const PATIENCE_MS = 1_800_000
+const TIMEOUT_MS = 1_800_000
 
 /** Each number is the last octet of the machine's LAN address. The DHCP server assigns 192.0.2.1 first. */
 const NICS = {
@@ -119,7 +119,7 @@ export async function makeSite(
       ...['BatchMode=yes', 'ConnectTimeout=120', 'HostKeyAlias=machine'],
       ...['StrictHostKeyChecking=accept-new', `UserKnownHostsFile=${at('known')}`],
     ]
-    const port = lan.doors[door - 1]?.split(':')[1] ?? ''
+    const port = lan.forwards[door - 1]?.split(':')[1] ?? ''
     const how = ['-F', 'none', '-i', at('key'), '-p', port, ...options.flatMap((each) => ['-o', each])]
     return (await execa('ssh', [...how, `${user}@127.0.0.1`, script])).stdout
   }
@@ -138,8 +138,8 @@ export async function makeSite(
     },
     async waitFor(script) {
       const describe = () => machine.console.slice(-3_000)
-      const waitOptions = { timeoutMs: PATIENCE_MS, everyMs: 10_000, describe }
-      return (await until(script, async () => ({ said: await ssh(script) }), waitOptions)).said
+      const waitOptions = { timeoutMs: TIMEOUT_MS, everyMs: 10_000, describe }
+      return (await until(script, async () => ({ output: await ssh(script) }), waitOptions)).output
     },
     async captured(filter) {
       const files = readdirSync(directory).filter((name) => name.endsWith('.pcap'))

@@ -13,13 +13,13 @@ export class ConsoleListener {
     this.#timeoutMs = timeoutMs
   }
 
-  get said(): string {
+  get output(): string {
     return this.#machine.console.slice(this.#since)
   }
 
   async hear(words: RegExp): Promise<void> {
     const options = { timeoutMs: this.#timeoutMs, everyMs: 2_000 }
-    await until(`${words} on the console`, () => words.test(this.said), options)
+    await until(`${words} on the console`, () => words.test(this.output), options)
   }
 
   /**

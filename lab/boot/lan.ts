@@ -21,7 +21,7 @@ export interface Lan extends AsyncDisposable {
   /** Returns QEMU's arguments for a machine's network interface. Machine numbers start at 1. */
   card(machine: number): readonly string[]
   /** Forwarded addresses of the machines, in order. */
-  readonly doors: readonly string[]
+  readonly forwards: readonly string[]
 }
 
 /**
@@ -55,7 +55,7 @@ export async function startLan(
       ...['-netdev', `socket,id=lan,connect=127.0.0.1:${hub.port}`],
       ...['-device', `virtio-net-pci,netdev=lan,mac=52:54:00:00:00:0${machine}`],
     ],
-    doors: ports.map((each) => `127.0.0.1:${each}`),
+    forwards: ports.map((each) => `127.0.0.1:${each}`),
     [Symbol.asyncDispose]: async () => {
       await ended(router)
       await hub[Symbol.asyncDispose]()

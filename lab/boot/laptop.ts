@@ -9,14 +9,14 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import { beginSession, type Session } from './session.ts'
 
-export const PERSON = 'anna'
+export const USER = 'anna'
 /** Runs in the laptop's directory, and stays until its input is closed. */
 const SET_UP = `
 mount -t overlay usr -o lowerdir=package/usr:/usr /usr
 mount -t overlay etc -o lowerdir=/etc,upperdir=etc,workdir=work /etc
 mount --bind home /home
-id ${PERSON} >/dev/null 2>&1 || useradd --create-home --no-log-init --shell /bin/bash ${PERSON}
-printf '%s\\n' '${PERSON} ALL=(ALL) NOPASSWD:ALL' 'Defaults !fqdn' >/etc/sudoers.d/${PERSON}
+id ${USER} >/dev/null 2>&1 || useradd --create-home --no-log-init --shell /bin/bash ${USER}
+printf '%s\\n' '${USER} ALL=(ALL) NOPASSWD:ALL' 'Defaults !fqdn' >/etc/sudoers.d/${USER}
 echo ready
 exec cat`
 
@@ -50,7 +50,7 @@ export class Laptop implements Disposable {
 
   #asUser(line: string): readonly [string, ...string[]] {
     const network = this.pluggedInto === null ? [] : [`--net=/proc/${this.pluggedInto}/ns/net`]
-    const asUserPrefix = ['setpriv', `--reuid=${PERSON}`, `--regid=${PERSON}`, '--init-groups', '--reset-env']
+    const asUserPrefix = ['setpriv', `--reuid=${USER}`, `--regid=${USER}`, '--init-groups', '--reset-env']
     const shell = ['bash', '-c', `cd && ${line}`]
     return ['nsenter', `--mount=/proc/${this.#owner.pid}/ns/mnt`, ...network, '--', ...asUserPrefix, ...shell]
   }

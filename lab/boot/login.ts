@@ -5,7 +5,7 @@ import { stripVTControlCharacters } from 'node:util'
 import { until } from '../machines/until.ts'
 
 /** Allows for five full Debian boots on a busy host. */
-const PATIENCE_MS = 3_600_000
+const TIMEOUT_MS = 3_600_000
 
 export class SerialLogin implements Disposable {
   /** Files for the guest, by path. On a busy host, udev takes longer than systemd waits for a serial port. */
@@ -75,7 +75,7 @@ export class SerialLogin implements Disposable {
   /** Waits for the pattern, and returns the output before it. */
   async #read(pattern: RegExp): Promise<string> {
     const text = (): string => stripVTControlCharacters(this.#unread).replaceAll('\r', '')
-    await until(String(pattern), () => pattern.test(text()), { timeoutMs: PATIENCE_MS, describe: text })
+    await until(String(pattern), () => pattern.test(text()), { timeoutMs: TIMEOUT_MS, describe: text })
     const { index = 0, 0: found = '' } = text().match(pattern) ?? {}
     const before = text().slice(0, index)
     this.#unread = text().slice(index + found.length)

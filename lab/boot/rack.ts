@@ -52,7 +52,7 @@ export class Rack implements AsyncDisposable {
 
   /** Waits until all machines form one ready cluster. */
   async ready(): Promise<StatusDocument> {
-    if (!this.#isMet) await this.#operator.meet(this.#lan.doors)
+    if (!this.#isMet) await this.#operator.meet(this.#lan.forwards)
     this.#isMet = true
     return this.#operator.until(
       'one cluster of all machines',

@@ -5,7 +5,7 @@ import type { StatusDocument } from '../../src/core/status/status.ts'
 import { until } from '../machines/until.ts'
 
 /** Emulated machines answer slowly. */
-const PATIENCE_MS = 3 * 3_600_000
+const TIMEOUT_MS = 3 * 3_600_000
 /** Polls rarely, because each poll competes with QEMU for the CPU. */
 const PAUSE_MS = 20_000
 const CLUSTER = 'lab'
@@ -54,7 +54,7 @@ export class RemoteOperator {
   async meet(addresses: readonly string[]): Promise<void> {
     const add = ['context', 'add', CLUSTER, ...addresses, '--key', this.#key, '--yes']
     await until('a member that answers', async () => (await this.muster(...add)) !== '', {
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
       everyMs: PAUSE_MS,
     })
   }
@@ -70,7 +70,7 @@ export class RemoteOperator {
     const before = nameOf(await this.until('an answer', () => true))
     // A busy machine may time out. Repeating a command that it did not accept is safe.
     await until('the order', () => this.order(...command).then(() => true), {
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
       everyMs: PAUSE_MS,
     })
     const hasEnded = (status: StatusDocument) =>
@@ -89,7 +89,7 @@ export class RemoteOperator {
         const status = JSON.parse(text) as StatusDocument
         return holds(status) && status
       },
-      { timeoutMs: PATIENCE_MS, everyMs: PAUSE_MS, describe: () => last },
+      { timeoutMs: TIMEOUT_MS, everyMs: PAUSE_MS, describe: () => last },
     )
   }
 }

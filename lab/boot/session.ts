@@ -18,7 +18,7 @@ export interface Session extends AsyncDisposable {
 }
 
 /** Emulated machines are slow on a busy host. */
-const PATIENCE_MS = 1_800_000
+const TIMEOUT_MS = 1_800_000
 /** Exceeds the time during which a new prompt ignores input. */
 const READING_MS = 3_000
 /** No line of the tests wraps, so a line that is erased is one row. */
@@ -41,7 +41,7 @@ export function beginSession(argv: readonly string[], where: 'terminal' | 'pipe'
     gone.abort(new Error(`the command has ended with ${exitCode}:\n${text()}`))
     return exitCode
   })
-  const waiting = { timeoutMs: PATIENCE_MS, everyMs: 500, describe: text, signal: gone.signal }
+  const waiting = { timeoutMs: TIMEOUT_MS, everyMs: 500, describe: text, signal: gone.signal }
   const end = async (): Promise<number | undefined> => {
     if (where === 'pipe') child.kill('SIGINT')
     else if (child.stdin.writable) child.stdin.write('\x03')

@@ -11,7 +11,7 @@ export const PAGE = 'docs/compose.md'
 /** The project is not named `muster`, because the final `down --volumes` could delete a user's own cluster. */
 export const PROJECT = 'muster-test'
 /** Allows for an image build and the retry intervals of k3s on a busy host. */
-export const PATIENCE_MS = 900_000
+export const TIMEOUT_MS = 900_000
 
 export class Clone {
   readonly directory: string
@@ -56,7 +56,7 @@ export class Clone {
   #start(words: readonly string[]) {
     const [file = '', ...args] = [...this.#engine.enter, ...words]
     const env = { ...this.#engine.env, COMPOSE_PROJECT_NAME: PROJECT }
-    return execa(file, args, { cwd: this.directory, env, stdin: 'ignore', timeout: PATIENCE_MS })
+    return execa(file, args, { cwd: this.directory, env, stdin: 'ignore', timeout: TIMEOUT_MS })
   }
 
   async run(...words: string[]): Promise<string> {

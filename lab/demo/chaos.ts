@@ -54,7 +54,7 @@ export async function chaos(
         const now = commonLeader(only(view, others))
         return now !== null && now !== before?.id && only(view, others).size === others.length
       },
-      environment.patienceMs,
+      environment.timeoutMs,
     )
     return `after ${secondsSince(killedAt)}`
   })
@@ -89,7 +89,7 @@ export async function chaos(
         [...only(view, rest).values()].every(
           (status) => status.nodes.find((node) => node.id === id)?.alive === false,
         ),
-      environment.patienceMs,
+      environment.timeoutMs,
     )
     return `after ${secondsSince(at)}`
   })
@@ -117,7 +117,7 @@ async function waitForAll(environment: DemoEnvironment, watch: StatusWatch): Pro
       (environment.kind === 'loopback' || isMeshed(view, count)) &&
       isDistributed(view, count) &&
       [...view.values()].every((status) => status.nodes.every((node) => node.alive)),
-    environment.patienceMs,
+    environment.timeoutMs,
   )
 }
 
@@ -140,7 +140,7 @@ async function serves(
       await keys.put(first.host, [first.address], 'muster/chaos', value)
       return true
     },
-    { timeoutMs: environment.patienceMs },
+    { timeoutMs: environment.timeoutMs },
   )
   const served = secondsSince(at)
   const read = await keys.get(last.host, [last.address], 'muster/chaos')

@@ -24,7 +24,7 @@ export interface DemoEnvironment {
   /** A client for etcd or for the Kubernetes API. */
   readonly keys: KeyValueClient
   /** The timeout of each wait. A real Kubernetes on a busy host takes minutes longer than etcd. */
-  readonly patienceMs: number
+  readonly timeoutMs: number
   /** Set where the machines boot from slots. */
   readonly slots: Slotted | null
   /** Starts the machine's daemon for the first time. */
@@ -62,7 +62,7 @@ export async function namespaces(
     distribution: k3s === null ? 'etcd' : 'k3s',
     hosts,
     slots,
-    patienceMs: nodes * 5_000 + (k3s === null ? 60_000 : k3s.binary === null ? 180_000 : 1_200_000),
+    timeoutMs: nodes * 5_000 + (k3s === null ? 60_000 : k3s.binary === null ? 180_000 : 1_200_000),
     start: (host) => (slots === null ? host.startDaemon() : slots.machines.start(host)),
     notChecked: [
       ...(k3s === null ? [] : k3sNotChecked(k3s)),
@@ -118,7 +118,7 @@ export async function loopback(program: MusterProgram, nodes: number): Promise<D
     distribution,
     hosts: lab.hosts,
     slots: null,
-    patienceMs: nodes * 5_000 + 60_000,
+    timeoutMs: nodes * 5_000 + 60_000,
     start: (host) => host.startDaemon(),
     notChecked: [
       'WireGuard mesh and mesh addresses (vpn.mode none)',

@@ -10,7 +10,7 @@ import { OriginServer } from '../machines/origin.ts'
 import { geneses, isDistributed, isReady, leaderHost } from '../machines/view.ts'
 import type { StatusChange, StatusWatch } from '../machines/watch.ts'
 import { DatastoreWriter, type Written } from '../machines/writer.ts'
-import { Downs } from '../slots/downtime.ts'
+import { Downtimes } from '../slots/downtime.ts'
 import { type SlotMachines, slotMachines } from '../slots/slot-machines.ts'
 import { makeSystem, type SystemImage } from '../slots/system-image.ts'
 import { type Check, check, leaderStatus, servers } from './checks.ts'
@@ -25,7 +25,7 @@ export interface Slotted {
   listener: { onReboot(host: LabHost): void; onBoot(host: LabHost, version: string): void } | null
 }
 
-const PATIENCE_MS = 600_000
+const TIMEOUT_MS = 600_000
 const IMAGE_BYTES = 32 * 1024 * 1024
 
 export async function slotted(lab: Lab): Promise<Slotted> {
@@ -71,7 +71,7 @@ export async function rollout(
   const image = slots.make('v2', victim === undefined ? [] : [victim.name])
   const { url } = await slots.origin.publish(image.path, 'v2.img')
   const writer = new DatastoreWriter(serving, keys, 'demo-rollout')
-  const downs = new Downs((host) => serving.some((server) => server.host === host))
+  const downs = new Downtimes((host) => serving.some((server) => server.host === host))
   const order: LabHost[] = []
   slots.listener = {
     onReboot: (host) => {
@@ -109,8 +109,8 @@ export async function rollout(
   const wanted = isBad ? 'halted' : 'done'
   await run(isBad ? 'it halts' : 'it reaches every machine', async () => {
     const at = performance.now()
-    await watch.until(`the rollout is ${wanted}`, () => stateOf(watch) === wanted, PATIENCE_MS)
-    await watch.until('everyone is ready', (view) => isWhole(view, hosts.length), PATIENCE_MS)
+    await watch.until(`the rollout is ${wanted}`, () => stateOf(watch) === wanted, TIMEOUT_MS)
+    await watch.until('everyone is ready', (view) => isHealthy(view, hosts.length), TIMEOUT_MS)
     return `after ${((performance.now() - at) / 1_000).toFixed(0)} s`
   })
   slots.listener = null
@@ -145,7 +145,7 @@ export async function rollout(
   return checks
 }
 
-const isWhole = (view: StatusWatch['view'], count: number): boolean =>
+const isHealthy = (view: StatusWatch['view'], count: number): boolean =>
   isReady(view, count) && isDistributed(view, count)
 
 const stateOf = (watch: StatusWatch): string | undefined => {

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { scaled } from '../kubernetes/baked.ts'
 import { kindOf, type Owner, objectsIn, prune, type Written, write } from '../kubernetes/deploy.ts'
 import { servedKinds } from '../kubernetes/discovery.ts'
-import { log, wordsOf } from '../kubernetes/log.ts'
+import { goErrorText, log } from '../kubernetes/log.ts'
 import type { Objects } from '../kubernetes/objects.ts'
 
 const TRIES = 10
@@ -66,7 +66,7 @@ export class Applier {
       stack.tries = TRIES
     } catch (error) {
       stack.dueAt = performance.now() + scaled(FIRST_PAUSE_MS * 2 ** stack.tries++)
-      log('warning', `Failed to apply manifests in attempt #${stack.tries}: ${wordsOf(error)}`)
+      log('warning', `Failed to apply manifests in attempt #${stack.tries}: ${goErrorText(error)}`)
     }
   }
 
@@ -85,7 +85,7 @@ export class Applier {
       if (kind === undefined) errors.push(`mapping error: no matches for kind "${object.kind}"`)
       else
         await write(objects, kind, object.metadata.namespace ?? '', object, owner).catch((error: unknown) =>
-          errors.push(`cannot create resource ${object.metadata.name}: ${wordsOf(error)}`),
+          errors.push(`cannot create resource ${object.metadata.name}: ${goErrorText(error)}`),
         )
     }
     if (errors.length > 0) throw new Error(errors.join('\n'))

@@ -10,8 +10,8 @@ import { scaled } from '../kubernetes/baked.ts'
 import { EtcdGatewayClient } from '../kubernetes/etcd-gateway.ts'
 import { EtcdProcess } from '../kubernetes/etcd-process.ts'
 import { call } from '../kubernetes/https-client.ts'
-import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
-import { ensureEtcdPki, readPair, writePrivately } from './pki.ts'
+import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
+import { ensureEtcdPki, readPair, writePrivate } from './pki.ts'
 import type { NodeConfig, Vars } from './settings.ts'
 import type { K0sStages } from './stages.ts'
 import type { JoinToken } from './tokens.ts'
@@ -67,7 +67,7 @@ export class ControllerEtcd {
         return
       } catch (error) {
         if (performance.now() > deadline)
-          throw new Fatal(`failed to start node components: etcd: ${wordsOf(error)}`)
+          throw new Fatal(`failed to start node components: etcd: ${goErrorText(error)}`)
       }
       await sleep(scaled(1_000))
     }
@@ -95,14 +95,14 @@ export class ControllerEtcd {
         const { initialCluster, ca: authority } = Joined.parse(JSON.parse(reply.text))
         const path = join(this.#vars.etcdPki, 'ca')
         if (!existsSync(`${path}.crt`)) {
-          writePrivately(`${path}.key`, Buffer.from(authority.key, 'base64').toString('utf8'))
-          writePrivately(`${path}.crt`, Buffer.from(authority.cert, 'base64').toString('utf8'))
+          writePrivate(`${path}.key`, Buffer.from(authority.key, 'base64').toString('utf8'))
+          writePrivate(`${path}.crt`, Buffer.from(authority.cert, 'base64').toString('utf8'))
         }
         return initialCluster
       } catch (error) {
         if (attempt === ATTEMPTS)
           throw new Fatal(
-            `failed to sync etcd config: failed to synchronize etcd config with existing cluster via ${server}: ${wordsOf(error)}`,
+            `failed to sync etcd config: failed to synchronize etcd config with existing cluster via ${server}: ${goErrorText(error)}`,
           )
         await sleep(scaled(Math.min(1_000 * 2 ** (attempt - 1), 60_000)))
       }

@@ -11,14 +11,14 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { baked, scaled } from '../kubernetes/baked.ts'
 import { call } from '../kubernetes/https-client.ts'
-import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { Objects } from '../kubernetes/objects.ts'
 import type { K0sControllerState } from './cluster-state.ts'
 import type { K0sFlags } from './command-line.ts'
 import { ControllerEtcd, hasJoined } from './controller-etcd.ts'
 import { K0sControllers } from './controllers.ts'
 import { K0sKubelet } from './kubelet.ts'
-import { ensurePki, writePrivately } from './pki.ts'
+import { ensurePki, writePrivate } from './pki.ts'
 import { listen } from './servers.ts'
 import { nodeConfig, nodeSettings, tokenData, varsOf } from './settings.ts'
 import { k0sStages } from './stages.ts'
@@ -93,13 +93,13 @@ async function fetchAuthority({ server, ca, token }: JoinToken, pki: string): Pr
       const { key, cert, saKey, saPub } = Authority.parse(JSON.parse(reply.text))
       const files = { 'ca.key': key, 'ca.crt': cert, 'sa.key': saKey, 'sa.pub': saPub }
       for (const [name, base64] of Object.entries(files))
-        writePrivately(join(pki, name), Buffer.from(base64, 'base64').toString('utf8'))
+        writePrivate(join(pki, name), Buffer.from(base64, 'base64').toString('utf8'))
       log('info', 'Got valid CA response, storing certificates')
       return
     } catch (error) {
       if (attempt === ATTEMPTS)
         throw new Fatal(
-          `failed to join controller: failed to join existing cluster via ${server}: ${wordsOf(error)}`,
+          `failed to join controller: failed to join existing cluster via ${server}: ${goErrorText(error)}`,
         )
       await sleep(scaled(100 * 2 ** attempt))
     }

@@ -6,7 +6,7 @@
 import { join } from 'node:path'
 import { announce, every } from '../kubernetes/api-servers.ts'
 import { makeCoreDns } from '../kubernetes/coredns.ts'
-import { log, wordsOf } from '../kubernetes/log.ts'
+import { goErrorText, log } from '../kubernetes/log.ts'
 import { NodeWatch } from '../kubernetes/node-watch.ts'
 import { NODES } from '../kubernetes/objects.ts'
 import { Applier } from './applier.ts'
@@ -23,7 +23,7 @@ export class K0sControllers {
 
   start(): void {
     const { etcd, config } = this.#state
-    const failed = (error: unknown): void => log('error', wordsOf(error))
+    const failed = (error: unknown): void => log('error', goErrorText(error))
     every(5_000, () => announce(etcd, config.address, config.port), failed)
     every(10_000, () => this.#promote(), failed)
     every(10_000, () => makeCoreDns(this.#state.objects, 'k0s'), failed)
@@ -46,7 +46,7 @@ export class K0sControllers {
       await etcd.promote(learner.ID)
       log('info', `promoted learner to voting member: ${learner.name}`)
     } catch (error) {
-      log('info', `learner not ready for promotion yet: ${wordsOf(error)}`)
+      log('info', `learner not ready for promotion yet: ${goErrorText(error)}`)
     }
   }
 

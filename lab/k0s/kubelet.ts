@@ -10,13 +10,13 @@ import { parse, stringify } from 'yaml'
 import * as z from 'zod'
 import { scaled } from '../kubernetes/baked.ts'
 import { call } from '../kubernetes/https-client.ts'
-import { log, wordsOf } from '../kubernetes/log.ts'
+import { goErrorText, log } from '../kubernetes/log.ts'
 import { KubeError, SECRETS } from '../kubernetes/objects.ts'
 import type { Pair } from '../kubernetes/pki.ts'
 import { checkLabels, Registration } from '../kubernetes/registration.ts'
 import { writeSynced } from '../kubernetes/synced-file.ts'
 import type { K0sControllerState } from './cluster-state.ts'
-import { readPair, writePrivately } from './pki.ts'
+import { readPair, writePrivate } from './pki.ts'
 import { BOOTSTRAP, KUBERNETES } from './servers.ts'
 import type { K0sNodeSettings, Vars } from './settings.ts'
 import { type JoinToken, randomSecret } from './tokens.ts'
@@ -109,7 +109,7 @@ export class K0sKubelet {
           body: JSON.stringify({ node: this.#node.name }),
         })
         if (reply.status !== 200) throw new Error(reply.status === 401 ? 'Unauthorized' : reply.text)
-        writePrivately(this.#certificate, reply.text)
+        writePrivate(this.#certificate, reply.text)
         const cluster = { server, 'certificate-authority-data': Buffer.from(ca).toString('base64') }
         const path = this.#certificate
         const config = {
@@ -118,11 +118,14 @@ export class K0sKubelet {
           clusters: [{ name: 'default-cluster', cluster }],
           users: [{ name: 'default-auth', user: { 'client-certificate': path, 'client-key': path } }],
         }
-        writePrivately(this.#vars.kubeletConfig, stringify(config))
+        writePrivate(this.#vars.kubeletConfig, stringify(config))
         log('info', 'Successfully bootstrapped client configuration')
         return
       } catch (error) {
-        log('error', `Failed to bootstrap client configuration, retrying after backoff: ${wordsOf(error)}`)
+        log(
+          'error',
+          `Failed to bootstrap client configuration, retrying after backoff: ${goErrorText(error)}`,
+        )
       }
       await sleep(scaled(2_000))
     }
@@ -147,7 +150,7 @@ export class K0sKubelet {
           mkdirSync(this.#vars.data, { recursive: true })
           writeSynced(this.#file, JSON.stringify(all))
         })
-        .catch((error: unknown) => log('info', `Failed to list the API servers: ${wordsOf(error)}`))
+        .catch((error: unknown) => log('info', `Failed to list the API servers: ${goErrorText(error)}`))
         .finally(() => setTimeout(round, scaled(5_000)))
     }
     round()

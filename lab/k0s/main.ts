@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { baked } from '../kubernetes/baked.ts'
 import { runKubectl } from '../kubernetes/kubectl.ts'
-import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { K0sFlags } from './command-line.ts'
 import { runController } from './controller.ts'
 import { leave, memberList } from './etcd-command.ts'
@@ -59,8 +59,8 @@ function subcommand(name: string, args: readonly string[]): Promise<void> {
 }
 
 main(process.argv.slice(2)).catch((error: unknown) => {
-  log('error', wordsOf(error))
+  log('error', goErrorText(error))
   // cobra's format.
-  process.stderr.write(`Error: ${wordsOf(error)}\n`)
+  process.stderr.write(`Error: ${goErrorText(error)}\n`)
   process.exit(1)
 })

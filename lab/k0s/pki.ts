@@ -9,7 +9,7 @@ import { writeSynced } from '../kubernetes/synced-file.ts'
 import type { NodeConfig, Vars } from './settings.ts'
 
 /** Unlike k3s, k0s syncs its keys and certificates. */
-export function writePrivately(path: string, text: string): void {
+export function writePrivate(path: string, text: string): void {
   mkdirSync(dirname(path), { recursive: true, mode: 0o751 })
   writeSynced(path, text)
   chmodSync(path, 0o640)
@@ -21,8 +21,8 @@ export const readPair = (path: string): Pair => ({
 })
 
 function writePair(path: string, { crt, key }: Pair): void {
-  writePrivately(`${path}.crt`, crt)
-  writePrivately(`${path}.key`, key)
+  writePrivate(`${path}.crt`, crt)
+  writePrivate(`${path}.key`, key)
 }
 
 /** k0s' EnsureCA. */
@@ -78,10 +78,10 @@ export async function ensurePki(vars: Vars, { address, sans, port }: NodeConfig)
   })
   if (!existsSync(join(pki, 'sa.key'))) {
     const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
-    writePrivately(join(pki, 'sa.key'), privateKey.export({ type: 'pkcs8', format: 'pem' }).toString())
-    writePrivately(join(pki, 'sa.pub'), publicKey.export({ type: 'spki', format: 'pem' }).toString())
+    writePrivate(join(pki, 'sa.key'), privateKey.export({ type: 'pkcs8', format: 'pem' }).toString())
+    writePrivate(join(pki, 'sa.pub'), publicKey.export({ type: 'spki', format: 'pem' }).toString())
   }
-  writePrivately(vars.adminConfig, kubeconfig(`https://localhost:${port}`, authority.crt, admin))
+  writePrivate(vars.adminConfig, kubeconfig(`https://localhost:${port}`, authority.crt, admin))
 }
 
 export function kubeconfig(server: string, ca: string, { crt, key }: Pair): string {

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { hostname, tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { Fatal, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText } from '../kubernetes/log.ts'
 import type { K0sFlags } from './command-line.ts'
 import { localEtcd } from './controller-etcd.ts'
 import { kubeconfig, readPair } from './pki.ts'
@@ -68,7 +68,7 @@ export async function restore(flags: K0sFlags): Promise<void> {
     })
     cpSync(join(temporary, 'pki'), vars.pki, { recursive: true })
   } catch (error) {
-    throw new Fatal(`failed to restore on step \`etcd\`: ${wordsOf(error)}`)
+    throw new Fatal(`failed to restore on step \`etcd\`: ${goErrorText(error)}`)
   } finally {
     rmSync(temporary, { recursive: true, force: true })
   }

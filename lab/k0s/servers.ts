@@ -8,7 +8,7 @@ import * as z from 'zod'
 import { certified } from '../kubernetes/access.ts'
 import { baked } from '../kubernetes/baked.ts'
 import { type ApiState, serveKubernetes } from '../kubernetes/kube-api.ts'
-import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { NODES } from '../kubernetes/objects.ts'
 import { sign } from '../kubernetes/pki.ts'
 import { failed, type HttpAnswer, json, respond, text } from '../kubernetes/response.ts'
@@ -38,13 +38,13 @@ async function serve(state: K0sControllerState, name: string, port: number, hand
       const path = new URL(request.url ?? '/', 'https://server').pathname
       await sleep(state.stages.orders.api.slowMs)
       const answer = await handle(request, path, Buffer.concat(chunks).toString('utf8')).catch(
-        (error: unknown) => failed(500, 'InternalError', wordsOf(error)),
+        (error: unknown) => failed(500, 'InternalError', goErrorText(error)),
       )
       await respond(response, answer)
     })
   })
   await new Promise<void>((resolve, reject) => {
-    server.once('error', (error) => reject(new Fatal(`listen tcp :${port}: bind: ${wordsOf(error)}`)))
+    server.once('error', (error) => reject(new Fatal(`listen tcp :${port}: bind: ${goErrorText(error)}`)))
     server.listen(port, '0.0.0.0', resolve)
   })
   log('info', `Listening on :${port}, start serving`)

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { parse, stringify } from 'yaml'
 import * as z from 'zod'
-import { Fatal, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText } from '../kubernetes/log.ts'
 import { type Kube, KubeError, type Objects, SECRETS } from '../kubernetes/objects.ts'
 
 export const USERS = { controller: 'controller-bootstrap', worker: 'kubelet-bootstrap' } as const
@@ -29,7 +29,7 @@ export function readToken(text: string, role: JoinRole): JoinToken {
   try {
     config = Config.parse(parse(gunzipSync(Buffer.from(text, 'base64')).toString('utf8')))
   } catch (error) {
-    throw new Fatal(`failed to decode join token: ${wordsOf(error)}`)
+    throw new Fatal(`failed to decode join token: ${goErrorText(error)}`)
   }
   const [type] = config.contexts.map(({ context }) => context.user)
   if (type !== USERS[role]) throw new Fatal(`wrong token type ${type}, expected type: ${USERS[role]}`)

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { baked, scaled } from '../kubernetes/baked.ts'
-import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { askAs, authorityAt } from './introduction.ts'
 import { K3sKubelet } from './kubelet.ts'
 import { LoadBalancer } from './load-balancer.ts'
@@ -43,7 +43,7 @@ export async function runAgent(settings: K3sNodeSettings): Promise<void> {
     askAs('node', url, '/v1-k3s/apiservers', ca, password)
       .then(({ text }) => balancer.update(z.array(z.string()).parse(JSON.parse(text))))
       .catch((error: unknown) =>
-        log('info', `Failed to retrieve list of apiservers from server: ${wordsOf(error)}`),
+        log('info', `Failed to retrieve list of apiservers from server: ${goErrorText(error)}`),
       )
       .finally(() => setTimeout(follow, scaled(5_000)))
   }
@@ -70,7 +70,7 @@ async function again<T>(
       return await attempt()
     } catch (error) {
       if (error instanceof Fatal) throw error
-      log('error', words(wordsOf(error)))
+      log('error', words(goErrorText(error)))
       await sleep(scaled(everyMs))
     }
   }

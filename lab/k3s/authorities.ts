@@ -38,7 +38,7 @@ export function authorityOf(authorities: Authorities, name: keyof typeof NAMES):
 }
 
 /** Like k3s, it does not sync. */
-export function writePrivately(path: string, text: string): void {
+export function writePrivate(path: string, text: string): void {
   mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
   writeFileSync(path, text, { mode: 0o600 })
   chmodSync(path, 0o600)
@@ -70,14 +70,14 @@ export async function keptCertificate(path: string, authority: Pair, subject: Su
     if (hasNames && isOwn && Date.parse(old.validTo) - Date.now() > RENEWED_MS) return kept
   }
   const made = await sign(authority, subject)
-  writePrivately(`${path}.key`, made.key)
-  writePrivately(`${path}.crt`, made.crt)
+  writePrivate(`${path}.key`, made.key)
+  writePrivate(`${path}.crt`, made.crt)
   return made
 }
 
 export function saveAuthorities(directory: string, authorities: Authorities): void {
   if (isDeepStrictEqual(savedAuthorities(directory), authorities)) return
-  for (const [file, text] of Object.entries(authorities)) writePrivately(join(directory, 'tls', file), text)
+  for (const [file, text] of Object.entries(authorities)) writePrivate(join(directory, 'tls', file), text)
 }
 
 /** Null where a file is missing. */

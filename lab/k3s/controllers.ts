@@ -8,7 +8,7 @@ import { announce, apiServers, every } from '../kubernetes/api-servers.ts'
 import { scaled } from '../kubernetes/baked.ts'
 import { makeCoreDns } from '../kubernetes/coredns.ts'
 import type { GatewayMember } from '../kubernetes/etcd-gateway.ts'
-import { log, wordsOf } from '../kubernetes/log.ts'
+import { goErrorText, log } from '../kubernetes/log.ts'
 import { ignoreMissing, NodeWatch, setCondition } from '../kubernetes/node-watch.ts'
 import { type Kube, NODES, SECRETS } from '../kubernetes/objects.ts'
 import { keepAddresses } from './cloud-provider.ts'
@@ -59,7 +59,7 @@ export class K3sControllers {
   }
 
   #every(ms: number, duty: () => Promise<void>): void {
-    every(ms, duty, (error) => log('error', wordsOf(error)))
+    every(ms, duty, (error) => log('error', goErrorText(error)))
   }
 
   /** Renews the lease, and exits if the datastore fails, for example without a quorum. */
@@ -110,7 +110,7 @@ export class K3sControllers {
       this.#stalled = null
       return
     } catch (error) {
-      log('info', `Unable to promote learner ${name}: ${wordsOf(error)}`)
+      log('info', `Unable to promote learner ${name}: ${goErrorText(error)}`)
     }
     const now = performance.now()
     if (this.#stalled?.id !== ID) this.#stalled = { id: ID, index: '0', since: now }
@@ -188,10 +188,10 @@ export class K3sControllers {
     }
     const annotations = member === null ? {} : { [NAME]: member.name, [ADDRESS]: settings.address }
     const { metadata } = node
-    const isSaid =
+    const isReported =
       Object.entries(labels).every(([key, value]) => metadata.labels?.[key] === value) &&
       Object.entries(annotations).every(([key, value]) => metadata.annotations?.[key] === value)
-    if (isSaid) return
+    if (isReported) return
     await objects.change(NODES, '', name, (old) => ({
       ...old,
       metadata: {

@@ -10,7 +10,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { scaled } from '../kubernetes/baked.ts'
 import { existing, kindOf, objectsIn, prune, type Written, write } from '../kubernetes/deploy.ts'
 import { servedKinds } from '../kubernetes/discovery.ts'
-import { wordsOf } from '../kubernetes/log.ts'
+import { goErrorText } from '../kubernetes/log.ts'
 import {
   ADDONS,
   apiVersionOf,
@@ -77,7 +77,7 @@ export class DeployController {
         if (this.#isForced || this.#modified.get(path) !== mtimeMs) await this.#deploy(path)
         this.#modified.set(path, mtimeMs)
       } catch (error) {
-        errors.push(`failed to process ${path}: ${wordsOf(error)}`)
+        errors.push(`failed to process ${path}: ${goErrorText(error)}`)
       }
     }
     if (errors.length > 0) throw new Error(`Failed to process config: ${errors.join('\n')}`)
@@ -106,7 +106,12 @@ export class DeployController {
     } catch (error) {
       const [reason, doing] =
         wanted === null ? ['ParseManifestFailed', 'Parse'] : ['ApplyManifestFailed', 'Applying']
-      await this.#event(addon, 'Warning', reason, `${doing} manifest at "${path}" failed: ${wordsOf(error)}`)
+      await this.#event(
+        addon,
+        'Warning',
+        reason,
+        `${doing} manifest at "${path}" failed: ${goErrorText(error)}`,
+      )
       throw error
     }
     await this.#event(addon, 'Normal', 'AppliedManifest', `Applied manifest at "${path}"`)

@@ -24,7 +24,7 @@ import { isBefore, scaled } from '../kubernetes/baked.ts'
 import { type EtcdEntry, EtcdGatewayClient, EtcdRefusal } from '../kubernetes/etcd-gateway.ts'
 import { EtcdProcess } from '../kubernetes/etcd-process.ts'
 import { call } from '../kubernetes/https-client.ts'
-import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import type { Pair } from '../kubernetes/pki.ts'
 import { type EtcdPlace, type EtcdStart, etcdArguments, restoreSnapshot } from './etcd-arguments.ts'
 import { endsInOrder, failed, OrderlyExit } from './orderly-exit.ts'
@@ -153,7 +153,7 @@ export class EmbeddedEtcd {
       return true
     } catch (error) {
       process.stderr.write('{"level":"info","caller":"embed/etcd.go:367","msg":"closed etcd server"}\n')
-      if (!isBefore(24)) throw failed(`etcd cluster join failed: ${wordsOf(error)}`)
+      if (!isBefore(24)) throw failed(`etcd cluster join failed: ${goErrorText(error)}`)
       return false
     }
   }
@@ -177,7 +177,7 @@ export class EmbeddedEtcd {
       try {
         return await this.#enter(introduction)
       } catch (error) {
-        const words = wordsOf(error)
+        const words = goErrorText(error)
         // Releases before May 2023 exit.
         const passes =
           !isBefore(24) &&

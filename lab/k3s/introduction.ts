@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import { isBefore } from '../kubernetes/baked.ts'
 import { call, type HttpsReply } from '../kubernetes/https-client.ts'
-import { Fatal, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText } from '../kubernetes/log.ts'
 import { checkAuthority, type K3sToken } from './token.ts'
 
 export async function authorityAt(url: string, token: K3sToken): Promise<string> {
@@ -13,11 +13,11 @@ export async function authorityAt(url: string, token: K3sToken): Promise<string>
     return reply.text
   }
   const pem = await ask(null).catch((error: unknown) => {
-    throw new Error(`failed to get CA certs: Get "${url}/cacerts": ${wordsOf(error)}`)
+    throw new Error(`failed to get CA certs: Get "${url}/cacerts": ${goErrorText(error)}`)
   })
   checkAuthority(token, pem)
   await ask(pem).catch((error: unknown) => {
-    throw new Error(`CA cert validation failed: Get "${url}/cacerts": ${wordsOf(error)}`)
+    throw new Error(`CA cert validation failed: Get "${url}/cacerts": ${goErrorText(error)}`)
   })
   return pem
 }

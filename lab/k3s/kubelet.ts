@@ -5,9 +5,9 @@ import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { baked, scaled } from '../kubernetes/baked.ts'
 import { call } from '../kubernetes/https-client.ts'
-import { log, wordsOf } from '../kubernetes/log.ts'
+import { goErrorText, log } from '../kubernetes/log.ts'
 import { checkLabels, Registration } from '../kubernetes/registration.ts'
-import { checkKey, writePrivately } from './authorities.ts'
+import { checkKey, writePrivate } from './authorities.ts'
 import { EXTERNAL, HOSTNAME, INTERNAL } from './cloud-provider.ts'
 import { Containerd } from './containerd.ts'
 import type { K3sNodeSettings } from './settings.ts'
@@ -42,12 +42,12 @@ export class K3sKubelet {
         checkKey(join(agent, 'client-kubelet.key'))
         this.#cert = await this.#certificate()
         const { crt, key } = this.#cert
-        writePrivately(join(agent, 'server-ca.crt'), this.#supervisor.ca)
-        writePrivately(join(agent, 'client-kubelet.crt'), crt)
-        writePrivately(join(agent, 'client-kubelet.key'), key)
+        writePrivate(join(agent, 'server-ca.crt'), this.#supervisor.ca)
+        writePrivate(join(agent, 'client-kubelet.crt'), crt)
+        writePrivate(join(agent, 'client-kubelet.key'), key)
         return
       } catch (error) {
-        log('info', `Waiting to retrieve agent configuration; server is not ready: ${wordsOf(error)}`)
+        log('info', `Waiting to retrieve agent configuration; server is not ready: ${goErrorText(error)}`)
         await sleep(scaled(5_000))
       }
     }

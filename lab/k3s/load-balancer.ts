@@ -7,7 +7,7 @@ import { connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { Fatal, log } from '../kubernetes/log.ts'
-import { writePrivately } from './authorities.ts'
+import { writePrivate } from './authorities.ts'
 
 const Remembered = z.object({ ServerURL: z.string(), ServerAddresses: z.array(z.string()) })
 
@@ -77,7 +77,7 @@ export class LoadBalancer {
   }
 
   #remember(): void {
-    writePrivately(this.#file, JSON.stringify({ ServerURL: this.#url, ServerAddresses: this.#servers }))
+    writePrivate(this.#file, JSON.stringify({ ServerURL: this.#url, ServerAddresses: this.#servers }))
   }
 }
 

@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs'
 import { basename } from 'node:path'
 import { baked } from '../kubernetes/baked.ts'
 import { runKubectl } from '../kubernetes/kubectl.ts'
-import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { runAgent } from './agent.ts'
 import { readFlags } from './command-line.ts'
 import { OrderlyExit } from './orderly-exit.ts'
@@ -66,6 +66,6 @@ main(process.argv.slice(2)).catch((error: unknown) => {
     log('error', `Shutdown request received: ${JSON.stringify(error.message)}`)
     process.exit(0)
   }
-  log('fatal', error instanceof Fatal ? error.message : wordsOf(error))
+  log('fatal', error instanceof Fatal ? error.message : goErrorText(error))
   process.exit(1)
 })

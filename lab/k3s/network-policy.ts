@@ -5,7 +5,7 @@
 import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { scaled } from '../kubernetes/baked.ts'
-import { log, wordsOf } from '../kubernetes/log.ts'
+import { goErrorText, log } from '../kubernetes/log.ts'
 import type { K3sKubelet } from './kubelet.ts'
 import { failed } from './orderly-exit.ts'
 
@@ -27,7 +27,7 @@ async function addressInCluster(kubelet: K3sKubelet): Promise<string | null> {
     try {
       return await kubelet.address()
     } catch (error) {
-      log('info', `Network policy controller waiting to get Node: ${wordsOf(error)}`)
+      log('info', `Network policy controller waiting to get Node: ${goErrorText(error)}`)
     }
   }
 }

@@ -9,7 +9,7 @@ import * as z from 'zod'
 import { scaled } from '../kubernetes/baked.ts'
 import { Fatal, log } from '../kubernetes/log.ts'
 import type { K3sPasswords } from './access.ts'
-import { writePrivately } from './authorities.ts'
+import { writePrivate } from './authorities.ts'
 
 export const StoredPasswd = z.object({ content: z.string(), atMs: z.number() })
 export type StoredPasswd = z.infer<typeof StoredPasswd>
@@ -20,7 +20,7 @@ const pathIn = (directory: string): string => join(directory, 'cred/passwd')
 export function writePasswd(directory: string, { server, node }: K3sPasswords): void {
   const path = pathIn(directory)
   const content = `${node},node,node,k3s:agent\n${server},server,server,k3s:server\n`
-  if (!existsSync(path) || readFileSync(path, 'utf8') !== content) writePrivately(path, content)
+  if (!existsSync(path) || readFileSync(path, 'utf8') !== content) writePrivate(path, content)
 }
 
 export function readPasswd(directory: string): StoredPasswd {
@@ -43,6 +43,6 @@ export function reconcilePasswd(directory: string, kept: StoredPasswd): void {
     }
     log('warning', `${path} will be updated from the datastore.`)
   } else log('warning', `${path} doesn't exist. continuing...`)
-  writePrivately(path, kept.content)
+  writePrivate(path, kept.content)
   utimesSync(path, kept.atMs / 1_000, kept.atMs / 1_000)
 }

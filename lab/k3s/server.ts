@@ -14,7 +14,7 @@ import { type Caller, certified } from '../kubernetes/access.ts'
 import { baked, minorOf, scaled } from '../kubernetes/baked.ts'
 import { EtcdGatewayClient } from '../kubernetes/etcd-gateway.ts'
 import { type ApiState, serveKubernetes } from '../kubernetes/kube-api.ts'
-import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { Objects } from '../kubernetes/objects.ts'
 import type { Pair, Subject } from '../kubernetes/pki.ts'
 import { failed, respond } from '../kubernetes/response.ts'
@@ -28,7 +28,7 @@ import {
   makeAuthorities,
   saveAuthorities,
   savedAuthorities,
-  writePrivately,
+  writePrivate,
 } from './authorities.ts'
 import {
   checkBootstrap,
@@ -124,7 +124,7 @@ export async function runServer(settings: ServerSettings): Promise<void> {
 function notifyReady(): void {
   if (process.env.NOTIFY_SOCKET === undefined) return
   const notify = spawn('systemd-notify', ['--ready'], { stdio: 'inherit' })
-  notify.on('error', (error) => log('error', wordsOf(error)))
+  notify.on('error', (error) => log('error', goErrorText(error)))
 }
 
 interface Prepared {
@@ -143,8 +143,8 @@ async function prepared(settings: ServerSettings): Promise<Prepared> {
     if (isInitialised(settings)) {
       log('info', 'Managed etcd cluster bootstrap already complete and initialized')
       if (!settings.clusterReset) checkBootstrap(settings)
-      const isWhole = saved !== null && !Object.values(saved).includes('')
-      const authorities = isWhole ? saved : await authoritiesOfCluster(settings)
+      const isComplete = saved !== null && !Object.values(saved).includes('')
+      const authorities = isComplete ? saved : await authoritiesOfCluster(settings)
       return { authorities, password: parseToken(token).password, introduction: null }
     }
     // With a server to join, `cluster-init` has no effect.
@@ -162,7 +162,7 @@ async function prepared(settings: ServerSettings): Promise<Prepared> {
     if (settings.clusterInit) log('info', 'Managed etcd cluster initializing')
     return { authorities: saved ?? (await makeAuthorities()), password, introduction: null }
   } catch (error) {
-    throw new Fatal(`starting kubernetes: preparing server: ${wordsOf(error)}`)
+    throw new Fatal(`starting kubernetes: preparing server: ${goErrorText(error)}`)
   }
 }
 
@@ -254,11 +254,11 @@ function assemble(
 ): K3sServerState {
   const { directory, datastore } = settings
   const { crt } = authorityOf(authorities, 'server-ca')
-  writePrivately(join(directory, 'token'), `${fullToken(crt, 'server', password)}\n`)
+  writePrivate(join(directory, 'token'), `${fullToken(crt, 'server', password)}\n`)
   rmSync(join(directory, 'node-token'), { force: true })
   symlinkSync(join(directory, 'token'), join(directory, 'node-token'))
   const node = settings.agentToken === '' ? password : parseToken(settings.agentToken).password
-  writePrivately(join(directory, 'agent-token'), `${fullToken(crt, 'node', node)}\n`)
+  writePrivate(join(directory, 'agent-token'), `${fullToken(crt, 'node', node)}\n`)
   const isExternal = datastore.endpoint !== ''
   const member = isExternal
     ? null
@@ -308,7 +308,7 @@ async function listen(state: K3sServerState): Promise<void> {
           (own) =>
             own ?? serveKubernetes(apiOf(state), kubernetesCaller(state, request), request, path, body),
         )
-        .catch((error: unknown) => failed(500, 'InternalError', wordsOf(error)))
+        .catch((error: unknown) => failed(500, 'InternalError', goErrorText(error)))
       await respond(response, answer)
     })
   })
@@ -371,7 +371,7 @@ async function writeKubeconfig(settings: ServerSettings, authorities: Authoritie
   mkdirSync(dirname(kubeconfig), { recursive: true })
   rmSync(kubeconfig, { force: true })
   writeFileSync(kubeconfig, text, { mode: kubeconfigMode })
-  writePrivately(join(directory, 'cred/admin.kubeconfig'), text)
+  writePrivate(join(directory, 'cred/admin.kubeconfig'), text)
   log('info', `Wrote kubeconfig ${kubeconfig}`)
 }
 
@@ -383,7 +383,7 @@ async function untilVoter({ member, etcd }: K3sServerState): Promise<void> {
       log('info', 'etcd data store connection OK')
       return
     } catch (error) {
-      log('info', `Failed to test data store connection: ${wordsOf(error)}`)
+      log('info', `Failed to test data store connection: ${goErrorText(error)}`)
     }
     await sleep(scaled(5_000))
   }

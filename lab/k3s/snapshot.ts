@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node
 import { join } from 'node:path'
 import * as z from 'zod'
 import { call } from '../kubernetes/https-client.ts'
-import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import type { K3sServerState } from './cluster-state.ts'
 import type { K3sFlags } from './command-line.ts'
 import { DATA_DIRECTORY } from './settings.ts'
@@ -58,7 +58,7 @@ async function save(server: string, name: string, directory: string | null): Pro
     timeoutMs: 60_000,
   }).catch((error: unknown) => {
     throw new Fatal(
-      `see server log for details: Post "https://127.0.0.1:6443/db/snapshot": ${wordsOf(error)}`,
+      `see server log for details: Post "https://127.0.0.1:6443/db/snapshot": ${goErrorText(error)}`,
     )
   })
   if (reply.status !== 200) throw new Fatal(`see server log for details: ${reply.text}`)

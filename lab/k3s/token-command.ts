@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { call } from '../kubernetes/https-client.ts'
-import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
+import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import type { K3sFlags } from './command-line.ts'
 import { DATA_DIRECTORY } from './settings.ts'
 import { parseToken } from './token.ts'
@@ -32,7 +32,7 @@ async function rotate(flags: K3sFlags): Promise<void> {
     basic: { user: 'server', password },
     body: JSON.stringify({ oldToken: password, newToken: parseToken(newToken).password }),
   }).catch((error: unknown) => {
-    throw new Fatal(`see server log for details: ${wordsOf(error)}`)
+    throw new Fatal(`see server log for details: ${goErrorText(error)}`)
   })
   if (reply.status !== 200)
     throw new Fatal(`see server log for details: ${url}/v1-k3s/token: ${reply.status}`)

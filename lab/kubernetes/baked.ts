@@ -5,7 +5,7 @@ const Baked = z.object({
   version: z.string().regex(/^v\d+\.\d+\.\d+\+k(3s|0s\.)\d+$/),
   commit: z.string(),
   /** Factor for all intervals; 1 is the real program's speed. */
-  tempo: z.number().positive(),
+  timeScale: z.number().positive(),
 })
 
 export type Baked = z.infer<typeof Baked>
@@ -16,7 +16,7 @@ declare const FAKE: unknown
 export const baked: Baked = Baked.parse(FAKE)
 
 /** An interval of the real program, at this copy's speed. */
-export const scaled = (ms: number): number => Math.max(20, Math.round(ms * baked.tempo))
+export const scaled = (ms: number): number => Math.max(20, Math.round(ms * baked.timeScale))
 
 /** Whether this fake imitates a release before Kubernetes 1.`minor`. */
 export const isBefore = (minor: number): boolean => minorOf(baked.version) < 1_000 + minor

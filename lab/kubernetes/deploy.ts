@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { parseAllDocuments } from 'yaml'
 import * as z from 'zod'
 import { admit } from './admission.ts'
-import { log, wordsOf } from './log.ts'
+import { goErrorText, log } from './log.ts'
 import { apiVersionOf, Kube, KubeError, merge, type Objects, type ResourceKind } from './objects.ts'
 
 const Written = z.looseObject({
@@ -41,7 +41,7 @@ export function manifestsIn(directory: string): Kube[] {
     try {
       return objectsIn(readFileSync(join(directory, name), 'utf8')).map((object) => Kube.parse(object))
     } catch (error) {
-      log('error', `Could not process manifest file ${join(directory, name)}: ${wordsOf(error)}`)
+      log('error', `Could not process manifest file ${join(directory, name)}: ${goErrorText(error)}`)
       return []
     }
   })

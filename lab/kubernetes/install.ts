@@ -6,7 +6,7 @@ import { build } from 'esbuild'
 export interface Copy {
   readonly version: string
   /** Factor of all intervals, by default 0.1: ten times as fast as the real program. */
-  readonly tempo?: number
+  readonly timeScale?: number
   /** Runs the fake; by default this process' own. */
   readonly node?: string
 }
@@ -38,9 +38,9 @@ async function program(kind: 'k3s' | 'k0s'): Promise<string> {
 export async function installFake(
   kind: 'k3s' | 'k0s',
   path: string,
-  { version, tempo = 0.1, node = process.execPath }: Copy,
+  { version, timeScale = 0.1, node = process.execPath }: Copy,
 ): Promise<string> {
-  const baked = JSON.stringify({ version, commit: commitOf(version), tempo })
+  const baked = JSON.stringify({ version, commit: commitOf(version), timeScale })
   const text = `#!${node}\nconst FAKE = ${baked}\n${await program(kind)}`
   mkdirSync(dirname(path), { recursive: true })
   writeFileSync(`${path}.new`, text, { mode: 0o755 })

@@ -60,7 +60,7 @@ function ask(
 /** The timeout after which the writer tries another server. */
 const NEXT_MS = 5_000
 /** A single call has no other server to try. */
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 
 async function write(prefix: string): Promise<void> {
   const path = '/api/v1/namespaces/default/configmaps'
@@ -80,4 +80,4 @@ async function write(prefix: string): Promise<void> {
 
 const [, , verb = '', first = '', second = '', third] = process.argv
 if (verb === 'write') await write(first)
-else process.stdout.write(JSON.stringify(await ask(servers[0] ?? '', first, second, third, PATIENCE_MS)))
+else process.stdout.write(JSON.stringify(await ask(servers[0] ?? '', first, second, third, TIMEOUT_MS)))

@@ -13,8 +13,8 @@ export class Fatal extends Error {
 }
 
 /** Formats an error as Go does: `dial tcp 10.0.0.1:6443: connect: connection refused`. */
-export function wordsOf(error: unknown): string {
-  if (error instanceof AggregateError) return error.errors.map(wordsOf).join('; ')
+export function goErrorText(error: unknown): string {
+  if (error instanceof AggregateError) return error.errors.map(goErrorText).join('; ')
   if (!(error instanceof Error)) return String(error)
   const code = 'code' in error ? error.code : null
   const [address, port] = ['address', 'port'].map(

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { baked, minorOf, scaled } from './baked.ts'
 import { manifestsIn } from './deploy.ts'
 import { type Call, call, type HttpsReply } from './https-client.ts'
-import { Fatal, log, wordsOf } from './log.ts'
+import { Fatal, goErrorText, log } from './log.ts'
 import type { Pair } from './pki.ts'
 
 export interface NodeIdentity {
@@ -90,7 +90,7 @@ export class Registration {
         return
       } catch (error) {
         if (error instanceof Fatal) throw error
-        log('info', `Unable to register node with API server: ${wordsOf(error)}`)
+        log('info', `Unable to register node with API server: ${goErrorText(error)}`)
         await sleep(scaled(5_000))
       }
     }
@@ -101,7 +101,9 @@ export class Registration {
     const round = (): void => {
       this.#report({ status: { conditions: [ready()] } })
         .then(() => this.#mirror())
-        .catch((error: unknown) => log('error', `Error updating node status, will retry: ${wordsOf(error)}`))
+        .catch((error: unknown) =>
+          log('error', `Error updating node status, will retry: ${goErrorText(error)}`),
+        )
         .finally(() => setTimeout(round, scaled(10_000)))
     }
     round()
@@ -161,7 +163,7 @@ export class Registration {
     }
     const again = (): void => {
       round()
-        .catch((error: unknown) => log('error', `Error syncing pods: ${wordsOf(error)}`))
+        .catch((error: unknown) => log('error', `Error syncing pods: ${goErrorText(error)}`))
         .finally(() => setTimeout(again, scaled(5_000)))
     }
     again()

@@ -46,7 +46,7 @@ export interface Groups {
   /** Runs `argv` in the existing groups. */
   enter(argv: readonly string[]): [string, ...string[]]
   /** Gives the machine CPU priority over other machines. */
-  favour(): void
+  boostCpu(): void
   /** Lists the machine's processes, including containers, by their PIDs on the test host. */
   processes(): number[]
 }
@@ -62,7 +62,7 @@ export function newGroups(): Groups {
     run: (argv) => ['bash', '-c', IN_NEW_GROUPS, 'lab', ...groups, '--', ...argv],
     enter: (argv) => ['sh', '-c', INTO_GROUPS, 'sh', ...entered, '--', ...argv],
     processes: () => groups.slice(0, 1).flatMap(processesIn),
-    favour: () => {
+    boostCpu: () => {
       for (const group of groups)
         for (const [file, most] of SHARES)
           if (existsSync(join(group, file))) writeFileSync(join(group, file), most)

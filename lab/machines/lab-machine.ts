@@ -37,7 +37,7 @@ export interface LabMachine {
   readonly pid: number
   /** Wraps a command line to run on the machine. */
   inside(argv: readonly string[]): [string, ...string[]]
-  favour(): void
+  boostCpu(): void
   /** The path on the real host. */
   outside(path: string): string
   /** The machine outlives the lab's process. */
@@ -53,7 +53,7 @@ export interface LabMachine {
  * End of every init script. Disables the host's packet filter for bridged frames, which dockerd enables. Then
  * waits until its stdin closes, or for ever after the word `keep`.
  */
-export const STAY = `
+export const INIT_SCRIPT = `
 for knob in iptables ip6tables arptables; do
   file=/proc/sys/net/bridge/bridge-nf-call-$knob
   [ ! -w "$file" ] || echo 0 > "$file"
@@ -104,7 +104,7 @@ mount --bind "$3" /run/lab/shared
 mount -o remount,bind,ro /run/lab/shared
 mount --bind "$2/disk" /run/lab/disk
 ip link set lo up
-${STAY}
+${INIT_SCRIPT}
 `
 
 const OWN = ['--net', '--uts', '--ipc', '--mount', '--pid', '--cgroup']
@@ -169,7 +169,7 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
       const within = ['sh', '-c', '"$@"; exit $?', 'sh', file, ...args]
       return groups.enter(['nsenter', ...target, '--no-fork', '--', ...within])
     },
-    favour: groups.favour,
+    boostCpu: groups.boostCpu,
     outside: (path) => `/proc/${pid}/root${path}`,
     keep: () => {
       parent.stdin.write('keep\n')

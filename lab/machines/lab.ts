@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { Disk } from './disk.ts'
 import { type HostAccess, type InterfaceBytes, LabHost } from './host.ts'
 import { bootMachine, DISK_PATH, ENTERED, type LabMachine, outerPids, SHARED_PATH } from './lab-machine.ts'
-import { createLan, type Wires } from './network.ts'
+import { createLan, type Topology } from './network.ts'
 import { onEnd } from './on-end.ts'
 import { installProgram, type MusterProgram } from './program.ts'
 import { makeLabDirectory, markOf, type ProcessMark, removeLabDirectory, writeNote } from './registry.ts'
@@ -25,7 +25,7 @@ export interface LabOptions {
   /** Runs on each machine after its first boot, and again after the boot that follows a wipe. */
   readonly provision?: ((host: LabHost) => Promise<void>) | undefined
   /** The network, which is destroyed with the lab. The default is a single switch. */
-  readonly wires?: Wires
+  readonly topology?: Topology
 }
 
 export interface Lab {
@@ -43,7 +43,7 @@ export interface Lab {
   slow(hosts: readonly LabHost[], megabits: number): Promise<void>
   heal(): Promise<void>
   /** Gives the host CPU priority until it is powered off. */
-  favour(host: LabHost): void
+  boostCpu(host: LabHost): void
   /** Whether a power cut loses unsynced data. Without loop devices, it only kills the processes. */
   readonly losesUnsynced: boolean
   /** Power cut: memory and /run are gone, and so is all that was not synced to the disk. */
@@ -84,7 +84,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
   const disks = new Map<number, Disk | null>()
   const wiped = new Set<LabHost>()
   const hadDaemon = new WeakSet<LabMachine>()
-  let wires: Wires | null = options.wires ?? null
+  let topology: Topology | null = options.topology ?? null
   let over = false
   let added = options.hosts
 
@@ -92,14 +92,14 @@ export async function createLab(options: LabOptions): Promise<Lab> {
     if (over) return
     over = true
     for (const machine of machines.values()) machine.killNow()
-    wires?.unplugNow()
+    topology?.unplugNow()
     removeLabDirectory(directory)
   }
   const forget = onEnd(destroyNow)
   const destroy = async (): Promise<void> => {
     if (over) return
     await Promise.all([...machines.values()].map((machine) => machine.kill()))
-    await wires?.unplugAll()
+    await topology?.unplugAll()
     removeLabDirectory(directory)
     // Set this last, so that destroyNow finishes an interrupted clean-up.
     over = true
@@ -107,16 +107,16 @@ export async function createLab(options: LabOptions): Promise<Lab> {
   }
   const note = (kept: boolean): void => {
     const pids = [...machines.values()].map((machine) => machine.pid)
-    pids.push(...(wires?.pids() ?? []))
+    pids.push(...(topology?.pids() ?? []))
     const owner = markOf(process.pid)
     if (owner === null) throw new Error('/proc is not mounted')
     const processes = pids.map(markOf).filter((mark): mark is ProcessMark => mark !== null)
     writeNote(directory, { name: options.name, owner, processes, kept })
   }
 
-  const network = (): Wires => {
-    if (wires === null) throw new Error('the lab has no network')
-    return wires
+  const network = (): Topology => {
+    if (topology === null) throw new Error('the lab has no network')
+    return topology
   }
   const machineOf = (host: LabHost): LabMachine => {
     const machine = machines.get(host.index)
@@ -175,7 +175,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
   }
 
   try {
-    wires ??= await createLan()
+    topology ??= await createLan()
     note(false)
     share('muster.yaml', options.config)
     const indices = Array.from({ length: options.hosts }, (_, i) => i + 1)
@@ -224,7 +224,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
       await boot(host.index, host.name)
       if (wiped.delete(host)) await options.provision?.(host)
     },
-    favour: (host) => machineOf(host).favour(),
+    boostCpu: (host) => machineOf(host).boostCpu(),
     wipe: (host) => {
       if (machines.has(host.index)) throw new Error(`${host.name} is powered on`)
       wiped.add(host)

@@ -2,7 +2,7 @@
 import { createSwitch } from './switch.ts'
 
 /** Machines are numbered from 1. */
-export interface Wires {
+export interface Topology {
   plug(machine: number, machinePid: number): Promise<void>
   /** Returns the machine's address on its local network. */
   addressOf(machine: number): string
@@ -29,7 +29,7 @@ const NETWORK = '10.77.0'
 const PREFIX = 16
 
 /** One switch without a router. */
-export async function createLan(): Promise<Wires> {
+export async function createLan(): Promise<Topology> {
   const lan = await createSwitch()
   const addressOf = (machine: number): string => `${NETWORK}.${machine}`
   return {

@@ -11,7 +11,7 @@ export const REMOTE_SITE_CONFIG = { remote: { rendezvous: [RENDEZVOUS] } }
 export const OFFICE_KEY = `${DISK_PATH}/office.pem`
 
 /** Site 0 has the machines 1 to `machines`. The next two hosts are the rendezvous and the office. */
-export const remoteSiteWires = (machines: number, site: Partial<SiteOptions> = {}): Promise<LabSites> =>
+export const remoteSiteTopology = (machines: number, site: Partial<SiteOptions> = {}): Promise<LabSites> =>
   createSites([
     { nat: 'symmetric', machines: Array.from({ length: machines }, (_, i) => i + 1), ...site },
     { nat: null, machines: [machines + 1] },

@@ -12,11 +12,11 @@ import { inNetworkOf, type Lease, type Switch } from './switch.ts'
 export type NatKind = 'full-cone' | 'port-restricted' | 'port-changing' | 'symmetric'
 
 /** `https` is TCP to port 443. */
-export type Outward = 'all' | 'tcp' | 'https'
+export type Egress = 'all' | 'tcp' | 'https'
 
 export interface RouterOptions {
   readonly nat: NatKind
-  readonly outward: Outward
+  readonly egress: Egress
   /** The packet loss in each direction. */
   readonly lossPercent: number
   /** The router's address in the site's /24 network. */
@@ -42,14 +42,14 @@ const MASQUERADE: Readonly<Record<NatKind, readonly string[]>> = {
   symmetric: ['masquerade fully-random'],
 }
 
-const ALLOWED: Readonly<Record<Outward, string>> = {
+const ALLOWED: Readonly<Record<Egress, string>> = {
   all: 'accept',
   tcp: 'meta l4proto tcp accept',
   https: 'tcp dport 443 accept',
 }
 
 /** br0 is inside, eth0 outside. */
-function rulesOf({ nat, outward, lossPercent, forwards }: RouterOptions): string {
+function rulesOf({ nat, egress, lossPercent, forwards }: RouterOptions): string {
   const forward =
     forwards === null || forwards.ports.length === 0
       ? ''
@@ -78,7 +78,7 @@ table ip router {
     iifname "br0" oifname "eth0" ${remember}
     ct state established,related accept
     ct status dnat accept
-    iifname "br0" oifname "eth0" ${ALLOWED[outward]}
+    iifname "br0" oifname "eth0" ${ALLOWED[egress]}
   }
   chain here { type filter hook input priority filter; iifname "eth0" ct state new meta l4proto { tcp, udp } drop; }
 }
@@ -86,13 +86,13 @@ table ip router {
 }
 
 /** No NAT, but a firewall that only lets answers in, as on most home routers. */
-const ipv6Rules = ({ outward, lossPercent }: RouterOptions): string => `
+const ipv6Rules = ({ egress, lossPercent }: RouterOptions): string => `
 table ip6 router {
   chain through {
     type filter hook forward priority filter; policy drop
     numgen random mod 100 < ${lossPercent} drop
     ct state established,related accept
-    iifname "br0" oifname "eth0" ${ALLOWED[outward]}
+    iifname "br0" oifname "eth0" ${ALLOWED[egress]}
   }
 }
 `

@@ -4,8 +4,8 @@
  */
 
 import { ipv6Of, plugIpv6, routeIpv6 } from './ipv6.ts'
-import type { Wires } from './network.ts'
-import { createRouter, type NatKind, type Outward, type Router } from './router.ts'
+import type { Topology } from './network.ts'
+import { createRouter, type Egress, type NatKind, type Router } from './router.ts'
 import { createSwitch, inNetworkOf, type Switch } from './switch.ts'
 
 export interface SiteOptions {
@@ -14,7 +14,7 @@ export interface SiteOptions {
   readonly nat: NatKind | null
   /** Double NAT: the provider's carrier-grade NAT. */
   readonly carrier?: NatKind
-  readonly outward?: Outward
+  readonly egress?: Egress
   /** The ports that are forwarded to the first machine. */
   readonly forwards?: readonly number[]
   /** The one-way delay between the internet and the site, or each machine if there is no router. */
@@ -26,7 +26,7 @@ export interface SiteOptions {
 }
 
 /** Sites are numbered from 0. */
-export interface LabSites extends Wires {
+export interface LabSites extends Topology {
   publicAddressOf(site: number): string
   ipv6Of(machine: number): string
   /** Flushes the router's connection tracking table, as a power cut would. */
@@ -97,13 +97,13 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     if (site.six !== undefined) await routeIpv6(site.lan.pid, site.number, withIpv6)
   }
   const makeSite = async (options: SiteOptions, number: number): Promise<Site> => {
-    const { nat, carrier, outward = 'all', forwards = [], delayMs = 0, lossPercent = 0, six } = options
+    const { nat, carrier, egress = 'all', forwards = [], delayMs = 0, lossPercent = 0, six } = options
     if (carrier !== undefined && six !== undefined) throw new Error('the lab has no IPv6 behind two routers')
     if (nat === null) return { lan: internet, routers: [], delayMs, six, number, seen: 0, port: 0 }
     const lan = await newSwitch()
     const router = await createRouter(lan, {
       nat,
-      outward,
+      egress,
       lossPercent,
       address: `${HOME}.1`,
       forwards: { ports: forwards, to: `${HOME}.${FIRST_AT_HOME}` },
@@ -112,7 +112,7 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     if (carrier !== undefined) {
       const between = await newSwitch()
       const gateway = `${CARRIER}.1`
-      const rules = { nat: carrier, outward: 'all', lossPercent: 0, forwards: null } as const
+      const rules = { nat: carrier, egress: 'all', lossPercent: 0, forwards: null } as const
       routers.push(await createRouter(between, { ...rules, address: gateway }))
       await router.connect(between, 1, { address: `${CARRIER}.2`, prefix: 24, gateway })
     }

@@ -6,7 +6,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { execa } from 'execa'
 import { delayBetween } from './delay.ts'
-import { STAY, signal } from './lab-machine.ts'
+import { INIT_SCRIPT, signal } from './lab-machine.ts'
 
 export interface Lease {
   readonly address: string
@@ -51,7 +51,7 @@ export async function inNetworkOf(pid: number, argv: readonly string[], input = 
 /** Ends with this process, or with {@link Switch.unplugAll}. */
 export async function createSwitch(): Promise<Switch> {
   // Without --fork unshare execs the shell, so its PID is known.
-  const owner = spawn('unshare', ['--net', 'bash', '-c', STAY], {
+  const owner = spawn('unshare', ['--net', 'bash', '-c', INIT_SCRIPT], {
     stdio: ['pipe', 'pipe', 'pipe'],
     detached: true,
   })

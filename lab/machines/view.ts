@@ -16,7 +16,7 @@ export function geneses(view: LabView): string[] {
   return [...new Set([...view.values()].flatMap((status) => status.cluster.id ?? []))]
 }
 
-export function isFounded(view: LabView, hosts: number): boolean {
+export function isFormed(view: LabView, hosts: number): boolean {
   return all(view, hosts, (status) => status.cluster.id !== null) && geneses(view).length === 1
 }
 

@@ -11,9 +11,9 @@ import type { Lab } from '../machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../machines/lab-machine.ts'
 import { until } from '../machines/until.ts'
 
-const PERSON = 'anna'
+const USER = 'anna'
 /** The working directory of all typed commands, including root's. */
-export const HOME = `/home/${PERSON}`
+export const HOME = `/home/${USER}`
 
 const BOOT = readFileSync(join(import.meta.dirname, 'boot.sh'), 'utf8')
 const ROOT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
@@ -99,7 +99,7 @@ export class DebianMachine {
 
   /** Types a line into bash at a terminal, and answers each question with y. */
   async type(line: string, { isRoot, timeoutMs }: Typing): Promise<Screen> {
-    const user = isRoot ? [] : ['setpriv', '--reuid', PERSON, '--regid', PERSON, '--init-groups']
+    const user = isRoot ? [] : ['setpriv', '--reuid', USER, '--regid', USER, '--init-groups']
     // A terminal that `script` makes has no size.
     const session = `stty rows 100 columns 200\n${line}`
     const [file, ...args] = this.#host.place.inside([
@@ -151,7 +151,7 @@ export class DebianMachine {
       'boot',
       DISK_PATH,
       SHARED_PATH,
-      PERSON,
+      USER,
       this.#image,
     ])
     this.#enter = await until(

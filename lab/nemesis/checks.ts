@@ -11,22 +11,22 @@ import type { LabView } from '../machines/view.ts'
 import type { DatastoreServer } from '../machines/writer.ts'
 import type { NemesisHosts } from './hosts.ts'
 import type { Ledger } from './ledger.ts'
-import { RULES, type Rule, type Witness } from './witness.ts'
+import { RULES, type Rule, type RuleChecker } from './rule-checker.ts'
 
 export interface Evidence {
-  readonly crew: NemesisHosts
+  readonly fleet: NemesisHosts
   readonly view: LabView
   readonly servers: readonly DatastoreServer[]
   /** The datastore's ID at bootstrap. */
   readonly datastoreId: string
   readonly ledger: Ledger
-  readonly witness: Witness
+  readonly checker: RuleChecker
 }
 
 /** The directory of the etcd credentials on every server. */
 export const CREDENTIALS = '/run/muster.run/etcd'
 /** A member may have just lost its leader. */
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 const ERRORS_SHOWN = 5
 
 /** JSON.parse would round etcd's 64-bit numbers. */
@@ -47,20 +47,20 @@ const historySchema = z.object({
 })
 
 export async function finalChecks(evidence: Evidence): Promise<Check[]> {
-  const { crew, ledger, witness } = evidence
+  const { fleet, ledger, checker } = evidence
   const checks = [
     await check('every acknowledged write is there, through every server', () => contents(evidence)),
     await check('no read was stale', () => none(ledger.staleReads, `${ledger.counts.reads} reads`)),
   ]
   for (const rule of Object.keys(RULES) as Rule[])
-    checks.push(await check(RULES[rule], () => none(witness.faults(rule), seenOf(rule, witness))))
+    checks.push(await check(RULES[rule], () => none(checker.faults(rule), seenOf(rule, checker))))
   checks.push(
     await check('etcd is the datastore that was formed, and its members are the servers of the plan', () =>
       membership(evidence),
     ),
     await check('the plan’s history has no overlapping locks, and one datastore', () => history(evidence)),
     await check('no daemon ended by itself', () =>
-      none(crew.ended, `${witness.count('node.started')} starts`),
+      none(fleet.ended, `${checker.count('node.started')} starts`),
     ),
   )
   return checks
@@ -73,20 +73,20 @@ function none(errors: readonly string[], seen: string): string {
   throw new Error(`${errors.slice(0, ERRORS_SHOWN).join('; ')}${more}`)
 }
 
-function seenOf(rule: Rule, witness: Witness): string {
+function seenOf(rule: Rule, checker: RuleChecker): string {
   switch (rule) {
     case 'genesis':
-      return witness.genesis?.slice(0, 12) ?? none(['nobody ever held one'], '')
+      return checker.genesis?.slice(0, 12) ?? none(['nobody ever held one'], '')
     case 'leader':
-      return `${witness.leaders} terms`
+      return `${checker.leaders} terms`
     case 'plan':
-      return `${witness.count('plan.certified')} certificates`
+      return `${checker.count('plan.certified')} certificates`
     case 'acts':
-      return `${witness.count('act.permitted')} permitted`
+      return `${checker.count('act.permitted')} permitted`
     case 'ownHand':
-      return `${witness.count('datastore.ending')} times a daemon ended its etcd`
+      return `${checker.count('datastore.ending')} times a daemon ended its etcd`
     case 'address':
-      return `${witness.addresses} addresses`
+      return `${checker.addresses} addresses`
   }
 }
 
@@ -160,5 +160,5 @@ async function history({ servers }: Evidence): Promise<string> {
 }
 
 function asked(what: string, ask: () => Promise<string>): Promise<string> {
-  return until(what, ask, { timeoutMs: PATIENCE_MS, everyMs: 250 })
+  return until(what, ask, { timeoutMs: TIMEOUT_MS, everyMs: 250 })
 }

@@ -20,7 +20,7 @@ export type Offset = (typeof OFFSETS)[number]
 
 /** The tolerance, which allows for the daemon's response time and for libfaketime to reread its file. */
 const NEAR_MS = 60_000
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 
 export class Clock {
   readonly #lab: Lab
@@ -68,7 +68,7 @@ export class Clock {
         const reported = await dateOf(this.#host)
         return Math.abs(reported - Date.now() - offset * 1_000) < NEAR_MS
       },
-      { timeoutMs: PATIENCE_MS },
+      { timeoutMs: TIMEOUT_MS },
     )
   }
 

@@ -1,8 +1,8 @@
 /** Counts what happened: a run in which a fault was missing, or had no effect, proves nothing. */
 
 import type { Ledger } from './ledger.ts'
+import type { RuleChecker } from './rule-checker.ts'
 import { FAULTS, type NemesisFault } from './schedule.ts'
-import type { Witness } from './witness.ts'
 
 export interface InjectedFaults {
   readonly faults: ReadonlyMap<NemesisFault, number>
@@ -26,13 +26,13 @@ const ANSWERS: Readonly<Record<string, string>> = {
 /** Only a wipe reliably causes these events. Other outages may be too short to detect. */
 const OF_WIPES: ReadonlySet<string> = new Set(['node.joining', 'problem.appeared node.silent'])
 
-export const baselineOf = (witness: Witness): Baseline =>
-  new Map(Object.keys(ANSWERS).map((event) => [event, witness.count(event)]))
+export const baselineOf = (checker: RuleChecker): Baseline =>
+  new Map(Object.keys(ANSWERS).map((event) => [event, checker.count(event)]))
 
 /** Returns the counts in the order in which they are printed. */
 export function countsOf(
   { faults, leftOut }: InjectedFaults,
-  witness: Witness,
+  checker: RuleChecker,
   baseline: Baseline,
   ledger: Ledger,
 ): Map<string, number> {
@@ -40,7 +40,7 @@ export function countsOf(
   for (const kind of FAULTS) if (!leftOut.has(kind)) counts.set(kind, faults.get(kind) ?? 0)
   for (const [event, name] of Object.entries(ANSWERS)) {
     if (leftOut.has('wipe') && OF_WIPES.has(event)) continue
-    counts.set(name, witness.count(event) - (baseline.get(event) ?? 0))
+    counts.set(name, checker.count(event) - (baseline.get(event) ?? 0))
   }
   const { acknowledged, failed, reads } = ledger.counts
   counts.set('writes acknowledged', acknowledged)
@@ -50,5 +50,5 @@ export function countsOf(
 }
 
 /** Lists the events that never occurred. A valid run has none. */
-export const unmoved = (counts: ReadonlyMap<string, number>): string[] =>
+export const zeroCounts = (counts: ReadonlyMap<string, number>): string[] =>
   [...counts].filter(([, count]) => count <= 0).map(([name]) => name)

@@ -11,7 +11,7 @@ import { type NemesisHosts, run } from './hosts.ts'
 import type { Lane, NemesisStep } from './schedule.ts'
 
 export interface NemesisStage {
-  readonly crew: NemesisHosts
+  readonly fleet: NemesisHosts
   readonly lanes: Readonly<Record<Lane, readonly LabHost[]>>
   /** Waits briefly for a leader, and returns it if it is one of this lane's hosts. */
   leader(): Promise<LabHost | null>
@@ -22,9 +22,9 @@ export interface NemesisStage {
 
 const FILLER = `${STATE_PATH}/filler`
 
-export async function play(stage: NemesisStage, lane: Lane, step: NemesisStep): Promise<void> {
-  const { crew } = stage
-  const random = randomFrom(step.dice, step.kind)
+export async function injectFault(stage: NemesisStage, lane: Lane, step: NemesisStep): Promise<void> {
+  const { fleet } = stage
+  const random = randomFrom(step.seed, step.kind)
   const leader = step.atLeader ? await stage.leader() : null
   const host = leader ?? random.pick(stage.lanes[lane])
   const seconds = `${(step.holdMs / 1_000).toFixed(1)} s`
@@ -32,9 +32,9 @@ export async function play(stage: NemesisStage, lane: Lane, step: NemesisStep): 
   switch (step.kind) {
     case 'kill':
       stage.say(host, `${which}kill -9 of its daemon for ${seconds}`)
-      await crew.kill(host)
+      await fleet.kill(host)
       await stage.pass(step.holdMs)
-      return crew.start(host)
+      return fleet.start(host)
     case 'pause':
       stage.say(host, `${which}its daemon stands still for ${seconds}`)
       host.pause()
@@ -42,21 +42,21 @@ export async function play(stage: NemesisStage, lane: Lane, step: NemesisStep): 
       return host.resume()
     case 'power':
       stage.say(host, `${which}loses power for ${seconds}`)
-      await crew.powerOff(host)
+      await fleet.powerOff(host)
       await stage.pass(step.holdMs)
-      return crew.powerOn(host)
+      return fleet.powerOn(host)
     case 'wipe':
       stage.say(host, `its disk is wiped, power is back after ${seconds}`)
-      await crew.powerOff(host)
-      crew.wipe(host)
+      await fleet.powerOff(host)
+      fleet.wipe(host)
       await stage.pass(step.holdMs)
-      return crew.powerOn(host)
+      return fleet.powerOn(host)
     case 'blackout': {
       const dark = random.shuffled(stage.lanes.servers).slice(1)
       stage.say(null, `power is gone for ${seconds}: ${namesOf(dark)}`)
-      await Promise.all(dark.map((each) => crew.powerOff(each)))
+      await Promise.all(dark.map((each) => fleet.powerOff(each)))
       await stage.pass(step.holdMs)
-      await Promise.all(dark.map((each) => crew.powerOn(each)))
+      await Promise.all(dark.map((each) => fleet.powerOn(each)))
       return
     }
     case 'kill-etcd': {
@@ -76,21 +76,21 @@ export async function play(stage: NemesisStage, lane: Lane, step: NemesisStep): 
     case 'pair':
       await cut(stage, step.kind, host, random, seconds, which)
       await stage.pass(step.holdMs)
-      return crew.lab.heal()
+      return fleet.lab.heal()
     default:
       return assertNever(step.kind)
   }
 }
 
 async function cut(
-  { crew, lanes, say }: NemesisStage,
+  { fleet, lanes, say }: NemesisStage,
   kind: 'isolate' | 'groups' | 'one-way' | 'pair',
   host: LabHost,
   random: Random,
   seconds: string,
   which: string,
 ): Promise<void> {
-  const { hosts, lab } = crew
+  const { hosts, lab } = fleet
   const others = hosts.filter((other) => other !== host)
   switch (kind) {
     case 'isolate':
@@ -106,9 +106,9 @@ async function cut(
       return lab.cut(near, rest)
     }
     case 'one-way': {
-      const isDeaf = random.perMille(500)
-      say(host, `${which}${isDeaf ? 'hears nobody' : 'is heard by nobody'} for ${seconds}`)
-      for (const other of others) await lab.cutOneWay(isDeaf ? other : host, isDeaf ? host : other)
+      const isInbound = random.perMille(500)
+      say(host, `${which}${isInbound ? 'hears nobody' : 'is heard by nobody'} for ${seconds}`)
+      for (const other of others) await lab.cutOneWay(isInbound ? other : host, isInbound ? host : other)
       return
     }
     case 'pair': {
@@ -125,8 +125,8 @@ async function cut(
  * `fallocate` takes almost everything and fails; `dd` fills the rest, also what the daemon frees by replacing
  * a file.
  */
-async function fillDisk({ crew, say, pass }: NemesisStage, seconds: string, holdMs: number): Promise<void> {
-  const host = crew.smallDisk
+async function fillDisk({ fleet, say, pass }: NemesisStage, seconds: string, holdMs: number): Promise<void> {
+  const host = fleet.smallDisk
   say(host, `its disk is full for ${seconds}`)
   const rest = `dd if=/dev/zero of=${FILLER}.rest bs=4k oflag=append conv=notrunc 2>/dev/null`
   const isFull = `test "$(df --output=avail ${STATE_PATH} | tail -1)" -eq 0`
@@ -137,7 +137,7 @@ async function fillDisk({ crew, say, pass }: NemesisStage, seconds: string, hold
 }
 
 async function jump(
-  { crew: { clock }, say, pass }: NemesisStage,
+  { fleet: { clock }, say, pass }: NemesisStage,
   random: Random,
   holdMs: number,
 ): Promise<void> {

@@ -1,7 +1,7 @@
 /** Tails the daemons' logs, by complete lines. */
 import { closeSync, openSync, readSync } from 'node:fs'
 import type { LabHost } from '../machines/host.ts'
-import type { LoggedEvent } from './witness.ts'
+import type { LoggedEvent } from './rule-checker.ts'
 
 /** More than a daemon logs between two calls. */
 const CHUNK_BYTES = 256 * 1024

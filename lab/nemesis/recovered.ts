@@ -4,7 +4,7 @@
  */
 import { commonLeader, geneses, isDistributed, isReady, type LabView } from '../machines/view.ts'
 
-export function isWhole(view: LabView, hosts: number): boolean {
+export function isRecovered(view: LabView, hosts: number): boolean {
   const ids = [...view.values()].map(({ self }) => self.id)
   return (
     isReady(view, hosts) &&

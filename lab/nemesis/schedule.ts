@@ -25,7 +25,7 @@ export interface NemesisStep {
   readonly holdMs: number
   readonly restMs: number
   /** Seed for the rest: which host, which groups, which direction. */
-  readonly dice: number
+  readonly seed: number
 }
 
 export interface ScheduleOptions {
@@ -97,6 +97,6 @@ function drawStep(
     waitsUntilHealthy,
     holdMs: kind === 'blackout' ? BLACKOUT_MS : random.between(...holdMs),
     restMs: random.between(...restMs),
-    dice: random.word(),
+    seed: random.word(),
   }
 }

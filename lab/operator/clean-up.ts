@@ -2,7 +2,7 @@
 import type { StatusRollout } from '../../src/core/status/status.ts'
 import { type LabView, leaderHost } from '../machines/view.ts'
 
-export interface Cure {
+export interface Fix {
   readonly machine: number
   readonly words: readonly string[]
 }
@@ -10,17 +10,17 @@ export interface Cure {
 const isOpen = (rollout: StatusRollout | null): rollout is StatusRollout =>
   rollout !== null && rollout.state !== 'done' && rollout.state !== 'aborted'
 
-export const isCalm = (view: LabView): boolean =>
+export const isIdle = (view: LabView): boolean =>
   [...view.values()].every(({ act, rollout, beside }) => act === null && !isOpen(rollout) && !isOpen(beside))
 
 /** @param isStalled the plan has not changed for long, so what is under way may never end by itself */
-export function hintsFor(view: LabView, isStalled: boolean): Cure[] {
+export function hintsFor(view: LabView, isStalled: boolean): Fix[] {
   const machine = leaderHost(view)
   const status = view.get(machine ?? 0)
   if (machine === null || status === undefined) return []
   const { nodes, rollout, beside, act } = status
   const waiting = nodes.filter(({ role }) => role === 'pending')
-  const cures = [
+  const fixes = [
     ...waiting.map(({ id }) => ['node', 'approve', id]),
     ...(isStalled && waiting.length > 0 ? [['config', 'unset', '--yes', 'max_nodes']] : []),
     ...(isStalled && act !== null ? [['lock', 'break', '--yes', String(act.attempt)]] : []),
@@ -32,5 +32,5 @@ export function hintsFor(view: LabView, isStalled: boolean): Cure[] {
       return isStuck ? [['rollout', 'rollback', '--settings', '--yes', '--accept-downtime']] : []
     }),
   ]
-  return cures.map((words) => ({ machine, words }))
+  return fixes.map((words) => ({ machine, words }))
 }

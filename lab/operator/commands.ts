@@ -46,11 +46,11 @@ export async function allSubcommands(): Promise<CliCommand[]> {
  * A careful person types right values, and means it. A careless one types more flags, wrong values, and too
  * few or too many arguments.
  */
-export type Manner = 'careful' | 'careless'
+export type Mode = 'careful' | 'careless'
 
 /** The words after `muster`. @param key for the verbs that take one; by default any */
-export function drawLine(verb: CliCommand, manner: Manner, random: Random, key?: string): string[] {
-  const isCareless = manner === 'careless'
+export function drawLine(verb: CliCommand, mode: Mode, random: Random, key?: string): string[] {
+  const isCareless = mode === 'careless'
   const orWrong = (word: string): string =>
     isCareless && random.perMille(400) ? random.pick(WRONG_WORDS) : word
   const wordFor = ({ argChoices, description }: Argument | Option, placeholder: string): string =>
@@ -59,13 +59,13 @@ export function drawLine(verb: CliCommand, manner: Manner, random: Random, key?:
     )
 
   const flags = verb.command.options.flatMap((option) => {
-    if (option.long === undefined || !random.perMille(chanceOf(option, manner))) return []
+    if (option.long === undefined || !random.perMille(chanceOf(option, mode))) return []
     const placeholder = /[<[]([\w-]+)/.exec(option.flags)?.[1]
     if (placeholder === undefined) return [option.long]
     return [`${option.long}=${orWrong(wordFor(option, `${option.long} <${placeholder}>`))}`]
   })
   const right =
-    keyArguments(verb, manner, random, key) ??
+    keyArguments(verb, mode, random, key) ??
     verb.command.registeredArguments
       .filter(({ required }) => required || random.perMille(700))
       .map((argument) => wordFor(argument, `<${argument.name()}>`))
@@ -73,27 +73,27 @@ export function drawLine(verb: CliCommand, manner: Manner, random: Random, key?:
   if (isCareless && random.perMille(100)) words.pop()
   if (isCareless && random.perMille(100)) words.push(random.pick(WRONG_WORDS))
   const asksDaemon = verb.command.options.some(({ long }) => long === '--socket')
-  const mayBeAfar = isCareless || (asksDaemon && !flags.some((flag) => flag.startsWith('--socket')))
-  const afar = mayBeAfar && random.perMille(150) ? ['--cluster', CONTEXT] : []
+  const mayBeRemote = isCareless || (asksDaemon && !flags.some((flag) => flag.startsWith('--socket')))
+  const remotely = mayBeRemote && random.perMille(150) ? ['--cluster', CONTEXT] : []
   const dashes = words.some((word) => word.startsWith('-')) ? ['--'] : []
   const line = [...verb.name.split(' '), ...flags, ...dashes, ...words]
   // An earlier step may have removed the operator's key, and each setting must reach the cluster once.
-  return key === undefined ? [...afar, ...line] : line.filter((word) => !word.startsWith('--key='))
+  return key === undefined ? [...remotely, ...line] : line.filter((word) => !word.startsWith('--key='))
 }
 
 /** Per mille. */
-function chanceOf({ long, mandatory }: Option, manner: Manner): number {
+function chanceOf({ long, mandatory }: Option, mode: Mode): number {
   const isNeeded = mandatory || long === '--yes'
-  if (manner === 'careless') return isNeeded ? 850 : 300
+  if (mode === 'careless') return isNeeded ? 850 : 300
   if (isNeeded) return 1_000
   return long === '--dry-run' ? 0 : 200
 }
 
 /** Null unless the verb takes keys of the configuration. */
-function keyArguments({ name }: CliCommand, manner: Manner, random: Random, given?: string): string[] | null {
+function keyArguments({ name }: CliCommand, mode: Mode, random: Random, given?: string): string[] | null {
   const keyOf = (fits: (key: string) => boolean): string =>
     given ??
-    random.pick(manner === 'careless' && random.perMille(300) ? musterKeys() : clusterKeys().filter(fits))
+    random.pick(mode === 'careless' && random.perMille(300) ? musterKeys() : clusterKeys().filter(fits))
   const textOf = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value))
   switch (name) {
     case 'config unset':

@@ -11,14 +11,14 @@ import { ANY_WORDS, FOR_KEYS, samplesFor } from './samples.ts'
 /** Those that `muster config set` changes. */
 export const clusterKeys = (): string[] => keysWhere(() => true)
 
-const FOUNDED = 'the machine would belong to another network, or to none'
+const OTHER_NETWORK = 'the machine would belong to another network, or to none'
 const MOVED = 'the machine would lose its data or its program'
 
 /** These are typed at `muster config set`, but never written into a running machine's file. */
 export const NOT_IN_FILES: Readonly<Record<string, string>> = {
-  token: FOUNDED,
-  token_file: FOUNDED,
-  expect: FOUNDED,
+  token: OTHER_NETWORK,
+  token_file: OTHER_NETWORK,
+  expect: OTHER_NETWORK,
   state: MOVED,
   'distribution.bin': MOVED,
   'distribution.data_dir': MOVED,

@@ -11,7 +11,7 @@ import type { ExecResult, LabHost } from '../machines/host.ts'
 import { until } from '../machines/until.ts'
 import { isDistributed, isReady, type LabView } from '../machines/view.ts'
 import { describeView } from '../machines/watch.ts'
-import { hintsFor, isCalm } from './clean-up.ts'
+import { hintsFor, isIdle } from './clean-up.ts'
 import { BACKUP, CONTEXT, HOME, OPERATOR_KEY, OWN_FILE } from './samples.ts'
 import type { OperatorSite } from './site.ts'
 import { FOUNDERS, type Step, stepText } from './steps.ts'
@@ -34,7 +34,7 @@ const TRIES = 3
 /** In steps. */
 const LOOK_EVERY = 10
 /** Far above what any condition takes, also on a busy machine. */
-const PATIENCE_MS = 600_000
+const TIMEOUT_MS = 600_000
 
 /** This machine's own daemon, whichever cluster a drawn `context use` has chosen. */
 const LOCAL = `--socket=${DEFAULTS.socket}`
@@ -47,7 +47,7 @@ export class RandomOperator {
   /** What was typed and done, with the first line of each answer. */
   readonly transcript: string[] = []
   /** Commands that ended with exit code 0. */
-  readonly obeyed: (readonly string[])[] = []
+  readonly hintsRun: (readonly string[])[] = []
   readonly #site: OperatorSite
   readonly #tell: (line: string) => void
   /** Those whose daemons must be running. */
@@ -83,7 +83,7 @@ export class RandomOperator {
     for (const host of founders)
       await site.giveFile(host, host.index === 2 ? 'token-only.yaml' : 'first-day.yaml')
     await Promise.all(founders.map((host) => this.#start(host)))
-    await this.#until('the cluster is founded', (view) => isWhole(view, FOUNDERS))
+    await this.#until('the cluster is founded', (view) => isHealthy(view, FOUNDERS))
     // Every machine is the operator's own computer, too, for commands with --cluster. A backup is at hand.
     const first = site.host(1)
     await this.#insist(['operator', 'new', OPERATOR_KEY])
@@ -133,9 +133,9 @@ export class RandomOperator {
   ): Promise<ExecResult> {
     const result = await this.#site.muster(host, words, timeoutMs)
     const { exitCode, stdout, stderr } = result
-    const [said = ''] = (exitCode === 0 ? stdout : stderr).split('\n')
-    this.#note(`    ${label} → ${exitCode} ${said.replace(/muster1\w+/g, 'TOKEN').slice(0, 200)}`)
-    if (exitCode === 0) this.obeyed.push(words)
+    const [output = ''] = (exitCode === 0 ? stdout : stderr).split('\n')
+    this.#note(`    ${label} → ${exitCode} ${output.replace(/muster1\w+/g, 'TOKEN').slice(0, 200)}`)
+    if (exitCode === 0) this.hintsRun.push(words)
     if (BUG.test(`${stdout}\n${stderr}`)) this.#faults.push(`${label} printed a bug:\n${stdout}\n${stderr}`)
     return result
   }
@@ -186,12 +186,12 @@ export class RandomOperator {
       const index = Math.max(...[...view.values()].map(({ cluster }) => cluster.planIndex ?? 0))
       if (index > plan.index) plan = { index, since: performance.now() }
       const isStalled = performance.now() - plan.since > STALLED * this.#paceMs
-      const cures = hintsFor(view, isStalled).filter(
+      const fixes = hintsFor(view, isStalled).filter(
         ({ words }) => tried.filter((each) => each === words.join()).length < TRIES,
       )
       // A rollout may wait for ever for a release that nobody has. The cluster must be ready all the same.
-      if (isWhole(view, hosts.length) && (isCalm(view) || (isStalled && cures.length === 0))) return true
-      for (const { machine, words } of cures) {
+      if (isHealthy(view, hosts.length) && (isIdle(view) || (isStalled && fixes.length === 0))) return true
+      for (const { machine, words } of fixes) {
         tried.push(words.join())
         await this.#announce(this.#site.host(machine), [...words, LOCAL])
         // A cure needs a moment to show in the status.
@@ -236,7 +236,7 @@ export class RandomOperator {
         const seen = await look(view)
         return seen !== false && { seen }
       },
-      { timeoutMs: PATIENCE_MS, everyMs: 500, describe: () => describeView(view) },
+      { timeoutMs: TIMEOUT_MS, everyMs: 500, describe: () => describeView(view) },
     )
     this.#judge(view)
     if (outcome.seen === false) throw new Error(`a fault came before ${what}`)
@@ -272,12 +272,12 @@ export class RandomOperator {
   }
 }
 
-const isWhole = (view: LabView, machines: number): boolean =>
+const isHealthy = (view: LabView, machines: number): boolean =>
   isReady(view, machines) && isDistributed(view, machines)
 
 /** A fault may name a neighbour that the key needs, or only their section. Without any name, all keys go. */
-function withoutRefused(keys: readonly string[], said: string): string[] {
-  const faults = said.split('\n').filter((line) => line.startsWith('muster: ') && !line.includes('warning'))
+function withoutRefused(keys: readonly string[], output: string): string[] {
+  const faults = output.split('\n').filter((line) => line.startsWith('muster: ') && !line.includes('warning'))
   for (const depth of [Number.POSITIVE_INFINITY, 3, 2, 1]) {
     const isNamed = (key: string): boolean =>
       faults.some((line) => line.includes(`muster.${key.split('.').slice(0, depth).join('.')}`))

@@ -3,7 +3,7 @@
  * cluster, and writes every key into some machine's file. They depend on the seed alone, never on an answer.
  */
 import { type Random, randomFrom } from '../../sim/engine/random.ts'
-import { allSubcommands, type CliCommand, drawLine, type Manner, NOT_DRAWN } from './commands.ts'
+import { allSubcommands, type CliCommand, drawLine, type Mode, NOT_DRAWN } from './commands.ts'
 import { clusterKeys, keysForFiles, rightValue } from './keys.ts'
 import { MACHINES } from './samples.ts'
 
@@ -42,12 +42,12 @@ export async function drawSteps(seed: number, rounds: number): Promise<Step[]> {
 
 function round(verbs: readonly CliCommand[], random: Random): StepFactory[] {
   const typed =
-    (verb: CliCommand, manner: Manner, key?: string): StepFactory =>
+    (verb: CliCommand, mode: Mode, key?: string): StepFactory =>
     (machines) => ({
       kind: 'type',
       // An agent refuses most commands, and a careful person knows that.
-      machine: random.between(1, manner === 'careful' ? FOUNDERS : machines),
-      words: drawLine(verb, manner, random, key),
+      machine: random.between(1, mode === 'careful' ? FOUNDERS : machines),
+      words: drawLine(verb, mode, random, key),
     })
   const restart = (machine: number, keys: readonly string[]): Step => ({
     kind: 'restart',

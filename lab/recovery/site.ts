@@ -88,7 +88,7 @@ export async function createRecoverySite(
     return /backups\s+size/.test(stdout)
   })
   const customer = await lab.addHost()
-  lab.favour(customer)
+  lab.boostCpu(customer)
   const [file, ...args] = customer.place.inside([
     process.execPath,
     join(import.meta.dirname, '../bench/apps/client.ts'),

@@ -6,7 +6,7 @@ import type { LabHost } from '../machines/host.ts'
 import { isReady } from '../machines/view.ts'
 import type { StatusChange } from '../machines/watch.ts'
 
-export class Downs {
+export class Downtimes {
   readonly #isServer: (host: LabHost) => boolean
   /** Machines that are down, and whether they are on again. */
   readonly #down = new Map<LabHost, { isOn: boolean }>()

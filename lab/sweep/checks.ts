@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import * as z from 'zod'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { isDistributed, isFounded, isReady } from '../machines/view.ts'
+import { isDistributed, isFormed, isReady } from '../machines/view.ts'
 import { serversAmong } from './plan.ts'
 import { api, DEFAULT, type Site } from './site.ts'
 
@@ -45,8 +45,8 @@ export async function checkReady(site: Site): Promise<void> {
     view.set(host.index, status)
     if (status.self.role === 'server' && status.self.stage === 'ready') servers.add(host)
   }
-  const isWhole = [isFounded, isReady, isDistributed].every((is) => is(view, hosts.length))
-  if (!isWhole || ![...view.values()].every(isAtRest) || servers.size !== serversAmong(hosts.length))
+  const isHealthy = [isFormed, isReady, isDistributed].every((is) => is(view, hosts.length))
+  if (!isHealthy || ![...view.values()].every(isAtRest) || servers.size !== serversAmong(hosts.length))
     throw new Error('muster is not ready')
   const usable = (await nodesOf(site)).filter(
     ({ spec, status: { conditions } }) =>

@@ -15,7 +15,7 @@ const WRITE_MS = 500
 export interface LifecycleOptions {
   readonly cuts: readonly Cut[]
   /** The timeout of each check, counted from the last power cut. */
-  readonly patienceMs: number
+  readonly timeoutMs: number
   onCut(cut: Cut, where: string): void
   say(line: string): void
 }
@@ -115,7 +115,7 @@ export class Lifecycle {
   }
 
   readonly #wait: Wait = async (what, check) => {
-    const options = { timeoutMs: this.#options.patienceMs, everyMs: POLL_MS, signal: this.#ended.signal }
+    const options = { timeoutMs: this.#options.timeoutMs, everyMs: POLL_MS, signal: this.#ended.signal }
     const { pending } = this.#power
     const wasCut = () => this.#power.pending < pending
     await until(what, () => wasCut() || check().then(() => true), options)

@@ -20,7 +20,7 @@ export interface SweepOptions {
   readonly seed: number
   readonly sizes: readonly number[]
   readonly phases: readonly Phase[]
-  readonly patienceMs: number
+  readonly timeoutMs: number
   readonly logs: string | null
   readonly real: RealK3s | null
 }
@@ -42,7 +42,7 @@ export function parseOptions(args: readonly string[], env: NodeJS.ProcessEnv, dr
     seed: wholeNumber('seed', values.seed, 0),
     sizes: values.nodes.split(',').map((size) => wholeNumber('nodes', size, 1, 5)),
     phases,
-    patienceMs: wholeNumber('patience', values.patience, 1) * 1_000,
+    timeoutMs: wholeNumber('patience', values.patience, 1) * 1_000,
     logs: values.logs ?? null,
     real: first === null ? null : { first, next: next ?? first },
   }

@@ -23,12 +23,12 @@ export const STEPS = ['form', 'app', 'image', 'settings', 'upgrade', 'backup', '
 export type StepName = (typeof STEPS)[number]
 
 /** A new file below k3s' data directory or muster's state, by a glob; or an event in the daemon's log. */
-export type Landmark = `${'k3s' | 'state' | 'log'}:${string}`
+export type Trigger = `${'k3s' | 'state' | 'log'}:${string}`
 
 export interface Cut {
   readonly step: StepName
   readonly phase: Phase
-  readonly after: Landmark
+  readonly after: Trigger
   /** Selects the machine by the order in which the machines reach the landmark, starting at 0. */
   readonly rank: number
   readonly delayMs: number
@@ -39,11 +39,11 @@ export interface Cut {
   readonly outageMs: number
 }
 
-const UNPACK: Landmark[] = ['k3s:data/*/bin', 'k3s:data/*[0-9a-f]/bin/k3s']
+const UNPACK: Trigger[] = ['k3s:data/*/bin', 'k3s:data/*[0-9a-f]/bin/k3s']
 /** The directory of an image's payload, which the snapshots of containers lack. */
-const IMAGE: Landmark = 'k3s:agent/containerd/*/snapshots/*/fs/var/tmp'
-const AGENT_START: Landmark[] = ['k3s:agent/client-kubelet.key', 'k3s:agent/client-kubelet.crt']
-const SERVER_START: Landmark[] = [
+const IMAGE: Trigger = 'k3s:agent/containerd/*/snapshots/*/fs/var/tmp'
+const AGENT_START: Trigger[] = ['k3s:agent/client-kubelet.key', 'k3s:agent/client-kubelet.crt']
+const SERVER_START: Trigger[] = [
   'k3s:server/tls/server-ca.key',
   'k3s:server/tls/client-admin.crt',
   'k3s:agent/client-kubelet.key',
@@ -52,15 +52,15 @@ const SERVER_START: Landmark[] = [
   'k3s:server/db/etcd/member/wal',
   'log:datastore.healthy',
 ]
-const RESTART: Landmark[] = ['log:datastore.ending', 'log:datastore.started']
-const BACKUP: Landmark[] = ['state:backups/work/*', 'state:backups/*.backup', 'log:backup.saved']
-const RESTORE: Landmark[] = [
+const RESTART: Trigger[] = ['log:datastore.ending', 'log:datastore.started']
+const BACKUP: Trigger[] = ['state:backups/work/*', 'state:backups/*.backup', 'log:backup.saved']
+const RESTORE: Trigger[] = [
   'log:datastore.ending',
   'k3s:server/db/etcd-old-*',
   'k3s:server/db/reset-flag',
   'log:datastore.reset',
 ]
-const SHUTDOWN: Landmark[] = ['log:shutdown.begun', 'log:shutdown.stage apps', 'log:shutdown.stage backup']
+const SHUTDOWN: Trigger[] = ['log:shutdown.begun', 'log:shutdown.stage apps', 'log:shutdown.stage backup']
 
 /** The maximum delay for phases that take less than a second. */
 const BRIEF_MS = 200
@@ -72,16 +72,10 @@ export const serversAmong = (machines: number): number => (machines < 3 ? 1 : 3)
 /** @param startMs about how long one stage of k3s' start takes */
 export function drawCuts(random: Random, machines: number, startMs: number): Cut[] {
   const servers = serversAmong(machines)
-  const cut = (
-    step: StepName,
-    phase: Phase,
-    landmarks: Landmark[],
-    rank: number,
-    withinMs = startMs,
-  ): Cut => ({
+  const cut = (step: StepName, phase: Phase, triggers: Trigger[], rank: number, withinMs = startMs): Cut => ({
     step,
     phase,
-    after: random.pick(landmarks),
+    after: random.pick(triggers),
     rank,
     delayMs: random.below(random.pick([0, BRIEF_MS, withinMs])),
     isAll: random.perMille(400),

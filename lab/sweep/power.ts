@@ -6,10 +6,10 @@ import { type LabHost, pathOn } from '../machines/host.ts'
 import type { Lab } from '../machines/lab.ts'
 import { DISK_PATH } from '../machines/lab-machine.ts'
 import { LogTail } from '../nemesis/logs.ts'
-import type { Cut, Landmark } from './plan.ts'
+import type { Cut, Trigger } from './plan.ts'
 
 const POLL_MS = { armed: 20, idle: 200 } as const
-const WANTS_OFF = '/run/poweroff'
+const POWER_OFF_FILE = '/run/poweroff'
 
 interface Machine {
   readonly host: LabHost
@@ -46,7 +46,7 @@ export class Power {
       offUntil: null,
       isShuttingDown: false,
     }))
-    this.#env = { MUSTER_POWEROFF: lab.share('poweroff', `#!/bin/sh\n: >${WANTS_OFF}\n`) }
+    this.#env = { MUSTER_POWEROFF: lab.share('poweroff', `#!/bin/sh\n: >${POWER_OFF_FILE}\n`) }
     chmodSync(join(lab.directory, 'shared/poweroff'), 0o755)
   }
 
@@ -145,7 +145,7 @@ export class Power {
   }
 
   async #haltIfAsked(machine: Machine): Promise<void> {
-    if (!existsSync(pathOn(machine.host, WANTS_OFF))) return
+    if (!existsSync(pathOn(machine.host, POWER_OFF_FILE))) return
     machine.offUntil = 0
     await this.#lab.halt(machine.host)
   }
@@ -161,8 +161,8 @@ export class Power {
   }
 }
 
-function filesAt(host: LabHost, landmark: Landmark): string[] {
-  const [place, pattern = ''] = landmark.split(':')
+function filesAt(host: LabHost, trigger: Trigger): string[] {
+  const [place, pattern = ''] = trigger.split(':')
   if (place === 'log') return []
   const cwd = place === 'k3s' ? pathOn(host, '/var/lib/rancher/k3s') : host.place.stateDirectory
   return globSync(pattern, { cwd }).map((path) => join(host.name, path))

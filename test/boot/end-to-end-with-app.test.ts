@@ -8,7 +8,7 @@ import { execa } from 'execa'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import { parseDocument } from 'yaml'
 import { InstallLan } from '../../lab/boot/install-lan.ts'
-import { Laptop, PERSON } from '../../lab/boot/laptop.ts'
+import { Laptop, USER } from '../../lab/boot/laptop.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { SlowTime } from '../../lab/boot/slow-time.ts'
@@ -66,7 +66,7 @@ function runScenario(program: string, archives: string): void {
     directory = mkdtempSync('/var/tmp/muster-end-to-end-')
     laptop = await Laptop.with((await buildMuster()).deb, directory, join(RECORDS, 'laptop.txt'))
     lan = await InstallLan.of(directory, 1)
-    release = await supplyBuild(join(directory, 'home', PERSON), program, archives)
+    release = await supplyBuild(join(directory, 'home', USER), program, archives)
   }, STEP_MS)
   afterAll(async () => {
     writeFileSync(join(RECORDS, 'console.txt'), machine?.console ?? '')

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect } from 'vitest'
 import { parseDocument } from 'yaml'
 import { InstallLan } from '../../lab/boot/install-lan.ts'
-import { Laptop, PERSON } from '../../lab/boot/laptop.ts'
+import { Laptop, USER } from '../../lab/boot/laptop.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { makeWindowsDisk } from '../../lab/boot/windows-disk.ts'
@@ -71,7 +71,7 @@ function shopFile(token: string, sshKey: string): string {
   const file = parseDocument(filled(SHOP_FILE, { 'muster1…': token }))
   file.setIn(['muster', 'distribution'], { kind: 'none' })
   file.set('image', { virtual: true })
-  file.set('users', [{ name: PERSON, sudo: 'ALL=(ALL) NOPASSWD:ALL', ssh_authorized_keys: [sshKey] }])
+  file.set('users', [{ name: USER, sudo: 'ALL=(ALL) NOPASSWD:ALL', ssh_authorized_keys: [sshKey] }])
   const nic = { match: { macaddress: InstallLan.interfaceOf(1) }, addresses: [`${ADDRESS}/24`] }
   file.set('network', { version: 2, ethernets: { one: nic } })
   return file.toString({ defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' })
@@ -90,7 +90,7 @@ step('the build creates an image and a key that the user owns', async () => {
   const sshKey = await laptop.shell('ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub')
   await laptop.shell('umask 077 && cat >machines.yaml', shopFile(/muster1\w+/.exec(shown)?.[0] ?? '', sshKey))
   expect(await build(SCENARIO.build.text)).toContain('.config/muster/shop-12.pem')
-  expect(await laptop.shell(`find . ! -user ${PERSON}`)).toBe('')
+  expect(await laptop.shell(`find . ! -user ${USER}`)).toBe('')
 })
 
 step(
@@ -114,13 +114,13 @@ step('after a network installation, the laptop’s CLI reaches the cluster witho
   const version = expect.stringMatching(/^20\d\d\.\d\d\.\d\d-\d{4}$/)
   expect(nodes).toMatchObject([{ role: 'server', os: { slot: 'active', version } }])
   expect(await laptop.type('muster --cluster shop-12 status')).toContain(nodes[0]?.name)
-  expect(await laptop.shell(`find . ! -user ${PERSON}`)).toBe('')
+  expect(await laptop.shell(`find . ! -user ${USER}`)).toBe('')
 })
 
 step('the machine accepts an SSH login, and Secure Boot is on', async () => {
   const login = `${SSH} 'id -un && cat /sys/kernel/security/lockdown && sudo dmesg | grep -i "secure boot"'`
   const shown = await until('a login', () => laptop.type(login), LONG_WAIT)
-  expect(shown).toMatch(new RegExp(`^${PERSON}$[\\s\\S]*Secure boot enabled`, 'm'))
+  expect(shown).toMatch(new RegExp(`^${USER}$[\\s\\S]*Secure boot enabled`, 'm'))
   expect(machine.console).not.toMatch(/FAILED|ordering cycle/)
   await machine.screenshot(join(RECORDS, 'installed.png'))
 })

@@ -118,7 +118,7 @@ export function useKairosMachine(base: string) {
   return {
     powerOn: () => machine.powerOn(),
     run: (command: string) => shell.run(command),
-    consoleOutput: () => listener.said,
+    consoleOutput: () => listener.output,
     untilBooted,
     upgradeTo,
   }

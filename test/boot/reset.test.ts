@@ -13,7 +13,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { CONFIG_PATH } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusNode } from '../../src/core/status/status.ts'
-import { type Cluster, createCluster, theProgram, untilReady } from '../e2e/cluster.ts'
+import { type Cluster, cachedProgram, createCluster, untilReady } from '../e2e/cluster.ts'
 
 const SLOW_MS = 3_600_000
 vi.setConfig({ testTimeout: SLOW_MS, hookTimeout: SLOW_MS })
@@ -42,7 +42,8 @@ async function diskWith(token: string): Promise<string> {
   const root = process.env.MUSTER_BOOT_ROOT
   const more = root === undefined ? 'image: {virtual: true}\n' : ''
   writeFileSync(join(directory, 'shop.yaml'), `${configWith(token)}${more}`, { mode: 0o600 })
-  const [node = '', ...muster] = root === undefined ? (await buildMuster()).muster : (await theProgram()).argv
+  const [node = '', ...muster] =
+    root === undefined ? (await buildMuster()).muster : (await cachedProgram()).argv
   const subcommand = root === undefined ? ['build'] : ['make', root]
   const options = { cwd: directory, env: { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') } }
   await execa(

@@ -8,34 +8,34 @@ import { documentOf } from './run.ts'
 
 const lab = useDaemon()
 
-async function staffed() {
+async function withOperators() {
   const here = laptop(lab().directory)
-  const [boss, guest] = [await here.newKey('boss.pem'), await here.newKey('guest.pem')]
+  const [admin, guest] = [await here.newKey('boss.pem'), await here.newKey('guest.pem')]
   const member = await startMember()
-  member.lets({ operators: [boss.id], readers: [guest.id] })
+  member.lets({ operators: [admin.id], readers: [guest.id] })
   member.daemon.onOrder = () => {
     const command = member.daemon.orders.at(-1)?.command
     const { operators } = command?.verb === 'config' ? command.settings : {}
     if (operators !== undefined) member.lets({ readers: [], ...readKeys(operators) } as AuthorizedKeys)
   }
   for (const [name, { file }] of [
-    ['boss', boss],
+    ['boss', admin],
     ['guest', guest],
   ] as const)
     expect((await here.type(['context', 'add', name, member.address, '--key', file, '--yes'])).code).toBe(0)
-  return { ...here, boss, guest, member }
+  return { ...here, admin, guest, member }
 }
 
 describe('a read-only key', () => {
   it('can read the status, history, logs and events', async () => {
-    const { type, member } = await staffed()
+    const { type, member } = await withOperators()
     member.daemon.answers.set('rack-1', async function* () {})
     for (const words of [['status'], ['history'], ['logs'], ['events'], ['node', 'list']])
       expect([words, (await type(['--cluster', 'guest', ...words])).code]).toEqual([words, 0])
   })
 
   it('cannot read secrets or change the cluster', async () => {
-    const { type, member } = await staffed()
+    const { type, member } = await withOperators()
     member.daemon.kubeconfigAnswer = { ok: true, kubeconfig: 'hidden words' }
     const refused = [
       ['kubeconfig'],
@@ -58,24 +58,24 @@ describe('a read-only key', () => {
 
 describe('a remote operator', () => {
   it('can get the kubeconfig, and add and remove keys', async () => {
-    const { type, member, boss, guest } = await staffed()
+    const { type, member, admin, guest } = await withOperators()
     member.daemon.kubeconfigAnswer = { ok: true, kubeconfig: 'apiVersion: v1' }
     expect((await type(['--cluster', 'boss', 'kubeconfig'])).stdout).toBe('apiVersion: v1\n')
     const order = (...words: string[]) => type(['--cluster', 'boss', 'operator', ...words, '--yes'])
     expect((await order('add', guest.id)).code).toBe(0)
     const listed = await type(['--cluster', 'boss', 'operator', 'list', '--json'])
-    expect(documentOf(listed)).toMatchObject({ operators: [boss.id, guest.id], readers: [] })
+    expect(documentOf(listed)).toMatchObject({ operators: [admin.id, guest.id], readers: [] })
     expect((await order('add', guest.id, '--read-only', '--why', 'holidays')).code).toBe(0)
     expect(member.daemon.orders.at(-1)).toMatchObject({
-      command: { verb: 'config', settings: { operators: [boss.id, `reader:${guest.id}`] } },
-      by: { why: `…${guest.id.slice(-8)} added: holidays`, operator: { operator: boss.id } },
+      command: { verb: 'config', settings: { operators: [admin.id, `reader:${guest.id}`] } },
+      by: { why: `…${guest.id.slice(-8)} added: holidays`, operator: { operator: admin.id } },
     })
     expect((await order('remove', guest.id)).code).toBe(0)
     expect((await type(['--cluster', 'guest', 'status'])).stderr).toMatch(/was removed/)
   })
 
   it('gets an error before the prompt if --why is too long or the signing key is invalid', async () => {
-    const { type, member, guest } = await staffed()
+    const { type, member, guest } = await withOperators()
     await lab().start()
     lab().daemon.planSettings = member.daemon.planSettings
     const words = ['operator', 'add', guest.id, '--socket', lab().socket]
@@ -93,8 +93,8 @@ describe('a remote operator', () => {
   })
 
   it('cannot remove the last operator key, which is possible only locally on a server', async () => {
-    const { type, member, boss, guest } = await staffed()
-    const words = ['operator', 'remove', boss.id, '--yes']
+    const { type, member, admin, guest } = await withOperators()
+    const words = ['operator', 'remove', admin.id, '--yes']
     expect((await type(['--cluster', 'boss', ...words])).stderr).toMatch(/the last operator’s key/)
     expect(member.daemon.orders).toEqual([])
     await lab().start()
@@ -106,9 +106,9 @@ describe('a remote operator', () => {
   })
 
   it('cannot overwrite a key list that somebody else changed in the meantime', async () => {
-    const { member, boss, guest, type } = await staffed()
+    const { member, admin, guest, type } = await withOperators()
     const planned = [member.daemon.planSettings]
-    member.lets({ operators: [boss.id] })
+    member.lets({ operators: [admin.id] })
     planned.push(member.daemon.planSettings)
     await lab().start()
     lab().daemon.settings = () => planned.shift() ?? member.daemon.planSettings
@@ -118,7 +118,7 @@ describe('a remote operator', () => {
       0,
       expect.stringMatching(/somebody else changed the keys.*Continue\?/s),
     ])
-    expect(lab().daemon.orders.map(({ by }) => by.basis)).toEqual([{ settings: { operators: [boss.id] } }])
+    expect(lab().daemon.orders.map(({ by }) => by.basis)).toEqual([{ settings: { operators: [admin.id] } }])
   })
 
   it('can create a key in a directory that does not exist yet', async () => {
@@ -127,7 +127,7 @@ describe('a remote operator', () => {
   })
 
   it('cannot refer to files on the remote machine', async () => {
-    const { type, member } = await staffed()
+    const { type, member } = await withOperators()
     const ran = await type(['--cluster', 'boss', 'upgrade', 'dir:/etc', '--yes'])
     expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/a file on a cluster member/)])
     expect(member.daemon.images).toEqual([])
@@ -136,16 +136,16 @@ describe('a remote operator', () => {
   })
 
   it('can use a key file with a BOM and CRLF line endings', async () => {
-    const { type, boss } = await staffed()
-    const text = readFileSync(boss.file, 'utf8').replaceAll('\n', '\r\n')
-    writeFileSync(boss.file, `\uFEFF${text}`)
+    const { type, admin } = await withOperators()
+    const text = readFileSync(admin.file, 'utf8').replaceAll('\n', '\r\n')
+    writeFileSync(admin.file, `\uFEFF${text}`)
     expect((await type(['--cluster', 'boss', 'status'])).code).toBe(0)
   })
 })
 
 describe('removing an authorized key', () => {
   it('closes its open connections', async () => {
-    const { type, member, boss } = await staffed()
+    const { type, member, admin } = await withOperators()
     let isFollowed = false
     member.daemon.answers.set('rack-1', async function* (_, signal) {
       isFollowed = true
@@ -153,7 +153,7 @@ describe('removing an authorized key', () => {
     })
     const following = type(['--cluster', 'guest', 'logs', '--follow'])
     await eventually(() => expect(isFollowed).toBe(true))
-    member.lets({ operators: [boss.id] })
+    member.lets({ operators: [admin.id] })
     expect((await following).code).not.toBe(0)
   })
 })

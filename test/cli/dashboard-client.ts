@@ -10,7 +10,7 @@ export interface ServedDashboard {
 
 export async function serveDashboard(
   argv: readonly string[],
-  type: (argv: readonly string[], surroundings: CliRunOptions) => Promise<CommandResult> = run,
+  type: (argv: readonly string[], runOptions: CliRunOptions) => Promise<CommandResult> = run,
 ): Promise<ServedDashboard> {
   const end = new AbortController()
   const [stdout, stderr] = [new Screen(), new Screen()]

@@ -128,12 +128,12 @@ describe('the cloud-config for an image build', () => {
     ['image: {files: .}', /image\.files: contains this cloud-config, whose token/],
     ['image: {files: ours}', /machines would not see what is in .*usr\/local.*\n.*usr\/bin/],
     ['timzone: UTC', /:\d+: timzone: nothing reads this key\n.*did you mean timezone\?/],
-  ])('is rejected before the build starts if it has %s', async (line, said) => {
+  ])('is rejected before the build starts if it has %s', async (line, expected) => {
     mkdirSync(join(directory, 'ours/usr/local'), { recursive: true })
     const ran = await run(['image', 'build', saved(`${line}\n${MUSTER}`)], {
       env: { MUSTER_CONTEXTS: person.contexts },
     })
-    expect(ran).toMatchObject({ code: 2, stderr: expect.stringMatching(said) })
+    expect(ran).toMatchObject({ code: 2, stderr: expect.stringMatching(expected) })
     expect(existsSync(join(directory, 'home'))).toBe(false)
   })
 })

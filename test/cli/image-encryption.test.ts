@@ -35,18 +35,18 @@ describe('the disk recovery key in an image build', () => {
       io,
       printNote: () => undefined,
     })
-    return { publicHalf, key: shown(), said: stderr.text }
+    return { publicHalf, key: shown(), output: stderr.text }
   }
 
   it('must be retyped correctly, is not stored, and is not requested in the next build', async () => {
-    const slip = (key: string) => `${key.startsWith('c') ? 'b' : 'c'}${key.slice(1)}`
-    const { publicHalf, key, said } = await build([
+    const mistype = (key: string) => `${key.startsWith('c') ? 'b' : 'c'}${key.slice(1)}`
+    const { publicHalf, key, output } = await build([
       () => '',
-      slip,
+      mistype,
       () => '',
       (shown) => shown.toUpperCase().replaceAll('-', ' '),
     ])
-    expect(said).toContain('typing error')
+    expect(output).toContain('typing error')
     expect(publicHalf).toBe(recoveryPair(key).publicHalf)
     expect(Object.keys(JSON.parse(publicHalf))).toEqual(['kty', 'crv', 'x', 'y'])
     expect(

@@ -106,8 +106,8 @@ export async function startMember(
 /** Simulates an operator's computer, with keys and a contexts.yaml. */
 export function laptop(directory: string) {
   const contexts = join(directory, 'contexts.yaml')
-  const type = (argv: readonly string[], surroundings: CliRunOptions = {}): Promise<CommandResult> =>
-    run(argv, { ...surroundings, env: { MUSTER_CONTEXTS: contexts, ...surroundings.env } })
+  const type = (argv: readonly string[], runOptions: CliRunOptions = {}): Promise<CommandResult> =>
+    run(argv, { ...runOptions, env: { MUSTER_CONTEXTS: contexts, ...runOptions.env } })
   return {
     contexts,
     type,

@@ -31,13 +31,13 @@ async function giving(): Promise<void> {
   daemon.onOrder = () => {
     daemon.current = holding(readyStatus().self.name)
   }
-  daemon.onGuardedCommand = (said) => {
-    if ('code' in said || 'cancelled' in said) daemon.current = readyStatus()
+  daemon.onGuardedCommand = (report) => {
+    if ('code' in report || 'cancelled' in report) daemon.current = readyStatus()
   }
 }
 
-const lockRun = (words: readonly string[], surroundings: CliRunOptions = {}, ...options: string[]) =>
-  run(['act', 'run', '--socket', lab().socket, ...options, '--', ...words], surroundings)
+const lockRun = (words: readonly string[], runOptions: CliRunOptions = {}, ...options: string[]) =>
+  run(['act', 'run', '--socket', lab().socket, ...options, '--', ...words], runOptions)
 const script = (text: string): string[] => ['/bin/sh', '-c', text]
 const noted = (): string => readFileSync(join(directory, 'note'), 'utf8')
 
@@ -86,9 +86,9 @@ describe('muster run', () => {
     const { daemon } = lab()
     daemon.guardedCommandAnswers.push(LATER('a majority of the servers must permit it'))
     let seen = ''
-    daemon.onGuardedCommand = (said) => {
-      if ('reboots' in said && daemon.errands.length === 2) seen = `${daemon.errands.length}`
-      if ('code' in said) daemon.current = readyStatus()
+    daemon.onGuardedCommand = (report) => {
+      if ('reboots' in report && daemon.errands.length === 2) seen = `${daemon.errands.length}`
+      if ('code' in report) daemon.current = readyStatus()
     }
     const { code, stderr } = await lockRun(script(`echo began > ${directory}/note`))
     expect(code).toBe(0)
@@ -149,9 +149,9 @@ describe('muster run', () => {
     daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
     const timeout = new AbortController()
     const { onGuardedCommand } = daemon
-    daemon.onGuardedCommand = (said) => {
-      onGuardedCommand(said)
-      if ('reboots' in said) timeout.abort()
+    daemon.onGuardedCommand = (report) => {
+      onGuardedCommand(report)
+      if ('reboots' in report) timeout.abort()
     }
     const ran = await lockRun(script(`echo began > ${directory}/note`), { timeout: timeout.signal }, '--json')
     expect(ran.code).toBe(125)
@@ -166,9 +166,9 @@ describe('muster run', () => {
     daemon.guardedCommandAnswers = Array(60).fill(LATER('not yet'))
     let interrupt = (): void => undefined
     const { onGuardedCommand } = daemon
-    daemon.onGuardedCommand = (said) => {
-      onGuardedCommand(said)
-      if ('reboots' in said) interrupt()
+    daemon.onGuardedCommand = (report) => {
+      onGuardedCommand(report)
+      if ('reboots' in report) interrupt()
     }
     const ran = await lockRun(script(`echo began > ${directory}/note`), {
       onSignal: (heard) => {
@@ -225,8 +225,8 @@ describe('muster run', () => {
     const { daemon } = lab()
     const failed = 'the dns check fails: timeout'
     const nodes = readyStatus().nodes.map((node) => ({ ...node, serving: { failed } }))
-    daemon.onGuardedCommand = (said) => {
-      if ('code' in said) daemon.current = { ...readyStatus(), nodes }
+    daemon.onGuardedCommand = (report) => {
+      if ('code' in report) daemon.current = { ...readyStatus(), nodes }
     }
     const ran = await lockRun(script(`exit ${exitCode}`), {}, '--json')
     expect(ran).toMatchObject({ code: expected, stderr: expect.stringContaining(failed) })
@@ -237,8 +237,8 @@ describe('muster run', () => {
     await giving()
     const { daemon } = lab()
     const timeout = new AbortController()
-    daemon.onGuardedCommand = (said) => {
-      if ('code' in said) timeout.abort()
+    daemon.onGuardedCommand = (report) => {
+      if ('code' in report) timeout.abort()
     }
     const ran = await lockRun(script('exit 0'), { timeout: timeout.signal }, '--json')
     expect(ran.code).toBe(0)

@@ -48,8 +48,8 @@ export interface CommandResult {
   readonly stderr: string
 }
 
-export async function run(argv: readonly string[], surroundings: CliRunOptions = {}): Promise<CommandResult> {
-  const { stdout = new Screen(), stderr = new Screen() } = surroundings
+export async function run(argv: readonly string[], runOptions: CliRunOptions = {}): Promise<CommandResult> {
+  const { stdout = new Screen(), stderr = new Screen() } = runOptions
   const {
     stdin = '',
     isInteractive = false,
@@ -59,7 +59,7 @@ export async function run(argv: readonly string[], surroundings: CliRunOptions =
     runDaemon,
     onSignal,
     openFullScreen,
-  } = surroundings
+  } = runOptions
   const io: Io = {
     stdin: inputOf(stdin, isInteractive),
     stdout,

@@ -41,14 +41,14 @@ const settings: ClusterSettings = {
 
 async function config(
   words: readonly string[],
-  surroundings?: CliRunOptions,
+  runOptions?: CliRunOptions,
   planned = settings,
 ): Promise<CommandResult> {
   lab().daemon.planSettings = { index: 4, settings: planned }
   await lab().start()
   const [action = '', ...rest] = words
   try {
-    return await run(['config', action, '--socket', lab().socket, ...rest], surroundings)
+    return await run(['config', action, '--socket', lab().socket, ...rest], runOptions)
   } finally {
     await lab().stop()
   }

@@ -34,9 +34,9 @@ const rowsOf = ({ stdout }: { readonly stdout: string }): string[] => stdout.tri
 describe('muster sites', () => {
   it('lists unreachable sites first, then unhealthy sites, then the rest', async () => {
     const { type, members, contexts } = await knowing(4)
-    const [well, ill, gone] = members
+    const [well, unhealthy, gone] = members
     expect(rowsOf(await type(['sites']))).toHaveLength(4)
-    if (well === undefined || ill === undefined || gone === undefined) throw new Error('too few')
+    if (well === undefined || unhealthy === undefined || gone === undefined) throw new Error('too few')
     const problem = {
       code: 'x',
       severity: 'error',
@@ -45,8 +45,8 @@ describe('muster sites', () => {
       hint: '',
     }
     const { cluster } = readyStatus()
-    ill.daemon.current = {
-      ...ill.daemon.current,
+    unhealthy.daemon.current = {
+      ...unhealthy.daemon.current,
       cluster: { ...cluster, state: 'degraded' },
       problems: [{ ...problem, severity: 'error' }],
     }

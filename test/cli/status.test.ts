@@ -190,12 +190,12 @@ describe('muster status --wait', () => {
     const asked = vi.spyOn(lab().daemon, 'status')
     await until(() => expect(asked.mock.calls.length).toBeGreaterThan(1))
     await lab().stop()
-    let knocks = 0
+    let connections = 0
     const deaf = createServer((socket) => {
-      knocks += 1
+      connections += 1
       socket.destroy()
     }).listen(lab().socket)
-    await until(() => expect(knocks).toBeGreaterThan(1))
+    await until(() => expect(connections).toBeGreaterThan(1))
     over.abort()
     const { code, stderr } = await waiting
     deaf.close()

@@ -92,7 +92,7 @@ it('`muster support` without a daemon archives the local files with all secrets 
   )
   const secrets = [token, database, registry, webhook, server, agent, node]
   const keys = [authority, admin, operator]
-  const said = [
+  const logLines = [
     ...secrets.flatMap((secret) => [
       `refused ${secret}.`,
       `as ${Buffer.from(secret).toString('base64')} too`,
@@ -102,7 +102,7 @@ it('`muster support` without a daemon archives the local files with all secrets 
     ...[authority, admin].map((key) => `client-key-data: ${Buffer.from(key).toString('base64')}`),
     'the last line',
   ]
-  write('state/k3s/k3s.log', `${said.join('\n')}\n`)
+  write('state/k3s/k3s.log', `${logLines.join('\n')}\n`)
   const file = at('archive.tar.gz')
   const env = { MUSTER_SOCKET: at('nobody.sock') }
   const ran = await run(['support', file, '--config', at('muster.yaml')], { env })

@@ -101,7 +101,7 @@ version  1
   it('never prints the secret, even for an invalid token', async () => {
     const token = await newToken()
     const wrong = `${token.slice(0, -3)}111`
-    const surroundings = { ...configured(token), stdin: wrong }
+    const runOptions = { ...configured(token), stdin: wrong }
     for (const argv of [
       ['token', 'inspect'],
       ['token', 'inspect', '--json'],
@@ -120,10 +120,10 @@ version  1
       ['config', 'print'],
       ['config', 'check', '--json'],
     ]) {
-      const { stdout, stderr } = await run(argv, surroundings)
-      const said = stdout + stderr
-      expect(said, argv.join(' ')).not.toBe('')
-      for (const secret of [token, wrong]) expect(said, argv.join(' ')).not.toContain(secret.slice(7, 40))
+      const { stdout, stderr } = await run(argv, runOptions)
+      const output = stdout + stderr
+      expect(output, argv.join(' ')).not.toBe('')
+      for (const secret of [token, wrong]) expect(output, argv.join(' ')).not.toContain(secret.slice(7, 40))
     }
   })
 

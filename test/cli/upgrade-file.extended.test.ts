@@ -230,10 +230,10 @@ describe('muster --cluster NAME upgrade FILE', () => {
       () => `ocifile:${at('os.tar')}`,
       /to upload a file from this computer, pass its plain path/,
     ],
-  ])('refuses %s before anything is sent, in a dry run too', async (_, file, said) => {
+  ])('refuses %s before anything is sent, in a dry run too', async (_, file, expected) => {
     for (const flag of ['--dry-run', '--yes']) {
       const { code, stderr } = await upgrade(file(), flag)
-      expect(stderr).toMatch(said)
+      expect(stderr).toMatch(expected)
       expect(code).not.toBe(0)
     }
     expect(offsets).toEqual([])

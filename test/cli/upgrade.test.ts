@@ -183,10 +183,10 @@ nothing stands in the way of the upgrade
       [IMAGE, `arm64=${IMAGE}`, '--signature', '/dev/null'],
       'images (2) does not match the number of signatures (1)',
     ],
-  ])('exits with 2 and an explanation when given %s', async ([, words, said]) => {
+  ])('exits with 2 and an explanation when given %s', async ([, words, expected]) => {
     const { code, stderr } = await upgrade(...words, '--yes')
     expect(code).toBe(2)
-    expect(stderr).toContain(said)
+    expect(stderr).toContain(expected)
   })
 
   it('parses any image URL with a digest, and rejects whitespace', () => {

@@ -44,7 +44,7 @@ async function publishK3s(): Promise<string> {
   copyFileSync(process.execPath, join(lab.directory, 'shared/node'))
   for (const name of ['etcd', 'etcdctl'])
     copyFileSync(`/usr/bin/${name}`, join(lab.directory, 'shared', name))
-  const fake = { version: FIRST_VERSION, tempo: 0.5, node: `${SHARED_PATH}/node` }
+  const fake = { version: FIRST_VERSION, timeScale: 0.5, node: `${SHARED_PATH}/node` }
   const path = testedK3s.binary ?? (await installK3s(join(lab.directory, 'k3s'), fake))
   const version = testedK3s.binary === null ? FIRST_VERSION : await k3sVersion(path)
   const variables = Object.entries(await origin.publishK3s(path, version))

@@ -19,7 +19,7 @@ const EXAMPLES = ['', 'kairos/']
   .filter((name) => name !== USER_DATA)
 const path = (name: string): string => join(DIRECTORY, name)
 
-const SAYS: Readonly<Record<string, unknown>> = {
+const EXPECTED: Readonly<Record<string, unknown>> = {
   'etcd.yaml': { settings: { cluster: { distribution: 'etcd', k3s: null } } },
   'external-db.yaml': { settings: { cluster: { k3s: { external: true } } } },
   'k0s.yaml': {
@@ -83,12 +83,12 @@ const SAYS: Readonly<Record<string, unknown>> = {
 
 describe('the example configurations', () => {
   it('each have an expected result in this test', () => {
-    expect(EXAMPLES.sort()).toEqual(Object.keys(SAYS).sort())
+    expect(EXAMPLES.sort()).toEqual(Object.keys(EXPECTED).sort())
   })
 
   it.each(EXAMPLES)('include a valid %s, with a warning about its sample token', (name) => {
     const config = read([path(name)])
-    expect(config).toMatchObject(SAYS[name] ?? {})
+    expect(config).toMatchObject(EXPECTED[name] ?? {})
     expect(config.warnings.map(({ code }) => code)).toContain('config.weak-token')
   })
 })

@@ -28,10 +28,10 @@ function outputOf(text: string): string {
   }
 }
 
-function expectNoPiece(said: string, secret: string): void {
+function expectNoPiece(output: string, secret: string): void {
   for (let at = 0; at + PIECE <= secret.length; at += 1) {
     const piece = secret.slice(at, at + PIECE)
-    if (said.includes(piece)) throw new Error(`${piece} is a piece of the secret in: ${said}`)
+    if (output.includes(piece)) throw new Error(`${piece} is a piece of the secret in: ${output}`)
   }
 }
 
@@ -126,9 +126,9 @@ describe('reading a configuration file', () => {
     )
     fc.assert(
       fc.property(fc.array(piece, { maxLength: 20 }), (pieces) => {
-        const said = outputOf(pieces.join(''))
-        expectNoPiece(said, SECRET)
-        expectNoPiece(said, EDGEVPN)
+        const output = outputOf(pieces.join(''))
+        expectNoPiece(output, SECRET)
+        expectNoPiece(output, EDGEVPN)
       }),
       { numRuns: 1_000 },
     )
@@ -137,9 +137,9 @@ describe('reading a configuration file', () => {
   it('leaks no secret that appears as any key or value', () => {
     fc.assert(
       fc.property(document, fc.boolean(), (data, isCloud) => {
-        const said = outputOf((isCloud ? '#cloud-config\n' : '') + stringify(data))
-        expectNoPiece(said, SECRET)
-        expectNoPiece(said, EDGEVPN)
+        const output = outputOf((isCloud ? '#cloud-config\n' : '') + stringify(data))
+        expectNoPiece(output, SECRET)
+        expectNoPiece(output, EDGEVPN)
       }),
       { numRuns: 1_000 },
     )
@@ -149,9 +149,9 @@ describe('reading a configuration file', () => {
     const whole = `#cloud-config\nmuster:\n  token: ${SECRET}\n  distribution: {kind: etcd}\np2p: {network_token: "${EDGEVPN}"}\n`
     fc.assert(
       fc.property(fc.nat({ max: whole.length }), fc.nat({ max: 40 }), (from, length) => {
-        const said = outputOf(whole.slice(0, from) + whole.slice(from + length))
-        expectNoPiece(said, SECRET)
-        expectNoPiece(said, EDGEVPN)
+        const output = outputOf(whole.slice(0, from) + whole.slice(from + length))
+        expectNoPiece(output, SECRET)
+        expectNoPiece(output, EDGEVPN)
       }),
       { numRuns: 500 },
     )

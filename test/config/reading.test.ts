@@ -142,8 +142,8 @@ describe('the `expect` setting', () => {
     const files = inFiles()
     const token = `muster: {token: ${tokenFor(1)}, distribution: {kind: etcd}}`
     expect(read([files.write('alone.yaml', token)]).settings.settleMs).toBe(30_000)
-    const afar = `/ip4/192.0.2.7/tcp/4001/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8`
-    const met = `${token.slice(0, -1)}, discovery: {rendezvous: [${afar}]}}`
+    const remotely = `/ip4/192.0.2.7/tcp/4001/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8`
+    const met = `${token.slice(0, -1)}, discovery: {rendezvous: [${remotely}]}}`
     expect(read([files.write('alone.yaml', met)]).settings.settleMs).toBe(180_000)
     expect(read([files.write('alone.yaml', `${token.slice(0, -1)}, settle: 2s}`)]).settings.settleMs).toBe(
       2_000,

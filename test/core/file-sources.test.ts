@@ -18,13 +18,13 @@ const ORDER = originOrder(ARTEFACT, NODES)
 const at = (place: number): NodeId => ORDER[place] ?? nodeId('none')
 const NOW = 100_000
 
-const holder = (place: number, said: Partial<FilePeer> = {}): FilePeer => ({
+const holder = (place: number, fields: Partial<FilePeer> = {}): FilePeer => ({
   ...{ id: at(place), bytes: 0, isWhole: false, wants: true, asks: false, follows: false },
   ...{ failed: false, followers: 0, isFar: false, isSlow: false, movedAt: millis(NOW) },
-  ...said,
+  ...fields,
 })
-const whole = (place: number, said: Partial<FilePeer> = {}): FilePeer =>
-  holder(place, { bytes: 1_000, isWhole: true, wants: false, ...said })
+const whole = (place: number, fields: Partial<FilePeer> = {}): FilePeer =>
+  holder(place, { bytes: 1_000, isWhole: true, wants: false, ...fields })
 
 /** Chooses a source for the node at this position in the download order, just after it starts searching. */
 const choose = (place: number, others: readonly FilePeer[], more: Partial<SourceView> = {}): FileSource =>
@@ -184,10 +184,10 @@ class Model {
 
   step(): void {
     this.#now += 250
-    if (this.#now % 500 === 0) this.#heard = this.#said()
+    if (this.#now % 500 === 0) this.#heard = this.#announced()
     for (const node of this.#nodes) if (node.isUp && node.bytes < this.#size) this.#choose(node)
-    const givers = new Map(this.#nodes.map((node) => [node.id, node.bytes]))
-    for (const node of this.#nodes) this.#receive(node, givers)
+    const providers = new Map(this.#nodes.map((node) => [node.id, node.bytes]))
+    for (const node of this.#nodes) this.#receive(node, providers)
   }
 
   /** Counts the machines that download from `id`. With `by`, counts only those that started before `by`. */
@@ -196,8 +196,8 @@ class Model {
     return all.filter((node) => by === undefined || !all.includes(by) || node.begunAt < by.begunAt).length
   }
 
-  #said(): FilePeer[] {
-    const before = new Map(this.#heard.map((said) => [said.id, said]))
+  #announced(): FilePeer[] {
+    const before = new Map(this.#heard.map((fields) => [fields.id, fields]))
     return this.#nodes
       .filter(({ isUp }) => isUp)
       .map(({ id, bytes, source }) => ({
@@ -226,20 +226,20 @@ class Model {
     node.source = isTaken ? { kind: 'none', why: 'taken' } : choice
   }
 
-  #receive(node: Machine, givers: ReadonlyMap<NodeId, number>): void {
+  #receive(node: Machine, providers: ReadonlyMap<NodeId, number>): void {
     const { source } = node
     if (!node.isUp || source.kind === 'none' || node.bytes === this.#size) {
       node.source = { kind: 'none', why: 'whole' }
       return
     }
     const isOrigin = source.kind === 'origin'
-    const giver = isOrigin ? null : this.#nodes.find(({ id }) => id === source.id)
-    if (giver?.isUp === false) {
+    const provider = isOrigin ? null : this.#nodes.find(({ id }) => id === source.id)
+    if (provider?.isUp === false) {
       node.source = { kind: 'none', why: 'it died' }
       return
     }
     const share = isOrigin ? 100 : 100 / Math.max(1, this.#followersOf(source.id))
-    const most = isOrigin ? this.#size : (givers.get(source.id) ?? 0)
+    const most = isOrigin ? this.#size : (providers.get(source.id) ?? 0)
     const got = Math.max(0, Math.min(share, most - node.bytes))
     node.bytes += got
     if (got > 0) node.idleSince = this.#now
@@ -259,8 +259,8 @@ it('all machines get a shared file almost as fast as one would, with about one o
         model.step()
       }
       const one = size / 100
-      const patience = (CONTENT_STALL_MS / 250) * dying.length
-      expect(steps).toBeLessThan(1.3 * one + patience)
+      const stallTicks = (CONTENT_STALL_MS / 250) * dying.length
+      expect(steps).toBeLessThan(1.3 * one + stallTicks)
       expect(model.fromOrigin).toBeLessThanOrEqual(size * (dying.length === 0 ? 1 : 1.1))
     }),
     { seed: 32, numRuns: 100 },

@@ -35,7 +35,7 @@ export interface Actor {
   downtime: SavedDowntime | null
   bootstrapLevels: BootstrapLevels
   /** All messages that the node has sent. */
-  readonly said: { readonly to: NodeId; readonly message: Message }[]
+  readonly outbox: { readonly to: NodeId; readonly message: Message }[]
   /** All effects except messages. */
   readonly effects: Effect[]
   /** The last desired state that was sent to the distribution driver. */
@@ -145,7 +145,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
           actor.bootstrapLevels = effect.levels
           break
         case 'send':
-          actor.said.push({ to: effect.to, message: effect.message })
+          actor.outbox.push({ to: effect.to, message: effect.message })
           queue.push({ from: actor, to: effect.to, message: effect.message })
           break
         case 'mesh': {
@@ -292,7 +292,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       disk: null,
       downtime: null,
       bootstrapLevels: [],
-      said: [],
+      outbox: [],
       effects: [],
       order: null,
     }
@@ -364,7 +364,9 @@ export const genesisIn = (actor: Actor) => {
 }
 
 export const sent = <K extends Message['kind']>(actor: Actor, kind: K): MessageOf<K>[] =>
-  actor.said.map(({ message }) => message).filter((message): message is MessageOf<K> => message.kind === kind)
+  actor.outbox
+    .map(({ message }) => message)
+    .filter((message): message is MessageOf<K> => message.kind === kind)
 
 export const logged = (actor: Actor, event: string): Extract<Effect, { kind: 'log' }>[] =>
   actor.effects.filter((effect) => effect.kind === 'log').filter((effect) => effect.event === event)

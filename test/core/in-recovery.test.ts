@@ -31,7 +31,7 @@ async function withStandIn(code: StandIn['code'], count = 3) {
   const { disk } = machine
   world.switchOff(machine)
   slots.set(world.actors.indexOf(machine), { code, message: 'it fell', hint: 'mend it' })
-  machine.said.length = 0
+  machine.outbox.length = 0
   world.switchOn(machine)
   const repair = (): void => {
     world.switchOff(machine)
@@ -114,7 +114,7 @@ test('a server in the recovery system never votes, even if the quorum needs it a
   world.switchOff(leaderOf(world))
   world.pass(120_000)
   expect(other.state.replication.leader).toBeNull()
-  expect(new Set(machine.said.map(({ message }) => message.kind))).toEqual(new Set(['trouble']))
+  expect(new Set(machine.outbox.map(({ message }) => message.kind))).toEqual(new Set(['trouble']))
 })
 
 test('a server in the recovery system is replaced like an unreachable server', async () => {

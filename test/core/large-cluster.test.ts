@@ -29,12 +29,12 @@ describe('a large cluster', () => {
     expect(planIn(agent).index).toBe(planIn(leader).index)
     expect(sent(leader, 'plan.patch').length).toBeGreaterThan(0)
     const { voters } = planIn(leader).plan
-    const patched = leader.said.filter(({ message }) => message.kind === 'plan.patch')
+    const patched = leader.outbox.filter(({ message }) => message.kind === 'plan.patch')
     expect(patched.filter(({ to }) => voters.includes(to))).toEqual([])
     // A node without a plan receives the whole plan.
     const { era } = planIn(leader).plan
     world.hear(leader, agent.id, { kind: 'plan.pull', era, index: 0 })
-    expect(leader.said.at(-1)).toMatchObject({ to: agent.id, message: { kind: 'plan.share' } })
+    expect(leader.outbox.at(-1)).toMatchObject({ to: agent.id, message: { kind: 'plan.share' } })
   })
 
   test('has agents apply a plan patch only if it builds on their current plan', () => {

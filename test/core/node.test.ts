@@ -57,7 +57,7 @@ describe('a node', () => {
     const world = await formed({ count: 3 })
     for (const actor of world.actors) {
       expect(actor.disk).toEqual(actor.state.durable)
-      expect(actor.said.length).toBeGreaterThan(0)
+      expect(actor.outbox.length).toBeGreaterThan(0)
     }
   })
 

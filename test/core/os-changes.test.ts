@@ -58,8 +58,8 @@ describe('in the plan of an OS rollout', () => {
     expect(back).toMatchObject({ number: 2, isBack: true, target: target('good-1'), moved: [] })
     const held = must(apply({ ...begun, os: back }, { kind: 'reboot', node: first.id }))
     const land = (digest: string | null): Plan | null => {
-      const said = { node: first.id, attempt: held.acts, number: 2, digest, fault: null }
-      return apply(held, { kind: 'landed', landing: signRebootResult(first.keys.crypto, held.era, said) })
+      const fields = { node: first.id, attempt: held.acts, number: 2, digest, fault: null }
+      return apply(held, { kind: 'landed', landing: signRebootResult(first.keys.crypto, held.era, fields) })
     }
     expect(land('good-1')).toBeNull()
     for (const digest of [null, 'good-0']) expect(land(digest)).toMatchObject({ os: { moved: [first.id] } })
@@ -79,29 +79,29 @@ describe('in the plan of an OS rollout', () => {
   test('a successful reboot needs the target digest, the lock holder’s signature and the current lock number', async () => {
     const { begun, apply, first, second, world } = await setUp()
     const held = must(apply(begun, { kind: 'reboot', node: first.id }))
-    const said = { node: first.id, attempt: held.acts, number: 1, digest: 'good-1', fault: null }
-    const land = (changes: Partial<typeof said>, by: Actor = first): Plan | null =>
+    const fields = { node: first.id, attempt: held.acts, number: 1, digest: 'good-1', fault: null }
+    const land = (changes: Partial<typeof fields>, by: Actor = first): Plan | null =>
       apply(held, {
         kind: 'landed',
-        landing: signRebootResult(by.keys.crypto, held.era, { ...said, ...changes }),
+        landing: signRebootResult(by.keys.crypto, held.era, { ...fields, ...changes }),
       })
     expect(land({})).toMatchObject({ act: null, os: { moved: [first.id], state: 'running' } })
     expect(land({ digest: 'good-0' })).toBeNull()
     expect(land({ attempt: held.acts + 1 })).toBeNull()
     expect(land({ number: 2 })).toBeNull()
     expect(land({}, second)).toBeNull()
-    const forged = { ...said, signature: world.actor(0).keys.crypto.sign(statement('forged')) }
+    const forged = { ...fields, signature: world.actor(0).keys.crypto.sign(statement('forged')) }
     expect(apply(held, { kind: 'landed', landing: forged })).toBeNull()
   })
 
   test('only the holder can release the disruption lock, with the matching number and kind', async () => {
     const { begun, apply, first, second } = await setUp()
     const held = must(apply(begun, { kind: 'reboot', node: first.id }))
-    const said = { act: 'reboot', node: first.id, attempt: held.acts } as const
+    const fields = { act: 'reboot', node: first.id, attempt: held.acts } as const
     const giveBack = (changes: Partial<Omit<Decline, 'signature'>>, by: Actor = first): Plan | null =>
       apply(held, {
         kind: 'declined',
-        decline: signDecline(by.keys.crypto, held.era, { ...said, ...changes }),
+        decline: signDecline(by.keys.crypto, held.era, { ...fields, ...changes }),
       })
     expect(giveBack({})).toMatchObject({ act: null, os: { moved: [], failed: [], state: 'running' } })
     expect(giveBack({ act: 'upgrade' })).toBeNull()

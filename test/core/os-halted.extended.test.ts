@@ -110,22 +110,22 @@ async function endedOnTrial(role: 'server' | 'agent') {
   world.workUntil(() => world.boots.length === 1)
   const { act, os } = planIn(leaderOf(world)).plan
   const { node, attempt = 0 } = (role === 'server' ? act : os?.under[0]) ?? {}
-  const sick = actorOf(world, node)
-  const slot = world.slots.get(sick)
+  const unhealthy = actorOf(world, node)
+  const slot = world.slots.get(unhealthy)
   if (slot === undefined) throw new Error('no slots')
   slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
-  world.tell(sick, { kind: 'os', facts: slot.facts })
+  world.tell(unhealthy, { kind: 'os', facts: slot.facts })
   expect(command(world, leaderOf(world), { verb: 'act-break', attempt })).toBe('ok')
-  return { world, sick, slot }
+  return { world, unhealthy, slot }
 }
 
 describe.for(['server', 'agent'] as const)('a machine (%s) that is unhealthy in a trial boot', (role) => {
   test('is rolled back with the other machines after an operator has ended its rollout step', async () => {
-    const { world, sick, slot } = await endedOnTrial(role)
+    const { world, unhealthy, slot } = await endedOnTrial(role)
     expect(steer(world, 'rollback')).toBe('ok')
     world.workUntil(() => world.boots.length === 2)
     expect(slot.facts.booted.digest).toBe(OLD)
-    world.tell(sick, { kind: 'os', facts: { ...slot.facts, failedCheck: null } })
+    world.tell(unhealthy, { kind: 'os', facts: { ...slot.facts, failedCheck: null } })
     world.workUntil(() => osIn(world)?.moved.length === 5)
     expect(osIn(world)?.state).toBe('running')
   })
@@ -133,23 +133,23 @@ describe.for(['server', 'agent'] as const)('a machine (%s) that is unhealthy in 
 
 describe('a machine that stays unhealthy in a trial boot after an operator ended its rollout step', () => {
   test('gets a new step on resume, and halts the rollout at the deadline', async () => {
-    const { world, sick, slot } = await endedOnTrial('server')
+    const { world, unhealthy, slot } = await endedOnTrial('server')
     expect(steer(world, 'resume')).toBe('ok')
     world.workUntil(() => slot.facts.booted.digest === OLD)
     slot.facts = { ...slot.facts, failedCheck: null }
-    world.tell(sick, { kind: 'os', facts: slot.facts })
+    world.tell(unhealthy, { kind: 'os', facts: slot.facts })
     world.workUntil(() => osIn(world)?.state === 'halted')
     expect(osIn(world)?.failed).toMatchObject([
-      { node: sick.id, reason: expect.stringMatching(/a check fails/) },
+      { node: unhealthy.id, reason: expect.stringMatching(/a check fails/) },
     ])
   })
 
   test('falls back and then installs the image of the next upgrade', async () => {
-    const { world, sick, slot } = await endedOnTrial('server')
+    const { world, unhealthy, slot } = await endedOnTrial('server')
     expect(upgrade(world, leaderOf(world), 'good-2')).toBe('ok')
     world.workUntil(() => slot.facts.booted.digest === OLD)
     slot.facts = { ...slot.facts, failedCheck: null }
-    world.tell(sick, { kind: 'os', facts: slot.facts })
+    world.tell(unhealthy, { kind: 'os', facts: slot.facts })
     world.workUntil(() => osIn(world)?.moved.length === 5)
     expect(slot.facts.booted.digest).toBe('good-2')
   })

@@ -28,7 +28,7 @@ beforeAll(async () => {
   const leader = world.actors.find(({ state }) => state.replication.leadership !== null)
   if (leader !== undefined) world.switchOff(leader)
   world.pass(10_000)
-  heard = world.actors.flatMap((actor) => actor.said.map(({ message }) => message))
+  heard = world.actors.flatMap((actor) => actor.outbox.map(({ message }) => message))
   plan = planIn(world.actor(0))
   const signed = world.actor(0).state.gossip.records.get(world.actor(0).id)?.signed
   if (signed === undefined) throw new Error('no record')

@@ -159,17 +159,17 @@ describe('a token rotation', () => {
 
   test('does not clear secrets.exposed after a server was revoked, because the server had more than tokens', async () => {
     const world = await running({ count: 5 })
-    const said = () =>
+    const reply = () =>
       statusIn(world, world.actor(0)).problems.find(({ code }) => code === 'secrets.exposed')?.message
     const gone = first(serversOf(world).filter((server) => server !== world.actor(0)))
     work(world)
     world.pass(5_000)
     expect(give(world, { verb: 'revoke', node: gone.id })).toMatchObject({ ok: true })
-    workUntil(world, () => said() !== undefined)
-    expect(said()).not.toContain('been rotated since')
+    workUntil(world, () => reply() !== undefined)
+    expect(reply()).not.toContain('been rotated since')
     workUntil(world, () => planIn(world.actor(0)).plan.act === null)
     expect(rotate(world, true).ok).toBe(true)
-    workUntil(world, () => said()?.includes('all tokens have been rotated since') === true)
+    workUntil(world, () => reply()?.includes('all tokens have been rotated since') === true)
     // The CA cannot be rotated, because it identifies the cluster in the plan.
     const { problems } = statusIn(world, world.actor(0))
     expect(problems.find(({ code }) => code === 'secrets.exposed')?.hint).not.toContain('rotate-ca')

@@ -2,13 +2,13 @@
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 
-export interface Told {
+export interface TranscriptScenario {
   readonly name: string
   readonly about: string
   readonly scenario: Scenario
 }
 
-export const scenarios: readonly Told[] = [
+export const scenarios: readonly TranscriptScenario[] = [
   {
     name: 'three-nodes-form',
     about:

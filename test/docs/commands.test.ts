@@ -17,8 +17,8 @@ const TESTED_TEXTS = [...TESTED, ...Object.values(SCENARIO)]
 function isTested({ text, place }: DocCommand): boolean {
   if (place === 'block') return TESTED_TEXTS.includes(withoutSudo(text))
   const words = withoutSudo(text).split(' ')
-  return TESTED_TEXTS.map((played) => played.split(' ')).some((played) =>
-    words.every((word, i) => word === played[i] || (/^[A-Z]+$/.test(word) && i < played.length)),
+  return TESTED_TEXTS.map((completed) => completed.split(' ')).some((completed) =>
+    words.every((word, i) => word === completed[i] || (/^[A-Z]+$/.test(word) && i < completed.length)),
   )
 }
 

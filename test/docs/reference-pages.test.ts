@@ -2,15 +2,15 @@ import { describe, expect, it } from 'vitest'
 import { musterKeys } from '../../src/config/merging/schema.ts'
 import { commandsPage, keysPage } from './reference-pages.ts'
 
-const CURE = 'rewrite the page with `npx vitest run test/docs -u`'
+const HINT = 'rewrite the page with `npx vitest run test/docs -u`'
 
 describe('the generated reference documentation', () => {
   it('matches the help text of the commands', async () => {
-    await expect(commandsPage(), CURE).toMatchFileSnapshot('../../docs/commands.md')
+    await expect(commandsPage(), HINT).toMatchFileSnapshot('../../docs/commands.md')
   })
 
   it('matches the configuration keys in reference.yaml', async () => {
-    await expect(keysPage(), CURE).toMatchFileSnapshot('../../docs/configuration.md')
+    await expect(keysPage(), HINT).toMatchFileSnapshot('../../docs/configuration.md')
   })
 
   it('covers every configuration key or its section', () => {

@@ -5,8 +5,8 @@ import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS } from '../../src/core/base/timing
 import {
   type Cluster,
   createCluster,
-  PATIENCE_MS,
   startAll,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
   untilView,
@@ -24,7 +24,7 @@ beforeAll(async () => {
   client = await cluster.lab.addHost()
   await startAll(servers)
   await untilReady(servers)
-}, PATIENCE_MS)
+}, TIMEOUT_MS)
 afterAll(() => cluster.lab.destroy())
 
 /** Returns the holder of the address once all these hosts agree on it. */

@@ -15,7 +15,7 @@ import {
   historyOf,
   keys,
   logged,
-  PATIENCE_MS,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
 } from './cluster.ts'
@@ -43,7 +43,7 @@ describe('a cluster with an S3 backup bucket', () => {
     upArguments = cluster.upWith('with-backups', { more: { backups } })
     await Promise.all(hosts.map((host) => host.startDaemon({ upArguments })))
     view = await untilReady(hosts)
-  }, 2 * PATIENCE_MS)
+  }, 2 * TIMEOUT_MS)
   afterAll(() => cluster.lab.destroy())
 
   const addressesOf = (host: LabHost): string[] => {
@@ -61,7 +61,7 @@ describe('a cluster with an S3 backup bucket', () => {
       value: await keys.get(host, addressesOf(host), key),
     })).then(({ value }) => value)
   const ask = async (...words: string[]) => {
-    const done = await cluster.host(1).muster(['snapshot', ...words], { timeoutMs: PATIENCE_MS })
+    const done = await cluster.host(1).muster(['snapshot', ...words], { timeoutMs: TIMEOUT_MS })
     expect(done.exitCode, `${done.stdout}${done.stderr}`).toBe(0)
     return done.stdout
   }
@@ -69,7 +69,7 @@ describe('a cluster with an S3 backup bucket', () => {
     JSON.parse(await ask('list', '--json')) as PartOf<typeof BACKUP_ROUTES.backups, 'answer', 'output'>
 
   it('takes a scheduled backup on exactly one server', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     const { backups } = await untilSeen(hosts, 'all places have a backup', async () => {
       const list = await listed()
@@ -80,7 +80,7 @@ describe('a cluster with an S3 backup bucket', () => {
   })
 
   it('stores a verified copy of a manual backup on every server and in the bucket', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     await write('motto', 'one token')
     await ask('save', 'first')
@@ -97,7 +97,7 @@ describe('a cluster with an S3 backup bucket', () => {
     expect(again.stderr).toContain('there is already a backup called first')
   })
 
-  it('restores a backup on all servers after confirmation', { timeout: 3 * PATIENCE_MS }, async () => {
+  it('restores a backup on all servers after confirmation', { timeout: 3 * TIMEOUT_MS }, async () => {
     await write('motto', 'two tokens')
     await write('later', 'written since')
     const unasked = await cluster.host(1).muster(['snapshot', 'restore', 'first'])
@@ -123,7 +123,7 @@ describe('a cluster with an S3 backup bucket', () => {
     expect(logged(cluster.host(1), 'datastore.restored')).toHaveLength(1)
   })
 
-  it('is recovered from the bucket after all machines are lost', { timeout: 4 * PATIENCE_MS }, async () => {
+  it('is recovered from the bucket after all machines are lost', { timeout: 4 * TIMEOUT_MS }, async () => {
     const before = genesisOf(view)
     await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
     for (const host of hosts) {

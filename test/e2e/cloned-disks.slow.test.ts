@@ -2,15 +2,7 @@ import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import {
-  type Cluster,
-  createCluster,
-  logged,
-  PATIENCE_MS,
-  startAll,
-  statusOf,
-  untilReady,
-} from './cluster.ts'
+import { type Cluster, createCluster, logged, startAll, statusOf, TIMEOUT_MS, untilReady } from './cluster.ts'
 
 let cluster: Cluster
 
@@ -32,11 +24,11 @@ const isCloned = (host: LabHost) =>
   host.untilStatus(
     'it knows of the other one',
     ({ problems }) => problems.some(({ code }) => code === 'node.cloned'),
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
 
 it('a clone of a server’s disk starts no datastore, and joins as a new machine after `muster reset`', {
-  timeout: 3 * PATIENCE_MS,
+  timeout: 3 * TIMEOUT_MS,
 }, async () => {
   const { lab } = cluster
   const servers = [...lab.hosts]

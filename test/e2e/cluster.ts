@@ -8,22 +8,15 @@ import { type ConfigurationOptions, configuration, newToken } from '../../lab/ma
 import type { LabHost } from '../../lab/machines/host.ts'
 import { keyValue } from '../../lab/machines/key-value.ts'
 import { createLab, type Lab, type LabOptions, STATE_PATH } from '../../lab/machines/lab.ts'
-import type { Wires } from '../../lab/machines/network.ts'
+import type { Topology } from '../../lab/machines/network.ts'
 import { findProgram, type MusterProgram } from '../../lab/machines/program.ts'
 import { until } from '../../lab/machines/until.ts'
-import {
-  geneses,
-  isDistributed,
-  isFounded,
-  isMeshed,
-  isReady,
-  type LabView,
-} from '../../lab/machines/view.ts'
+import { geneses, isDistributed, isFormed, isMeshed, isReady, type LabView } from '../../lab/machines/view.ts'
 import { describeView } from '../../lab/machines/watch.ts'
 import type { HistoryEntry, StatusDocument } from '../../src/core/status/status.ts'
 
 /** Far above what any condition takes. Three real k3s servers need about four minutes to form a cluster. */
-export const PATIENCE_MS = process.env.K3S_BIN || process.env.K0S_BIN ? 900_000 : 280_000
+export const TIMEOUT_MS = process.env.K3S_BIN || process.env.K0S_BIN ? 900_000 : 280_000
 /** A status request costs a daemon about 4 ms of CPU time, so fast polling slows down the cluster under test. */
 const SLOWEST_POLL_MS = 500
 /** Shorter than the default of ten seconds, because all lab machines start together. */
@@ -38,7 +31,7 @@ export interface ClusterOptions extends Partial<Omit<ConfigurationOptions, 'toke
   /** See LabOptions. */
   readonly ownDirectories?: readonly string[]
   readonly provision?: LabOptions['provision']
-  readonly wires?: Wires
+  readonly topology?: Topology
 }
 
 export interface Cluster {
@@ -53,16 +46,24 @@ export interface Cluster {
 let program: Promise<MusterProgram> | null = null
 
 /** Finds the muster program once per test file. */
-export const theProgram = (): Promise<MusterProgram> => {
+export const cachedProgram = (): Promise<MusterProgram> => {
   program ??= findProgram()
   return program
 }
 
 /** Powers on the hosts without starting daemons. By default there is no datastore, which saves time. */
 export async function createCluster(options: ClusterOptions): Promise<Cluster> {
-  const { name, hosts, hostName, wires, ownDirectories = [], expect: machines = hosts, ...others } = options
+  const {
+    name,
+    hosts,
+    hostName,
+    topology,
+    ownDirectories = [],
+    expect: machines = hosts,
+    ...others
+  } = options
   const { distribution = 'none', provision, ...rest } = others
-  const token = await newToken(await theProgram(), machines)
+  const token = await newToken(await cachedProgram(), machines)
   const common: ConfigurationOptions = {
     token,
     distribution,
@@ -73,11 +74,11 @@ export async function createCluster(options: ClusterOptions): Promise<Cluster> {
     name,
     hosts,
     config: configuration(common),
-    program: await theProgram(),
+    program: await cachedProgram(),
     ownDirectories,
     provision,
     ...(hostName === undefined ? {} : { hostName }),
-    ...(wires === undefined ? {} : { wires }),
+    ...(topology === undefined ? {} : { topology }),
   })
   return {
     lab,
@@ -107,14 +108,14 @@ export async function viewOf(hosts: readonly LabHost[]): Promise<LabView> {
 
 /** Gets the status, waiting as long as the daemon needs. */
 export const statusOf = (host: LabHost): Promise<StatusDocument> =>
-  host.untilStatus('it answers', () => true, PATIENCE_MS)
+  host.untilStatus('it answers', () => true, TIMEOUT_MS)
 
 /** Waits for a condition on all statuses. The timeout error shows every machine. */
 export async function untilView(
   hosts: readonly LabHost[],
   what: string,
   test: (view: LabView) => boolean,
-  timeoutMs = PATIENCE_MS,
+  timeoutMs = TIMEOUT_MS,
 ): Promise<LabView> {
   let last: LabView = new Map()
   return until(
@@ -128,13 +129,13 @@ export async function untilView(
 }
 
 /** Waits until all hosts are ready in one cluster, with paths to each other and a healthy datastore, if any. */
-export function untilReady(hosts: readonly LabHost[], timeoutMs = PATIENCE_MS): Promise<LabView> {
+export function untilReady(hosts: readonly LabHost[], timeoutMs = TIMEOUT_MS): Promise<LabView> {
   const { length } = hosts
   return untilView(
     hosts,
     `${hosts.map((host) => host.name).join(', ')} ready`,
     (view) =>
-      isFounded(view, length) &&
+      isFormed(view, length) &&
       isMeshed(view, length) &&
       isReady(view, length) &&
       isDistributed(view, length),
@@ -145,7 +146,7 @@ export function untilReady(hosts: readonly LabHost[], timeoutMs = PATIENCE_MS): 
 /** Waits for a condition outside the status. The timeout error shows every machine. */
 export function untilSeen<T>(hosts: readonly LabHost[], what: string, poll: () => T | Promise<T>) {
   return until(what, poll, {
-    timeoutMs: PATIENCE_MS,
+    timeoutMs: TIMEOUT_MS,
     backOffToMs: SLOWEST_POLL_MS,
     describe: async () => `${describeView(await viewOf(hosts))}${lastLines(hosts)}`,
   })

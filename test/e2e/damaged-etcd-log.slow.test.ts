@@ -9,8 +9,8 @@ import {
   type Cluster,
   createCluster,
   historyOf,
-  PATIENCE_MS,
   startAll,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
 } from './cluster.ts'
@@ -34,7 +34,7 @@ async function damage(host: LabHost): Promise<void> {
 
 async function untilDamaged(host: LabHost): Promise<StatusDocument['problems'][number]> {
   const find = ({ problems }: StatusDocument) => problems.find(({ code }) => code === 'datastore.damaged')
-  const problem = find(await host.untilStatus('damaged', (seen) => find(seen) !== undefined, PATIENCE_MS))
+  const problem = find(await host.untilStatus('damaged', (seen) => find(seen) !== undefined, TIMEOUT_MS))
   if (problem === undefined) throw new Error('not damaged')
   return problem
 }
@@ -47,7 +47,7 @@ const roles = (view: ReadonlyMap<number, StatusDocument>): string[] =>
   [...view.values()].map(({ self }) => self.role ?? '').sort()
 
 it('the commands in the hint rebuild a damaged etcd member from the other servers', {
-  timeout: 3 * PATIENCE_MS,
+  timeout: 3 * TIMEOUT_MS,
 }, async () => {
   cluster = await createCluster({ name: 'damaged', hosts: 3, distribution: 'etcd' })
   const { hosts } = cluster.lab
@@ -62,11 +62,11 @@ it('the commands in the hint rebuild a damaged etcd member from the other server
   for (const words of commands) {
     // After the power cut, the command is refused until the other servers have reconnected.
     await until(words.join(' '), async () => (await other?.muster([...words, '--yes']))?.exitCode === 0, {
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
       everyMs: 1_000,
     })
     const role = words[1] === 'demote' ? 'agent' : 'server'
-    await bad.untilStatus(role, ({ self }) => self.role === role, PATIENCE_MS)
+    await bad.untilStatus(role, ({ self }) => self.role === role, TIMEOUT_MS)
   }
   const view = await untilReady(hosts)
   expect(roles(view)).toEqual(['server', 'server', 'server'])
@@ -74,7 +74,7 @@ it('the commands in the hint rebuild a damaged etcd member from the other server
 })
 
 it('a spare machine replaces the damaged server automatically, and the damaged data is kept', {
-  timeout: 3 * PATIENCE_MS,
+  timeout: 3 * TIMEOUT_MS,
 }, async () => {
   const more = { replace_after: '10s', promote: 'any' }
   cluster = await createCluster({ name: 'spared', hosts: 4, distribution: 'etcd', more })
@@ -90,7 +90,7 @@ it('a spare machine replaces the damaged server automatically, and the damaged d
   )
   // All machines are also ready between the demotion of the damaged server and the promotion of the spare.
   await expect
-    .poll(async () => roles(await untilReady(hosts)), { timeout: PATIENCE_MS, interval: 1_000 })
+    .poll(async () => roles(await untilReady(hosts)), { timeout: TIMEOUT_MS, interval: 1_000 })
     .toEqual(['agent', 'server', 'server', 'server'])
   const kept = await sh(bad, 'find /run/lab/disk/state/etcd -name "*-*.wal"')
   expect(kept).not.toBe('')

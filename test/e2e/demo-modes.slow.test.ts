@@ -27,8 +27,8 @@ it('the demo downloads and verifies k3s, and explains why it uses the fake k3s i
       { MUSTER_K3S_MIRROR: mirror.url, MUSTER_K3S_TESTED },
       ...['--json', '--nodes', '1', '--distribution', 'k3s'],
     )
-    expect(await demo.ended, demo.said()).toBe(0)
-    return demo.said()
+    expect(await demo.ended, demo.output()).toBe(0)
+    return demo.output()
   }
   const right = await outputWith(sha256(bytes))
   expect(right).toContain(`k3s ${version} has the expected checksum`)
@@ -40,7 +40,7 @@ it('the demo with --keep leaves the machines running until they are cleaned up',
   const demo = start('--json', '--nodes', '1', '--keep')
   const directory = await until('its lab', () => directoryOf(demo.process.pid))
   try {
-    expect(await demo.ended, demo.said()).toBe(0)
+    expect(await demo.ended, demo.output()).toBe(0)
     const { processes } = JSON.parse(readFileSync(join(directory, 'lab.json'), 'utf8'))
     const socket = `/proc/${processes[0].pid}/root/run/muster.sock`
     expect(await ask(socket, '/v1/status')).toMatchObject({ self: { stage: 'ready' } })

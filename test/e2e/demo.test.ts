@@ -13,7 +13,7 @@ const Report = z.strictObject({
   status: z.looseObject({ apiVersion: z.literal('muster/v1'), nodes: z.array(z.unknown()) }),
   timings: z.strictObject({
     firstContactMs: z.number(),
-    foundedMs: z.number(),
+    formedMs: z.number(),
     /** Loopback addresses have no mesh. */
     meshMs: z.null(),
     distributionMs: z.number(),
@@ -39,7 +39,7 @@ describe('the demo on loopback addresses', () => {
     const demo = start('--loopback', '--json')
     const directory = await until('its lab', () => directoryOf(demo.process.pid))
     const code = await demo.ended
-    expect(code, demo.said()).toBe(0)
+    expect(code, demo.output()).toBe(0)
     const report = Report.parse(JSON.parse(await demo.stdout))
     expect(report.nodes).toBe(3)
     expect(report.status.nodes.length).toBe(3)
@@ -57,7 +57,7 @@ describe('the demo on loopback addresses', () => {
     // Like a command that a daemon runs: it names the lab's directory, but no host's.
     spawn('tail', ['-f', `${directory}/muster.yaml`], { stdio: 'ignore' })
     demo.process.kill('SIGINT')
-    expect(await demo.ended, demo.said()).toBe(130)
+    expect(await demo.ended, demo.output()).toBe(130)
     expect(await demo.stdout).toBe('')
     expect(existsSync(directory)).toBe(false)
     expect(processesWith(directory)).toEqual([])
@@ -110,6 +110,6 @@ describe('the command line of the demo', () => {
     const demo = start('--nodes', '0', '--json')
     expect(await demo.ended).toBe(2)
     expect(await demo.stdout).toBe('')
-    expect(demo.said()).toContain('usage: npm run demo')
+    expect(demo.output()).toContain('usage: npm run demo')
   })
 })

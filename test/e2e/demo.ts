@@ -20,7 +20,7 @@ interface Running {
   readonly stdout: Promise<string>
   readonly ended: Promise<number | null>
   /** Returns the stderr output so far. */
-  said(): string
+  output(): string
 }
 
 export const start = (...args: string[]): Running => startWith({}, ...args)
@@ -34,7 +34,7 @@ export function startWith(variables: Readonly<Record<string, string>>, ...args: 
     output += chunk.toString()
   })
   const ended = new Promise<number | null>((resolve) => child.once('close', resolve))
-  return { process: child, stdout: text(child.stdout), ended, said: () => output }
+  return { process: child, stdout: text(child.stdout), ended, output: () => output }
 }
 
 interface Check {
@@ -49,9 +49,9 @@ export async function play(...mode: string[]): Promise<readonly string[]> {
   const { checks } = JSON.parse(await demo.stdout) as { readonly checks: readonly Check[] }
   expect(
     checks.filter(({ ok }) => !ok),
-    demo.said(),
+    demo.output(),
   ).toEqual([])
-  expect(code, demo.said()).toBe(0)
+  expect(code, demo.output()).toBe(0)
   return checks.map(({ name }) => name)
 }
 

@@ -9,7 +9,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { Luks } from '../../src/features/disk-encryption/luks.ts'
 import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
-import { type Cluster, createCluster, PATIENCE_MS, statusOf, untilReady } from './cluster.ts'
+import { type Cluster, createCluster, statusOf, TIMEOUT_MS, untilReady } from './cluster.ts'
 import { makeImmutable } from './immutable.ts'
 
 const UNLOCK_SERVER = join(import.meta.dirname, '../../config/debian/files/usr/lib/muster/keeper')
@@ -23,7 +23,7 @@ let b: LabHost
 let c: LabHost
 
 const onDisk = (host: LabHost, path: string): string => join(host.place.stateDirectory, '..', path)
-const soon = <T>(poll: () => Promise<T>) => expect.poll(poll, { timeout: PATIENCE_MS, interval: 500 })
+const soon = <T>(poll: () => Promise<T>) => expect.poll(poll, { timeout: TIMEOUT_MS, interval: 500 })
 const problemsOn = (host: LabHost) =>
   soon(async () =>
     (await statusOf(host)).problems.flatMap(({ code }) => (/^disk\.(?!small)/.test(code) ? code : [])),
@@ -124,7 +124,7 @@ it('revoking the last unlock server warns that it leaves a disk unprotected', as
   await a.untilStatus(
     'b is an agent',
     ({ nodes, act }) => act === null && nodes.some(({ name, role }) => name === 'b' && role === 'agent'),
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
   expect(await a.muster(['node', 'revoke', 'b', '--yes'])).toMatchObject({
     exitCode: 0,

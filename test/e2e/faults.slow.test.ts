@@ -14,7 +14,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { CONFIG_PATH, STATE_PATH } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { type Cluster, createCluster, genesisOf, keys, logged, PATIENCE_MS, untilReady } from './cluster.ts'
+import { type Cluster, createCluster, genesisOf, keys, logged, TIMEOUT_MS, untilReady } from './cluster.ts'
 
 let cluster: Cluster
 
@@ -27,7 +27,7 @@ beforeAll(async () => {
     discovery: { mdns: false },
     more: { settle: '0s' },
   })
-}, PATIENCE_MS)
+}, TIMEOUT_MS)
 afterAll(() => cluster.lab.destroy())
 
 const newHost = (): Promise<LabHost> => cluster.lab.addHost()
@@ -41,14 +41,14 @@ async function sh(host: LabHost, script: string): Promise<string> {
 /** Waits until the status shows it. */
 async function untilProblem(host: LabHost, code: string): Promise<StatusDocument['problems'][number]> {
   const find = ({ problems }: StatusDocument) => problems.find((problem) => problem.code === code)
-  const status = await host.untilStatus(code, (seen) => find(seen) !== undefined, PATIENCE_MS)
+  const status = await host.untilStatus(code, (seen) => find(seen) !== undefined, TIMEOUT_MS)
   const problem = find(status)
   if (problem === undefined) throw new Error(`no ${code}`)
   return problem
 }
 
 const untilStage = (host: LabHost, stage: StatusDocument['self']['stage']): Promise<StatusDocument> =>
-  host.untilStatus(stage, ({ self }) => self.stage === stage, PATIENCE_MS)
+  host.untilStatus(stage, ({ self }) => self.stage === stage, TIMEOUT_MS)
 
 const idOf = (host: LabHost): unknown => logged(host, 'node.started').at(-1)?.id
 
@@ -137,7 +137,7 @@ describe('a state directory', () => {
   })
 
   it('that fills up pauses the node with a problem, until space is freed', {
-    timeout: 3 * PATIENCE_MS,
+    timeout: 3 * TIMEOUT_MS,
   }, async () => {
     const host = await newHost()
     const late = await newHost()
@@ -173,7 +173,7 @@ describe('a state directory', () => {
   })
 
   it('with a damaged state blocks the node; the file is kept, and the datastore is not touched', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     const host = await newHost()
     const upArguments = cluster.upWith('etcd', { distribution: 'etcd' })
@@ -204,7 +204,7 @@ describe('a state directory', () => {
   })
 
   it('from another machine blocks the node until `muster adopt`', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     const old = await newHost()
     const successor = await newHost()
@@ -264,7 +264,7 @@ describe('a port conflict', () => {
     await untilReady([host])
   })
 
-  it('on UDP is reported until the port is free', { timeout: 2 * PATIENCE_MS }, async () => {
+  it('on UDP is reported until the port is free', { timeout: 2 * TIMEOUT_MS }, async () => {
     const host = await newHost()
     host.spawn([process.execPath, '-e', `require('dgram').createSocket('udp4').bind(51871)`])
     await until('it is bound', async () => (await sh(host, 'ss -lun')).includes(':51871'))
@@ -309,7 +309,7 @@ describe('a missing', () => {
   ])(
     '$tool is reported with an installation hint, and the node continues once it is installed',
     {
-      timeout: 3 * PATIENCE_MS,
+      timeout: 3 * TIMEOUT_MS,
     },
     async ({ tool, code, hint }) => {
       const host = await newHost()
@@ -323,7 +323,7 @@ describe('a missing', () => {
     },
   )
 
-  it('etcd is reported with an installation hint', { timeout: 3 * PATIENCE_MS }, async () => {
+  it('etcd is reported with an installation hint', { timeout: 3 * TIMEOUT_MS }, async () => {
     const host = await newHost()
     // Hide only /usr/bin/etcd, the one path that muster checks.
     const cover = [
@@ -350,6 +350,6 @@ it('a mesh CIDR that overlaps the LAN is reported and prevents bootstrap', async
   expect(problem.hint).toContain('vpn.cidr')
   const isHeld = ({ cluster: { id }, waitingFor }: StatusDocument) =>
     id === null && waitingFor.some((text) => text.includes('an operator to fix'))
-  await host.untilStatus('it waits for a person', isHeld, PATIENCE_MS)
+  await host.untilStatus('it waits for a person', isHeld, TIMEOUT_MS)
   expect(logged(host, 'founding.candidate')).toEqual([])
 })

@@ -10,8 +10,8 @@ import {
   expectBootstrappedOnce,
   genesisOf,
   logged,
-  PATIENCE_MS,
   startAll,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
   untilView,
@@ -19,7 +19,7 @@ import {
 
 async function make({ onTestFinished }: TestContext, options: ClusterOptions): Promise<Cluster> {
   const cluster = await createCluster(options)
-  onTestFinished(() => cluster.lab.destroy(), PATIENCE_MS)
+  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
   return cluster
 }
 
@@ -41,7 +41,7 @@ const LONG_MS = 6_000
 
 describe('three machines', () => {
   it('that start seconds apart form exactly one cluster and one datastore', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async (test) => {
     const { lab, host } = await make(test, { name: 'in-turn', hosts: 3, distribution: 'etcd' })
     await host(3).startDaemon()
@@ -56,7 +56,7 @@ describe('three machines', () => {
     await expectBootstrappedOnce(lab.hosts, await untilReady(lab.hosts))
   })
 
-  it('with one host name join under unique names', { timeout: 2 * PATIENCE_MS }, async (test) => {
+  it('with one host name join under unique names', { timeout: 2 * TIMEOUT_MS }, async (test) => {
     const { lab } = await make(test, { name: 'twins', hosts: 3, hostName: () => 'twin' })
     await startAll(lab.hosts)
     const view = await untilReady(lab.hosts)
@@ -72,7 +72,7 @@ describe('three machines', () => {
 // These tests mostly wait, so they run concurrently.
 describe.concurrent('with five expected machines,', () => {
   it('two or three report that they are waiting, and the fourth triggers bootstrap', {
-    timeout: 3 * PATIENCE_MS,
+    timeout: 3 * TIMEOUT_MS,
   }, async (test) => {
     const { lab, host } = await make(test, { name: 'too-few', hosts: 5, expect: 5 })
     await startAll([host(1), host(2)])
@@ -103,7 +103,7 @@ describe.concurrent('with five expected machines,', () => {
   })
 
   it('a 1|4 partition lets four bootstrap, and the fifth joins when it heals', {
-    timeout: 3 * PATIENCE_MS,
+    timeout: 3 * TIMEOUT_MS,
   }, async (test) => {
     const { lab, host } = await make(test, { name: 'cut-1-4', hosts: 5, expect: 5 })
     const [alone, ...four] = lab.hosts
@@ -122,7 +122,7 @@ describe.concurrent('with five expected machines,', () => {
   })
 
   it('a 2|3 partition prevents bootstrap until it heals', {
-    timeout: 3 * PATIENCE_MS,
+    timeout: 3 * TIMEOUT_MS,
   }, async (test) => {
     const { lab, host } = await make(test, { name: 'cut-2-3', hosts: 5, expect: 5 })
     const sides = [

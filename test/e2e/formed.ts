@@ -8,8 +8,8 @@ import {
   createCluster,
   genesisOf,
   logged,
-  PATIENCE_MS,
   startAll,
+  TIMEOUT_MS,
   untilReady,
 } from './cluster.ts'
 
@@ -31,7 +31,7 @@ export function formedCluster(): () => Formed {
     cluster = await createCluster({ name: 'formed', hosts: 3, distribution: 'etcd' })
     await startAll(cluster.lab.hosts)
     formed = await untilReady(cluster.lab.hosts)
-  }, 2 * PATIENCE_MS)
+  }, 2 * TIMEOUT_MS)
   afterAll(() => cluster.lab.destroy())
 
   return () => {

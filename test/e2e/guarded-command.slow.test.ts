@@ -9,8 +9,8 @@ import {
   createCluster,
   expectServes,
   historyOf,
-  PATIENCE_MS,
   startAll,
+  TIMEOUT_MS,
   untilReady,
   untilView,
 } from './cluster.ts'
@@ -24,7 +24,7 @@ describe('a guarded command on three servers', () => {
     hosts = [...cluster.lab.hosts]
     await startAll(hosts)
     await untilReady(hosts)
-  }, 2 * PATIENCE_MS)
+  }, 2 * TIMEOUT_MS)
   afterAll(async () => {
     await cluster.lab.destroy()
   })
@@ -37,7 +37,7 @@ describe('a guarded command on three servers', () => {
   const act = (host: LabHost, words: readonly string[], ...options: string[]) =>
     host.muster(['act', 'run', ...options, '--', ...words])
 
-  it('returns its exit code after releasing the disruption lock', { timeout: 2 * PATIENCE_MS }, async () => {
+  it('returns its exit code after releasing the disruption lock', { timeout: 2 * TIMEOUT_MS }, async () => {
     const a = cluster.host(1)
     const ran = await act(a, ['/bin/sh', '-c', 'exit 5'], '--json')
     expect(ran.exitCode, ran.stderr).toBe(5)
@@ -47,7 +47,7 @@ describe('a guarded command on three servers', () => {
   })
 
   it('holds the disruption lock across a reboot until its machine is healthy', {
-    timeout: 3 * PATIENCE_MS,
+    timeout: 3 * TIMEOUT_MS,
   }, async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
     const ran = await act(a, ['/bin/true'], '--reboots')
@@ -67,7 +67,7 @@ describe('a guarded command on three servers', () => {
     expect(await causes(b)).not.toContain('unguarded')
   })
 
-  it('is distinguished in the history from an unguarded reboot', { timeout: 3 * PATIENCE_MS }, async () => {
+  it('is distinguished in the history from an unguarded reboot', { timeout: 3 * TIMEOUT_MS }, async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
     await cluster.lab.halt(b)
     await cluster.lab.powerOn(b)
@@ -75,11 +75,11 @@ describe('a guarded command on three servers', () => {
     await untilView(hosts, 'all are ready', (view) =>
       [...view.values()].every(({ self }) => self.stage === 'ready'),
     )
-    await expect.poll(() => causes(a), { timeout: PATIENCE_MS }).toContain('unguarded')
+    await expect.poll(() => causes(a), { timeout: TIMEOUT_MS }).toContain('unguarded')
   })
 
   it('runs once on each machine, one at a time, including the reboot', {
-    timeout: 6 * PATIENCE_MS,
+    timeout: 6 * TIMEOUT_MS,
   }, async () => {
     const script = `echo ran >>${DISK_PATH}/ran`
     const ordered = await act(
@@ -98,7 +98,7 @@ describe('a guarded command on three servers', () => {
     const done: LabHost[] = []
     while (done.length < hosts.length) {
       await expect
-        .poll(() => hosts.filter((host) => ran(host) > 0).length, { timeout: PATIENCE_MS })
+        .poll(() => hosts.filter((host) => ran(host) > 0).length, { timeout: TIMEOUT_MS })
         .toBe(done.length + 1)
       const host = hosts.find((one) => ran(one) > 0 && !done.includes(one))
       if (host === undefined) throw new Error('the same one again')
@@ -124,7 +124,7 @@ describe('a guarded command on three servers', () => {
   })
 
   it('without a reboot moves to the next machine once the current one is healthy', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     await untilFree()
     const ordered = await act(cluster.host(3), ['/bin/sh', '-c', `echo $$ >>${DISK_PATH}/plain`], '--all')
@@ -142,7 +142,7 @@ describe('a guarded command on three servers', () => {
   })
 
   it('keeps running while its daemon restarts', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     await untilFree()
     const onDisk = (host: LabHost, name: string): string => join(host.place.stateDirectory, '..', name)
@@ -153,7 +153,7 @@ describe('a guarded command on three servers', () => {
       'the command runs',
       () => hosts.find((host) => existsSync(onDisk(host, 'begun'))),
       {
-        timeoutMs: PATIENCE_MS,
+        timeoutMs: TIMEOUT_MS,
       },
     )
     await first.stop()
@@ -168,7 +168,7 @@ describe('a guarded command on three servers', () => {
   })
 
   it('halts the rollout when it fails on one machine', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     await untilFree()
     const ordered = await act(cluster.host(1), ['/bin/sh', '-c', 'echo no room >&2; exit 100'], '--all')

@@ -7,15 +7,15 @@ import { until } from '../../lab/machines/until.ts'
 import { commonLeader } from '../../lab/machines/view.ts'
 import {
   type Cluster,
+  cachedProgram,
   counted,
   createCluster,
   genesisOf,
   historyOf,
   logged,
-  PATIENCE_MS,
   startAll,
   statusOf,
-  theProgram,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
   untilView,
@@ -62,7 +62,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
       describe: liarsWords,
     })
     const upArguments = cluster.upWith('stranger', {
-      token: await newToken(await theProgram(), 3),
+      token: await newToken(await cachedProgram(), 3),
       discovery: { peers },
     })
     await stranger.startDaemon({ upArguments })
@@ -74,13 +74,13 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
     expect((await statusOf(first)).cluster.id).toBeNull()
     await third.startDaemon()
-  }, 2 * PATIENCE_MS)
+  }, 2 * TIMEOUT_MS)
   afterAll(() => cluster.lab.destroy())
 
   const liarsWords = async (): Promise<string> => (await liar.exec(['cat', `${DISK_PATH}/liar.log`])).stdout
 
   it('three machines form one cluster, and the malicious peer does not become a server', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     const view = await untilView(
       founders,
@@ -98,7 +98,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
     }
   })
 
-  it('every forged message is rejected, counted and logged', { timeout: 2 * PATIENCE_MS }, async () => {
+  it('every forged message is rejected, counted and logged', { timeout: 2 * TIMEOUT_MS }, async () => {
     for (const what of REFUSED) {
       await untilSeen(founders, `${what} is refused`, () => founders.some((host) => wasRefused(host, what)))
     }
@@ -110,7 +110,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
   })
 
   it('oversized, malformed and flooding frames and a forged leader record are counted and logged', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     for (const host of founders) {
       for (const event of BROKEN) {
@@ -121,12 +121,12 @@ describe('with a malicious peer that has the token, and an outsider that has ano
   })
 
   it('the outsider sees no members, and the members log its address', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     const status = await stranger.untilStatus(
       'it is told that those are no peers of its own',
       ({ problems }) => problems.some((problem) => problem.code === 'network.peer-refused'),
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     expect(status.nodes.map((node) => node.id)).toEqual([status.self.id])
     expect(status.cluster).toMatchObject({ id: null, state: 'discovering' })
@@ -139,7 +139,7 @@ describe('with a malicious peer that has the token, and an outsider that has ano
   })
 
   it('the cluster still admits a late machine, with no crash and no second bootstrap', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     const late = await cluster.lab.addHost()
     await late.startDaemon()

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { type Cluster, createCluster, genesisOf, PATIENCE_MS, untilReady, untilView } from './cluster.ts'
+import { type Cluster, createCluster, genesisOf, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
 import { makeImmutable } from './immutable.ts'
 
 /** Starts the daemon as its unit does, without configuration or state arguments. */
@@ -39,7 +39,7 @@ describe('a cluster of immutable systems', () => {
   })
   afterAll(() => cluster.lab.destroy())
 
-  it('forms, and each machine keeps its identity across a reboot', { timeout: 4 * PATIENCE_MS }, async () => {
+  it('forms, and each machine keeps its identity across a reboot', { timeout: 4 * TIMEOUT_MS }, async () => {
     const { hosts } = cluster.lab
     await Promise.all(hosts.map(start))
     genesis = genesisOf(await untilReady(hosts))
@@ -61,7 +61,7 @@ describe('a cluster of immutable systems', () => {
   })
 
   it('blocks a machine that boots the Kairos recovery system, and reports why', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     const host = cluster.host(2)
     const others = cluster.lab.hosts.filter((each) => each !== host)
@@ -72,7 +72,7 @@ describe('a cluster of immutable systems', () => {
     await host.exec(['sh', '-c', 'mkdir -p /run/cos && touch /run/cos/recovery_mode'])
     await start(host)
     const status = await until('the recovery system reports', async () => host.status(), {
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
       everyMs: 50,
     })
     expect(status.self.stage).toBe('blocked')
@@ -84,7 +84,7 @@ describe('a cluster of immutable systems', () => {
   })
 
   it('shows a server in muster’s recovery system as "in recovery", and readmits it after a reboot', {
-    timeout: 4 * PATIENCE_MS,
+    timeout: 4 * TIMEOUT_MS,
   }, async () => {
     const { hosts } = cluster.lab
     const host = cluster.host(2)

@@ -6,11 +6,11 @@ import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { beginToServe } from '../../lab/boot/install-lan.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { createLan, type Wires } from '../../lab/machines/network.ts'
+import { createLan, type Topology } from '../../lab/machines/network.ts'
 import { inNetworkOf } from '../../lab/machines/switch.ts'
 import { run } from '../cli/run.ts'
 import { machineTree } from '../host/os/images/containers.ts'
-import { type Cluster, createCluster, PATIENCE_MS, startAll, untilReady } from './cluster.ts'
+import { type Cluster, createCluster, startAll, TIMEOUT_MS, untilReady } from './cluster.ts'
 
 /** The laptop's network interface, which is the lab's bridge. */
 const NIC = 'br0'
@@ -18,23 +18,23 @@ const LAPTOP = '10.77.9.1'
 
 let directory: string
 let image: string
-let wires: Wires
+let topology: Topology
 let cluster: Cluster
 let laptop: number
 
 beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'muster-install-'))
-  wires = await createLan()
-  laptop = wires.pids()[0] ?? 0
+  topology = await createLan()
+  laptop = topology.pids()[0] ?? 0
   await inNetworkOf(laptop, ['ip', 'address', 'add', `${LAPTOP}/16`, 'dev', NIC])
-  cluster = await createCluster({ name: 'install', hosts: 3, wires })
+  cluster = await createCluster({ name: 'install', hosts: 3, topology })
   const config = join(directory, 'shop.yaml')
   const text = `#cloud-config\nmuster: {token: ${cluster.token}, distribution: {kind: none}}\n`
   writeFileSync(config, text, { mode: 0o600 })
   image = join(directory, 'shop.img')
   const made = await run(['image', 'make', machineTree(join(directory, 'root')), config, '--output', image])
   expect(made.code, made.stderr).toBe(0)
-}, 2 * PATIENCE_MS)
+}, 2 * TIMEOUT_MS)
 afterAll(async () => {
   await cluster?.lab.destroy()
   rmSync(directory, { recursive: true, force: true })
@@ -97,7 +97,7 @@ it(
       stderr: expect.stringContaining(`a DHCP server already, ${LAPTOP}`),
     })
   },
-  PATIENCE_MS,
+  TIMEOUT_MS,
 )
 
 it(
@@ -115,7 +115,7 @@ it(
     expect(second).toMatch(/^10\.77\./)
     expect(second).not.toBe(first)
   },
-  PATIENCE_MS,
+  TIMEOUT_MS,
 )
 
 it.each(['reading the disk', IS_SERVING])(
@@ -142,5 +142,5 @@ it.each(['reading the disk', IS_SERVING])(
     ])
     expect(stdout).toBe('')
   },
-  PATIENCE_MS,
+  TIMEOUT_MS,
 )

@@ -26,7 +26,7 @@ import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import packageJson from '../../package.json' with { type: 'json' }
 import { type LabServiceManager, systemdManager } from '../k3s/service-managers.ts'
-import { PATIENCE_MS } from './cluster.ts'
+import { TIMEOUT_MS } from './cluster.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 const SLOW_MS = 900_000
@@ -53,7 +53,7 @@ ip link set lo up; ip link add lan0 type veth peer name lan1; ip addr add 192.0.
 ip link set lan0 up; ip link set lan1 up; ip route add default dev lan0
 exec chroot . /bin/env -i PATH=/bin /bin/sh /play
 `
-const PLAY = `
+const SCRIPT = `
 set -e
 muster=/usr/bin/muster
 /usr/lib/muster/node --version 2>/dev/null && { echo "Node runs here as it is: this is no such system"; exit 1; }
@@ -201,7 +201,7 @@ describe('the unpacked tarball', () => {
       mkdirSync(join(root, at), { recursive: true })
     cpSync('/bin/busybox', join(root, 'bin/busybox'), { dereference: true })
     for (const tool of BUSYBOX) symlinkSync('busybox', join(root, 'bin', tool))
-    writeFileSync(join(root, 'play'), PLAY)
+    writeFileSync(join(root, 'play'), SCRIPT)
     execFileSync('tar', ['-xzf', made.tarball, '-C', prefix, '--strip-components=1'])
   })
 
@@ -271,7 +271,7 @@ describe('on three machines with different installation methods,', () => {
   }
   /** Runs a command under the systemd of the first machine. */
   const run = (...argv: string[]): Promise<ExecResult> =>
-    host(1).exec([...systemd.within(), ...argv], { timeoutMs: PATIENCE_MS })
+    host(1).exec([...systemd.within(), ...argv], { timeoutMs: TIMEOUT_MS })
   const must = async (...argv: string[]): Promise<string> => {
     const { exitCode, stdout, stderr } = await run(...argv)
     expect(exitCode, `${argv.join(' ')}: ${stdout}${stderr}`).toBe(0)
@@ -283,9 +283,9 @@ describe('on three machines with different installation methods,', () => {
     const wait = 'muster status --wait ready --timeout 3m'
     const [second, third] = await Promise.all([
       host(2).exec(['sh', '-c', `cd ${DISK_PATH}/project && HOME=/tmp npx ${wait}`], {
-        timeoutMs: PATIENCE_MS,
+        timeoutMs: TIMEOUT_MS,
       }),
-      host(3).exec(['sh', '-c', wait], { timeoutMs: PATIENCE_MS }),
+      host(3).exec(['sh', '-c', wait], { timeoutMs: TIMEOUT_MS }),
       must('sh', '-c', wait),
     ])
     expect([second.exitCode, third.exitCode], second.stdout + third.stdout).toEqual([0, 0])
@@ -293,7 +293,7 @@ describe('on three machines with different installation methods,', () => {
     await until(
       'all three in sight',
       async () => (await host(3).exec(['muster', 'status'])).stdout.includes('formed, 3 of 3 machines'),
-      { timeoutMs: PATIENCE_MS },
+      { timeoutMs: TIMEOUT_MS },
     )
   }
   const apt = (verb: string, what: string): Promise<string> => must('apt-get', '--yes', verb, what)
@@ -320,7 +320,7 @@ describe('on three machines with different installation methods,', () => {
     systemd = systemdManager(lab)
     await systemd.boot({
       host: host(1),
-      until: (what, poll) => until(what, poll, { timeoutMs: PATIENCE_MS }),
+      until: (what, poll) => until(what, poll, { timeoutMs: TIMEOUT_MS }),
     })
   }, SLOW_MS)
   afterAll(async () => {
@@ -362,7 +362,7 @@ describe('on three machines with different installation methods,', () => {
   it('one machine can bundle its installed muster for the others', async () => {
     const carried = `${DISK_PATH}/site.tar`
     const third = async (...argv: string[]): Promise<string> => {
-      const { exitCode, stdout, stderr } = await host(3).exec(argv, { timeoutMs: PATIENCE_MS })
+      const { exitCode, stdout, stderr } = await host(3).exec(argv, { timeoutMs: TIMEOUT_MS })
       expect(exitCode, stderr).toBe(0)
       return stdout
     }
@@ -382,7 +382,7 @@ describe('on three machines with different installation methods,', () => {
     const before = [await pidOf('muster'), await pidOf('etcd')]
     await must('apt-get', '--yes', '--reinstall', 'install', debian())
     await until('another daemon', async () => !['', before[0]].includes(await pidOf('muster')), {
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
     })
     await untilReady()
     expect(await pidOf('etcd')).toBe(before[1])

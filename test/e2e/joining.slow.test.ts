@@ -10,8 +10,8 @@ import {
   genesisOf,
   historyOf,
   logged,
-  PATIENCE_MS,
   startAll,
+  TIMEOUT_MS,
   untilReady,
   untilView,
 } from './cluster.ts'
@@ -48,13 +48,13 @@ describe('a nine-machine cluster with one configured peer address and no multica
     const found = founders.find((host) => formed.get(host.index)?.self.role === 'agent')
     if (found === undefined) throw new Error('all of them are servers')
     agent = found
-  }, 2 * PATIENCE_MS)
+  }, 2 * TIMEOUT_MS)
   afterAll(() => cluster.lab.destroy())
 
   const discovery = (peer: LabHost) => ({ mdns: false, peers: [peer.address] })
 
   it('admits a machine that knows only an agent and finds the leader through the DHT', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     const late = await cluster.lab.addHost()
     const { exitCode, stderr } = await late.exec(['sh', '-c', FAKE_MEMORY, 'sh', DISK_PATH])
@@ -83,7 +83,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
   })
 
   it('admits a token pinned to it, but not a token pinned to another cluster', {
-    timeout: 3 * PATIENCE_MS,
+    timeout: 3 * TIMEOUT_MS,
   }, async () => {
     const pin = async (genesis: string): Promise<string> => {
       const result = await agent.muster(['token', 'pin', '--token-file', '-', '--genesis', genesis], {
@@ -102,7 +102,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
     await right.startDaemon({ upArguments: await up('right', genesis) })
     const view = await untilReady(
       [...founders, right].filter((host) => host.running),
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     expect(view.get(right.index)?.self.role).toBe('agent')
 
@@ -110,7 +110,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
     const status = await wrong.untilStatus(
       'it sees the others',
       ({ nodes }) => nodes.length >= founders.length + 1,
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     expect(status.cluster.id).toBeNull()
     expect(status.self).toMatchObject({ stage: 'discovering', role: 'pending', address: null })
@@ -121,7 +121,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
   })
 })
 
-it('a machine joins using only mDNS discovery', { timeout: 2 * PATIENCE_MS }, async ({ onTestFinished }) => {
+it('a machine joins using only mDNS discovery', { timeout: 2 * TIMEOUT_MS }, async ({ onTestFinished }) => {
   const { lab, host } = await createCluster({
     name: 'multicast',
     hosts: 2,

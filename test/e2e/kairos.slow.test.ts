@@ -12,9 +12,9 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
-import { isFounded, isMeshed, isReady, type LabView } from '../../lab/machines/view.ts'
+import { isFormed, isMeshed, isReady, type LabView } from '../../lab/machines/view.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { PATIENCE_MS } from './cluster.ts'
+import { TIMEOUT_MS } from './cluster.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 const SLOW_MS = 900_000
@@ -57,7 +57,7 @@ afterAll(() => lab?.destroy())
 
 async function statusOf(host: LabHost): Promise<StatusDocument | null> {
   const ask = ['chroot', SYSTEM, '/usr/bin/muster', 'status', '--json']
-  const { exitCode, stdout } = await host.exec(ask, { timeoutMs: PATIENCE_MS })
+  const { exitCode, stdout } = await host.exec(ask, { timeoutMs: TIMEOUT_MS })
   return exitCode === 0 ? (JSON.parse(stdout) as StatusDocument) : null
 }
 
@@ -70,9 +70,9 @@ async function bootAll(): Promise<unknown> {
     async () => {
       const statuses = await Promise.all(lab.hosts.map(statusOf))
       view = new Map(statuses.flatMap((status, i) => (status === null ? [] : [[i, status] as const])))
-      return isFounded(view, 3) && isMeshed(view, 3) && isReady(view, 3)
+      return isFormed(view, 3) && isMeshed(view, 3) && isReady(view, 3)
     },
-    { timeoutMs: PATIENCE_MS },
+    { timeoutMs: TIMEOUT_MS },
   )
   return [...view.values()].map(({ cluster, self: { id, name, address, role } }) => ({
     cluster: cluster.id,

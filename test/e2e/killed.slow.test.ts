@@ -10,8 +10,8 @@ import {
   genesisOf,
   historyOf,
   logged,
-  PATIENCE_MS,
   startAll,
+  TIMEOUT_MS,
   untilReady,
 } from './cluster.ts'
 
@@ -41,7 +41,7 @@ async function killFor(event: string, hosts: readonly LabHost[]): Promise<Kill> 
     `somebody logs ${event}`,
     () => hosts.find((each) => readFileSync(each.place.logFile, 'utf8').includes(`"event":"${event}"`)),
     {
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
       everyMs: 10,
       describe: () => hosts.map((each) => each.log().slice(-2_000)).join('\n'),
     },
@@ -59,7 +59,7 @@ describe('a cluster whose daemons are killed at each step of formation', () => {
   afterAll(() => cluster.lab.destroy())
 
   it('bootstraps exactly once, and every machine keeps its ID and address', {
-    timeout: 4 * PATIENCE_MS,
+    timeout: 4 * TIMEOUT_MS,
   }, async () => {
     const { hosts } = cluster.lab
     const addresses = new Map<string, Set<string>>()
@@ -77,8 +77,8 @@ describe('a cluster whose daemons are killed at each step of formation', () => {
     const kills: Kill[] = []
     for (const event of KILL_EVENTS) kills.push(await killFor(event, hosts))
     expect(kills).toHaveLength(KILL_EVENTS.length)
-    const view = await untilReady(hosts, 2 * PATIENCE_MS)
-    await watch.until('the watch to see it, too', (seen) => seen.size === hosts.length, PATIENCE_MS)
+    const view = await untilReady(hosts, 2 * TIMEOUT_MS)
+    await watch.until('the watch to see it, too', (seen) => seen.size === hosts.length, TIMEOUT_MS)
     watch.stop()
 
     expect(geneses).toEqual(new Set([genesisOf(view)]))

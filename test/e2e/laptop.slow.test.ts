@@ -8,10 +8,10 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
-import { type Cluster, createCluster, PATIENCE_MS, statusOf, untilReady, untilSeen } from './cluster.ts'
+import { type Cluster, createCluster, statusOf, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
 import { makeImmutable } from './immutable.ts'
 
-vi.setConfig({ testTimeout: 4 * PATIENCE_MS, hookTimeout: 4 * PATIENCE_MS })
+vi.setConfig({ testTimeout: 4 * TIMEOUT_MS, hookTimeout: 4 * TIMEOUT_MS })
 
 const OWN_IMAGE = `
 mkdir -p /run/cos /etc/initramfs-tools/scripts /usr/local/sbin
@@ -34,7 +34,7 @@ let cluster: Cluster
 let members: readonly LabHost[]
 
 const type = (...words: string[]): Promise<ExecResult> =>
-  cluster.host(4).muster(words, { env, timeoutMs: PATIENCE_MS })
+  cluster.host(4).muster(words, { env, timeoutMs: TIMEOUT_MS })
 async function done(running: Promise<ExecResult>): Promise<string> {
   const { exitCode, stdout, stderr } = await running
   expect(exitCode, stderr).toBe(0)
@@ -72,9 +72,7 @@ it('a remote operator reads a command’s output from each machine, with the tok
   await done(
     type('act', 'run', '--all', '--yes', '--', 'sh', '-c', 'echo I am $(hostname); cat /oem/90_custom.yaml'),
   )
-  await cluster
-    .host(1)
-    .untilStatus('all have run it', ({ rollout }) => rollout?.state === 'done', PATIENCE_MS)
+  await cluster.host(1).untilStatus('all have run it', ({ rollout }) => rollout?.state === 'done', TIMEOUT_MS)
   const output = await done(type('act', 'output'))
   for (const { name } of members)
     expect(output).toMatch(new RegExp(`${name}: .*exit code 0.*\n  I am ${name}\n`))
@@ -113,14 +111,14 @@ it('a remote factory reset of a server requires a safe quorum, and the machine r
   await done(type('node', 'reset', target.name, '--yes'))
   await untilSeen(members, 'it reboots', () => existsSync(onDisk(target, 'rebooted')))
   expect(existsSync(onDisk(target, 'oem/factory-reset'))).toBe(true)
-  const without = await witness.untilStatus('it has left', ({ act }) => act === null, PATIENCE_MS)
+  const without = await witness.untilStatus('it has left', ({ act }) => act === null, TIMEOUT_MS)
   expect(without.distribution.members).toHaveLength(2)
 
   await cluster.lab.powerOff(target)
   for (const path of ['local', 'oem/factory-reset']) rmSync(onDisk(target, path), { recursive: true })
   await cluster.lab.powerOn(target)
   await boot(target)
-  const after = await target.untilStatus('it has joined', ({ self }) => self.stage === 'ready', PATIENCE_MS)
+  const after = await target.untilStatus('it has joined', ({ self }) => self.stage === 'ready', TIMEOUT_MS)
   expect(after).toMatchObject({ self: { role: 'agent' }, cluster: { id: before.cluster.id } })
   expect(after.self.id).not.toBe(before.self.id)
   expect(readFileSync(onDisk(target, 'oem/90_custom.yaml'), 'utf8')).toContain(cluster.token)

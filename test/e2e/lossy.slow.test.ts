@@ -5,14 +5,14 @@ import {
   createCluster,
   expectServes,
   genesisOf,
-  PATIENCE_MS,
   startAll,
+  TIMEOUT_MS,
   untilReady,
   untilView,
 } from './cluster.ts'
 
 it('three sites with high latency and 10% packet loss form a cluster with a working datastore', {
-  timeout: 4 * PATIENCE_MS,
+  timeout: 4 * TIMEOUT_MS,
 }, async ({ onTestFinished }) => {
   // Each path crosses two routers, and each router drops 5%.
   const line = { nat: 'port-restricted', delayMs: 40, lossPercent: 5 } as const
@@ -24,10 +24,10 @@ it('three sites with high latency and 10% packet loss form a cluster with a work
   ])
   const discovery = { peers: [sites.addressOf(1)] }
   const cluster = await createCluster({
-    ...{ name: 'lossy', hosts: 4, wires: sites, discovery },
+    ...{ name: 'lossy', hosts: 4, topology: sites, discovery },
     distribution: 'etcd',
   })
-  onTestFinished(() => cluster.lab.destroy(), PATIENCE_MS)
+  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
   await startAll(cluster.lab.hosts)
   const view = await untilReady(cluster.lab.hosts)
   genesisOf(view)

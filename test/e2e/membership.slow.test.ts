@@ -8,8 +8,8 @@ import {
   type Cluster,
   createCluster,
   historyOf,
-  PATIENCE_MS,
   startAll,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
   untilView,
@@ -38,7 +38,7 @@ describe('in a cluster of three servers and an agent,', () => {
     const found = hosts.find((host) => roleOf(host) === 'agent')
     if (found === undefined || servers.length !== 3) throw new Error('not three servers and an agent')
     agent = found
-  }, 2 * PATIENCE_MS)
+  }, 2 * TIMEOUT_MS)
   afterAll(async () => {
     rmSync(directory, { recursive: true })
     await cluster.lab.destroy()
@@ -56,7 +56,7 @@ describe('in a cluster of three servers and an agent,', () => {
     expect(stderr).toContain('hint:')
   })
 
-  it('a command with an operator signature is accepted on the agent', { timeout: PATIENCE_MS }, async () => {
+  it('a command with an operator signature is accepted on the agent', { timeout: TIMEOUT_MS }, async () => {
     const [, file = ''] = cluster.upWith('changed', { more: { max_nodes: 50 } })
     const apply = ['config', 'apply', file, '--yes']
     const unsigned = await agent.muster(apply)
@@ -66,7 +66,7 @@ describe('in a cluster of three servers and an agent,', () => {
   })
 
   it('a permanently failed server is replaced, and its etcd member is removed', {
-    timeout: 3 * PATIENCE_MS,
+    timeout: 3 * TIMEOUT_MS,
   }, async () => {
     const dead = server(0)
     await cluster.lab.powerOff(dead)
@@ -82,7 +82,7 @@ describe('in a cluster of three servers and an agent,', () => {
             distribution.members.length === 3 &&
             distribution.members.every((member) => member.voter && member.healthy),
         ),
-      2 * PATIENCE_MS,
+      2 * TIMEOUT_MS,
     )
     for (const { distribution, nodes } of view.values()) {
       expect(distribution.members.map(({ name }) => name)).not.toContain(dead.name)
@@ -93,7 +93,7 @@ describe('in a cluster of three servers and an agent,', () => {
   })
 
   it('a revoked node is disconnected within ten seconds and cannot rejoin', {
-    timeout: 2 * PATIENCE_MS,
+    timeout: 2 * TIMEOUT_MS,
   }, async () => {
     const [out, ...others] = hosts.filter((host) => host !== server(0))
     if (out === undefined) throw new Error('there are three hosts left')

@@ -1,22 +1,22 @@
 import { it } from 'vitest'
 import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
-import { createCluster, genesisOf, PATIENCE_MS, startAll, untilReady, untilView } from './cluster.ts'
+import { createCluster, genesisOf, startAll, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
 
 it('a machine that can connect only to port 443 takes part in bootstrap and the mesh', async (test) => {
   const sites = await createSites([
     { nat: null, machines: [1] },
     { nat: 'port-restricted', machines: [2] },
-    { nat: 'port-restricted', outward: 'https', machines: [3] },
+    { nat: 'port-restricted', egress: 'https', machines: [3] },
   ])
   const { lab } = await createCluster({
     name: 'https',
     hosts: 3,
-    wires: sites,
+    topology: sites,
     discovery: { peers: [sites.addressOf(1), `${sites.addressOf(1)}:443`] },
     more: { listen: ['0.0.0.0', '0.0.0.0:443'] },
   })
-  test.onTestFinished(() => lab.destroy(), PATIENCE_MS)
+  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
   await startAll(lab.hosts)
   genesisOf(await untilReady(lab.hosts))
   await untilView(lab.hosts, 'it has paths to both', (view) =>

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { createSites } from '../../lab/machines/sites.ts'
-import { isFounded } from '../../lab/machines/view.ts'
-import { createCluster, genesisOf, PATIENCE_MS, startAll, untilReady, untilView } from './cluster.ts'
+import { isFormed } from '../../lab/machines/view.ts'
+import { createCluster, genesisOf, startAll, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
 
 it('one public site and two sites behind NAT form a cluster from one configured address', async (test) => {
   const sites = await createSites([
@@ -13,13 +13,13 @@ it('one public site and two sites behind NAT form a cluster from one configured 
   const { lab, host } = await createCluster({
     name: 'nat',
     hosts: 3,
-    wires: sites,
+    topology: sites,
     discovery: { peers: [sites.addressOf(1)] },
   })
-  test.onTestFinished(() => lab.destroy(), PATIENCE_MS)
+  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
   expect(host(2).address).toBe(host(3).address)
   await startAll(lab.hosts)
-  const formed = await untilView(lab.hosts, 'one cluster', (view) => isFounded(view, 3))
+  const formed = await untilView(lab.hosts, 'one cluster', (view) => isFormed(view, 3))
   genesisOf(formed)
   await untilReady(lab.hosts)
   await untilView(lab.hosts, 'direct paths in the mesh, also between the two homes', (view) =>

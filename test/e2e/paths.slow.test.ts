@@ -5,9 +5,9 @@ import { type LabView, nodeOf, pathBetween } from '../../lab/machines/view.ts'
 import {
   type Cluster,
   createCluster,
-  PATIENCE_MS,
   startAll,
   statusOf,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
   untilView,
@@ -16,7 +16,7 @@ import {
 /** Each site's last machine. */
 const [FULL_CONE, DOUBLE, SYMMETRIC, TCP_ONLY] = [3, 4, 5, 6] as const
 
-describe('machines behind NAT routers', { timeout: 4 * PATIENCE_MS }, () => {
+describe('machines behind NAT routers', { timeout: 4 * TIMEOUT_MS }, () => {
   let sites: LabSites
   let cluster: Cluster
   beforeAll(async () => {
@@ -25,13 +25,13 @@ describe('machines behind NAT routers', { timeout: 4 * PATIENCE_MS }, () => {
       { nat: 'full-cone', machines: [FULL_CONE] },
       { nat: 'port-restricted', carrier: 'port-restricted', machines: [DOUBLE] },
       { nat: 'symmetric', machines: [SYMMETRIC] },
-      { nat: 'port-restricted', outward: 'tcp', machines: [TCP_ONLY] },
+      { nat: 'port-restricted', egress: 'tcp', machines: [TCP_ONLY] },
     ])
     const discovery = { peers: [sites.addressOf(1), sites.addressOf(2)] }
-    cluster = await createCluster({ name: 'paths', hosts: 6, wires: sites, discovery })
+    cluster = await createCluster({ name: 'paths', hosts: 6, topology: sites, discovery })
     await startAll(cluster.lab.hosts)
     await untilReady(cluster.lab.hosts)
-  }, 2 * PATIENCE_MS)
+  }, 2 * TIMEOUT_MS)
   afterAll(() => cluster.lab.destroy())
 
   it('have direct paths where their routers allow it, and relayed ones elsewhere', async () => {

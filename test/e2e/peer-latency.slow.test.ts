@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
-import { createCluster, PATIENCE_MS, startAll, untilReady, untilView } from './cluster.ts'
+import { createCluster, startAll, TIMEOUT_MS, untilReady, untilView } from './cluster.ts'
 
 it('two nearby sites report their direct latency, not the latency through a distant relay', async (test) => {
   const delayMs = 60
@@ -11,8 +11,8 @@ it('two nearby sites report their direct latency, not the latency through a dist
     { nat: 'port-restricted', machines: [3] },
   ])
   const discovery = { peers: [sites.addressOf(1)] }
-  const { lab } = await createCluster({ name: 'far', hosts: 3, wires: sites, discovery })
-  test.onTestFinished(() => lab.destroy(), PATIENCE_MS)
+  const { lab } = await createCluster({ name: 'far', hosts: 3, topology: sites, discovery })
+  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
   await startAll(lab.hosts)
   await untilReady(lab.hosts)
   const view = await untilView(lab.hosts, 'the homes are near each other', (view) => {
@@ -29,12 +29,12 @@ it('the high-latency machine among four is reported and stays an agent', async (
   ])
   const discovery = { peers: [sites.addressOf(1)] }
   const { lab, host } = await createCluster({
-    ...{ name: 'spare', hosts: 4, wires: sites, discovery },
+    ...{ name: 'spare', hosts: 4, topology: sites, discovery },
     distribution: 'etcd',
     // A machine may join after bootstrap on a busy host, and such machines are not promoted by default.
     more: { promote: 'any' },
   })
-  test.onTestFinished(() => lab.destroy(), PATIENCE_MS)
+  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
   await startAll(lab.hosts)
   await untilReady(lab.hosts)
   const view = await untilView(lab.hosts, 'it is named as far', (seen) =>
@@ -56,10 +56,10 @@ it('etcd starts with a longer heartbeat interval if the servers have high latenc
   const sites = await createSites([apart(1), apart(2), apart(3)])
   const discovery = { peers: [sites.addressOf(1)] }
   const { lab } = await createCluster({
-    ...{ name: 'pace', hosts: 3, wires: sites, discovery },
+    ...{ name: 'pace', hosts: 3, topology: sites, discovery },
     distribution: 'etcd',
   })
-  test.onTestFinished(() => lab.destroy(), PATIENCE_MS)
+  test.onTestFinished(() => lab.destroy(), TIMEOUT_MS)
   await startAll(lab.hosts)
   await untilReady(lab.hosts)
   for (const host of lab.hosts) {

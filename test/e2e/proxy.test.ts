@@ -2,13 +2,13 @@
 import { expect, it } from 'vitest'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { outputOf } from '../../lab/machines/remote-site.ts'
-import { createCluster, PATIENCE_MS, untilReady, untilSeen } from './cluster.ts'
+import { createCluster, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
 
 it('machines that can connect only to an HTTP proxy form a cluster through a rendezvous, and an operator reaches it the same way', {
-  timeout: 3 * PATIENCE_MS,
+  timeout: 3 * TIMEOUT_MS,
 }, async ({ onTestFinished }) => {
   const cluster = await createCluster({ name: 'proxy', hosts: 4, expect: 2 })
-  onTestFinished(() => cluster.lab.destroy(), PATIENCE_MS)
+  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
   const [gateway, office, machines] = [cluster.host(1), cluster.host(2), [3, 4].map(cluster.host)]
   cluster.lab.share('tinyproxy.conf', 'Port 3128\nBasicAuth shop hunter2\nPidFile "/run/tinyproxy.pid"\n')
   gateway.spawn(['sh', '-c', `exec tinyproxy -d -c ${SHARED_PATH}/tinyproxy.conf > /dev/null`])
@@ -36,7 +36,7 @@ it('machines that can connect only to an HTTP proxy form a cluster through a ren
   await Promise.all(machines.map((host) => host.startDaemon({ upArguments, env })))
   await untilReady(machines)
 
-  const { nodes } = await cluster.host(3).untilStatus('the machine answers', () => true, PATIENCE_MS)
+  const { nodes } = await cluster.host(3).untilStatus('the machine answers', () => true, TIMEOUT_MS)
   const members = nodes.flatMap(({ id }) => ['--member', id])
   const add = ['context', 'add', 'shop', '--rendezvous', gateway.address, '--key', '/run/key.pem', ...members]
   await untilSeen(machines, 'the operator reaches the site', () => outputOf(office.muster(add, { env })))

@@ -8,7 +8,7 @@ import { OperatorSite } from '../../lab/operator/site.ts'
 import { drawSteps } from '../../lab/operator/steps.ts'
 import { errorText } from '../../src/core/base/error-text.ts'
 import { TEST_LONG, TEST_SEED, TEST_TRACE } from '../options.ts'
-import { theProgram } from './cluster.ts'
+import { cachedProgram } from './cluster.ts'
 
 const ROUNDS = TEST_LONG ? 3 : 1
 
@@ -16,7 +16,7 @@ it('random operator commands crash no daemon and cause no internal error, and th
   timeout: ROUNDS * 3_600_000,
 }, async ({ onTestFinished }) => {
   const steps = await drawSteps(TEST_SEED, ROUNDS)
-  const site = await OperatorSite.create(await theProgram())
+  const site = await OperatorSite.create(await cachedProgram())
   onTestFinished(() => site.lab.destroy())
   const operator = new RandomOperator(site, (line) => {
     if (TEST_TRACE) process.stderr.write(`${line}\n`)
@@ -26,5 +26,5 @@ it('random operator commands crash no daemon and cause no internal error, and th
     throw new Error(`${operator.transcript.join('\n')}\n\n${errorText(error)}\n\nplay it again: ${again}`)
   })
   // A run in which everything is refused proves nothing.
-  expect(operator.obeyed.length).toBeGreaterThan(steps.length / 5)
+  expect(operator.hintsRun.length).toBeGreaterThan(steps.length / 5)
 })

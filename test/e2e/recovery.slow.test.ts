@@ -7,12 +7,12 @@ import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { S3_CREDENTIALS, S3_REGION } from '../../lab/s3/bucket.ts'
 import {
   type Cluster,
+  cachedProgram,
   createCluster,
   historyOf,
   keys,
-  PATIENCE_MS,
   statusOf,
-  theProgram,
+  TIMEOUT_MS,
   untilReady,
 } from './cluster.ts'
 
@@ -22,7 +22,7 @@ let more: { operators: string[]; backups: object }
 let [removed, added, tokenFile] = ['', '', '']
 
 async function muster(host: LabHost, line: string, exitCode = 0): Promise<string> {
-  const done = await host.muster(line.split(' '), { timeoutMs: PATIENCE_MS })
+  const done = await host.muster(line.split(' '), { timeoutMs: TIMEOUT_MS })
   expect(done.exitCode, done.stderr).toBe(exitCode)
   return exitCode === 0 ? done.stdout : done.stderr
 }
@@ -53,12 +53,12 @@ beforeAll(async () => {
   await keys.put(live, await etcdOf(live), 'motto', 'one token')
   await muster(live, 'snapshot save last')
   expect(await muster(live, 'snapshot recover --yes', 1)).toContain('found no backup of an earlier cluster')
-}, PATIENCE_MS)
+}, TIMEOUT_MS)
 afterAll(() => cluster.lab.destroy())
 
 it('a recovery drill restores the data, but does not use the shared address, bucket or webhook of the original', async () => {
   const events = { webhook: `https://${cluster.host(4).address}/alerts`, format: 'ntfy' }
-  const token = await newToken(await theProgram(), 1, 'drill')
+  const token = await newToken(await cachedProgram(), 1, 'drill')
   const trial = await form(2, {
     token,
     more: { address: ADDRESS, events, backups: { ...more.backups, drill: true } },
@@ -77,7 +77,7 @@ it('a recovery drill restores the data, but does not use the shared address, buc
 it('a replacement cluster suggests `snapshot recover`, and does not take a shared address that is in use', async () => {
   await cluster.lab.powerOff(cluster.host(1))
   const host = await form(3, { more })
-  await expect.poll(() => hintOf(host), { timeout: PATIENCE_MS }).toContain('`muster snapshot recover`')
+  await expect.poll(() => hintOf(host), { timeout: TIMEOUT_MS }).toContain('`muster snapshot recover`')
   const ip = (verb: string) => cluster.host(4).exec(['ip', 'address', verb, `${ADDRESS}/32`, 'dev', 'lo'])
   await ip('add')
   expect(await muster(host, 'snapshot recover --dry-run --json')).toMatch(/another machine \(.*\) uses it/)

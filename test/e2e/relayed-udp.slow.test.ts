@@ -6,9 +6,9 @@ import { nodeOf, pathBetween } from '../../lab/machines/view.ts'
 import {
   type Cluster,
   createCluster,
-  PATIENCE_MS,
   startAll,
   statusOf,
+  TIMEOUT_MS,
   untilSeen,
   untilView,
 } from './cluster.ts'
@@ -36,7 +36,7 @@ const LEFT = ['muster-relay-7946', 'muster-muster0'].map(
   (name) => `table ip ${name} { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }`,
 )
 
-describe('a relay machine', { timeout: 3 * PATIENCE_MS }, () => {
+describe('a relay machine', { timeout: 3 * TIMEOUT_MS }, () => {
   let sites: LabSites
   let cluster: Cluster
   beforeAll(async () => {
@@ -46,7 +46,7 @@ describe('a relay machine', { timeout: 3 * PATIENCE_MS }, () => {
       { nat: 'symmetric', machines: [OTHER] },
     ])
     const discovery = { peers: [LATE_ADDRESS] }
-    cluster = await createCluster({ name: 'relayed-udp', hosts: 3, wires: sites, discovery })
+    cluster = await createCluster({ name: 'relayed-udp', hosts: 3, topology: sites, discovery })
   })
   afterAll(() => cluster.lab.destroy())
 

@@ -4,12 +4,17 @@ import { join } from 'node:path'
 import { assert, expect, it } from 'vitest'
 import type { Lab } from '../../lab/machines/lab.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { addOffice, outputOf, REMOTE_SITE_CONFIG, remoteSiteWires } from '../../lab/machines/remote-site.ts'
+import {
+  addOffice,
+  outputOf,
+  REMOTE_SITE_CONFIG,
+  remoteSiteTopology,
+} from '../../lab/machines/remote-site.ts'
 import { admit } from '../../src/cli/image/access.ts'
 import { accessOf, FirstContext, saveRelayedContext } from '../../src/cli/image/first-context.ts'
 import { clusterIn } from '../../src/cli/image/serve.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
-import { createCluster, PATIENCE_MS, startAll, untilReady, untilSeen } from './cluster.ts'
+import { createCluster, startAll, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
 
 /**
  * Saves contexts with the code of `image build` and of `image serve`, in separate files. The lab's machines get the
@@ -31,12 +36,12 @@ async function prepareInOffice(lab: Lab) {
 }
 
 it('an operator reaches a site behind NAT through a rendezvous, and connection errors name the part that failed', {
-  timeout: 4 * PATIENCE_MS,
+  timeout: 4 * TIMEOUT_MS,
 }, async ({ onTestFinished, annotate }) => {
-  const wires = await remoteSiteWires(3)
-  const cluster = await createCluster({ name: 'site', hosts: 3, wires, more: REMOTE_SITE_CONFIG })
+  const topology = await remoteSiteTopology(3)
+  const cluster = await createCluster({ name: 'site', hosts: 3, topology, more: REMOTE_SITE_CONFIG })
   const { lab } = cluster
-  onTestFinished(() => lab.destroy(), PATIENCE_MS)
+  onTestFinished(() => lab.destroy(), TIMEOUT_MS)
   const servers = [...lab.hosts]
   const site = await addOffice(lab)
   const shop = (...args: string[]) => site.muster(['--cluster', 'shop', ...args])
@@ -75,7 +80,7 @@ it('an operator reaches a site behind NAT through a rendezvous, and connection e
   for (const contexts of [built, served])
     expect(await outputOf(statusAs(contexts))).toContain('3 of 3 machines')
 
-  await wires.readdress(0)
+  await topology.readdress(0)
   await untilStatus('the site has a new public address', /3 of 3 machines/)
   await site.killRendezvous()
   expect((await shop('status')).stderr).toContain('the rendezvous is unavailable')

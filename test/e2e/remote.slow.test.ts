@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
-import { type Cluster, createCluster, PATIENCE_MS, startAll, untilReady, untilSeen } from './cluster.ts'
+import { type Cluster, createCluster, startAll, TIMEOUT_MS, untilReady, untilSeen } from './cluster.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
 const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
@@ -12,8 +12,7 @@ let cluster: Cluster
 let members: readonly LabHost[]
 let laptop: LabHost
 
-const type = (...words: string[]): Promise<ExecResult> =>
-  laptop.muster(words, { env, timeoutMs: PATIENCE_MS })
+const type = (...words: string[]): Promise<ExecResult> => laptop.muster(words, { env, timeoutMs: TIMEOUT_MS })
 const done = async (ran: Promise<ExecResult>): Promise<string> => {
   const { exitCode, stdout, stderr } = await ran
   expect(exitCode, stderr).toBe(0)
@@ -43,14 +42,14 @@ beforeAll(async () => {
   laptop = cluster.host(4)
   await startAll(members)
   await untilReady(members)
-}, 2 * PATIENCE_MS)
+}, 2 * TIMEOUT_MS)
 afterAll(async () => {
   rmSync(directory, { recursive: true })
   await cluster.lab.destroy()
 })
 
 it('remote access works through the life of an operator key, from creation to removal', {
-  timeout: 4 * PATIENCE_MS,
+  timeout: 4 * TIMEOUT_MS,
 }, async () => {
   const [first, second] = members
   if (first === undefined || second === undefined) throw new Error('there are three')

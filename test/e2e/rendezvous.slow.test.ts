@@ -14,10 +14,10 @@ import { pathBetween } from '../../lab/machines/view.ts'
 import { leaveOut } from '../left-out.ts'
 import {
   type Cluster,
+  cachedProgram,
   createCluster,
   genesisOf,
-  PATIENCE_MS,
-  theProgram,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
   untilView,
@@ -64,7 +64,7 @@ async function served(host: LabHost, argv: readonly string[]): Promise<string> {
 }
 
 const rendezvousServer = async (): Promise<readonly string[]> => [
-  ...(await theProgram()).argv,
+  ...(await cachedProgram()).argv,
   'rendezvous',
   '--state',
   `${DISK_PATH}/rendezvous`,
@@ -93,10 +93,10 @@ describe.each(Object.entries(PLACES))(
       await routed(cluster.lab, router, machines)
       const address = await served(router, await argv())
       upArguments = cluster.upWith('afar', { discovery: { mdns: true, rendezvous: [address] } })
-    }, PATIENCE_MS)
+    }, TIMEOUT_MS)
     afterAll(() => cluster.lab.destroy())
 
-    it('form one cluster', { timeout: 2 * PATIENCE_MS }, async () => {
+    it('form one cluster', { timeout: 2 * TIMEOUT_MS }, async () => {
       await Promise.all(machines.map((host) => host.startDaemon({ upArguments })))
       genesisOf(await untilReady(machines))
     })
@@ -104,7 +104,7 @@ describe.each(Object.entries(PLACES))(
 )
 
 it('three sites behind NAT form one cluster through a rendezvous', {
-  timeout: 4 * PATIENCE_MS,
+  timeout: 4 * TIMEOUT_MS,
 }, async ({ onTestFinished }) => {
   const [POINT, ONE, OTHER, SYMMETRIC] = [1, 2, 3, 4] as const
   const sites = await createSites([
@@ -113,8 +113,8 @@ it('three sites behind NAT form one cluster through a rendezvous', {
     { nat: 'port-restricted', machines: [OTHER] },
     { nat: 'symmetric', machines: [SYMMETRIC] },
   ])
-  const cluster = await createCluster({ name: 'homes', hosts: 4, expect: 3, wires: sites })
-  onTestFinished(() => cluster.lab.destroy(), PATIENCE_MS)
+  const cluster = await createCluster({ name: 'homes', hosts: 4, expect: 3, topology: sites })
+  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
   const homes = [ONE, OTHER, SYMMETRIC].map(cluster.host)
   const address = await served(cluster.host(POINT), await rendezvousServer())
   const upArguments = cluster.upWith('homes', { discovery: { mdns: true, rendezvous: [address] } })
@@ -132,7 +132,7 @@ it('three sites behind NAT form one cluster through a rendezvous', {
 })
 
 it('two sites behind port-changing NATs connect directly using the ports that the rendezvous observes', {
-  timeout: 4 * PATIENCE_MS,
+  timeout: 4 * TIMEOUT_MS,
 }, async ({ onTestFinished }) => {
   const [POINT, ONE, OTHER] = [1, 2, 3] as const
   const sites = await createSites([
@@ -140,8 +140,8 @@ it('two sites behind port-changing NATs connect directly using the ports that th
     { nat: 'port-changing', machines: [ONE] },
     { nat: 'port-changing', machines: [OTHER] },
   ])
-  const cluster = await createCluster({ name: 'ports', hosts: 3, expect: 2, wires: sites })
-  onTestFinished(() => cluster.lab.destroy(), PATIENCE_MS)
+  const cluster = await createCluster({ name: 'ports', hosts: 3, expect: 2, topology: sites })
+  onTestFinished(() => cluster.lab.destroy(), TIMEOUT_MS)
   const homes = [ONE, OTHER].map(cluster.host)
   const address = await served(cluster.host(POINT), await rendezvousServer())
   const upArguments = cluster.upWith('ports', { discovery: { mdns: true, rendezvous: [address] } })

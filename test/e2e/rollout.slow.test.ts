@@ -7,11 +7,11 @@ import { until } from '../../lab/machines/until.ts'
 import { type LabView, leaderHost } from '../../lab/machines/view.ts'
 import { StatusWatch } from '../../lab/machines/watch.ts'
 import { type DatastoreServer, DatastoreWriter } from '../../lab/machines/writer.ts'
-import { Downs } from '../../lab/slots/downtime.ts'
+import { Downtimes } from '../../lab/slots/downtime.ts'
 import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem, type SystemImage } from '../../lab/slots/system-image.ts'
 import { TEST_LONG } from '../options.ts'
-import { type Cluster, createCluster, historyOf, keys, PATIENCE_MS, untilReady } from './cluster.ts'
+import { type Cluster, createCluster, historyOf, keys, TIMEOUT_MS, untilReady } from './cluster.ts'
 
 const HOSTS = TEST_LONG ? 10 : 5
 /** Each machine reboots once, and proves healthy for ten seconds. */
@@ -23,7 +23,7 @@ describe('a rollout of the operating system', () => {
   let origin: OriginServer
   let machines: SlotMachines
   let watch: StatusWatch
-  let downs: Downs
+  let downs: Downtimes
   let servers: DatastoreServer[]
 
   const make = (version: string, diesOn: string[] = []): SystemImage =>
@@ -64,7 +64,7 @@ describe('a rollout of the operating system', () => {
     })
     hosts = [...cluster.lab.hosts]
     origin = await OriginServer.start(cluster.lab)
-    downs = new Downs(isServer)
+    downs = new Downtimes(isServer)
     watch = new StatusWatch(() => hosts, 200)
     watch.onChange((change) => downs.saw(change))
     machines = slotMachines({
@@ -75,9 +75,9 @@ describe('a rollout of the operating system', () => {
     })
     for (const host of hosts) await machines.start(host)
     watch.start()
-    const view = await untilReady(hosts, 3 * PATIENCE_MS)
+    const view = await untilReady(hosts, 3 * TIMEOUT_MS)
     servers = serversIn(hosts, view)
-  }, 4 * PATIENCE_MS)
+  }, 4 * TIMEOUT_MS)
   afterAll(async () => {
     watch.stop()
     await machines.stop()
@@ -96,7 +96,7 @@ describe('a rollout of the operating system', () => {
     if (leader === undefined) throw new Error('there is no leader')
     expect(leader.name).not.toBe(holder)
     await machines.cutPower(leader)
-    await watch.until('another leads', (view) => anotherLeads(view, leader), PATIENCE_MS)
+    await watch.until('another leads', (view) => anotherLeads(view, leader), TIMEOUT_MS)
     await machines.restorePower(leader)
     expect(await ended(1)).toBe('done')
     const written = await writer.stop()

@@ -3,8 +3,8 @@ import { commonLeader } from '../../lab/machines/view.ts'
 import {
   expectServes,
   genesisOf,
-  PATIENCE_MS,
   startAll,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
   untilView,
@@ -17,7 +17,7 @@ describe('a formed cluster', () => {
 
   it.for(['SIGTERM', 'SIGKILL'] as const)(
     'keeps serving while its daemons are stopped with %s, and they adopt the same etcd processes',
-    { timeout: 3 * PATIENCE_MS },
+    { timeout: 3 * TIMEOUT_MS },
     async (signal) => {
       const { hosts, formed, expectSame } = cluster()
       const pids = (): Promise<number[][]> => Promise.all(hosts.map((host) => host.processes('etcd')))
@@ -32,7 +32,7 @@ describe('a formed cluster', () => {
   )
 
   it('restarts etcd from local state after a total power loss, and recovers with two of three servers', {
-    timeout: 4 * PATIENCE_MS,
+    timeout: 4 * TIMEOUT_MS,
   }, async () => {
     const { lab, hosts, formed, expectSame } = cluster()
     await Promise.all(hosts.map((host) => lab.powerOff(host)))
@@ -45,7 +45,7 @@ describe('a formed cluster', () => {
     const alone = await first.untilStatus(
       'alone, it says what is missing',
       ({ problems }) => problems.some((problem) => problem.code === 'leader.none'),
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     expect(alone.cluster).toMatchObject({ id: genesisOf(formed), state: 'degraded', leader: null })
     const missing = alone.problems.find((problem) => problem.code === 'leader.none')

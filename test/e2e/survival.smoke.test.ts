@@ -5,7 +5,7 @@ import {
   expectBootstrappedOnce,
   expectServes,
   genesisOf,
-  PATIENCE_MS,
+  TIMEOUT_MS,
   untilReady,
   untilView,
 } from './cluster.ts'
@@ -18,7 +18,7 @@ describe('a formed cluster', () => {
     expectBootstrappedOnce(cluster().hosts, cluster().formed))
 
   it('elects a new leader when the leader loses power, keeps serving, and readmits that machine', {
-    timeout: 3 * PATIENCE_MS,
+    timeout: 3 * TIMEOUT_MS,
   }, async () => {
     const { lab, hosts, formed, expectSame } = cluster()
     const before = await untilView(hosts, 'a leader', (view) => leaderHost(view) !== null)

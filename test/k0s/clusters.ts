@@ -8,7 +8,7 @@ import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { isReady, type LabView } from '../../lab/machines/view.ts'
 import { type Cluster, type ClusterOptions, createCluster, untilView } from '../e2e/cluster.ts'
-import { expectVoters, PATIENCE_MS } from '../k3s/machines.ts'
+import { expectVoters, TIMEOUT_MS } from '../k3s/machines.ts'
 import { K0sMachine, VERSION } from './machines.ts'
 import { agentArguments, testedK0s } from './tested-program.ts'
 
@@ -55,7 +55,7 @@ export async function expectControllers(
       isReady(seen, hosts.length) &&
       [...seen.values()].filter(({ self }) => self.role === 'server').length === count &&
       isSo(seen),
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
   const controllers = hosts.filter((host) => view.get(host.index)?.self.role === 'server')
   const names = controllers.map((host) => view.get(host.index)?.self.name ?? '')
@@ -65,7 +65,7 @@ export async function expectControllers(
 
 export async function runMuster(by: LabHost | undefined, ...words: string[]): Promise<ExecResult> {
   if (by === undefined) throw new Error('there is no controller')
-  const done = await by.muster(words, { timeoutMs: PATIENCE_MS })
+  const done = await by.muster(words, { timeoutMs: TIMEOUT_MS })
   expect(done.exitCode, done.stderr).toBe(0)
   return done
 }

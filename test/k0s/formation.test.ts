@@ -5,7 +5,7 @@ import { until } from '../../lab/machines/until.ts'
 import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
 import { bootstrapToken } from '../../src/host/distribution/k0s/tokens.ts'
 import { AGENT_SECRET, planOf, SECRET, STATE } from '../k3s/distribution-node.ts'
-import { expectVoters, PATIENCE_MS } from '../k3s/machines.ts'
+import { expectVoters, TIMEOUT_MS } from '../k3s/machines.ts'
 import { expectOneByOne, expectTakenOver } from '../k3s/shared-checks.ts'
 import { createMachines, type K0sNode } from './machines.ts'
 import { itNeeds, testedK0s } from './tested-program.ts'
@@ -33,7 +33,7 @@ describe('k0s controllers managed by muster', () => {
     for (const server of servers) await server.untilReady()
   }
   const waitFor = <T>(what: string, poll: () => Promise<T>): Promise<T> =>
-    until(what, poll, { timeoutMs: PATIENCE_MS, describe: () => a.programLog() })
+    until(what, poll, { timeoutMs: TIMEOUT_MS, describe: () => a.programLog() })
 
   beforeAll(async () => {
     const machines = await createMachines('k0s-node', 4)

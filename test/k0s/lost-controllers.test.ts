@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect } from 'vitest'
 import * as z from 'zod'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { startAll, untilSeen } from '../e2e/cluster.ts'
-import { PATIENCE_MS } from '../k3s/machines.ts'
+import { TIMEOUT_MS } from '../k3s/machines.ts'
 import {
   createConfigMap,
   createK0sCluster,
@@ -76,7 +76,7 @@ describe('four machines with k0s, three of them controllers', () => {
     await last.untilStatus(
       'the machine has seen its removal',
       ({ self }) => self.role === 'pending',
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     hosts = hosts.filter((host) => host !== last)
     await expectConfigMaps(await controllers(), 'before-the-cut')

@@ -10,18 +10,18 @@ import { DISK_PATH, signal } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { DistributionNode, type ManagedProgram } from '../k3s/distribution-node.ts'
-import { PATIENCE_MS } from '../k3s/machines.ts'
+import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { agentArguments, testedK0s } from './tested-program.ts'
 
 export const VERSION = 'v1.36.1+k0s.0'
 const K0S = `${DISK_PATH}/bin/k0s`
 const DATA = '/var/lib/k0s'
 
-const managedK0s = (shelf: string): ManagedProgram => ({
+const managedK0s = (sharedDir: string): ManagedProgram => ({
   kind: 'k0s',
   dataDirectory: DATA,
   binary: K0S,
-  shelf,
+  sharedDir,
   settings() {
     const plain = plainKubernetes()
     return {
@@ -76,7 +76,7 @@ export class K0sMachine {
 
   /** Runs a k0s command, and waits for it to exit. */
   run(...args: string[]): Promise<ExecResult> {
-    return this.host.exec([K0S, ...args], { timeoutMs: PATIENCE_MS })
+    return this.host.exec([K0S, ...args], { timeoutMs: TIMEOUT_MS })
   }
 
   /** Reads a file in the machine's directory on the host. Returns an empty string if the file is missing. */
@@ -95,7 +95,7 @@ export class K0sMachine {
   async kill(): Promise<void> {
     for (const pid of await this.pids()) signal(pid, 'SIGKILL')
     const isGone = async () => (await this.pids()).length === 0
-    await until(`${this.host.name}: k0s has exited`, isGone, { timeoutMs: PATIENCE_MS })
+    await until(`${this.host.name}: k0s has exited`, isGone, { timeoutMs: TIMEOUT_MS })
   }
 
   /** Deletes the data of k0s and muster, but keeps the k0s binary. */

@@ -1,17 +1,17 @@
 /** Which k0s the tests run on. See the same file for k3s. */
-import { UNSEEN, WITHOUT_PARTS } from '../../lab/k0s/in-namespaces.ts'
+import { SKIP_PREFLIGHT, WITHOUT_PARTS } from '../../lab/k0s/in-namespaces.ts'
 import { describeNeedsOn, itNeedsOn, testedProgram } from '../k3s/tested-program.ts'
 
 /** The arguments for a controller without a kubelet. */
-const ALONE = ['--enable-worker=false', UNSEEN]
+const ALONE = ['--enable-worker=false', SKIP_PREFLIGHT]
 
 export const testedK0s = testedProgram(
   process.env,
   'K0S',
   () => ({ serverArguments: ALONE, settings: { args: ALONE } }),
-  [UNSEEN, WITHOUT_PARTS],
+  [SKIP_PREFLIGHT, WITHOUT_PARTS],
 )
 /** The arguments for workers. */
-export const agentArguments: readonly string[] = testedK0s.binary === null ? [] : [UNSEEN]
+export const agentArguments: readonly string[] = testedK0s.binary === null ? [] : [SKIP_PREFLIGHT]
 export const itNeeds = itNeedsOn(testedK0s)
 export const describeNeeds = describeNeedsOn(testedK0s)

@@ -3,7 +3,7 @@ import { expect } from 'vitest'
 import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import { startAll } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
-import { PATIENCE_MS } from '../k3s/machines.ts'
+import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { itNeedsOn } from '../k3s/tested-program.ts'
 import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
 import { createK0sCluster, expectControllers } from './clusters.ts'
@@ -32,7 +32,7 @@ itNeedsOn(testedK0s)(
     await expect.poll(till, SOON).toMatchObject({ isAlive: false })
     await expect.poll(() => listedOn(backupServer, 'default/till'), SOON).toMatchObject({ isAlive: false })
     await succeeds(
-      target.muster(['volume', 'restore', 'till', '--on', target.name, '--yes'], { timeoutMs: PATIENCE_MS }),
+      target.muster(['volume', 'restore', 'till', '--on', target.name, '--yes'], { timeoutMs: TIMEOUT_MS }),
     )
     expect(await succeeds(target.exec(['cat', `${path}/books`]))).toBe('monday')
   },

@@ -8,7 +8,7 @@ import { SLOTS_SETTINGS, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
 import { viewOf } from '../e2e/cluster.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { createPod } from './objects.ts'
 import { itNeeds } from './tested-program.ts'
 
@@ -48,7 +48,7 @@ describe('three servers with a shared address', () => {
         return [...lines, ...poller.failures].sort().join('\n')
       }
       const answered = (): Promise<unknown> =>
-        until('the address answers', () => poller.consecutiveSuccesses >= STEADY, { timeoutMs: PATIENCE_MS })
+        until('the address answers', () => poller.consecutiveSuccesses >= STEADY, { timeoutMs: TIMEOUT_MS })
       const printResult = (what: string, { asked, failed, longestGapMs }: Answers): void =>
         console.log(`${what}: ${failed} of ${asked} requests failed, ${longestGapMs} ms without an answer`)
 
@@ -71,7 +71,7 @@ describe('three servers with a shared address', () => {
       const { url } = await origin.publish(image.path, 'v2.img')
       poller.begin()
       const words = ['upgrade', `${url}@sha256:${image.digest}`, '--named', 'v2', '--yes']
-      const ordered = await server.host.muster(words, { timeoutMs: PATIENCE_MS })
+      const ordered = await server.host.muster(words, { timeoutMs: TIMEOUT_MS })
       expect(ordered.exitCode, ordered.stderr).toBe(0)
       const state = await until(
         'the rollout ends',
@@ -80,7 +80,7 @@ describe('three servers with a shared address', () => {
           return seen.find((rollout) => rollout.state !== 'running')?.state
         },
         {
-          timeoutMs: 4 * PATIENCE_MS,
+          timeoutMs: 4 * TIMEOUT_MS,
           everyMs: 500,
           describe: async () => (await server.host.muster(['rollout', 'status'])).stdout,
         },

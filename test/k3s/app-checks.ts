@@ -5,7 +5,7 @@ import * as z from 'zod'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { logged, untilSeen } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 
 export interface AppCluster {
   readonly server: LabHost
@@ -46,7 +46,7 @@ export const sumOf = (text: string): string => createHash('sha256').update(text)
 
 export function appChecks(of: () => AppCluster): void {
   const app = (...words: string[]): Promise<ExecResult> =>
-    of().server.muster(['app', ...words], { timeoutMs: PATIENCE_MS })
+    of().server.muster(['app', ...words], { timeoutMs: TIMEOUT_MS })
   const apply = (file: string, text: string, ...more: string[]): Promise<ExecResult> =>
     app('apply', of().share(file, text), ...more)
   const done = async (ran: Promise<ExecResult>): Promise<ExecResult> => {
@@ -202,7 +202,7 @@ export function appChecks(of: () => AppCluster): void {
     for (const member of members) {
       const status = async () => (await member.muster(['status'])).stdout
       await expect
-        .poll(status, { timeout: PATIENCE_MS, interval: 2_000 })
+        .poll(status, { timeout: TIMEOUT_MS, interval: 2_000 })
         .toMatch(/not in the backup +1 volume/)
       // The only server cannot be removed.
       const { exitCode, stderr } = await member.muster(['node', 'remove', server.name, '--yes'])

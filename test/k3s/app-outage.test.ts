@@ -6,7 +6,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { type Cluster, startAll, statusOf } from '../e2e/cluster.ts'
 import { claiming, localVolume, pod, workload } from '../host/observe/health/kubernetes.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
-import { callApi, PATIENCE_MS } from './machines.ts'
+import { callApi, TIMEOUT_MS } from './machines.ts'
 import { localClaim, SLEEPING_POD } from './objects.ts'
 import { describeNeeds, testedK3s } from './tested-program.ts'
 import { succeeds } from './volume-checks.ts'
@@ -40,7 +40,7 @@ describeNeeds(['node'], 'an app whose volume is on the leader', () => {
       .map((line) => JSON.parse(line))
       .flatMap(({ event, message }) => (event.startsWith('app.') ? [`${event}: ${message}`] : []))
   }
-  const soon = { timeout: PATIENCE_MS, interval: 2_000 }
+  const soon = { timeout: TIMEOUT_MS, interval: 2_000 }
 
   it('is reported as at risk, down and up again, and the webhook gets each outage event once', async () => {
     const { nodes, cluster: seen } = await statusOf(cluster.host(1))

@@ -6,7 +6,7 @@ import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { type Cluster, startAll } from '../e2e/cluster.ts'
 import { type AppCluster, appChecks, map } from './app-checks.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
-import { callApi, PATIENCE_MS } from './machines.ts'
+import { callApi, TIMEOUT_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
@@ -38,7 +38,7 @@ appChecks(() => apps)
 async function succeeds(words: string[], input = ''): Promise<void> {
   const { exitCode, stderr } = await apps.server.muster(['app', ...words, '--yes'], {
     input,
-    timeoutMs: PATIENCE_MS,
+    timeoutMs: TIMEOUT_MS,
   })
   expect(exitCode, stderr).toBe(0)
 }
@@ -95,7 +95,7 @@ itNeeds(
 const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
 /** Runs muster on the laptop. */
 const type = (words: string[], input = ''): Promise<ExecResult> =>
-  cluster.host(3).muster(words, { env, input, timeoutMs: PATIENCE_MS })
+  cluster.host(3).muster(words, { env, input, timeoutMs: TIMEOUT_MS })
 
 /** Authorises a new key, and adds a context on the laptop that connects to `member`. */
 async function addContext(name: string, member: LabHost, ...right: string[]): Promise<void> {
@@ -136,8 +136,6 @@ it('every machine warns if a new app reuses the name of an app whose objects sti
       const { stdout, stderr } = await type(words, map('other'))
       return stdout + stderr
     }
-    await expect
-      .poll(output, { timeout: PATIENCE_MS, interval: 1_000 })
-      .toContain('an earlier app named kept')
+    await expect.poll(output, { timeout: TIMEOUT_MS, interval: 1_000 }).toContain('an earlier app named kept')
   }
 })

@@ -8,7 +8,7 @@ import { describe, expect } from 'vitest'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { historyOf, logged, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
-import { type K3sMachine, PATIENCE_MS } from './machines.ts'
+import { type K3sMachine, TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
 const DATA = '/api/v1/namespaces/default/configmaps'
@@ -31,7 +31,7 @@ describe('three k3s servers and an agent that are all lost', () => {
     const addresses = new Map(
       await Promise.all(hosts.map(async (host) => [host, (await statusOf(host)).self.address] as const)),
     )
-    const saved = await server.host.muster(['snapshot', 'save', 'last'], { timeoutMs: PATIENCE_MS })
+    const saved = await server.host.muster(['snapshot', 'save', 'last'], { timeoutMs: TIMEOUT_MS })
     expect(saved.exitCode, saved.stderr).toBe(0)
     copyFileSync(
       join(server.host.place.stateDirectory, 'backups/last.backup'),
@@ -59,7 +59,7 @@ describe('three k3s servers and an agent that are all lost', () => {
     expect((await first.call('GET', `${DATA}/kept`)).status).toBe(404)
 
     const order = ['snapshot', 'restore', `${SHARED_PATH}/last.backup`, '--yes', '--why', 'fire']
-    const restored = await first.host.muster(order, { timeoutMs: PATIENCE_MS })
+    const restored = await first.host.muster(order, { timeoutMs: TIMEOUT_MS })
     expect(restored.exitCode, restored.stderr).toBe(0)
     await untilSeen(hosts, 'the datastore was restored', async () =>
       (await historyOf(first.host)).some(({ cause }) => cause === 'restored'),

@@ -11,7 +11,7 @@ import type { StatusDocument } from '../../src/core/status/status.ts'
 import { K3S } from '../../src/host/distribution/k3s/program.ts'
 import { type Cluster, logged, startAll, statusOf, untilSeen, untilView, viewOf } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, expectRollingStop, machineOf, settings } from './clusters.ts'
-import { callApi, FIRST_VERSION, type K3sMachine, NEXT_VERSION, PATIENCE_MS } from './machines.ts'
+import { callApi, FIRST_VERSION, type K3sMachine, NEXT_VERSION, TIMEOUT_MS } from './machines.ts'
 import { ARCHITECTURE, downloadSettings, publishRelease, type Release } from './releases.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
@@ -58,7 +58,7 @@ describe('machines that download their k3s binary', () => {
             (status.rollout === null || status.rollout.state === 'done') &&
             errorsOf(status).length === 0,
         ),
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
 
   beforeAll(async () => {
@@ -105,7 +105,7 @@ describe('machines that download their k3s binary', () => {
     for (const host of hosts) {
       // A Node can be ready before flannel has created its interface.
       const addresses = async () => (await host.exec(['ip', 'address', 'show', 'dev', 'flannel.1'])).stdout
-      await expect.poll(addresses, { timeout: PATIENCE_MS, interval: 500 }).toMatch(/inet 10\.42\.\d+\.0/)
+      await expect.poll(addresses, { timeout: TIMEOUT_MS, interval: 500 }).toMatch(/inet 10\.42\.\d+\.0/)
       const { stdout: link } = await host.exec(['ip', '-o', 'link', 'show', 'dev', 'muster0'])
       expect(link).toContain('mtu 1420')
       const { stdout: endpoints } = await host.exec(['wg', 'show', 'muster0', 'endpoints'])
@@ -251,7 +251,7 @@ describe('machines that download their k3s binary', () => {
     if (spare === undefined) throw new Error('there are two agents')
     const order = async (subcommand: string, host: LabHost, ...more: string[]): Promise<void> => {
       const { exitCode, stderr } = await by.host.muster(['node', subcommand, host.name, ...more], {
-        timeoutMs: PATIENCE_MS,
+        timeoutMs: TIMEOUT_MS,
       })
       expect(exitCode, stderr).toBe(0)
     }
@@ -265,7 +265,7 @@ describe('machines that download their k3s binary', () => {
     await demoted.untilStatus(
       'the machine has seen its removal',
       ({ self }) => self.role === 'pending',
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     const rest = hosts.filter((host) => host !== demoted)
     servers = await expectOneCluster(cluster, rest, 3)
@@ -298,7 +298,7 @@ describe('machines that download their k3s binary', () => {
         (view) =>
           isReady(view, inside.length) &&
           [...view.values()].every(({ rollout }) => rollout?.state === 'done'),
-        PATIENCE_MS,
+        TIMEOUT_MS,
       )
       await expectOneCluster(cluster, inside, 3)
       const newcomer = await cluster.lab.addHost()

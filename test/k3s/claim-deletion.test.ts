@@ -5,7 +5,7 @@ import { type Cluster, startAll, statusOf } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { map, sumOf } from './app-checks.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
-import { callApi, PATIENCE_MS } from './machines.ts'
+import { callApi, TIMEOUT_MS } from './machines.ts'
 import { localClaim } from './objects.ts'
 import { describeNeeds } from './tested-program.ts'
 import { SOON, succeeds } from './volume-checks.ts'
@@ -15,7 +15,7 @@ const CLAIMS = '/api/v1/namespaces/default/persistentvolumeclaims'
 describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
   let cluster: Cluster
   let server: LabHost
-  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: PATIENCE_MS })
+  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: TIMEOUT_MS })
   const muster = (line: string) => succeeds(tries(line))
   const exists = async (name: string) => (await callApi(server, 'GET', `${CLAIMS}/${name}`)).status === 200
 

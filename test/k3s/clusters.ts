@@ -13,7 +13,7 @@ import {
   untilSeen,
   untilView,
 } from '../e2e/cluster.ts'
-import { expectVoters, FIRST_VERSION, K3S_LAB, K3sMachine, PATIENCE_MS } from './machines.ts'
+import { expectVoters, FIRST_VERSION, K3S_LAB, K3sMachine, TIMEOUT_MS } from './machines.ts'
 import { testedK3s } from './tested-program.ts'
 
 /** The path of the fake k3s, for machines that do not download k3s. */
@@ -45,7 +45,7 @@ export const machineOf = (cluster: Cluster, host: LabHost): K3sMachine =>
 
 /** Waits until all these machines are ready, and returns the servers. */
 export async function serversOf(cluster: Cluster, hosts: readonly LabHost[]): Promise<K3sMachine[]> {
-  const view = await untilView(hosts, 'all ready', (seen) => isReady(seen, hosts.length), PATIENCE_MS)
+  const view = await untilView(hosts, 'all ready', (seen) => isReady(seen, hosts.length), TIMEOUT_MS)
   const found = hosts.filter((host) => view.get(host.index)?.self.role === 'server')
   return found.map((host) => machineOf(cluster, host))
 }
@@ -62,7 +62,7 @@ export async function expectOneCluster(
     (seen) =>
       isReady(seen, hosts.length) &&
       [...seen.values()].filter(({ self }) => self.role === 'server').length === count,
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
   const all = await serversOf(cluster, hosts)
   const nameOf = ({ index }: LabHost): string => view.get(index)?.self.name ?? ''

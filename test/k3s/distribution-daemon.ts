@@ -17,7 +17,7 @@ import type { ArtefactStore } from '../../src/host/distribution/kubernetes/progr
 
 const Options = z.object({
   kind: z.enum(['k3s', 'k0s']),
-  shelf: z.string().nullable(),
+  sharedDir: z.string().nullable(),
   directory: z.string(),
   runDirectory: z.string(),
   dataDirectory: z.string(),
@@ -54,7 +54,7 @@ const Order = z.object({
   source: z.string().nullable(),
 })
 
-const shelfAt = (directory: string): ArtefactStore => ({
+const storeAt = (directory: string): ArtefactStore => ({
   async ensure({ sha256 }, { signal } = {}) {
     const path = join(directory, sha256)
     while (!existsSync(path)) await sleep(100, null, signal === undefined ? {} : { signal })
@@ -73,7 +73,9 @@ const shelfAt = (directory: string): ArtefactStore => ({
 
 const say = (line: object): void => void process.stdout.write(`${JSON.stringify(line)}\n`)
 
-const { kind, shelf, directory, runDirectory, ...machine } = Options.parse(JSON.parse(process.argv[2] ?? ''))
+const { kind, sharedDir, directory, runDirectory, ...machine } = Options.parse(
+  JSON.parse(process.argv[2] ?? ''),
+)
 const distribution = startDistribution({
   expected: kind,
   directory: `${directory}/etcd`,
@@ -84,7 +86,7 @@ const distribution = startDistribution({
     root: '/',
     hooks: { before: [], after: [] },
     binDirectory: null,
-    content: shelf === null ? null : shelfAt(shelf),
+    content: sharedDir === null ? null : storeAt(sharedDir),
     clusterName: 'test',
   },
   onFacts: (facts) => say({ facts }),

@@ -10,7 +10,7 @@ import type { KubernetesKind } from '../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import type { DatastoreMember, DistributionFacts, KubernetesOrder } from '../../src/core/plan/orders.ts'
 import type { ServiceManager } from '../../src/host/distribution/service/service.ts'
-import { K3S, type K3sMachine, PATIENCE_MS, scriptPids } from './machines.ts'
+import { K3S, type K3sMachine, scriptPids, TIMEOUT_MS } from './machines.ts'
 import { testedK3s } from './tested-program.ts'
 
 export const GENESIS = digest('a1'.repeat(32))
@@ -70,7 +70,7 @@ export interface ManagedProgram {
   readonly dataDirectory: string
   readonly binary: string
   /** Where daemons exchange files; null for none. */
-  readonly shelf: string | null
+  readonly sharedDir: string | null
   settings(): KubernetesSettings
 }
 
@@ -78,7 +78,7 @@ export const MANAGED_K3S: ManagedProgram = {
   kind: 'k3s',
   dataDirectory: '/var/lib/rancher/k3s',
   binary: K3S,
-  shelf: null,
+  sharedDir: null,
   settings: () => settings(),
 }
 
@@ -106,12 +106,12 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
 
   start(
     binary: string | null = this.#program.binary,
-    { drainTimeoutMs = PATIENCE_MS, serviceManager = 'own', within = [] }: DaemonOptions = {},
+    { drainTimeoutMs = TIMEOUT_MS, serviceManager = 'own', within = [] }: DaemonOptions = {},
   ): this {
-    const { kind, dataDirectory, shelf } = this.#program
+    const { kind, dataDirectory, sharedDir } = this.#program
     const options = {
       kind,
-      shelf,
+      sharedDir,
       directory: STATE,
       runDirectory: '/run/muster.run',
       dataDirectory,
@@ -218,7 +218,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
       `${this.self.name}: ${what}`,
       () => (this.facts !== null && isSo(this.facts) ? this.facts : null),
       {
-        timeoutMs: PATIENCE_MS,
+        timeoutMs: TIMEOUT_MS,
         everyMs: 25,
         describe: () =>
           `${JSON.stringify(this.facts, null, 1)}\n${this.events.join(' ')}\n${this.#errors.slice(-2_000)}\n${this.programLog()}`,

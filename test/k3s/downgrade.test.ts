@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { type Cluster, historyOf, startAll, statusOf, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, machineOf, serversOf } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
 import { RELEASES, type Release } from './versions.ts'
 
@@ -12,7 +12,7 @@ describeNeeds(['versions', 'minor'], 'on a server that was upgraded from a file,
   let cluster: Cluster
   const muster = (...words: string[]) => cluster.host(1).muster([...words, '--yes', '--accept-downtime'])
   const until = (what: string, isSo: (status: StatusDocument) => boolean) =>
-    untilView([cluster.host(1)], what, (view) => [...view.values()].some(isSo), PATIENCE_MS)
+    untilView([cluster.host(1)], what, (view) => [...view.values()].some(isSo), TIMEOUT_MS)
 
   async function change(release: Release, ...words: string[]): Promise<void> {
     const { version } = RELEASES[release]

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { until } from '../../lab/machines/until.ts'
 import { CORDONED } from '../../src/host/distribution/kubernetes/nodes/drain.ts'
 import { DistributionNode } from './distribution-node.ts'
-import { createMachines, type K3sMachines, PATIENCE_MS } from './machines.ts'
+import { createMachines, type K3sMachines, TIMEOUT_MS } from './machines.ts'
 import { createPod } from './objects.ts'
 import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 
@@ -115,8 +115,8 @@ describeNeeds(['node'], 'a node', () => {
     expect(status).toBe(201)
     await make('web-1', name, 'ReplicaSet')
     const emptied = agent.changeWorkload('drain')
-    await until('it is cordoned', async () => (await node(name)).isCordoned, { timeoutMs: PATIENCE_MS })
-    await until('it was refused', () => agent.events.includes('drain.waiting'), { timeoutMs: PATIENCE_MS })
+    await until('it is cordoned', async () => (await node(name)).isCordoned, { timeoutMs: TIMEOUT_MS })
+    await until('it was refused', () => agent.events.includes('drain.waiting'), { timeoutMs: TIMEOUT_MS })
     expect(await pods()).toEqual(['web-1'])
     await make('web-2', server.self.name, 'ReplicaSet')
     expect(await emptied).toMatchObject({ fault: null })

@@ -10,7 +10,7 @@ import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import { type Cluster, historyOf, logged, startAll, statusOf, untilSeen, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, machineOf, settings } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { expectAirgapImage, writeAirgapArchive } from './objects.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
@@ -48,7 +48,7 @@ describe('three machines with an external datastore', () => {
     }
     cluster.upWith('muster', { settings: settings(more) })
     await startAll(hosts)
-    await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), PATIENCE_MS)
+    await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), TIMEOUT_MS)
   })
   afterAll(async () => {
     rmSync(scratch, { recursive: true })
@@ -98,7 +98,7 @@ describe('three machines with an external datastore', () => {
         const [pid] = await machine.pids()
         return pid !== undefined && !before.includes(pid) && (await machine.isReady())
       })
-      await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), PATIENCE_MS)
+      await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), TIMEOUT_MS)
       expect(await hooksOf(machine.host)).toEqual(expected(machine.host))
     },
   )
@@ -133,6 +133,6 @@ describe('three machines with an external datastore', () => {
     for (const host of rest) await machineOf(cluster, host).untilReady()
     await cluster.lab.powerOn(gone)
     await gone.startDaemon()
-    await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), PATIENCE_MS)
+    await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), TIMEOUT_MS)
   })
 })

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
 import { type Cluster, logged, statusOf } from '../e2e/cluster.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 
 export interface FailingCluster {
   readonly cluster: Cluster
@@ -62,7 +62,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
         ({ name, lastSeenMs }) => name === victim.name && (lastSeenMs ?? 0) > 20_000,
       )
     await until('the machine has been unreachable for 20 s', isLong, {
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
       everyMs: 1_000,
     })
     expect(eventsOf('failover.begun')).toEqual([])
@@ -98,7 +98,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
       await make(LEASES, { metadata: { name }, spec: { holderIdentity: `${host.name}_5c2f` } })
 
     await cluster.lab.powerOff(victim)
-    await until('Kubernetes is told', () => eventsOf('failover.told').length > 0, { timeoutMs: PATIENCE_MS })
+    await until('Kubernetes is told', () => eventsOf('failover.told').length > 0, { timeoutMs: TIMEOUT_MS })
 
     expect(await podStates()).toEqual({
       elsewhere: 'ready: True',
@@ -121,6 +121,6 @@ export function failoverChecks(failing: () => FailingCluster): void {
     const { cluster, victim } = failing()
     await cluster.lab.powerOn(victim)
     await victim.startDaemon()
-    await expect.poll(taints, { timeout: PATIENCE_MS, interval: 1_000 }).not.toContain('muster.dev/lost')
+    await expect.poll(taints, { timeout: TIMEOUT_MS, interval: 1_000 }).not.toContain('muster.dev/lost')
   })
 }

@@ -1,7 +1,7 @@
 import { describe, expect } from 'vitest'
 import { genesisOf, startAll, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
-import { callApi, PATIENCE_MS } from './machines.ts'
+import { callApi, TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
 const NOTE = '/api/v1/namespaces/default/configmaps'
@@ -28,7 +28,7 @@ describe('a single-machine cluster', () => {
       const here = hosts.slice(0, count)
       await startAll(here.slice(count - 2))
       const servers = await expectOneCluster(cluster, here, count)
-      const view = await untilView(here, 'all there', (seen) => seen.size === count, PATIENCE_MS)
+      const view = await untilView(here, 'all there', (seen) => seen.size === count, TIMEOUT_MS)
       expect(genesisOf(view)).toBe(genesis)
       expect(await servers.at(-1)?.raw(`${NOTE}/first-day`)).toContain('by one machine')
     }

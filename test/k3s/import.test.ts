@@ -5,7 +5,7 @@ import * as z from 'zod'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { type Cluster, historyOf, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf, PROGRAM } from './clusters.ts'
-import { type K3sMachine, PATIENCE_MS } from './machines.ts'
+import { type K3sMachine, TIMEOUT_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
 const DATA = '/api/v1/namespaces/default'
@@ -52,7 +52,7 @@ describe('a k3s that muster did not start', () => {
       test.onTestFinished(() => lab.destroy())
       const hosts = [...lab.hosts]
       const old = machineOf(cluster, cluster.host(3))
-      const muster = async (...words: string[]) => old.host.muster(words, { timeoutMs: PATIENCE_MS })
+      const muster = async (...words: string[]) => old.host.muster(words, { timeoutMs: TIMEOUT_MS })
       const imported = importing(cluster, `${DISK_PATH}/${FILE}`)
 
       old.start('server', [RANGE, '--node-ip', old.host.address])
@@ -94,7 +94,7 @@ describe('a k3s that muster did not start', () => {
         '--why',
         'the old cluster moves',
       ]
-      const restored = await server.host.muster(order, { timeoutMs: PATIENCE_MS })
+      const restored = await server.host.muster(order, { timeoutMs: TIMEOUT_MS })
       expect(restored.exitCode, restored.stderr).toBe(0)
       await untilSeen(hosts, 'the datastore was restored', async () =>
         (await historyOf(server.host)).some(({ cause }) => cause === 'restored'),
@@ -130,7 +130,7 @@ describe('a k3s that muster did not start', () => {
       const take = (name: string, isJson = true) =>
         first.host.muster(
           importing(cluster, `${DISK_PATH}/${name}`).filter((word) => isJson || word !== '--json'),
-          { timeoutMs: PATIENCE_MS },
+          { timeoutMs: TIMEOUT_MS },
         )
       const running = await take('running.backup')
       expect(running.exitCode, running.stderr).toBe(0)

@@ -15,7 +15,7 @@ import {
   untilView,
 } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 
 const ETCD = '/var/lib/rancher/k3s/server/db/etcd'
@@ -39,7 +39,7 @@ describeNeeds(['node'], 'five machines with an expected cluster size of five', (
     if (round % 2 === 1) await startAll(order)
     else for (const host of order) await host.startDaemon()
     await expectOneCluster(cluster, hosts, 3)
-    genesisOf(await untilView(hosts, 'all ready', (seen) => isReady(seen, 5), PATIENCE_MS))
+    genesisOf(await untilView(hosts, 'all ready', (seen) => isReady(seen, 5), TIMEOUT_MS))
   })
 })
 
@@ -79,7 +79,7 @@ class StageHangs {
       return null
     }
     const describe = (): string => hosts.map((host) => `\n--- ${host.name}\n${this.#logOf(host)}`).join('')
-    return until('k3s hangs on a machine', poll, { timeoutMs: PATIENCE_MS, everyMs: 50, describe })
+    return until('k3s hangs on a machine', poll, { timeoutMs: TIMEOUT_MS, everyMs: 50, describe })
   }
 
   async end(): Promise<void> {
@@ -126,7 +126,7 @@ async function expectRejoin(test: TestContext, { isNamed }: { isNamed: boolean }
       'etcd has created its log',
       () =>
         lab.hosts.find((host) => host !== except && existsSync(pathOn(host, `${ETCD}/member/wal`))) ?? null,
-      { timeoutMs: PATIENCE_MS, everyMs: 5 },
+      { timeoutMs: TIMEOUT_MS, everyMs: 5 },
     )
   await startAll(lab.hosts)
   const first = await nextWithLog()

@@ -3,7 +3,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
 import { startAll, untilReady, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster } from './clusters.ts'
-import { callApi, PATIENCE_MS } from './machines.ts'
+import { callApi, TIMEOUT_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
 const ADDRESS = '10.77.9.9'
@@ -25,7 +25,7 @@ beforeAll(async () => {
   servers = [...cluster.lab.hosts]
   client = await cluster.lab.addHost()
   await startAll(servers)
-  await untilReady(servers, PATIENCE_MS)
+  await untilReady(servers, TIMEOUT_MS)
 })
 afterAll(() => cluster.lab.destroy())
 

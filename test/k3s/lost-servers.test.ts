@@ -7,7 +7,7 @@ import type { StatusDocument } from '../../src/core/status/status.ts'
 import { type Cluster, historyOf, startAll, statusOf, untilSeen, untilView, viewOf } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
 import type { K3sMachine } from './machines.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { describeNeeds, itNeeds } from './tested-program.ts'
 
 describeNeeds(['node'], 'four machines, three of them servers', () => {
@@ -95,13 +95,13 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
     // The replaced machine boots with stored state in which it is still a server.
     await on(dead)
     const isAgent = ({ self }: StatusDocument): boolean => self.role === 'agent' && self.stage === 'ready'
-    await dead.untilStatus('it is an agent', isAgent, PATIENCE_MS)
+    await dead.untilStatus('it is an agent', isAgent, TIMEOUT_MS)
     const removed = await server(0).muster(['node', 'remove', dead.name, '--yes'])
     expect(removed.exitCode, removed.stderr).toBe(0)
     await dead.untilStatus(
       'the machine has seen its removal',
       ({ self }) => self.role === 'pending',
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     await expectOneCluster(cluster, hosts, 3)
     await untilSeen(
@@ -160,7 +160,7 @@ describeNeeds(['node'], 'four machines, three of them servers', () => {
           [...seen.values()].every(
             ({ self, distribution }) => self.stage === 'ready' && distribution.healthy,
           ),
-        PATIENCE_MS,
+        TIMEOUT_MS,
       )
       await machineOf(cluster, survivor).untilReady()
       await on(two)

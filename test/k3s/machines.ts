@@ -19,7 +19,7 @@ import { eventually } from '../eventually.ts'
 import { testedK3s } from './tested-program.ts'
 
 /** The timeout of each wait. It allows for the real k3s and for a busy host. */
-export const PATIENCE_MS = testedK3s.binary === null ? 300_000 : 1_200_000
+export const TIMEOUT_MS = testedK3s.binary === null ? 300_000 : 1_200_000
 export const OLD_VERSION = 'v1.21.3+k3s1'
 export const FIRST_VERSION = 'v1.33.10+k3s1'
 export const NEXT_VERSION = 'v1.34.1+k3s1'
@@ -120,7 +120,7 @@ export class K3sMachine {
   }
 
   /** Runs k3s and waits for it to exit. */
-  run(args: readonly string[], timeoutMs = PATIENCE_MS): Promise<ExecResult> {
+  run(args: readonly string[], timeoutMs = TIMEOUT_MS): Promise<ExecResult> {
     const more = args[0] === 'server' ? testedK3s.serverArguments : []
     return this.host.exec([this.#program, ...args, ...more], { timeoutMs })
   }
@@ -197,7 +197,7 @@ export class K3sMachine {
 
   until<T>(what: string, poll: () => T | Promise<T>, options: UntilOptions = {}): Promise<unknown> {
     return until(`${this.host.name}: ${what}`, poll, {
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
       everyMs: 200,
       describe: () => `\n${this.log().split('\n').slice(-25).join('\n')}`,
       ...options,
@@ -292,7 +292,7 @@ export class K3sWriter {
   }
 
   async untilWritten(count: number): Promise<void> {
-    await until(`${count} writes`, () => this.written >= count, { timeoutMs: PATIENCE_MS })
+    await until(`${count} writes`, () => this.written >= count, { timeoutMs: TIMEOUT_MS })
   }
 
   /** Stops the client, and returns the number of acknowledged writes. */

@@ -9,7 +9,7 @@ import { isReady } from '../../lab/machines/view.ts'
 import type { KubernetesKind } from '../../src/core/base/settings.ts'
 import { manifestDirectory, manifestPath } from '../../src/host/distribution/manifests/files.ts'
 import { type Cluster, statusOf, untilView } from '../e2e/cluster.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 
 export interface ManifestCluster {
   readonly kind: KubernetesKind
@@ -32,11 +32,11 @@ export const FIRST_DAY = { manifests: [{ name: 'shop', content: shop(1) }] }
 
 /** Polls only once per second, because each poll starts processes on the machines. */
 const slowly = <T>(what: string, poll: () => Promise<T>) =>
-  until(what, poll, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
+  until(what, poll, { timeoutMs: TIMEOUT_MS, everyMs: 1_000 })
 
 export function manifestChecks(of: () => ManifestCluster): void {
   const muster = async (host: LabHost, ...words: string[]): Promise<void> => {
-    const { exitCode, stderr } = await host.muster(words, { timeoutMs: PATIENCE_MS })
+    const { exitCode, stderr } = await host.muster(words, { timeoutMs: TIMEOUT_MS })
     expect(exitCode, stderr).toBe(0)
   }
   const fileOn = async (host: LabHost): Promise<string> =>
@@ -87,7 +87,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
       seen.add(await fileOn(host)).has(shop(version).trim()),
     )
     expect([...seen].filter((text) => text.includes('since-1'))).toHaveLength(1)
-    await untilView(of().hosts, 'all ready', (seen) => isReady(seen, of().hosts.length), PATIENCE_MS)
+    await untilView(of().hosts, 'all ready', (seen) => isReady(seen, of().hosts.length), TIMEOUT_MS)
   }
 
   it('the manifest from the initial configuration is applied', async () => {
@@ -124,14 +124,14 @@ export function manifestChecks(of: () => ManifestCluster): void {
     await muster(leader, 'config', 'set', 'distribution.env.MOTTO', 'paused', '--yes')
     await muster(leader, 'rollout', 'pause')
     const uid = await update(other, 3)
-    await leader.untilStatus('the disruption lock is free', ({ act }) => act === null, PATIENCE_MS)
+    await leader.untilStatus('the disruption lock is free', ({ act }) => act === null, TIMEOUT_MS)
     expect((await statusOf(leader)).rollout).toMatchObject({ state: 'paused', number: 1 })
     await untilPlaced(of().servers, 3)
     await of().cluster.lab.powerOff(leader)
     await powerOn(leader, 3)
     expect(await uidOf(leader, 3)).toBe(uid)
     await muster(other, 'rollout', 'rollback', '--settings', '--yes')
-    await other.untilStatus('it goes back', ({ rollout }) => rollout?.number === 2, PATIENCE_MS)
+    await other.untilStatus('it goes back', ({ rollout }) => rollout?.number === 2, TIMEOUT_MS)
     const { stdout } = await other.muster(['config', 'print', '--plan'])
     expect(stdout).not.toContain('MOTTO')
     expect(stdout).toContain(createHash('sha256').update(shop(3)).digest('hex'))

@@ -5,7 +5,7 @@ import { signal } from '../../lab/machines/lab-machine.ts'
 import type { LabView } from '../../lab/machines/view.ts'
 import { type Cluster, untilSeen, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf, settings } from './clusters.ts'
-import { PATIENCE_MS, scriptPids } from './machines.ts'
+import { scriptPids, TIMEOUT_MS } from './machines.ts'
 import { describeNeeds, itNeeds } from './tested-program.ts'
 
 const OTHER = '/run/lab/disk/k3s'
@@ -62,7 +62,7 @@ describeNeeds(['node'], 'four misconfigured machines', () => {
       hosts,
       'each future server reports an error',
       (seen) => founders.every((host) => errorsOf(seen, host).length > 0),
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     for (const host of founders) {
       expect(errorsOf(view, host)).toMatchObject([

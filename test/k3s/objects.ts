@@ -2,10 +2,10 @@
 import { expect } from 'vitest'
 import { SLEEP_IMAGE } from '../../lab/k3s/provision.ts'
 import { writeImages } from '../../lab/kubernetes/images.ts'
-import { type K3sMachine, PATIENCE_MS } from './machines.ts'
+import { type K3sMachine, TIMEOUT_MS } from './machines.ts'
 import { testedK3s } from './tested-program.ts'
 
-const POLL = { timeout: PATIENCE_MS, interval: 500 }
+const POLL = { timeout: TIMEOUT_MS, interval: 500 }
 const READY = { type: 'Ready', status: 'True' }
 const AIRGAP_IMAGE = 'lab.test/airgap:1'
 

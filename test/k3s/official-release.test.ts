@@ -6,7 +6,7 @@ import { OriginServer } from '../../lab/machines/origin.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import { type Cluster, logged, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
-import { FIRST_VERSION, PATIENCE_MS } from './machines.ts'
+import { FIRST_VERSION, TIMEOUT_MS } from './machines.ts'
 import { k3sBinary, type Release } from './releases.ts'
 import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
 
@@ -36,7 +36,7 @@ describeNeeds(['node'], 'machines without k3s, of which one has internet', () =>
           ({ distribution, rollout }) =>
             distribution.version === version && (rollout?.state ?? 'done') === 'done',
         ),
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
   const downloaders = (version: string): string[] =>
     hosts

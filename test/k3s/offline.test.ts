@@ -16,7 +16,7 @@ import { makeSystem } from '../../lab/slots/system-image.ts'
 import { K3S } from '../../src/host/distribution/k3s/program.ts'
 import { type Cluster, logged, untilSeen, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, settings } from './clusters.ts'
-import { FIRST_VERSION, NEXT_VERSION, PATIENCE_MS } from './machines.ts'
+import { FIRST_VERSION, NEXT_VERSION, TIMEOUT_MS } from './machines.ts'
 import { writeAirgapArchive } from './objects.ts'
 import { downloadSettings, publishRelease, type Release } from './releases.ts'
 import { describeNeeds, itNeeds, testedK3s } from './tested-program.ts'
@@ -125,7 +125,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
           ({ distribution, rollout }) =>
             distribution.version === next.version && (rollout === null || rollout.state === 'done'),
         ),
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
   })
 
@@ -142,7 +142,7 @@ describeNeeds(['node'], 'three machines without internet access', () => {
       'all run v2, and are ready',
       (view) => hosts.every((each) => machines.running(each) === 'v2') && isReady(view, hosts.length),
       // The three servers reboot one at a time.
-      3 * PATIENCE_MS,
+      3 * TIMEOUT_MS,
     )
   })
 })

@@ -8,7 +8,7 @@ import { SLOTS_SETTINGS, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
 import { viewOf } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, serversOf } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 import { RELEASES } from './versions.ts'
 
@@ -48,7 +48,7 @@ describe('three servers whose OS images contain k3s', () => {
       const order = async (...words: string[]) => {
         const [server] = await serversOf(cluster, hosts)
         if (server === undefined) throw new Error('there is no server')
-        return server.host.muster(words, { timeoutMs: PATIENCE_MS })
+        return server.host.muster(words, { timeoutMs: TIMEOUT_MS })
       }
       const untilDone = (number: number): Promise<unknown> =>
         until(
@@ -58,7 +58,7 @@ describe('three servers whose OS images contain k3s', () => {
             return seen.some((rollout) => rollout.number === number && rollout.state === 'done')
           },
           {
-            timeoutMs: 6 * PATIENCE_MS,
+            timeoutMs: 6 * TIMEOUT_MS,
             everyMs: 500,
             describe: async () => (await hosts[0]?.muster(['status']))?.stdout ?? '',
           },

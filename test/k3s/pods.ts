@@ -15,7 +15,7 @@ import { OriginServer, type Published } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import { type Cluster, startAll, untilView } from '../e2e/cluster.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 
 const BUSYBOX = 'lab.test/busybox:1'
 const NAMES = 'lab.test/names:1'
@@ -82,11 +82,11 @@ export function itConnectsPods(setup: PodTestSetup): void {
     const common = { settings: { ...setup.settings({ images }) } }
     cluster.upWith('muster', common)
     await (setup.start?.(cluster, common) ?? startAll(hosts))
-    const view = await untilView(hosts, 'all ready', (seen) => isReady(seen, hosts.length), PATIENCE_MS)
+    const view = await untilView(hosts, 'all ready', (seen) => isReady(seen, hosts.length), TIMEOUT_MS)
     const serving = hosts.find((host) => view.get(host.index)?.self.role === 'server')
     if (serving === undefined) throw new Error('there is no server')
     server = serving
-    pods = new Pods({ server, admin: setup.admin, kubectl: setup.kubectl, timeoutMs: PATIENCE_MS })
+    pods = new Pods({ server, admin: setup.admin, kubectl: setup.kubectl, timeoutMs: TIMEOUT_MS })
     const web = 'hostname | tee /tmp/index.html; exec busybox httpd -f -p 80 -h /tmp'
     for (const { name } of hosts)
       await pods.run(`web-${name}`, 'web', name, {
@@ -144,7 +144,7 @@ export function itConnectsPods(setup: PodTestSetup): void {
             answers.add(await get(from, what))
             return webs().every((name) => answers.has(name))
           },
-          { timeoutMs: PATIENCE_MS, describe: () => [...answers].join() },
+          { timeoutMs: TIMEOUT_MS, describe: () => [...answers].join() },
         )
       }
     }

@@ -5,12 +5,12 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { historyOf, startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 import { succeeds } from './volume-checks.ts'
 
 const muster = (host: LabHost, line: string) =>
-  succeeds(host.muster(line.split(' '), { timeoutMs: PATIENCE_MS }))
+  succeeds(host.muster(line.split(' '), { timeoutMs: TIMEOUT_MS }))
 
 itNeeds(
   ['node', 'rotation'],
@@ -23,7 +23,7 @@ itNeeds(
     await startAll([lost])
     await serversOf(cluster, [lost])
     await muster(lost, 'config add distribution.args --tls-san=shop.test --accept-downtime --yes')
-    await lost.untilStatus('the rollout is done', ({ rollout }) => rollout?.state === 'done', PATIENCE_MS)
+    await lost.untilStatus('the rollout is done', ({ rollout }) => rollout?.state === 'done', TIMEOUT_MS)
     await muster(lost, 'snapshot save last')
     copyFileSync(
       join(lost.place.stateDirectory, 'backups/last.backup'),

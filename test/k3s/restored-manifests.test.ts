@@ -12,7 +12,7 @@ import { parseToken } from '../../src/core/base/token.ts'
 import { checkBackup, openBackup, sealBackup } from '../../src/features/backups/backup-file.ts'
 import { type Cluster, historyOf, startAll, statusOf } from '../e2e/cluster.ts'
 import { createK3sCluster, machineOf, serversOf } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
 const DATA = '/api/v1/namespaces/default'
@@ -51,7 +51,7 @@ describe('three servers with k3s, whose configuration files have the initial man
   const first = () => machineOf(cluster, cluster.host(1))
   const shared = (name: string): string => join(cluster.lab.directory, 'shared', name)
   const muster = async (...words: string[]) => {
-    const done = await cluster.host(1).muster(words, { timeoutMs: 3 * PATIENCE_MS })
+    const done = await cluster.host(1).muster(words, { timeoutMs: 3 * TIMEOUT_MS })
     expect(done.exitCode, done.stderr).toBe(0)
     return done
   }

@@ -7,7 +7,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
 import { createCluster, logged, startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, serversOf } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
 async function outputOf(running: ReturnType<LabHost['exec']>): Promise<string> {
@@ -15,10 +15,10 @@ async function outputOf(running: ReturnType<LabHost['exec']>): Promise<string> {
   expect(exitCode, stderr).toBe(0)
   return stdout.trim()
 }
-const muster = (host: LabHost, ...words: string[]) => outputOf(host.muster(words, { timeoutMs: PATIENCE_MS }))
+const muster = (host: LabHost, ...words: string[]) => outputOf(host.muster(words, { timeoutMs: TIMEOUT_MS }))
 const shell = (host: LabHost, script: string) => outputOf(host.exec(['sh', '-ec', script]))
 const eventually = <T>(what: string, check: () => Promise<T>) =>
-  until(what, check, { timeoutMs: PATIENCE_MS, everyMs: 2_000 })
+  until(what, check, { timeoutMs: TIMEOUT_MS, everyMs: 2_000 })
 
 itNeeds(
   ['fake'],

@@ -105,7 +105,7 @@ export function useSite(servers: number, spare: number, { hasOwnCni = false } = 
     await site.start(cluster.lab.hosts.slice(0, servers))
     await kubectl('apply -f -', APPS.join('---\n'))
     const client = await cluster.lab.addHost()
-    cluster.lab.favour(client)
+    cluster.lab.boostCpu(client)
     await site.useRouter(client)
     const script = join(import.meta.dirname, '../../lab/bench/apps/client.ts')
     const [file, ...args] = client.place.inside([process.execPath, script, ADDRESS, 'shop'])

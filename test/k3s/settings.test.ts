@@ -56,9 +56,9 @@ describe('on a k3s server,', () => {
 
   beforeAll(async () => {
     machines = await createMachines('k3s-settings', 1)
-    const shelf = join(machines.lab.directory, 'shelf')
-    mkdirSync(shelf)
-    a = new DistributionNode(machines.at(1), { ...MANAGED_K3S, shelf })
+    const sharedDir = join(machines.lab.directory, 'shelf')
+    mkdirSync(sharedDir)
+    a = new DistributionNode(machines.at(1), { ...MANAGED_K3S, sharedDir })
     const archive = join(machines.lab.directory, 'airgap.tar')
     await writeAirgapArchive(archive)
     archiveChecksum = await sha256Of(archive)

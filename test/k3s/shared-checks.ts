@@ -3,7 +3,7 @@ import { expect } from 'vitest'
 import { until } from '../../lab/machines/until.ts'
 import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
 import type { DistributionNode } from './distribution-node.ts'
-import { type K3sMachine, PATIENCE_MS } from './machines.ts'
+import { type K3sMachine, TIMEOUT_MS } from './machines.ts'
 
 interface Asked {
   members(): Promise<readonly { readonly isLearner: boolean }[]>
@@ -17,7 +17,7 @@ export async function expectOneByOne(machine: Asked, count: number, log: () => s
     learners.push(members.filter(({ isLearner }) => isLearner).length)
     return members.length === count && learners.at(-1) === 0
   }
-  await until(`${count} voters`, poll, { timeoutMs: PATIENCE_MS, everyMs: 200, describe: log })
+  await until(`${count} voters`, poll, { timeoutMs: TIMEOUT_MS, everyMs: 200, describe: log })
   expect(Math.max(...learners)).toBeLessThanOrEqual(1)
 }
 

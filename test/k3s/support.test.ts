@@ -15,7 +15,7 @@ import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 import { openStateStore } from '../../src/host/state/store.ts'
 import { type Cluster, startAll, untilSeen, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
 
 describeNeeds(['node'], 'with a k3s server and an agent,', () => {
@@ -53,7 +53,7 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
     const { lab, token } = cluster
     lab.share('password', password)
     await startAll(lab.hosts)
-    const view = await untilView(lab.hosts, 'both ready', (seen) => isReady(seen, 2), PATIENCE_MS)
+    const view = await untilView(lab.hosts, 'both ready', (seen) => isReady(seen, 2), TIMEOUT_MS)
     const byRole = (role: string): LabHost => {
       const host = lab.hosts.find(({ index }) => view.get(index)?.self.role === role)
       if (host === undefined) throw new Error(`there is no ${role}`)

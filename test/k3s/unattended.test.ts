@@ -9,7 +9,7 @@ import { type PowerButtons, powerButtons } from '../../lab/machines/power-button
 import { HUNG_MS } from '../../src/host/distribution/kubernetes/hang-watch.ts'
 import { type Cluster, historyOf, logged, statusOf, untilSeen, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
-import { callApi, PATIENCE_MS } from './machines.ts'
+import { callApi, TIMEOUT_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
 
 const ADDRESS = '10.77.9.9'
@@ -87,7 +87,7 @@ async function clientOn(host: LabHost): Promise<(name: string) => Promise<unknow
 
 async function expectRenewed(paths: readonly string[]): Promise<void> {
   const isExpired = (path: string) => Date.parse(new X509Certificate(readFileSync(path)).validTo) < Date.now()
-  await expect.poll(() => paths.filter(isExpired), { timeout: PATIENCE_MS, interval: 1_000 }).toEqual([])
+  await expect.poll(() => paths.filter(isExpired), { timeout: TIMEOUT_MS, interval: 1_000 }).toEqual([])
   await expectOneCluster(cluster, hosts, 3)
 }
 
@@ -100,7 +100,7 @@ itNeeds(
   async () => {
     await (await clientOn(first))('before')
     await expireInDatastore()
-    const { exitCode, stdout } = await first.muster(['shutdown', '--yes'], { timeoutMs: PATIENCE_MS })
+    const { exitCode, stdout } = await first.muster(['shutdown', '--yes'], { timeoutMs: TIMEOUT_MS })
     expect(exitCode, stdout).toBe(0)
     console.log(stdout)
     await untilSeen(hosts, 'all are off', () => buttons.off.length === hosts.length)
@@ -162,7 +162,7 @@ itNeeds([], 'a k3s that hangs permanently, with its datastore, is restarted', as
   const pids = [...(await machineOf(cluster, first).pids()), ...(await first.processes('etcd'))]
   for (const pid of pids) signal(pid, 'SIGSTOP')
   await expect
-    .poll(() => endingsSince(since), { timeout: HUNG_MS + PATIENCE_MS, interval: 1_000 })
+    .poll(() => endingsSince(since), { timeout: HUNG_MS + TIMEOUT_MS, interval: 1_000 })
     .toMatchObject([{ why: expect.stringContaining('it hangs') }])
   await expectOneCluster(cluster, hosts, 3)
 })

@@ -3,9 +3,9 @@ import { expect } from 'vitest'
 import { askText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { type ListedVolume, listingSchema } from '../../src/features/volumes/core/listing.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 
-export const SOON = { timeout: PATIENCE_MS, interval: 3_000 }
+export const SOON = { timeout: TIMEOUT_MS, interval: 3_000 }
 
 export async function succeeds(running: ReturnType<LabHost['exec']>): Promise<string> {
   const { exitCode, stdout, stderr } = await running

@@ -12,7 +12,7 @@ import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
 import { type Cluster, startAll, statusOf } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
-import { callApi, PATIENCE_MS } from './machines.ts'
+import { callApi, TIMEOUT_MS } from './machines.ts'
 import { localClaim } from './objects.ts'
 import { describeNeeds, itNeeds } from './tested-program.ts'
 import { listedOn, SOON, succeeds } from './volume-checks.ts'
@@ -33,7 +33,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     agent = hosts.find((host) => host !== server) ?? expect.fail('one is an agent')
   }
   const sh = (host: LabHost, script: string) => succeeds(host.exec(['sh', '-ec', script]))
-  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: PATIENCE_MS })
+  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: TIMEOUT_MS })
   const muster = (line: string) => succeeds(tries(line))
   const write = (host: LabHost, text: string) =>
     sh(host, `mkdir -p ${PATH}; echo ${text} > ${PATH}/books; sync -f ${PATH}`)
@@ -172,7 +172,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     await muster('volume save till')
     const laptop = await cluster.lab.addHost()
     const env = { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }
-    const type = (line: string) => succeeds(laptop.muster(line.split(' '), { env, timeoutMs: PATIENCE_MS }))
+    const type = (line: string) => succeeds(laptop.muster(line.split(' '), { env, timeoutMs: TIMEOUT_MS }))
     await muster(`operator add ${await type(`operator new ${DISK_PATH}/key.pem`)} --yes`)
     await type(`context add shop ${agent.address} ${server.address} --key ${DISK_PATH}/key.pem --yes`)
     await type(`--cluster shop volume get till . --output ${DISK_PATH}/copy`)

@@ -4,7 +4,7 @@ import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import { until } from '../../lab/machines/until.ts'
 import { startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
-import { PATIENCE_MS } from './machines.ts'
+import { TIMEOUT_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
 const TAINT = { key: 'witness', effect: 'NoSchedule' }
@@ -37,6 +37,6 @@ itNeeds(
       ).catch(() => null)
       return answer?.status === 201
     }
-    await until('the remaining servers accept a write', writes, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
+    await until('the remaining servers accept a write', writes, { timeoutMs: TIMEOUT_MS, everyMs: 1_000 })
   },
 )

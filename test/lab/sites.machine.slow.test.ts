@@ -88,12 +88,12 @@ describe('the multi-site lab', () => {
       { nat: 'port-restricted', machines: [4], forwards: [7946] },
       { nat: 'symmetric', machines: [5] },
       { nat: 'port-restricted', carrier: 'symmetric', machines: [6] },
-      { nat: 'port-restricted', outward: 'tcp', machines: [7] },
-      { nat: 'port-restricted', outward: 'https', machines: [8] },
+      { nat: 'port-restricted', egress: 'tcp', machines: [7] },
+      { nat: 'port-restricted', egress: 'https', machines: [8] },
       { nat: 'port-restricted', delayMs: 50, lossPercent: 30, machines: [9] },
       { nat: 'port-changing', machines: [10] },
     ])
-    lab = await createLab({ name: 'sites', hosts: 10, config: 'x\n', program: IDLE, wires: sites })
+    lab = await createLab({ name: 'sites', hosts: 10, config: 'x\n', program: IDLE, topology: sites })
     for (const index of [1, 2, 4]) host(index).spawn([process.execPath, '-e', MIRROR])
     await until('the mirrors answer', async () => {
       const listen = await Promise.all([1, 2, 4].map((index) => host(index).exec(['ss', '-ltn'])))

@@ -8,7 +8,7 @@ import { until } from '../../lab/machines/until.ts'
 import { DebianMachine, type Screen } from '../../lab/manual/debian-machine.ts'
 import { type DocCommand, filled } from '../../lab/manual/pages.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { PATIENCE_MS } from '../k3s/machines.ts'
+import { TIMEOUT_MS } from '../k3s/machines.ts'
 
 export const ROOT = join(import.meta.dirname, '../..')
 /** The transcript and the machines' journals, which are kept after the run. */
@@ -121,7 +121,7 @@ export class Shop {
       await claim()
       return true
     }
-    await until(what, look, { timeoutMs: PATIENCE_MS, everyMs: 1_000, signal: failed.signal })
+    await until(what, look, { timeoutMs: TIMEOUT_MS, everyMs: 1_000, signal: failed.signal })
     this.note(`(${what})`)
   }
 
@@ -155,7 +155,7 @@ export class Shop {
   ): Promise<string> {
     const line = filled(command.text, fill)
     const prompt = `${machine.name}${isRoot ? '#' : '$'} ${line}`
-    const { text, exitCode }: Screen = await machine.type(line, { isRoot, timeoutMs: PATIENCE_MS })
+    const { text, exitCode }: Screen = await machine.type(line, { isRoot, timeoutMs: TIMEOUT_MS })
     this.typed.add(command)
     this.note(`${prompt}\n${text}`.trim())
     const shown = `${command.page}:${command.line}\n${prompt}\n${text}\n`

@@ -18,7 +18,7 @@ import type { Shop } from './shop.ts'
 
 const APP_IMAGE = 'lab.test/busybox:1'
 /** Scales the fake k3s' timers. With the other tests' value, a Node counts as lost after five seconds on a busy computer. */
-const TEMPO = 0.3
+const TIME_SCALE = 0.3
 
 /** Whether pods really run. With the fake k3s, an app's objects exist, but the app does not answer. */
 export const RUNS_PODS = testedK3s.binary !== null && testedK3s.images !== null
@@ -50,7 +50,7 @@ async function fakes(shop: Shop): Promise<Releases> {
   const fake = async (version: string): Promise<Release> => ({
     path: await installK3s(join(shop.directory, version), {
       version,
-      tempo: TEMPO,
+      timeScale: TIME_SCALE,
       node: `${SHARED_PATH}/node`,
     }),
     version,

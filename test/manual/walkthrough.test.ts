@@ -11,7 +11,7 @@ import { fileIn } from '../../lab/machines/real-program.ts'
 import { until } from '../../lab/machines/until.ts'
 import { type DebianMachine, HOME } from '../../lab/manual/debian-machine.ts'
 import { type DocCommand, filled, shownOutput } from '../../lab/manual/pages.ts'
-import { PATIENCE_MS } from '../k3s/machines.ts'
+import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { itNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { BLOCKS, COMMANDS, FILES, TESTED } from './script.ts'
 import { ROOT, Shop } from './shop.ts'
@@ -181,7 +181,7 @@ async function soonShown(
     await shop.typeAsRoot(machine, command).then(check, (error: unknown) => failed.abort(error))
     return true
   }
-  await until(`the output of ${command.text}`, attempt, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
+  await until(`the output of ${command.text}`, attempt, { timeoutMs: TIMEOUT_MS, everyMs: 1_000 })
   failed.signal.throwIfAborted()
 }
 
@@ -315,7 +315,7 @@ it('a user who follows the manual reboots the server that has the shared address
   const rack = now.servers.find(({ name }) => name === holder)
   if (rack === undefined) throw new Error(`the address is at ${holder}`)
   await shop.typeAsRoot(rack, COMMANDS.reboot, { isCutOff: true })
-  await rack.untilBooted(2, PATIENCE_MS)
+  await rack.untilBooted(2, TIMEOUT_MS)
   await expectHealthy()
 })
 
@@ -450,7 +450,7 @@ it('a user who follows the manual removes the fourth machine from the cluster, a
   for (const command of onMachine) {
     if (command.text.startsWith('rm ') && rack4.boots === boots) {
       await rack4.run(['reboot'])
-      await rack4.untilBooted(boots + 1, PATIENCE_MS)
+      await rack4.untilBooted(boots + 1, TIMEOUT_MS)
     }
     await shop.typeAsRoot(rack4, command)
   }

@@ -5,7 +5,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
 import { type Cluster, createCluster, startAll } from '../e2e/cluster.ts'
 import { serversOf } from '../k3s/clusters.ts'
-import { PATIENCE_MS } from '../k3s/machines.ts'
+import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 
 const ADDRESS = '10.77.0.100'
@@ -41,12 +41,12 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
     outputOf(cluster.host(1).exec([testedK3s.binary ?? '', 'kubectl', ...line.split(' ')]))
   const get = (what: string, path: string) => kubectl(`-n kube-system get ${what} -o jsonpath={${path}}`)
   const muster = (...words: string[]) =>
-    outputOf(cluster.host(1).muster([...words, '--yes'], { timeoutMs: PATIENCE_MS }))
+    outputOf(cluster.host(1).muster([...words, '--yes'], { timeoutMs: TIMEOUT_MS }))
   const apply = (name: string, text: string) =>
     muster('app', 'apply', cluster.lab.share(`${name}.yaml`, text))
   const eventually = <T>(what: string, poll: () => Promise<T>) =>
     until(what, poll, {
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
       everyMs: 5_000,
       describe: () => kubectl('get pods -A -o wide'),
     })

@@ -14,13 +14,13 @@ describeNeeds(['containerd'], 'pods of a server and of an agent behind NAT', () 
   let hosts: readonly LabHost[] = []
   itConnectsPods({
     create: async () => {
-      const wires = await createSites([
+      const topology = await createSites([
         // The third machine serves the images.
         { nat: null, machines: [1, 3] },
         { nat: 'port-restricted', machines: [2] },
       ])
-      const discovery = { peers: [wires.addressOf(1)] }
-      const cluster = await createK3sCluster({ name: 'k3s-home', hosts: 2, wires, discovery })
+      const discovery = { peers: [topology.addressOf(1)] }
+      const cluster = await createK3sCluster({ name: 'k3s-home', hosts: 2, topology, discovery })
       hosts = cluster.lab.hosts
       return cluster
     },

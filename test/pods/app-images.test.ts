@@ -11,7 +11,7 @@ import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { type Cluster, logged, startAll, statusOf } from '../e2e/cluster.ts'
 import { map } from '../k3s/app-checks.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
-import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
+import { callApi, TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { SOON, succeeds } from '../k3s/volume-checks.ts'
 
@@ -31,7 +31,7 @@ describeNeeds(['containerd', 'images'], 'an uploaded app image', () => {
   let later: LabHost
 
   const env = { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }
-  const type = (line: string) => cluster.host(3).muster(line.split(' '), { env, timeoutMs: PATIENCE_MS })
+  const type = (line: string) => cluster.host(3).muster(line.split(' '), { env, timeoutMs: TIMEOUT_MS })
   const archive = () => join(cluster.lab.directory, 'shared/shop.tar')
   const save = (tag: string) =>
     writeImages(archive(), [

@@ -8,13 +8,13 @@ import { findProgram } from '../../lab/machines/program.ts'
 import { command, filled, shownFile } from '../../lab/manual/pages.ts'
 import { type Cluster, createCluster, startAll } from '../e2e/cluster.ts'
 import { serversOf } from '../k3s/clusters.ts'
-import { PATIENCE_MS } from '../k3s/machines.ts'
+import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
 
 const PAGE = 'docs/apps.md'
 const MUSTER = 'muster --cluster shop-12'
-const POLL = { timeout: PATIENCE_MS, interval: 3_000 }
+const POLL = { timeout: TIMEOUT_MS, interval: 3_000 }
 /** The example app, which logs its password and crashes if the password is wrong. */
 const SHOP = filled(EXAMPLE_APP, {
   'replicas: 3': 'replicas: 1',
@@ -29,7 +29,7 @@ describeNeeds(['containerd', 'images'], 'the everyday app tasks of the manual', 
     succeeds(
       cluster.host(2).exec(['sh', '-ec', `cd; PATH=${SHARED_PATH}:$PATH; ${script}`], {
         env: { HOME: DISK_PATH },
-        timeoutMs: PATIENCE_MS,
+        timeoutMs: TIMEOUT_MS,
       }),
     )
   const setPassword = (password: string): Promise<string> =>

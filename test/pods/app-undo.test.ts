@@ -9,7 +9,7 @@ import { STATE_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { type Cluster, createCluster, logged, startAll, statusOf } from '../e2e/cluster.ts'
 import { serversOf } from '../k3s/clusters.ts'
-import { K3S_LAB, PATIENCE_MS } from '../k3s/machines.ts'
+import { K3S_LAB, TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
 
@@ -47,7 +47,7 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded im
   let server: LabHost
   const confirmed: string[] = []
 
-  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: 2 * PATIENCE_MS })
+  const tries = (line: string) => server.muster(line.split(' '), { timeoutMs: 2 * TIMEOUT_MS })
   const muster = (line: string) => succeeds(tries(line))
   const sh = (script: string) => succeeds(server.exec(['sh', '-ec', script]))
   const apply = (text: string, flags = '--yes') =>

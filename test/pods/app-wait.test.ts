@@ -9,7 +9,7 @@ import { CONFIG_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { type Cluster, createCluster, startAll } from '../e2e/cluster.ts'
 import { serversOf } from '../k3s/clusters.ts'
-import { PATIENCE_MS } from '../k3s/machines.ts'
+import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { hook, writeChart } from '../k3s/till-chart.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
@@ -45,7 +45,7 @@ describeNeeds(['containerd', 'images'], 'app apply --wait', () => {
   /** The installation of a chart whose hook hangs. It takes five minutes, so it runs while the other tests do. */
   let hanging: Promise<ExecResult>
 
-  const options = { env: { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }, timeoutMs: 2 * PATIENCE_MS }
+  const options = { env: { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }, timeoutMs: 2 * TIMEOUT_MS }
   const laptop = (line: string) => cluster.host(2).muster(line.split(' '), options)
   const server = (line: string) =>
     cluster.host(1).muster(line.split(' '), { ...options, env: { MUSTER_CONFIG: CONFIG_PATH } })

@@ -9,7 +9,7 @@ import { createLab, STATE_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { eventually, outputOf } from '../../lab/recovery/site.ts'
 import { sha256Of } from '../../src/host/base/files/checksum.ts'
-import { theProgram } from '../e2e/cluster.ts'
+import { cachedProgram } from '../e2e/cluster.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { TILL_FILES, writeChart } from '../k3s/till-chart.ts'
 
@@ -17,7 +17,7 @@ const SOON = { timeout: 360_000, interval: 3_000 }
 
 describeNeeds(['containerd', 'images'], 'a chart that the configuration lists by URL', () => {
   it('runs from an offline bundle, which has its archive and image but not its values', async () => {
-    const program = await theProgram()
+    const program = await cachedProgram()
     const common = { token: await newToken(program, 1), distribution: 'k3s' } as const
     const ownDirectories = ['/etc', '/var/lib', '/var/log']
     const lab = await createLab({

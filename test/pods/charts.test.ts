@@ -14,7 +14,7 @@ import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { bringRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/released.ts'
 import { eventually, outputOf, TIMEOUT_MS } from '../../lab/recovery/site.ts'
-import { theProgram } from '../e2e/cluster.ts'
+import { cachedProgram } from '../e2e/cluster.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { hook, TILL_FILES, writeChart } from '../k3s/till-chart.ts'
 import { leaveOut } from '../left-out.ts'
@@ -78,7 +78,7 @@ async function publish(
 }
 
 async function setUp(): Promise<void> {
-  const program = await theProgram()
+  const program = await cachedProgram()
   const token = await newToken(program, 1)
   const args = [...WITH_ADD_ONS, '--disable=traefik']
   const configWith = (manifests: object[]): string =>
@@ -311,7 +311,7 @@ else
       await server.stop()
       server.install(bringRelease(lab, previous))
       await start('second.yaml')
-      server.install(await theProgram())
+      server.install(await cachedProgram())
       await expect.poll(() => outputOf(muster('app list')), SOON).toMatch(/till +applied/)
       expect(await muster(`app apply ${TILL}-1.2.0.tgz --yes`)).toMatchObject(failure(1, /0\.4\.0/))
       await expectVersion('1.4.0')

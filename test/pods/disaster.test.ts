@@ -10,7 +10,7 @@ import {
   recover,
   restoreInPlace,
 } from '../../lab/recovery/steps.ts'
-import { theProgram } from '../e2e/cluster.ts'
+import { cachedProgram } from '../e2e/cluster.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
 import { leaveOut } from '../left-out.ts'
 
@@ -22,7 +22,7 @@ else
   describeNeeds(['containerd', 'images'], NAME, () => {
     let site: RecoverySite
     beforeAll(async () => {
-      site = await createRecoverySite(await theProgram(), programs, (line) =>
+      site = await createRecoverySite(await cachedProgram(), programs, (line) =>
         process.stderr.write(`${line}\n`),
       )
     })

@@ -9,7 +9,12 @@ import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
-import { addOffice, REMOTE_SITE_CONFIG, RENDEZVOUS, remoteSiteWires } from '../../lab/machines/remote-site.ts'
+import {
+  addOffice,
+  REMOTE_SITE_CONFIG,
+  RENDEZVOUS,
+  remoteSiteTopology,
+} from '../../lab/machines/remote-site.ts'
 import { type Cluster, logged, startAll, statusOf } from '../e2e/cluster.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
@@ -89,7 +94,7 @@ function scenario(): void {
       expect: SERVERS,
       ownDirectories: ['/etc', '/var/lib', '/var/log'],
       settings: { args: WITH_ADD_ONS },
-      wires: await remoteSiteWires(SERVERS),
+      topology: await remoteSiteTopology(SERVERS),
       more: REMOTE_SITE_CONFIG,
     })
     servers = [...cluster.lab.hosts]

@@ -7,7 +7,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
 import { type Cluster, logged, startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
-import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
+import { callApi, TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 
 const PORTS = { shop: 30_080, single: 30_081, pinned: 30_082, database: 30_083, stubborn: 30_084 }
@@ -78,7 +78,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
   const answers = async (app: App): Promise<boolean> =>
     (await server.exec(['curl', '-fsS', '--max-time', '10', `http://${server.address}:${PORTS[app]}`]))
       .exitCode === 0
-  const soon = { timeout: PATIENCE_MS, interval: 2_000 }
+  const soon = { timeout: TIMEOUT_MS, interval: 2_000 }
   const untilAt = (app: App, places: RegExp) =>
     expect.poll(async () => (await placesOf(app)).join(), soon).toMatch(places)
 
@@ -97,7 +97,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     server = (await serversOf(cluster, hosts))[0]?.host ?? cluster.host(1)
     agent = cluster.host(server === cluster.host(1) ? 2 : 1)
     const isUntainted = async () => !JSON.stringify(await read('/api/v1/nodes')).includes('"taints"')
-    await until('both Nodes are schedulable', isUntainted, { timeoutMs: PATIENCE_MS, everyMs: 2_000 })
+    await until('both Nodes are schedulable', isUntainted, { timeoutMs: TIMEOUT_MS, everyMs: 2_000 })
     const input = [
       variant('shop', 3),
       variant('single', 1, bestOn(agent)),
@@ -107,7 +107,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
     ].join('')
     const applied = await server.muster(['app', 'apply', '-', '--name', 'all'], {
       input,
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
     })
     expect(applied.exitCode, applied.stderr).toBe(0)
   })
@@ -130,7 +130,7 @@ describeNeeds(['containerd', 'images'], 'apps whose machine is disconnected from
 
     await cluster.lab.cut([server], [agent])
     await until('the failover is applied in Kubernetes', () => logged(server, 'failover.told').length > 0, {
-      timeoutMs: PATIENCE_MS,
+      timeoutMs: TIMEOUT_MS,
     })
     expect(await placesOf('database')).toEqual(['agent'])
     expect(await placesOf('pinned')).toContain('agent')

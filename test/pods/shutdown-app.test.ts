@@ -11,7 +11,7 @@ import { OriginServer } from '../../lab/machines/origin.ts'
 import { powerButtons } from '../../lab/machines/power-button.ts'
 import { logged, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf, PROGRAM, settings } from '../k3s/clusters.ts'
-import { PATIENCE_MS } from '../k3s/machines.ts'
+import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 
 const BUSYBOX = 'lab.test/busybox:1'
@@ -71,12 +71,12 @@ describeNeeds(['containerd'], 'an app on a server and an agent', () => {
     const books = () =>
       Promise.all(hosts.map(async (host) => (await host.exec(['cat', BOOKS])).stdout.trim()))
     const untilBooksSay = (lines: string) =>
-      expect.poll(books, { timeout: PATIENCE_MS, interval: 1_000 }).toEqual([lines, lines])
+      expect.poll(books, { timeout: TIMEOUT_MS, interval: 1_000 }).toEqual([lines, lines])
     const made = await machineOf(cluster, server).call('POST', DEPLOYMENTS, deployment(hosts.length))
     expect(made.status, made.text).toBe(201)
     await untilBooksSay('opened')
 
-    const { exitCode, stdout } = await server.muster(['shutdown', '--yes'], { timeoutMs: PATIENCE_MS })
+    const { exitCode, stdout } = await server.muster(['shutdown', '--yes'], { timeoutMs: TIMEOUT_MS })
     expect([exitCode, stdout]).toEqual([0, expect.stringContaining('the apps have stopped: 2 pods')])
     await untilSeen(hosts, 'both are off', () => buttons.off.length === hosts.length)
     for (const { host } of buttons.off) {

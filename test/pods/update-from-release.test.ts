@@ -27,11 +27,11 @@ import {
   untilAnswering,
 } from '../../lab/recovery/steps.ts'
 import { LEVEL } from '../../src/core/base/levels.ts'
-import { statusOf, theProgram } from '../e2e/cluster.ts'
+import { cachedProgram, statusOf } from '../e2e/cluster.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
 import { listedOn, SOON } from '../k3s/volume-checks.ts'
 import { leaveOut } from '../left-out.ts'
-import { expectUnderstood } from '../releases/mixed-scenarios.ts'
+import { expectNoneRefused } from '../releases/mixed-scenarios.ts'
 
 const NAME = 'a cluster of muster 0.3.0 with apps, a volume and off-site backups'
 const BUCKET = 's3://backups/shop-12'
@@ -60,7 +60,7 @@ else
     const kubectl = (line: string) => kubectlOf(site)(line.split(' '))
 
     beforeAll(async () => {
-      site = await createRecoverySite(await theProgram(), programs, (line) =>
+      site = await createRecoverySite(await cachedProgram(), programs, (line) =>
         process.stderr.write(`${line}\n`),
       )
       const released = await release(LEVEL_16_RELEASE)
@@ -108,7 +108,7 @@ else
       )
       await muster(site, 'level raise --yes')
       expect((await statusOf(first(site))).cluster.level).toBe(LEVEL)
-      await expectUnderstood(site.servers)
+      await expectNoneRefused(site.servers)
     })
 
     it('continues its off-site backups', async () => {

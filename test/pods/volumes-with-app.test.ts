@@ -21,7 +21,7 @@ import { listedOn, succeeds } from '../k3s/volume-checks.ts'
 import { backsUpWithoutFailedCalls, getsFiles } from '../k3s/volume-data-cases.ts'
 import { leaveOut } from '../left-out.ts'
 
-const PATIENCE_MS = 900_000
+const TIMEOUT_MS = 900_000
 /** A backup of 2 GB takes more than 15 minutes on a busy computer. */
 const MUSTER_COMMAND_MS = 1_500_000
 const SOON = { timeout: 300_000, interval: 2_000 }
@@ -114,9 +114,9 @@ function scenario(): void {
     agent = hosts.find((host) => host !== server) ?? expect.fail('one is an agent')
   }
   const sh = (host: LabHost, script: string) =>
-    succeeds(host.exec(['sh', '-ec', script], { timeoutMs: PATIENCE_MS }))
+    succeeds(host.exec(['sh', '-ec', script], { timeoutMs: TIMEOUT_MS }))
   const kubectl = (...words: string[]) =>
-    succeeds(server.exec([testedK3s.binary ?? '', 'kubectl', ...words], { timeoutMs: PATIENCE_MS }))
+    succeeds(server.exec([testedK3s.binary ?? '', 'kubectl', ...words], { timeoutMs: TIMEOUT_MS }))
   async function tries(line: string) {
     const done = await server.muster(line.split(' '), { timeoutMs: MUSTER_COMMAND_MS })
     process.stderr.write(`${new Date().toISOString()} $ muster ${line}\n${done.stderr}\n${done.stdout}\n`)
@@ -218,7 +218,7 @@ function scenario(): void {
     ['the data is being transferred', 'its machine', '.muster/$name/incoming/part/*'],
     ['the app is being stopped', 'all machines', '.muster/$name/incoming/*-*/*'],
     ['the directories are swapped', 'all machines', '$name.aside-*'],
-  ])('are restored atomically if the power fails while %s, on %s', async (_, whose, landmark) => {
+  ])('are restored atomically if the power fails while %s, on %s', async (_, whose, trigger) => {
     const { path } = await listedOn(server, TILL.claim)
     const mark = (word: string) => inPod(TILL, `echo ${word} | tee a z; sync a z .`)
     await mark('saved')
@@ -228,7 +228,7 @@ function scenario(): void {
     await sh(agent, `rm -rf ${path}.aside-*`)
     const restore = `volume restore till --at ${at} --yes`
     const restoring = tries(restore)
-    const reached = `cd ${dirname(path)}; name=${basename(path)}; until [ -e ${landmark} ]; do sleep 0.01; done`
+    const reached = `cd ${dirname(path)}; name=${basename(path)}; until [ -e ${trigger} ]; do sleep 0.01; done`
     await sh(agent, reached)
     const victims = whose === 'all machines' ? [agent, server] : [agent]
     await Promise.all(victims.map((host) => cluster.lab.powerOff(host)))

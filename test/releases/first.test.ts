@@ -4,13 +4,13 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { bringRelease, FIRST_RELEASE, type Released, release } from '../../lab/machines/released.ts'
 import type { LabView } from '../../lab/machines/view.ts'
 import {
+  cachedProgram,
   createCluster,
   genesisOf,
   keys,
-  PATIENCE_MS,
   startAll,
   statusOf,
-  theProgram,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
 } from '../e2e/cluster.ts'
@@ -27,7 +27,7 @@ const tellsOf = (host: LabHost, code: string): Promise<unknown> =>
   host.untilStatus(
     `the status reports ${code}`,
     ({ problems }) => problems.some((problem) => problem.code === code),
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
 
 it('a cluster of the first release runs without an updated machine, and keeps its data once all are updated', async ({
@@ -45,15 +45,15 @@ it('a cluster of the first release runs without an updated machine, and keeps it
   await keys.put(one, addressesIn(view), 'motto', 'one token')
 
   await one.stop()
-  one.install(await theProgram())
+  one.install(await cachedProgram())
   await one.startDaemon()
   await tellsOf(one, 'release.too-old')
   for (const other of others)
-    await other.untilStatus('it has a leader', ({ cluster }) => cluster.leader !== null, PATIENCE_MS)
+    await other.untilStatus('it has a leader', ({ cluster }) => cluster.leader !== null, TIMEOUT_MS)
   expect(await keys.get(one, addressesIn(view), 'motto')).toBe('one token')
 
   for (const host of others) await host.stop()
-  for (const host of others) host.install(await theProgram())
+  for (const host of others) host.install(await cachedProgram())
   await startAll(others)
   const after = await untilReady(hosts)
   expect(genesisOf(after)).toBe(genesis)
@@ -78,7 +78,7 @@ it('a machine that discovers a cluster of the other release does not form a seco
     host.untilStatus(
       'the machine has discovered the cluster',
       ({ cluster }) => cluster.id !== null,
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
 
   await next.startDaemon()
@@ -87,7 +87,7 @@ it('a machine that discovers a cluster of the other release does not form a seco
   expect((await statusOf(next)).cluster.id).toBe(genesis)
 
   await old.stop()
-  old.install(await theProgram())
+  old.install(await cachedProgram())
   await old.startDaemon()
   expect(genesisOf(await untilReady([old, next]))).toBe(genesis)
 

@@ -9,10 +9,10 @@ import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots
 import { makeSystem } from '../../lab/slots/system-image.ts'
 import {
   type Cluster,
+  cachedProgram,
   createCluster,
-  PATIENCE_MS,
   statusOf,
-  theProgram,
+  TIMEOUT_MS,
   untilReady,
   untilSeen,
 } from '../e2e/cluster.ts'
@@ -24,7 +24,7 @@ let members: readonly LabHost[]
 let machines: SlotMachines
 
 const type = (...words: string[]): Promise<ExecResult> =>
-  cluster.host(4).muster(words, { env: { MUSTER_CONTEXTS: '/run/contexts.yaml' }, timeoutMs: PATIENCE_MS })
+  cluster.host(4).muster(words, { env: { MUSTER_CONTEXTS: '/run/contexts.yaml' }, timeoutMs: TIMEOUT_MS })
 /** Each context has the address of one member. The first member runs 0.2.0. */
 const at = (index: number, ...words: string[]): Promise<ExecResult> =>
   type('--cluster', `node-${index}`, ...words)
@@ -59,7 +59,7 @@ beforeAll(async () => {
       const { exitCode } = await type('context', 'add', name, address, '--key', '/run/me.pem', '--yes')
       return exitCode === 0
     })
-}, 6 * PATIENCE_MS)
+}, 6 * TIMEOUT_MS)
 afterAll(async () => {
   await machines?.stop()
   await cluster?.lab.destroy()
@@ -74,7 +74,7 @@ it('a remote operator changes settings through old and new servers, and is told 
 })
 
 it('a remote upgrade uploads a file only once, and the 0.2.0 server downloads it from its peers', {
-  timeout: 6 * PATIENCE_MS,
+  timeout: 6 * TIMEOUT_MS,
 }, async () => {
   expect((await done(at(2, 'upgrade', IMAGE, '--dry-run'))).stderr).toContain('sent 9 MiB of 9 MiB')
   expect((await done(at(3, 'upgrade', IMAGE, '--yes'))).stderr).toContain('the cluster has this file already')
@@ -86,7 +86,7 @@ it('`level raise` warns about a fallback OS slot with an old muster, and a rollb
   const old = cluster.host(1)
   await untilSeen(members, 'the upgrade is over', async () => (await statusOf(old)).rollout?.state === 'done')
   await old.stop()
-  old.install(await theProgram())
+  old.install(await cachedProgram())
   await old.startDaemon()
   await untilReady(members)
   await untilSeen(members, 'all have reported their slots', async () =>

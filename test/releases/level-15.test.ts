@@ -4,14 +4,22 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { bringRelease, LEVEL_15_RELEASE, release } from '../../lab/machines/released.ts'
-import { genesisOf, logged, PATIENCE_MS, startAll, statusOf, theProgram, untilReady } from '../e2e/cluster.ts'
+import {
+  cachedProgram,
+  genesisOf,
+  logged,
+  startAll,
+  statusOf,
+  TIMEOUT_MS,
+  untilReady,
+} from '../e2e/cluster.ts'
 import { createK3sCluster } from '../k3s/clusters.ts'
-import { expectUnderstood, testMixedCluster, untilMotto, withShop } from './mixed-scenarios.ts'
+import { expectNoneRefused, testMixedCluster, untilMotto, withShop } from './mixed-scenarios.ts'
 
 testMixedCluster(LEVEL_15_RELEASE, 15)
 
 async function typed(host: LabHost, ...words: string[]): Promise<string> {
-  const { exitCode, stdout, stderr } = await host.muster(words, { timeoutMs: PATIENCE_MS })
+  const { exitCode, stdout, stderr } = await host.muster(words, { timeoutMs: TIMEOUT_MS })
   expect(exitCode, stderr).toBe(0)
   return stdout
 }
@@ -20,11 +28,11 @@ const untilReported = (host: LabHost, text: RegExp) =>
   host.untilStatus(
     `the status reports ${text}`,
     ({ problems }) => problems.some(({ message, hint }) => text.test(`${message}: ${hint}`)),
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
 
 it('a 0.2.0 cluster gets a rolling update and format level 16, and then safely rejects 0.2.0 machines', {
-  timeout: 10 * PATIENCE_MS,
+  timeout: 10 * TIMEOUT_MS,
 }, async ({ onTestFinished }) => {
   const made = await release(LEVEL_15_RELEASE)
   onTestFinished(() => rmSync(made.directory, { recursive: true }))
@@ -37,7 +45,7 @@ it('a 0.2.0 cluster gets a rolling update and format level 16, and then safely r
   onTestFinished(() => cluster.lab.destroy())
   const hosts = cluster.lab.hosts.slice(0, 2)
   const late = cluster.host(3)
-  const [before, current] = [bringRelease(cluster.lab, made), await theProgram()]
+  const [before, current] = [bringRelease(cluster.lab, made), await cachedProgram()]
   const update = async (host: LabHost): Promise<void> => {
     await host.stop()
     host.install(current)
@@ -65,10 +73,10 @@ it('a 0.2.0 cluster gets a rolling update and format level 16, and then safely r
   expect(settings).toContain(`reader:${reader}`)
   expect((await server.muster(['level', 'raise', '--yes'])).stderr).toContain(`${agent.name} is too old`)
   await update(agent)
-  await expectUnderstood(hosts)
+  await expectNoneRefused(hosts)
   expect(await typed(server, 'level', 'status')).toContain('has format level 15')
   expect(await typed(server, 'level', 'raise', '--yes')).toContain('has format level 16')
-  await agent.untilStatus('the format level is 16', (status) => status.cluster.level === 16, PATIENCE_MS)
+  await agent.untilStatus('the format level is 16', (status) => status.cluster.level === 16, TIMEOUT_MS)
   expect(await typed(agent, 'config', 'print', '--plan')).toBe(settings)
 
   // The older command, as on a laptop, still reads and changes the settings.
@@ -83,7 +91,7 @@ it('a 0.2.0 cluster gets a rolling update and format level 16, and then safely r
   const { stateDirectory } = agent.place
   const stored = () => [readdirSync(stateDirectory), readFileSync(join(stateDirectory, 'state'))]
   const left = stored()
-  const fallen = await agent.up({ timeoutMs: PATIENCE_MS })
+  const fallen = await agent.up({ timeoutMs: TIMEOUT_MS })
   expect(fallen.exitCode).not.toBe(0)
   expect(fallen.stderr).toContain('start the newer muster')
   expect(stored()).toEqual(left)

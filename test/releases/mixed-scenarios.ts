@@ -8,6 +8,7 @@ import { bringRelease, type Released, release } from '../../lab/machines/release
 import { until } from '../../lab/machines/until.ts'
 import {
   type Cluster,
+  cachedProgram,
   counted,
   createCluster,
   expectServes,
@@ -15,7 +16,6 @@ import {
   logged,
   startAll,
   statusOf,
-  theProgram,
   untilReady,
   untilSeen,
 } from '../e2e/cluster.ts'
@@ -24,7 +24,7 @@ import { NEXT_VERSION } from '../k3s/machines.ts'
 import { k3sBinary } from '../k3s/releases.ts'
 import { testedK3s } from '../k3s/tested-program.ts'
 
-export async function expectUnderstood(hosts: readonly LabHost[]): Promise<void> {
+export async function expectNoneRefused(hosts: readonly LabHost[]): Promise<void> {
   for (const host of hosts) expect(await counted(host, 'message.refused'), host.name).toBe(0)
 }
 
@@ -65,7 +65,7 @@ export function testMixedCluster(commit: string, level: number): void {
     const { lab } = await createCluster({ name: 'mixed', hosts: 3, distribution: 'etcd' })
     onTestFinished(() => lab.destroy())
     const { hosts } = lab
-    const [before, current] = [bringRelease(lab, made), await theProgram()]
+    const [before, current] = [bringRelease(lab, made), await cachedProgram()]
     for (const host of hosts) host.install(before)
     await startAll(hosts)
     const genesis = genesisOf(await untilReady(hosts))
@@ -76,7 +76,7 @@ export function testMixedCluster(commit: string, level: number): void {
       const view = await untilReady(hosts)
       expect(genesisOf(view)).toBe(genesis)
       await expectServes(hosts, view, `after ${host.name}`)
-      await expectUnderstood(hosts)
+      await expectNoneRefused(hosts)
     }
     for (const host of hosts) await change(host, current)
     for (const host of hosts) await change(host, before)
@@ -88,7 +88,7 @@ export function testMixedCluster(commit: string, level: number): void {
     late.install(before)
     await late.startDaemon()
     expect(genesisOf(await untilReady(hosts))).toBe(genesis)
-    await expectUnderstood(hosts)
+    await expectNoneRefused(hosts)
   })
 
   it.for([1, 2])(
@@ -105,7 +105,7 @@ export function testMixedCluster(commit: string, level: number): void {
       expect([...view.values()].map(({ self }) => self.role)).toEqual(['server', 'server', 'server'])
       expect((await statusOf(hosts[2] as LabHost)).cluster.level).toBe(level)
       await expectServes(hosts, view, 'founded by both')
-      await expectUnderstood(hosts)
+      await expectNoneRefused(hosts)
     },
   )
 
@@ -128,14 +128,14 @@ export function testMixedCluster(commit: string, level: number): void {
     ] as const) {
       const host = cluster.host(updated)
       await host.stop()
-      host.install(await theProgram())
+      host.install(await cachedProgram())
       await host.startDaemon()
       await untilReady(hosts)
       const { exitCode, stderr } = await applyShop(cluster, cluster.host(asked), `updated-${updated}`)
       expect(exitCode, stderr).toBe(0)
       await untilMotto(cluster, `updated-${updated}`)
       await untilReady(hosts)
-      await expectUnderstood(hosts)
+      await expectNoneRefused(hosts)
     }
   })
 
@@ -180,7 +180,7 @@ export function testMixedCluster(commit: string, level: number): void {
       expect(versions).toEqual(hosts.map(() => expected))
       expect(hosts.some((host) => logged(host, 'content.origin.asked').length > 0)).toBe(!hasK3s)
       expect(logged(old, 'inquiry.failed')).toEqual([])
-      await expectUnderstood(hosts)
+      await expectNoneRefused(hosts)
     },
   )
 }

@@ -15,14 +15,14 @@ import {
 import { startAll } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
-import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
+import { callApi, TIMEOUT_MS } from '../k3s/machines.ts'
 import { localClaim } from '../k3s/objects.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
 
 const DEFAULT = '/api/v1/namespaces/default'
 const FOLDER = '/var/lib/usb'
 const muster = (host: LabHost, line: string) =>
-  succeeds(host.muster(line.split(' '), { timeoutMs: PATIENCE_MS }))
+  succeeds(host.muster(line.split(' '), { timeoutMs: TIMEOUT_MS }))
 const sh = (host: LabHost, script: string) => succeeds(host.exec(['sh', '-ec', script]))
 
 it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, RELEASE_BEFORE])(

@@ -9,7 +9,7 @@ import {
   type Released,
   release,
 } from '../../lab/machines/released.ts'
-import { createCluster, logged, theProgram, untilReady, untilSeen } from '../e2e/cluster.ts'
+import { cachedProgram, createCluster, logged, untilReady, untilSeen } from '../e2e/cluster.ts'
 
 describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('with release %s', (commit) => {
   let made: Released
@@ -42,7 +42,7 @@ describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('with release %s', (commit) =>
         hosts.find((host) => view.get(host.index)?.self.role === role) ?? expect.fail(`there is no ${role}`)
       for (const host of roles.map(hostOf)) {
         await host.stop()
-        host.install(await theProgram())
+        host.install(await cachedProgram())
         await host.startDaemon({ env: buttons.env })
       }
       await untilReady(hosts)

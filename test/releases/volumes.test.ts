@@ -6,11 +6,11 @@ import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/releas
 import { startAll } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
-import { callApi, PATIENCE_MS } from '../k3s/machines.ts'
+import { callApi, TIMEOUT_MS } from '../k3s/machines.ts'
 import { localClaim } from '../k3s/objects.ts'
 import { testedK3s } from '../k3s/tested-program.ts'
 import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
-import { expectUnderstood } from './mixed-scenarios.ts'
+import { expectNoneRefused } from './mixed-scenarios.ts'
 
 it('in a cluster with two muster releases, each backs up, restores and moves a volume on a machine that runs the other', async ({
   onTestFinished,
@@ -31,7 +31,7 @@ it('in a cluster with two muster releases, each backs up, restores and moves a v
     succeeds(host.exec(['sh', '-ec', `mkdir -p ${path}; echo ${text} >${path}/books`]))
   const books = (host: LabHost) => succeeds(host.exec(['cat', `${path}/books`]))
   const muster = (host: LabHost, line: string) =>
-    succeeds(host.muster(line.split(' '), { timeoutMs: PATIENCE_MS }))
+    succeeds(host.muster(line.split(' '), { timeoutMs: TIMEOUT_MS }))
   await muster(current, 'config set volume_backups never --yes')
   await write(current, 'monday')
   await callApi(current, 'POST', '/api/v1/namespaces/default/persistentvolumeclaims', {
@@ -60,5 +60,5 @@ it('in a cluster with two muster releases, each backs up, restores and moves a v
     await muster(from, `volume move till --to ${to.name} --yes`)
     expect(await books(to)).toBe(`moved from ${from.name}`)
   }
-  await expectUnderstood(lab.hosts)
+  await expectNoneRefused(lab.hosts)
 })

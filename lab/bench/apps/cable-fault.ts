@@ -1,7 +1,7 @@
 /** Disconnects the machine of an app's volume for 12 s, and reports what the client and the daemon saw. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { IMAGES_PATH } from '../../k3s/with-add-ons.ts'
-import { dutiesOf, holderOf, outageOf, type Say } from './outage.ts'
+import { holderOf, outageOf, rolesOf, type Say } from './outage.ts'
 import type { Shop } from './shop.ts'
 
 const FAULT_MS = 12_000
@@ -32,7 +32,7 @@ export async function cableFault(
 ): Promise<CableFaultResult> {
   const { lab } = shop
   const host = shop.serverCalled((await shop.machinesOf('app=till'))[0])
-  say(`cable fault of ${host.name}, which has ${await dutiesOf(shop, host)}`)
+  say(`cable fault of ${host.name}, which has ${await rolesOf(shop, host)}`)
   if (imageImport === 'blocked') await host.exec(['mkfifo', SLOW_ARCHIVE])
   const logged = host.log().length
   await lab.cut(

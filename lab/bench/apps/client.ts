@@ -19,7 +19,7 @@ export interface Request {
   readonly failure: string | null
 }
 
-const PATIENCE_MS = 2_000
+const TIMEOUT_MS = 2_000
 /** /usr/bin/psql is a script that takes longer than the request. */
 const PSQL = '/usr/lib/postgresql/15/bin/psql'
 
@@ -29,7 +29,7 @@ async function read(site: string, at: number): Promise<void> {
   const options = {
     headers: { host: `${site}.test` },
     agent: false,
-    signal: AbortSignal.timeout(PATIENCE_MS),
+    signal: AbortSignal.timeout(TIMEOUT_MS),
   }
   const response = await new Promise<IncomingMessage>((resolve, reject) =>
     get(`http://${address}/?${at}`, options, resolve).on('error', reject),
@@ -41,7 +41,7 @@ async function read(site: string, at: number): Promise<void> {
 
 async function write(row: number): Promise<void> {
   const args = [`host=${address} user=app sslmode=disable`, '-c', `insert into sales values (${row})`]
-  await promisify(execFile)(PSQL, args, { timeout: PATIENCE_MS }).catch(({ stderr }) => {
+  await promisify(execFile)(PSQL, args, { timeout: TIMEOUT_MS }).catch(({ stderr }) => {
     throw new Error(String(stderr).split('\n')[0]?.split(': ').at(-1) || 'timeout')
   })
 }

@@ -1,6 +1,6 @@
 /** Power cuts that last until the apps answer again. Nobody but muster moves a pod in between. */
 import { type Figure, inSeconds } from '../figure.ts'
-import { dutiesOf, outageOf, type Say } from './outage.ts'
+import { outageOf, rolesOf, type Say } from './outage.ts'
 import { operatorsMachine, primaryOf } from './postgres.ts'
 import { eventually, type Shop, SITES, TRAEFIK } from './shop.ts'
 
@@ -16,7 +16,7 @@ export async function cutsInARow(shop: Shop, count: number, say: Say): Promise<F
     const hasBooks = sites.includes('books')
     const host = hasBooks ? await primaryOf(shop) : shop.serverCalled(shop.servers[run % 3]?.name)
     const operator = hasBooks && (await operatorsMachine(shop)) === host.name ? ', the operator' : ''
-    say(`power cut of ${host.name}, which has ${await dutiesOf(shop, host)}${operator}`)
+    say(`power cut of ${host.name}, which has ${await rolesOf(shop, host)}${operator}`)
     const hasSingle = (await shop.machinesOf('app=single')).includes(host.name)
     const from = Date.now()
     await shop.lab.powerOff(host)

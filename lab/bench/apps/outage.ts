@@ -23,20 +23,20 @@ export const totalOutageOf = (shop: Shop, site: Site, from: number, say: Say): n
 
 /** Prints and returns the periods in which requests failed, in seconds since `from`. */
 function reportOutages(shop: Shop, site: Site, from: number, say: Say): { first: number; last: number }[] {
-  const spells: { first: number; last: number; count: number; failure: string | null }[] = []
+  const outages: { first: number; last: number; count: number; failure: string | null }[] = []
   for (const { at, failure } of shop.failuresSince(site, from).sort((a, b) => a.at - b.at)) {
-    const spell = spells.at(-1)
-    if (spell !== undefined && at - spell.last < 2_500)
-      Object.assign(spell, { last: at, count: spell.count + 1, failure })
-    else spells.push({ first: at, last: at, count: 1, failure })
+    const outage = outages.at(-1)
+    if (outage !== undefined && at - outage.last < 2_500)
+      Object.assign(outage, { last: at, count: outage.count + 1, failure })
+    else outages.push({ first: at, last: at, count: 1, failure })
   }
   const second = (at: number): number => Math.round((at - from) / 100) / 10
   // One late failure is another matter than a long outage.
-  const words = spells.map(
+  const words = outages.map(
     ({ first, last, count, failure }) => `${second(first)}–${second(last)} s, ${count} × ${failure}`,
   )
   say(`  ${site}: ${words.slice(-8).join('; ').replaceAll('\n', '') || 'none failed'}`)
-  return spells.map(({ first, last }) => ({ first: second(first), last: second(last) }))
+  return outages.map(({ first, last }) => ({ first: second(first), last: second(last) }))
 }
 
 /** @param read gives a line for each row */
@@ -69,9 +69,9 @@ export async function holderOf(
   return spec.holderIdentity.split('_')[0]
 }
 
-export async function dutiesOf(shop: Shop, { name }: LabHost): Promise<string> {
+export async function rolesOf(shop: Shop, { name }: LabHost): Promise<string> {
   const { cluster, nodes } = shop.status()
-  const duties = {
+  const roles = {
     'a replica': (await shop.machinesOf('app=shop')).includes(name),
     Traefik: (await shop.machinesOf(TRAEFIK)).includes(name),
     'the shared address': cluster.address?.holder === name,
@@ -79,7 +79,7 @@ export async function dutiesOf(shop: Shop, { name }: LabHost): Promise<string> {
     'the controllers': (await holderOf(shop, 'kube-controller-manager')) === name,
     'the scheduler': (await holderOf(shop, 'kube-scheduler')) === name,
   }
-  return Object.entries(duties)
+  return Object.entries(roles)
     .flatMap(([duty, has]) => (has ? duty : []))
     .join(', ')
 }

@@ -4,12 +4,12 @@ import { type LabHost, pathOn } from '../../machines/host.ts'
 import { secondsAddedByChecks } from '../../slots/check-time.ts'
 import { type Figure, inSeconds } from '../figure.ts'
 import { outageOf, type Say } from './outage.ts'
-import { eventually, type Shop, WANTS_OFF } from './shop.ts'
+import { eventually, POWER_OFF_FILE, type Shop } from './shop.ts'
 
 async function haltEachWhenAsked(shop: Shop, then: (host: LabHost) => Promise<void>): Promise<void> {
   for (const left = new Set(shop.servers); left.size > 0; ) {
     const host = await eventually('a machine goes down', () =>
-      [...left].find((one) => existsSync(pathOn(one, WANTS_OFF))),
+      [...left].find((one) => existsSync(pathOn(one, POWER_OFF_FILE))),
     )
     left.delete(host)
     await shop.lab.halt(host)
@@ -19,7 +19,7 @@ async function haltEachWhenAsked(shop: Shop, then: (host: LabHost) => Promise<vo
 
 export async function rebootAll(shop: Shop, say: Say): Promise<Figure[]> {
   const from = Date.now()
-  await shop.muster('act', 'run', '--all', '--drain', '--reboots', '--', 'touch', WANTS_OFF)
+  await shop.muster('act', 'run', '--all', '--drain', '--reboots', '--', 'touch', POWER_OFF_FILE)
   await haltEachWhenAsked(shop, async (host) => {
     say(`reboot of ${host.name} after ${Math.round((Date.now() - from) / 1_000)} s`)
     await shop.powerOn(host)
@@ -44,10 +44,10 @@ export async function rebootAll(shop: Shop, say: Say): Promise<Figure[]> {
 export async function shutDownAndStart(shop: Shop, say: Say): Promise<Figure[]> {
   const from = Date.now()
   // The command ends with its machine.
-  const said = shop.muster('shutdown', '--yes').catch(String)
+  const output = shop.muster('shutdown', '--yes').catch(String)
   await haltEachWhenAsked(shop, async () => undefined)
   const off = Date.now()
-  say(await said)
+  say(await output)
   for (const host of shop.servers) await shop.powerOn(host)
   await shop.untilQuiet(off, 5_000)
   await shop.untilWell()

@@ -16,9 +16,9 @@ import type { Request } from './client.ts'
 
 const ADDRESS = '10.77.0.100'
 export const TRAEFIK = 'app.kubernetes.io/name=traefik'
-const PATIENCE_MS = 900_000
+const TIMEOUT_MS = 900_000
 export const eventually = <T>(what: string, look: () => T | Promise<T>) =>
-  until(what, look, { timeoutMs: PATIENCE_MS, everyMs: 2_000 })
+  until(what, look, { timeoutMs: TIMEOUT_MS, everyMs: 2_000 })
 
 export const SITES = {
   shop: 'replicas',
@@ -46,7 +46,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
 `
 
 /** A machine that muster would power off or reboot makes this file instead. */
-export const WANTS_OFF = '/run/off'
+export const POWER_OFF_FILE = '/run/off'
 
 export interface RealParts {
   readonly k3s: string
@@ -91,7 +91,7 @@ export class Shop {
   constructor(setting: Setting, parts: RealParts) {
     this.servers = [...setting.lab.hosts]
     this.lab = setting.lab
-    this.#env = { MUSTER_POWEROFF: this.lab.share('poweroff', `#!/bin/sh\n: >${WANTS_OFF}\n`) }
+    this.#env = { MUSTER_POWEROFF: this.lab.share('poweroff', `#!/bin/sh\n: >${POWER_OFF_FILE}\n`) }
     chmodSync(join(this.lab.directory, 'shared/poweroff'), 0o755)
     this.#setting = setting
     this.#parts = parts
@@ -111,7 +111,7 @@ export class Shop {
 
   async addCustomer(sites: readonly Site[], env: NodeJS.ProcessEnv = {}): Promise<void> {
     const customer = await this.lab.addHost()
-    this.lab.favour(customer)
+    this.lab.boostCpu(customer)
     const script = [process.execPath, join(import.meta.dirname, 'client.ts')]
     const [file, ...args] = customer.place.inside([...script, ADDRESS, ...sites])
     const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'], env: { ...process.env, ...env } })
@@ -142,7 +142,7 @@ export class Shop {
   }
 
   async muster(...words: string[]): Promise<string> {
-    return succeeded(await (await this.#anyServer()).muster(words, { timeoutMs: PATIENCE_MS }))
+    return succeeded(await (await this.#anyServer()).muster(words, { timeoutMs: TIMEOUT_MS }))
   }
 
   status() {
@@ -176,7 +176,7 @@ export class Shop {
     await this.#untilReady()
     await eventually('all apps are whole', async () => {
       const { items } = await this.read('/apis/apps/v1/deployments', Workloads)
-      const isWhole = items.every(
+      const isHealthy = items.every(
         ({ metadata, spec, status }) =>
           status.observedGeneration === metadata.generation &&
           [status.replicas, status.updatedReplicas, status.readyReplicas].every(
@@ -184,7 +184,7 @@ export class Shop {
           ),
       )
       const nodes = JSON.stringify(await this.read('/api/v1/nodes', z.unknown()))
-      return isWhole && !nodes.includes('"taints"')
+      return isHealthy && !nodes.includes('"taints"')
     })
     await this.untilQuiet(Date.now(), 3_000)
   }
@@ -202,11 +202,11 @@ export class Shop {
       return (this.requests.at(-1)?.at ?? 0) - 2_000 >= Math.max(from, failedAt) + quietMs
     }
     const describe = (): string => JSON.stringify(this.requests.slice(-4))
-    await until('the apps answer', isQuiet, { timeoutMs: PATIENCE_MS, everyMs: 500, describe })
+    await until('the apps answer', isQuiet, { timeoutMs: TIMEOUT_MS, everyMs: 500, describe })
   }
 
   #untilReady(): Promise<number> {
-    return this.#setting.watch.until('all ready', (view) => isReady(view, this.servers.length), PATIENCE_MS)
+    return this.#setting.watch.until('all ready', (view) => isReady(view, this.servers.length), TIMEOUT_MS)
   }
 
   /** Waits for a ready server, because heavy disk writes can briefly fail the health checks of all servers. */

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from '../../machines/host.ts'
 import { type Figure, inSeconds } from '../figure.ts'
-import { dutiesOf, holderOf, outageOf, type Say } from './outage.ts'
+import { holderOf, outageOf, rolesOf, type Say } from './outage.ts'
 import { eventually, type Shop, SITES, TRAEFIK } from './shop.ts'
 
 const KINDS = ['cable fault', 'power cut'] as const
@@ -33,7 +33,7 @@ async function bothWays(
     )
     await placeAppsOn(shop, host)
     const name = `${kind} of ${seconds} s, failover_after ${after}`
-    say(`${name}: ${host.name}, which has ${await dutiesOf(shop, host)}`)
+    say(`${name}: ${host.name}, which has ${await rolesOf(shop, host)}`)
     const { lab } = shop
     const from = Date.now()
     await (kind === 'power cut'

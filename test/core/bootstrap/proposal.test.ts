@@ -45,10 +45,10 @@ function signedAnew({ world, candidate }: { world: TestWorld; candidate: Actor }
   const { networkId, expect: expected } = candidate.settings
   const keysOf = (id: Actor['id']) => (world.actors.find((actor) => actor.id === id) ?? candidate).keys
   const promise = (
-    { signature: _, ...said }: BootstrapPromise,
+    { signature: _, ...unsigned }: BootstrapPromise,
     changes: Partial<BootstrapPromise>,
   ): BootstrapPromise => {
-    const content = { ...said, ...changes }
+    const content = { ...unsigned, ...changes }
     return { ...content, signature: keysOf(content.node).crypto.sign(promiseStatement(networkId, content)) }
   }
   const layer = (
@@ -265,22 +265,22 @@ describe('a Paxos promise during bootstrap', () => {
     for (const actor of world.actors) world.switchOn(actor)
     world.until(() => world.actors.some((actor) => sent(actor, 'promise').length > 0))
     const node = world.actors.find((actor) => sent(actor, 'promise').length > 0)
-    const [said] = node === undefined ? [] : sent(node, 'promise')
-    const candidate = world.actors.find(({ id }) => id === said?.promise.candidate)
+    const [promised] = node === undefined ? [] : sent(node, 'promise')
+    const candidate = world.actors.find(({ id }) => id === promised?.promise.candidate)
     const other = world.actors.find((actor) => actor !== node && actor !== candidate)
-    if (node === undefined || said === undefined || candidate === undefined || other === undefined)
+    if (node === undefined || promised === undefined || candidate === undefined || other === undefined)
       throw new Error('nobody promised')
     const { promise } = signedAnew({ world, candidate })
     const counts = (from: Actor, message: MessageOf<'promise'>): boolean => {
       world.hear(candidate, from.id, message)
       return candidate.state.founding.candidacy?.promises.has(node.id) === true
     }
-    expect(counts(other, said)).toBe(false)
+    expect(counts(other, promised)).toBe(false)
     const accepted = { term: term(0), genesis: ELSEWHERE }
     for (const changes of [{ expect: 4 }, { candidate: other.id }, { accepted }])
-      expect(counts(node, { ...said, promise: promise(said.promise, changes) })).toBe(false)
+      expect(counts(node, { ...promised, promise: promise(promised.promise, changes) })).toBe(false)
     expect(logged(candidate, 'message.refused')).toHaveLength(4)
-    expect(counts(node, said)).toBe(true)
+    expect(counts(node, promised)).toBe(true)
   })
 
   test('that reports an accepted genesis must include a valid proposal for that genesis', async () => {

@@ -319,7 +319,7 @@ describe('in leader elections, a node', () => {
     const { world, voter, other, former } = await orphans()
     world.hear(voter, other.id, poll(voter, { term: term(7) }))
     world.hear(voter, former.id, lead(voter, 1))
-    expect(voter.said.at(-1)).toMatchObject({
+    expect(voter.outbox.at(-1)).toMatchObject({
       to: former.id,
       message: { kind: 'poll.answer', term: 7, granted: false },
     })

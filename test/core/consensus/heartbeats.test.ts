@@ -49,11 +49,11 @@ test('leader heartbeats include only the nodes whose state changed', async () =>
   world.pass(30_000)
   const [gone, ...others] = world.actors.filter((actor) => actor !== leaderOf(world))
   if (gone === undefined) throw new Error('nobody follows')
-  const told = leaderOf(world).said.length
+  const told = leaderOf(world).outbox.length
   world.switchOff(gone)
   world.pass(10_000)
   const views = leaderOf(world)
-    .said.slice(told)
+    .outbox.slice(told)
     .flatMap(({ message }) => ('view' in message && message.view !== null ? [message.view.nodes] : []))
   expect(views.length).toBeGreaterThanOrEqual(others.length)
   for (const nodes of views) expect(nodes.map(({ id }) => id)).toEqual([gone.id])
@@ -85,10 +85,10 @@ test('a delayed heartbeat does not overwrite a newer view of the cluster', async
   const gone = followersOf(world).find((actor) => actor !== agent)
   if (agent === undefined || gone === undefined) throw new Error('nobody follows')
   const isSeen = (): boolean => statusIn(world, agent).nodes.some(({ id, alive }) => id === gone.id && alive)
-  const told = leader.said.length
+  const told = leader.outbox.length
   world.switchOff(gone)
   world.until(() => !isSeen())
-  const isGone = leader.said
+  const isGone = leader.outbox
     .slice(told)
     .find(({ to, message }) => to === agent.id && 'view' in message && message.view !== null)
   world.switchOn(gone)
@@ -101,10 +101,10 @@ test('a delayed heartbeat does not overwrite a newer view of the cluster', async
 test('the leader ignores heartbeats from non-members', async () => {
   const { world, leader, agent, leaderTerm } = await beside()
   const isAnswered = (from: Actor['id']): boolean => {
-    const before = leader.said.length
+    const before = leader.outbox.length
     const era = generationTag(planIn(leader).plan.era)
     world.hear(leader, from, { kind: 'beat', era, term: leaderTerm, planIndex: 0, seen: 0, facts: null })
-    return leader.said.length > before
+    return leader.outbox.length > before
   }
   expect(isAnswered(agent.id)).toBe(true)
   expect(isAnswered(nodeId('stranger'))).toBe(false)
@@ -113,9 +113,9 @@ test('the leader ignores heartbeats from non-members', async () => {
 test('a leaderless agent follows a server’s redirect only if it names a voter and the term is current', async () => {
   const { world, server, other, agent, leaderTerm, answer } = await beside()
   const turnsTo = (of: Actor, named: Actor['id'], inTerm = leaderTerm): boolean => {
-    const before = of.said.length
+    const before = of.outbox.length
     world.hear(of, server.id, answer({ leader: named, term: inTerm }))
-    return of.said.slice(before).some(({ to, message }) => to === named && message.kind === 'beat')
+    return of.outbox.slice(before).some(({ to, message }) => to === named && message.kind === 'beat')
   }
   expect(turnsTo(agent, other.id)).toBe(false)
   Object.assign(agent.state.replication, { leader: null })

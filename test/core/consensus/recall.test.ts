@@ -322,17 +322,17 @@ describe('a server with an up-to-date disk', () => {
     const { plan, base } = certified
     const { era, voters } = plan
     // The other voters' signatures make both valid without the forged signature.
-    const signedBy = (said: Statement) =>
+    const signedBy = (statement: Statement) =>
       world.actors
         .filter(({ id }) => voters.includes(id))
         .map(({ id: node, keys }) => ({
           node,
-          signature: keys.crypto.sign(node === voter.id ? new Uint8Array(1) : said),
+          signature: keys.crypto.sign(node === voter.id ? new Uint8Array(1) : statement),
         }))
-    const said = planStatement(crypto, era, simpleConfig(voters), certified, planHashOf(crypto, plan), base)
+    const data = planStatement(crypto, era, simpleConfig(voters), certified, planHashOf(crypto, plan), base)
     world.hear(voter, other.id, {
       kind: 'plan.share',
-      certified: { ...certified, signatures: signedBy(said) },
+      certified: { ...certified, signatures: signedBy(data) },
     })
     expect(planIn(voter).index).toBe(certified.index)
     const votes = signedBy(voteStatement(era, 9, other.id))

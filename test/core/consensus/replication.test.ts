@@ -34,7 +34,7 @@ function ask(world: TestWorld, leader: Actor, what: Cause['what']): void {
   propose(turn, what)
   leader.disk = leader.state.durable
   for (const effect of turn.effects) {
-    if (effect.kind === 'send') leader.said.push({ to: effect.to, message: effect.message })
+    if (effect.kind === 'send') leader.outbox.push({ to: effect.to, message: effect.message })
   }
 }
 
@@ -45,12 +45,12 @@ const offerOf = (leader: Actor): MessageOf<'offer'> => {
 }
 
 /** Builds an AppendEntries message with these causes and the resulting plan. */
-function offerWith(leader: Actor, whats: readonly Cause['what'][], ahead = 1): MessageOf<'offer'> {
+function offerWith(leader: Actor, descriptions: readonly Cause['what'][], ahead = 1): MessageOf<'offer'> {
   const { index: baseIndex, plan: before } = planIn(leader)
   const { crypto } = leader.keys
   const { term } = leader.state.durable.voting
   const index = baseIndex + ahead
-  const causes = whats.map((what) => ({ what, by: leader.id, term, index, at: 3 }))
+  const causes = descriptions.map((what) => ({ what, by: leader.id, term, index, at: 3 }))
   const plan = applyCauses(crypto, before, causes)
   if (plan === null) throw new Error('it does not follow')
   const base = planHashOf(crypto, before)
@@ -286,7 +286,7 @@ describe('a log entry', () => {
     expect(planIn(leader).index).toBeGreaterThan(planIn(voter).index)
     const offer = { ...offerOf(leader), baseIndex: planIn(leader).index }
     world.hear(voter, leader.id, offer)
-    expect(voter.said.at(-1)?.message).toMatchObject({ kind: 'plan.pull', index: planIn(voter).index })
+    expect(voter.outbox.at(-1)?.message).toMatchObject({ kind: 'plan.pull', index: planIn(voter).index })
   })
 
   test('is not committed by a non-voter’s signature or by a signature on another entry', async () => {
@@ -433,7 +433,7 @@ describe('a new leader', () => {
     world.drop = (_from, to, message) =>
       to === voter && (message.kind === 'certify' || message.kind === 'plan.share' || message.kind === 'lead')
     proposeInitialise(world, leader, voter)
-    for (const { to, message } of leader.said.slice(-2)) {
+    for (const { to, message } of leader.outbox.slice(-2)) {
       if (message.kind === 'offer') world.hear(to === voter.id ? voter : other, leader.id, message)
     }
     const signed = [voter, other].map((actor) => sent(actor, 'signed').at(-1))

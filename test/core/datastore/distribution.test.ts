@@ -241,17 +241,17 @@ describe('a server that joins the datastore', () => {
   test('reports success only for the expected cluster ID, and reports again after a settings change', async () => {
     const { world, joiner } = await joining()
     world.drop = () => true
-    const said = (): number => logged(joiner, 'act.done').length
+    const doneCount = (): number => logged(joiner, 'act.done').length
     works(world, joiner, 'ds-2')
-    expect(said()).toBe(0)
+    expect(doneCount()).toBe(0)
     works(world, joiner)
     works(world, joiner)
-    expect(said()).toBe(1)
+    expect(doneCount()).toBe(1)
     const none = { reason: null, before: null, left: [], moved: [], under: [], snapshot: null }
     const limits = { rotates: false, acceptDowntime: false, maxUnavailable: 1 }
     amend(joiner, { rollout: { kind: 'distribution', number: 1, state: 'done', ...none, ...limits } })
     works(world, joiner)
-    expect(said()).toBe(2)
+    expect(doneCount()).toBe(2)
   })
 
   test('gets the full deadline, even if the leader has a timer left from an earlier lock', async () => {

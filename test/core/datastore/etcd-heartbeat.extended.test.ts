@@ -108,7 +108,7 @@ test('a machine delays its bootstrap promise while it measures latency, then ask
   const [far, candidate] = [world.actor(2), world.actor(0)]
   const promises = () => {
     world.hear(far, candidate.id, { kind: 'prepare', term: term(1), expect: 5 })
-    return far.said.flatMap(({ message }) => (message.kind === 'promise' ? [message.promise] : []))
+    return far.outbox.flatMap(({ message }) => (message.kind === 'promise' ? [message.promise] : []))
   }
   const others = world.actors.filter((actor) => actor !== far)
   world.tell(far, { kind: 'latencies', peers: others.map(({ id }) => ({ id, ms: null })) })

@@ -162,7 +162,7 @@ describe('a server that has confirmed a quorum recovery', () => {
     world.tell(left, { kind: 'connected', peer: other.id })
     wait(world, GENERATION_RETRY_MS)
     const told = (): NodeId[] =>
-      left.said.flatMap(({ to, message }) => (message.kind === 'era.share' ? [to] : []))
+      left.outbox.flatMap(({ to, message }) => (message.kind === 'era.share' ? [to] : []))
     const before = told()
     expect(new Set(before)).toEqual(new Set([other.id]))
     world.tell(left, { kind: 'timer' })

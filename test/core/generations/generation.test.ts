@@ -329,15 +329,16 @@ describe('a new cluster generation', () => {
     world.pass(3_000)
     expect(statusIn(world, b).problems.map(({ code }) => code)).toContain('era.proposed')
     // The other servers return too late: a server that has confirmed neither votes nor signs in the old generation.
-    const said = a.said.length
+    const sentBefore = a.outbox.length
     for (const actor of gone) world.switchOn(actor)
     world.pass(20_000)
-    for (const { message } of a.said) expect(decodeMessage(encodeMessage(message))).toEqual(message)
-    const words = a.said.slice(said).map(({ message }) => message.kind)
+    for (const { message } of a.outbox) expect(decodeMessage(encodeMessage(message))).toEqual(message)
+    const words = a.outbox.slice(sentBefore).map(({ message }) => message.kind)
     expect(words).not.toContain('signed')
     expect(words).not.toContain('poll')
     expect(sent(a, 'poll.answer').filter(({ granted, era }) => granted && era === old).length).toBe(
-      a.said.slice(0, said).filter(({ message }) => message.kind === 'poll.answer' && message.granted).length,
+      a.outbox.slice(0, sentBefore).filter(({ message }) => message.kind === 'poll.answer' && message.granted)
+        .length,
     )
     // The other four of five servers have a quorum, and need no recovery.
     expect(b.state.replication.leader).not.toBeNull()

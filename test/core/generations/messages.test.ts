@@ -36,13 +36,13 @@ const WORDS: Readonly<
   },
   beat: ({ leader, voter }, era) => {
     const { leaderTerm } = leader.state.replication
-    const said = { term: leaderTerm, planIndex: 0, seen: 0, facts: null }
-    return [voter, leader, { kind: 'beat', era: generationTag(era), ...said }]
+    const fields = { term: leaderTerm, planIndex: 0, seen: 0, facts: null }
+    return [voter, leader, { kind: 'beat', era: generationTag(era), ...fields }]
   },
   'beat.answer': ({ leader, voter }, era) => {
     const { index } = planIn(leader)
-    const said = { term: leader.state.replication.leaderTerm, planIndex: index + 1, view: null }
-    return [leader, voter, { kind: 'beat.answer', era: generationTag(era), leader: 'me', ...said }]
+    const fields = { term: leader.state.replication.leaderTerm, planIndex: index + 1, view: null }
+    return [leader, voter, { kind: 'beat.answer', era: generationTag(era), leader: 'me', ...fields }]
   },
   poll: ({ voter, other }, era) => {
     const { term: lastTerm, index: lastIndex } = planIn(voter)
@@ -64,8 +64,8 @@ const WORDS: Readonly<
   },
   certify: ({ leader, voter }, era) => {
     const { index, term: inTerm } = planIn(leader)
-    const said = { term: inTerm, index: index + 1, plan: ELSEWHERE, signatures: [] }
-    return [leader, voter, { kind: 'certify', era, ...said }]
+    const fields = { term: inTerm, index: index + 1, plan: ELSEWHERE, signatures: [] }
+    return [leader, voter, { kind: 'certify', era, ...fields }]
   },
   recall: ({ voter, other }, era) => [other, voter, { kind: 'recall', era }],
   recalled: ({ voter, other }, era) => {
@@ -74,8 +74,8 @@ const WORDS: Readonly<
     const { voters } = planIn(voter).plan
     const at = { term: term(9), index: 99 }
     const signature = crypto.sign(planStatement(crypto, era, simpleConfig(voters), at, ELSEWHERE, ELSEWHERE))
-    const said = { before: [...voters], voters: [...voters], plan: ELSEWHERE, base: ELSEWHERE, signature }
-    return [other, voter, { kind: 'recalled', era, entry: { ...at, ...said }, vote: null }]
+    const fields = { before: [...voters], voters: [...voters], plan: ELSEWHERE, base: ELSEWHERE, signature }
+    return [other, voter, { kind: 'recalled', era, entry: { ...at, ...fields }, vote: null }]
   },
 }
 
@@ -86,7 +86,7 @@ test.each(Object.entries(WORDS))(
     const isMovedBy = (era: Digest): boolean => {
       const [from, to, message] = wordsOf(here, era)
       const seen = (): string =>
-        JSON.stringify([to.said.length, to.effects.length, to.state.durable, to.state.replication.leader])
+        JSON.stringify([to.outbox.length, to.effects.length, to.state.durable, to.state.replication.leader])
       here.world.tell(to, { kind: 'timer' })
       const before = seen()
       here.world.hear(to, from.id, message)

@@ -299,21 +299,21 @@ describe('confirming a quorum recovery', () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const { id } = proposed(survey(world, left))
-    const said = (): string => answerTo(world, left, id).message
+    const reply = (): string => answerTo(world, left, id).message
     Object.assign(left.state.replication, { leader: other.id })
     left.state.replication.heardLeader = world.now
-    expect(said()).toMatch(/elected a leader.* nothing to recover/)
+    expect(reply()).toMatch(/elected a leader.* nothing to recover/)
     Object.assign(left.state.replication, { leader: null })
     const { durable, root } = left.state
     const certified = planIn(left)
     left.state.durable = { ...durable, certified: { ...certified, index: certified.index + 1 } }
-    expect(said()).toMatch(new RegExp(`outdated.* revision ${certified.index + 1}\\b`))
+    expect(reply()).toMatch(new RegExp(`outdated.* revision ${certified.index + 1}\\b`))
     left.state.durable = durable
     left.state.root = root && { ...root, id: ELSEWHERE }
-    expect(said()).toContain('not know the recovery proposal')
+    expect(reply()).toContain('not know the recovery proposal')
     left.state.root = root
     world.tell(left, { kind: 'clone', address: '192.168.0.9' })
-    expect(said()).toContain('runs with this node’s identity')
+    expect(reply()).toContain('runs with this node’s identity')
     expect(left.state.durable.eras).toEqual([])
   })
 })

@@ -182,7 +182,7 @@ describe('gossip with many peers', () => {
     world.pass(RECORDS_ASK_MS - 1)
     expect(newcomer.state.gossip.records.size).toBe(12)
     const full = world.actors
-      .flatMap(({ said }) => said)
+      .flatMap(({ outbox }) => outbox)
       .filter(
         ({ to, message }) => to === newcomer.id && message.kind === 'records' && message.records.length > 1,
       )

@@ -455,12 +455,12 @@ describe('voters’ validation of a guarded command’s result', () => {
     const apply = (what: Cause['what']): Plan | null =>
       applyCause(a.keys.crypto, plan, { what, by: b.id, term: 1, index: index + 1, at: 0 })
     const word = { node: a.id, attempt, began: true }
-    const said = (changes: Partial<typeof word>, by: Actor = a): Plan | null =>
+    const planAfter = (changes: Partial<typeof word>, by: Actor = a): Plan | null =>
       apply({ kind: 'ran', ran: signGuardedCommandResult(by.keys.crypto, plan.era, { ...word, ...changes }) })
-    expect(said({})).toMatchObject({ act: null })
-    expect(said({}, b)).toBeNull()
-    expect(said({ node: b.id }, b)).toBeNull()
-    expect(said({ attempt: attempt + 1 })).toBeNull()
+    expect(planAfter({})).toMatchObject({ act: null })
+    expect(planAfter({}, b)).toBeNull()
+    expect(planAfter({ node: b.id }, b)).toBeNull()
+    expect(planAfter({ attempt: attempt + 1 })).toBeNull()
     const forged = { ...signGuardedCommandResult(a.keys.crypto, plan.era, word), began: false }
     expect(apply({ kind: 'ran', ran: forged })).toBeNull()
     expect(apply({ kind: 'unguarded', node: a.id, since: 0 })).toMatchObject({ act: plan.act })

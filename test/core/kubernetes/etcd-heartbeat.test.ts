@@ -65,9 +65,9 @@ describe('the automatic etcd heartbeat interval', () => {
     { args: ['--etcd-arg', 'election-timeout=3000'] },
     { env: { ETCD_HEARTBEAT_INTERVAL: '300' } },
     { replaceArgs: true },
-  ])('is not stored if the operator has set %j', (said) => {
+  ])('is not stored if the operator has set %j', (fields) => {
     const k3s = plainKubernetes()
-    const settings = { ...settingsOf('k3s'), k3s: { ...k3s, server: { ...k3s.server, ...said } } }
+    const settings = { ...settingsOf('k3s'), k3s: { ...k3s, server: { ...k3s.server, ...fields } } }
     expect(heartbeatToStore(settings, 1_000)).toBeUndefined()
   })
 })

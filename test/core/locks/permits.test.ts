@@ -225,9 +225,9 @@ describe('a voter', () => {
     }))
     sees({ members })
     expect([holder, third, agent].map((actor) => permits(actor))).toEqual([true, true, true])
-    const isThirdIll = members.map((member) => ({ ...member, healthy: member.name !== third.claim.name }))
-    for (const ill of [{ members: isThirdIll }, { members, healthy: false }]) {
-      sees(ill)
+    const thirdUnhealthy = members.map((member) => ({ ...member, healthy: member.name !== third.claim.name }))
+    for (const unhealthy of [{ members: thirdUnhealthy }, { members, healthy: false }]) {
+      sees(unhealthy)
       expect(permits(holder)).toBe(false)
       expect(permits(holder, true)).toBe(true)
       expect(permits(agent)).toBe(true)

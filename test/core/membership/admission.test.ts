@@ -164,9 +164,9 @@ describe('a join redirect to the leader', () => {
     world.pass(2_000)
     const turnsTo = (named: Actor): boolean => {
       const { era } = planIn(server).plan
-      const [said, done] = [server.said.length, server.effects.length]
+      const [sentBefore, done] = [server.outbox.length, server.effects.length]
       world.hear(server, other.id, { kind: 'join.answer', era, leader: named.id, state: 'elsewhere' })
-      const later = server.said.slice(said)
+      const later = server.outbox.slice(sentBefore)
       const asks = later.some(({ to, message }) => to === named.id && message.kind === 'join')
       const effects = server.effects.slice(done)
       return asks || effects.some((effect) => effect.kind === 'dial' && effect.peer === named.id)

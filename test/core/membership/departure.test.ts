@@ -10,7 +10,7 @@ test('a removed node is told why it was removed, and can still fetch the proof',
   const left = { id, name: 'host-9', address: '10.86.0.9', why: 'removed', server: false } as const
   amend(server, { departed: [{ ...left, generation: 0, successor: null, freed: null }] })
   const told = (): number =>
-    server.said.filter(({ to, message }) => to === id && message.kind === 'plan.share').length
+    server.outbox.filter(({ to, message }) => to === id && message.kind === 'plan.share').length
   const { era } = planIn(server).plan
   for (const times of [1, 2]) {
     world.hear(server, id, { kind: 'secret.ask', era, generation: 0 })

@@ -34,11 +34,11 @@ async function setUp() {
   })
   state.heartbeats.view.datastore = view()
   /** Reports this datastore state from the server, which makes the leader re-evaluate the servers. */
-  const look = (said: DatastoreView): void => {
+  const look = (reported: DatastoreView): void => {
     const facts = state.heartbeats.facts.get(server.id)
     if (facts === undefined) throw new Error('the server has said nothing')
-    state.heartbeats.facts.set(server.id, { ...facts, datastore: said })
-    state.heartbeats.view.datastore = said
+    state.heartbeats.facts.set(server.id, { ...facts, datastore: reported })
+    state.heartbeats.view.datastore = reported
     state.membership.checkAt = world.now
     world.tell(leader, { kind: 'timer' })
   }

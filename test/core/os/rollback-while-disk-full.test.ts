@@ -35,12 +35,12 @@ function seenBy(server: Actor, ...lost: readonly string[]): Partial<Distribution
 function orderedAfter(
   { world, server }: { world: SlotWorld; server: Actor },
   ms: number,
-  said: Partial<DistributionFacts> = seenBy(server),
+  fields: Partial<DistributionFacts> = seenBy(server),
 ) {
   const { state, keys } = server
   const since = world.now
   const step = { now: (since + ms) as typeof since, crypto: keys.crypto, state, effects: [], dirty: false }
-  const facts = { ...state.distribution, ...said }
+  const facts = { ...state.distribution, ...fields }
   return rollbackWhileDiskFull(step, since, [{ kind: 'distribution', facts }])?.step ?? null
 }
 

@@ -20,8 +20,8 @@ function give(
   const by = { who: 'a person', why: null, operator: null }
   world.tell(at, { kind: 'command', request, command, ...by } as Parameters<TestWorld['tell']>[1])
   const answered = (): string | undefined => {
-    const said = at.effects.findLast((effect) => effect.kind === 'answer' && effect.request === request)
-    return said?.kind === 'answer' ? (said.ok ? 'ok' : said.message) : undefined
+    const reply = at.effects.findLast((effect) => effect.kind === 'answer' && effect.request === request)
+    return reply?.kind === 'answer' ? (reply.ok ? 'ok' : reply.message) : undefined
   }
   workUntil(world, () => answered() !== undefined, except)
   return answered() ?? ''

@@ -83,14 +83,14 @@ describe('an OS upgrade of five machines', () => {
     upgrade(world, leaderOf(world), 'good-1')
     const [agent] = agentsIn(world)
     if (agent === undefined) throw new Error('there is no agent')
-    const said = new Set<string>()
+    const waits = new Set<string>()
     world.workUntil(() => {
       for (const { name, detail } of statusIn(world, agent).rollout?.nodes ?? [])
-        if (detail !== null) said.add(detail.replace(/host-\d/g, 'X').replace(name, 'X'))
+        if (detail !== null) waits.add(detail.replace(/host-\d/g, 'X').replace(name, 'X'))
       return isOver(world)
     })
     world.pass(15_000)
-    expect([...said].sort()).toEqual([
+    expect([...waits].sort()).toEqual([
       'good-1 is on trial, ready: it has to stay healthy, or falls back 10 min after its boot',
       'has not reported which image it runs; if this persists, check the machine’s log',
       'has the image, and waits for X',
@@ -147,19 +147,22 @@ describe('an OS upgrade of five machines', () => {
     const world = await five()
     upgrade(world, leaderOf(world), 'sick-1', { healthDeadlineMs: 60_000 })
     world.workUntil(() => world.boots.length === 1)
-    const [sick] = world.boots
-    if (sick === undefined) throw new Error('nobody rebooted')
-    const facts = world.slots.get(sick)?.facts
+    const [unhealthy] = world.boots
+    if (unhealthy === undefined) throw new Error('nobody rebooted')
+    const facts = world.slots.get(unhealthy)?.facts
     if (facts === undefined) throw new Error('no slots')
-    world.tell(sick, { kind: 'os', facts: { ...facts, failedCheck: 'a check fails' } })
+    world.tell(unhealthy, { kind: 'os', facts: { ...facts, failedCheck: 'a check fails' } })
     world.pass(40_000)
-    expect(osOrderOf(sick)?.step).toEqual({ kind: 'wait' })
+    expect(osOrderOf(unhealthy)?.step).toEqual({ kind: 'wait' })
     world.pass(30_000)
-    expect(osOrderOf(sick)?.step).toMatchObject({ kind: 'rollback', reason: expect.stringMatching(/check/) })
-    const slot = world.slots.get(sick)
+    expect(osOrderOf(unhealthy)?.step).toMatchObject({
+      kind: 'rollback',
+      reason: expect.stringMatching(/check/),
+    })
+    const slot = world.slots.get(unhealthy)
     if (slot !== undefined) slot.facts = { ...slot.facts, failedCheck: null }
     world.workUntil(() => osIn(world)?.state === 'halted')
-    expect(bootedBy(world, sick)).toBe('good-0')
+    expect(bootedBy(world, unhealthy)).toBe('good-0')
     expect(planIn(leaderOf(world)).plan.act).toBeNull()
   })
 
@@ -250,11 +253,11 @@ describe('an OS upgrade of five machines', () => {
     world.switchOn(holder)
     const facts = world.slots.get(holder)?.facts
     if (facts !== undefined) world.tell(holder, { kind: 'os', facts })
-    const before = holder.said.length
+    const before = holder.outbox.length
     world.pass(DECLINE_MS)
     world.work()
     expect(world.boots).toHaveLength(0)
-    expect(holder.said.slice(before).map(({ message }) => message.kind)).not.toContain('permit.ask')
+    expect(holder.outbox.slice(before).map(({ message }) => message.kind)).not.toContain('permit.ask')
     world.drop = () => false
     world.workUntil(() => isOver(world))
   })
@@ -337,15 +340,15 @@ describe('an OS upgrade of five machines', () => {
     'halts with the reason if a machine (%s) cannot arm its trial boot, without ending its step',
     async (role) => {
       const world = await five()
-      const said = 'the trial cannot be armed: no room for grubenv'
+      const reason = 'the trial cannot be armed: no room for grubenv'
       const failing = (role === 'server' ? serversIn : agentsIn)(world)
-      for (const actor of failing) world.failing.set(actor, said)
+      for (const actor of failing) world.failing.set(actor, reason)
       upgrade(world, leaderOf(world), 'good-1')
       const details = () =>
         statusIn(world, world.actor(0)).rollout?.nodes.flatMap(({ state, detail }) =>
           state === 'changing' ? [detail] : [],
         )
-      world.workUntil(() => details()?.includes(said) === true)
+      world.workUntil(() => details()?.includes(reason) === true)
       const before = planIn(leaderOf(world)).plan
       expect(before.os?.state).toBe('running')
       const told = world.now
@@ -357,7 +360,7 @@ describe('an OS upgrade of five machines', () => {
       expect(act?.kind).toBe(role === 'server' ? 'reboot' : undefined)
       expect(os?.under).toEqual(before.os?.under)
       expect(world.boots.filter((actor) => failing.includes(actor))).toEqual([])
-      expect(details()).toEqual([said])
+      expect(details()).toEqual([reason])
 
       world.failing.clear()
       expect(command(world, leaderOf(world), { verb: 'rollout', to: 'resume' })).toBe('ok')

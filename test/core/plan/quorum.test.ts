@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { isMajority, majorityOf, quorumLackWithout, tooFewServers } from '../../../src/core/plan/quorum.ts'
 
 /** Upper-case letters are healthy servers: in `ABc`, the third is unhealthy. */
-const seats = (letters: string) =>
+const votersOf = (letters: string) =>
   [...letters].map((letter) => ({ name: letter.toLowerCase(), isWell: letter !== letter.toLowerCase() }))
 
 describe('a majority', () => {
@@ -43,19 +43,19 @@ describe('the quorum check for a reboot (upper case is healthy)', () => {
     ['ABc', 'x', true],
     ['Abc', 'x', false],
   ])('with servers %s lets %s go down: %s', (all, name, mayGo) => {
-    expect(quorumLackWithout(name, { voters: seats(all), datastore: null }) === null).toBe(mayGo)
-    expect(quorumLackWithout(name, { voters: null, datastore: seats(all) }) === null).toBe(mayGo)
+    expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }) === null).toBe(mayGo)
+    expect(quorumLackWithout(name, { voters: null, datastore: votersOf(all) }) === null).toBe(mayGo)
   })
 
   test('requires a quorum of both the voters and the datastore members', () => {
-    expect(quorumLackWithout('a', { voters: seats('ABC'), datastore: seats('ABC') })).toBeNull()
-    expect(quorumLackWithout('a', { voters: seats('ABC'), datastore: seats('ABc') })).toEqual({
+    expect(quorumLackWithout('a', { voters: votersOf('ABC'), datastore: votersOf('ABC') })).toBeNull()
+    expect(quorumLackWithout('a', { voters: votersOf('ABC'), datastore: votersOf('ABc') })).toEqual({
       among: 'members of the datastore',
       well: 1,
       all: 3,
       unwell: ['c'],
     })
-    expect(quorumLackWithout('a', { voters: seats('ABc'), datastore: seats('ABC') })).toMatchObject({
+    expect(quorumLackWithout('a', { voters: votersOf('ABc'), datastore: votersOf('ABC') })).toMatchObject({
       among: 'servers',
     })
   })
@@ -73,7 +73,7 @@ describe('the quorum check for a removal (upper case is healthy)', () => {
     ['Ab', 'b', false],
     ['A', 'a', false],
   ])('with servers %s lets %s leave: %s', (all, name, mayGo) => {
-    expect(quorumLackWithout(name, { voters: seats(all), datastore: null }, true) === null).toBe(mayGo)
+    expect(quorumLackWithout(name, { voters: votersOf(all), datastore: null }, true) === null).toBe(mayGo)
   })
 })
 

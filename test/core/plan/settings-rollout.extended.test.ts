@@ -271,12 +271,12 @@ describe('during its step in a settings rollout, a server', () => {
     const isHeld = (): boolean => changing(world) !== undefined
     workUntil(world, isHeld, () => ({ snapshot: null }))
     const holder = changing(world)
-    const sick = serversOf(world).find((server) => server !== holder)
-    if (holder === undefined || sick === undefined) throw new Error('nobody is mid-step')
-    const ill = (actor: Actor) => (actor === sick ? { healthy: false } : {})
-    work(world, (actor) => ({ ...ill(actor), snapshot: null }))
+    const failed = serversOf(world).find((server) => server !== holder)
+    if (holder === undefined || failed === undefined) throw new Error('nobody is mid-step')
+    const unhealthy = (actor: Actor) => (actor === failed ? { healthy: false } : {})
+    work(world, (actor) => ({ ...unhealthy(actor), snapshot: null }))
     for (let i = 0; i < 20; i++) {
-      work(world, ill)
+      work(world, unhealthy)
       world.pass(1_000)
     }
     expect(orderOf(holder)).toMatchObject({ revision: 0, version: OLD })
@@ -378,7 +378,7 @@ describe('a k3s settings rollout', () => {
 
   test('halts before changing any machine if a server cannot prepare, and a resume clears the reason', async () => {
     const world = await running({ count: 5 })
-    const [sick] = serversOf(world).filter((server) => server !== leaderOf(world))
+    const [failed] = serversOf(world).filter((server) => server !== leaderOf(world))
     const problem = {
       code: 'datastore.no-space',
       severity: 'error',
@@ -389,7 +389,7 @@ describe('a k3s settings rollout', () => {
     workUntil(
       world,
       () => rolloutIn(world)?.state === 'halted',
-      (actor) => ({ prepared: 0, problems: actor === sick ? [problem] : [] }),
+      (actor) => ({ prepared: 0, problems: actor === failed ? [problem] : [] }),
     )
     expect(rolloutIn(world)?.reason).toContain('the disk is full')
     expect(planIn(world.actor(0)).plan.act).toBeNull()

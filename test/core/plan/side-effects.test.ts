@@ -32,8 +32,8 @@ describe('removing a machine from the plan', () => {
 
   test('evicts the oldest entry of a full list of departed members, but never a revoked member', () => {
     const { datastore, leader, server, other: node } = here
-    const leftAfter = (whys: (i: number) => DepartedMember['why']): readonly NodeId[] | null => {
-      const departed = Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, whys(i)))
+    const leftAfter = (reasons: (i: number) => DepartedMember['why']): readonly NodeId[] | null => {
+      const departed = Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, reasons(i)))
       const lock = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
       const out = holding({ ...datastore({ members: [leader, server] }), departed }, lock)
       return here.apply([out, { kind: 'left', node, attempt: 5 }])?.departed.map(({ id }) => id) ?? null

@@ -81,9 +81,9 @@ describe('voters accept a command', () => {
     const { plan: bare, agent: origin, keys, other } = here
     const plan: Plan = { ...bare, settings: { ...bare.settings, operators: [keys.id] } }
     expect(execute(plan, asked(CLOSE, [], { ordered: { origin } }))).toMatch('is unsigned')
-    const said = commandStatement(plan.era, CLOSE, AT)
-    const operator = { operator: keys.id, index: AT, signature: keys.crypto.sign(said) }
-    const ordered = { id: keys.crypto.hash(said), origin, operator }
+    const statement = commandStatement(plan.era, CLOSE, AT)
+    const operator = { operator: keys.id, index: AT, signature: keys.crypto.sign(statement) }
+    const ordered = { id: keys.crypto.hash(statement), origin, operator }
     const of = (changes: object, command = CLOSE) =>
       execute(plan, asked(command, [], { ordered: { ...ordered, ...changes } }))
     expect(typeof of({})).toBe('object')

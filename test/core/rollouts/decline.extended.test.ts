@@ -5,7 +5,7 @@ import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
 import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
 import { OLD, osOrderOf, type SlotWorld, slotted, upgrade } from '../os-harness.ts'
 
-const hostSays = (world: SlotWorld, actor: Actor, changes: object): void => {
+const reportFromHost = (world: SlotWorld, actor: Actor, changes: object): void => {
   const slot = world.slots.get(actor)
   if (slot === undefined) throw new Error('no slots')
   slot.facts = { ...slot.facts, ...changes }
@@ -20,10 +20,10 @@ test('an unhealthy server keeps the disruption lock while it waits for permissio
   world.workUntil(() => holderNow() !== undefined)
   const holder = holderNow()
   if (holder === undefined) throw new Error('nobody is mid-step')
-  hostSays(world, holder, { failedCheck: 'its own check fails' })
+  reportFromHost(world, holder, { failedCheck: 'its own check fails' })
   world.pass(3 * DECLINE_MS)
   expect(holder.disk?.declined).toBeNull()
-  hostSays(world, holder, { failedCheck: null })
+  reportFromHost(world, holder, { failedCheck: null })
   world.until(() => holder.disk?.declined !== null)
 })
 
@@ -64,7 +64,7 @@ test('a server rolls back an unhealthy OS image that it booted unplanned, even i
   const { plan } = planIn(server)
   const declined = { era: plan.era, attempt: plan.act?.attempt ?? 0 }
   server.state.durable = { ...server.state.durable, declined }
-  hostSays(world, server, { failedCheck: 'its own check fails' })
+  reportFromHost(world, server, { failedCheck: 'its own check fails' })
   world.pass(healthDeadlineMs + OS_STEADY_MS)
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
@@ -76,7 +76,7 @@ test('a failing trial boot falls back even outside the maintenance window', asyn
   world.workUntil(() => world.boots.length === 1)
   const [server] = world.boots
   if (server === undefined) throw new Error('nobody booted')
-  hostSays(world, server, { failedCheck: 'its own check fails', isOpen: false })
+  reportFromHost(world, server, { failedCheck: 'its own check fails', isOpen: false })
   world.pass(healthDeadlineMs + OS_STEADY_MS)
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
@@ -88,7 +88,7 @@ test('during an OS rollback, a machine that is recorded as rolled back but runs 
   const server = world.actor(0)
   const { os } = planIn(server).plan
   if (os === null) throw new Error('no rollout')
-  hostSays(world, server, { trial: 99 })
+  reportFromHost(world, server, { trial: 99 })
   server.state.os.wellSince = millis(0)
   const stepIn = (changes: Partial<typeof os>) => {
     amend(server, { os: { ...os, ...changes } })

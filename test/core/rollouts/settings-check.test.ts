@@ -18,7 +18,7 @@ function ask(world: TestWorld, k3s: Partial<KubernetesSettings>) {
   return answers(world).at(-1)
 }
 
-const argued = (...args: string[]): Partial<KubernetesSettings> => ({
+const withArgs = (...args: string[]): Partial<KubernetesSettings> => ({
   server: { ...plainKubernetes().server, args },
 })
 
@@ -64,29 +64,29 @@ describe('a k3s flag that is fixed at cluster creation', () => {
     ['--secrets-encryption', '--secrets-encryption'],
   ])('cannot be changed later: %s', async (argument, flag) => {
     const world = await running({ count: 3 })
-    const said = ask(world, argued(argument))
-    expect(said).toMatchObject({
+    const reply = ask(world, withArgs(argument))
+    expect(reply).toMatchObject({
       ok: false,
       message: expect.stringContaining(`k3s accepts ${flag} only when`),
     })
-    expect(said?.hint).toContain('create a new cluster')
+    expect(reply?.hint).toContain('create a new cluster')
     expect(planIn(world.actor(0)).plan.rollout).toBeNull()
   })
 
   test('does not block other changes if its value is the same but written differently', async () => {
-    const world = await running({ count: 3 }, argued('--cluster-cidr=10.52.0.0/16', '--secrets-encryption'))
+    const world = await running({ count: 3 }, withArgs('--cluster-cidr=10.52.0.0/16', '--secrets-encryption'))
     const same = [
       '--secrets-encryption=true',
       '--cluster-cidr',
       '10.52.0.0/16',
       '--service-cidr=10.43.0.0/16',
     ]
-    expect(ask(world, argued(...same, '--disable=traefik'))).toMatchObject({ ok: true })
+    expect(ask(world, withArgs(...same, '--disable=traefik'))).toMatchObject({ ok: true })
   })
 
   test('can be reverted if it was changed and the servers fail with it', async () => {
     const world = await running({ count: 5 })
-    const changed = argued('--cluster-cidr=10.52.0.0/16')
+    const changed = withArgs('--cluster-cidr=10.52.0.0/16')
     // An earlier release accepted this change, and it reached all nodes.
     for (const actor of world.actors) {
       const { plan } = planIn(actor)
@@ -94,9 +94,9 @@ describe('a k3s flag that is fixed at cluster creation', () => {
     }
     work(world)
     world.pass(2_000)
-    expect(ask(world, argued())).toMatchObject({ ok: false })
+    expect(ask(world, withArgs())).toMatchObject({ ok: false })
     work(world, (actor) => (agentsOf(world).includes(actor) ? {} : { ready: false }))
     world.pass(2_000)
-    expect(ask(world, argued())?.message).not.toContain('only when a cluster is created')
+    expect(ask(world, withArgs())?.message).not.toContain('only when a cluster is created')
   })
 })

@@ -26,12 +26,12 @@ test('an agent’s rollout step ends only when its k3s is ready and runs the req
 test('a distribution error is reported as a reason to halt a rollout, but a warning is not', async () => {
   const world = await running({ count: 1 })
   const server = world.actor(0)
-  const said = (severity: 'warning' | 'error'): string | null => {
+  const reasonFor = (severity: 'warning' | 'error'): string | null => {
     const problems = [{ code: 'k3s.not-ready' as const, severity, message: 'something is odd', hint: 'look' }]
     world.tell(server, { kind: 'distribution', facts: factsOf(world, server, { problems }) })
     return rolloutFacts(server.state)?.problem ?? null
   }
-  expect([said('warning'), said('error')]).toEqual([null, 'something is odd'])
+  expect([reasonFor('warning'), reasonFor('error')]).toEqual([null, 'something is odd'])
 })
 
 test('a full datastore is shown as unhealthy on every machine, but does not halt the rollout that raises its quota', async () => {

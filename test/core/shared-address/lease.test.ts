@@ -148,14 +148,14 @@ describe('the shared address', () => {
     const { world, holder } = await held()
     world.pass(3_000)
     const other = world.actors.find((actor) => actor !== holder)
-    const last = holder.said.findLast(({ message }) => message.kind === 'address.ask')?.message
+    const last = holder.outbox.findLast(({ message }) => message.kind === 'address.ask')?.message
     if (other === undefined || last?.kind !== 'address.ask') throw new Error('nobody asked')
     world.drop = (from, to) => from === holder || to === holder
-    const before = other.said.length
+    const before = other.outbox.length
     const message = { ...last, asked: last.asked + 1, fitness: 0 } as const
     world.tell(other, { kind: 'message', from: holder.id, message })
     world.pass(2_500)
-    const asked = other.said.slice(before).filter(({ message }) => message.kind === 'address.ask')
+    const asked = other.outbox.slice(before).filter(({ message }) => message.kind === 'address.ask')
     expect(asked.length).toBeGreaterThan(0)
     expect(asked.length).toBeLessThanOrEqual(3 * (world.actors.length - 1))
   })

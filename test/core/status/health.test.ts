@@ -5,7 +5,7 @@ import { formingStatus, node, readyStatus } from '../../host/api/fixtures.ts'
 import { healthOf, STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 
 const WELL: ClusterHealth = { ...healthOf(STOCK), machines: [] }
-const said = (status: StatusDocument, health: ClusterHealth | null = WELL): string => {
+const summary = (status: StatusDocument, health: ClusterHealth | null = WELL): string => {
   const { tone, text } = verdictOf(status, health, true)
   return `${tone}: ${text}`
 }
@@ -17,45 +17,45 @@ const app = (changes: Partial<AppHealth>): AppHealth => ({ ...STOCK, ...changes 
 
 describe('the one-line health summary', () => {
   it('says that everything works only if the apps were checked', () => {
-    expect(said(readyStatus())).toBe('good: Everything works.')
-    expect(said(readyStatus(), null)).toBe('good: The cluster works.')
+    expect(summary(readyStatus())).toBe('good: Everything works.')
+    expect(summary(readyStatus(), null)).toBe('good: The cluster works.')
   })
 
   it('lists unavailable apps first, and ignores apps scaled to zero', () => {
-    expect(said(unreachableStatus(), healthOf(TILL_DOWN, STOCK))).toBe(
+    expect(summary(unreachableStatus(), healthOf(TILL_DOWN, STOCK))).toBe(
       'bad: 1 of 2 apps is not up: till. rack-3 does not answer.',
     )
-    expect(said(readyStatus(), { ...WELL, apps: [app({ ready: 1, wanted: 2 })] })).toBe(
+    expect(summary(readyStatus(), { ...WELL, apps: [app({ ready: 1, wanted: 2 })] })).toBe(
       'warn: 1 of 1 apps is not fully up: stock.',
     )
-    expect(said(readyStatus(), { ...WELL, apps: [app({ ready: 0, wanted: 0 })] })).toContain('good')
+    expect(summary(readyStatus(), { ...WELL, apps: [app({ ready: 0, wanted: 0 })] })).toContain('good')
   })
 
   it('says that apps are up even if a machine, the leader or a system component is down', () => {
-    expect(said(unreachableStatus())).toBe('bad: All apps are up, but rack-3 does not answer.')
-    expect(said(unreachableStatus(), null)).toBe('bad: rack-3 does not answer.')
+    expect(summary(unreachableStatus())).toBe('bad: All apps are up, but rack-3 does not answer.')
+    expect(summary(unreachableStatus(), null)).toBe('bad: rack-3 does not answer.')
     const leaderless = {
       ...readyStatus(),
       cluster: { ...readyStatus().cluster, leader: null, state: 'degraded' } as const,
     }
-    expect(said(leaderless)).toBe(
+    expect(summary(leaderless)).toBe(
       'bad: All apps are up, but too few servers are reachable to change anything.',
     )
     const dns = app({ namespace: 'kube-system', name: 'coredns', ready: 0 })
-    expect(said(readyStatus(), { ...WELL, apps: [STOCK, dns] })).toBe(
+    expect(summary(readyStatus(), { ...WELL, apps: [STOCK, dns] })).toBe(
       'bad: All apps are up, but part of Kubernetes itself is down: coredns.',
     )
   })
 
   it('names a nearly full disk or an overloaded CPU', () => {
-    expect(said(readyStatus(), healthOf(STOCK))).toBe(
+    expect(summary(readyStatus(), healthOf(STOCK))).toBe(
       'warn: Everything works, but on rack-1 the disk /var is 97 % full.',
     )
     const busy = { ...WELL, machines: [{ id: node(1).id, load: 3.14, memory: 0.1, disks: [] }] }
-    expect(said(readyStatus(), busy)).toContain('on rack-2 the CPU is overloaded')
+    expect(summary(readyStatus(), busy)).toContain('on rack-2 the CPU is overloaded')
   })
 
   it('shows the number of discovered machines before bootstrap', () => {
-    expect(said(formingStatus(), null)).toBe('warn: There is no cluster yet: 2 of 3 machines were found.')
+    expect(summary(formingStatus(), null)).toBe('warn: There is no cluster yet: 2 of 3 machines were found.')
   })
 })

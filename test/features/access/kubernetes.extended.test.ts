@@ -9,7 +9,7 @@ import { X509CertificateGenerator } from '@peculiar/x509'
 import { execa } from 'execa'
 import { expect, it, onTestFinished } from 'vitest'
 import { parse } from 'yaml'
-import { writePrivately } from '../../../lab/k0s/pki.ts'
+import { writePrivate } from '../../../lab/k0s/pki.ts'
 import { whoAmI } from '../../../src/cli/framework/cluster-command.ts'
 import { ACCESS_ROUTES } from '../../../src/features/access/api.ts'
 import { registerWithProxy } from '../../../src/features/access/cli/proxy.ts'
@@ -130,8 +130,8 @@ it('client certificates can be signed with the RSA CA key of a k0s cluster', asy
     { name: 'CN=kubernetes-ca', keys, signingAlgorithm: rsa },
     crypto,
   )
-  writePrivately(join(site.directory, 'pki/ca.crt'), ca.toString('pem'))
-  writePrivately(
+  writePrivate(join(site.directory, 'pki/ca.crt'), ca.toString('pem'))
+  writePrivate(
     join(site.directory, 'pki/ca.key'),
     KeyObject.from(keys.privateKey).export({ type: 'pkcs1', format: 'pem' }).toString(),
   )

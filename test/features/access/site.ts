@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { TLSSocket } from 'node:tls'
 import { expect, onTestFinished, vi } from 'vitest'
-import { kubeconfig, writePrivately } from '../../../lab/k0s/pki.ts'
+import { kubeconfig, writePrivate } from '../../../lab/k0s/pki.ts'
 import { createAuthority, sign } from '../../../lab/kubernetes/pki.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import { accessFeature } from '../../../src/features/access/feature.ts'
@@ -29,8 +29,8 @@ export async function startSite(kind: 'k3s' | 'k0s' = 'k3s') {
   const directory = mkdtempSync(join(tmpdir(), 'muster-access-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const ca = await createAuthority('ca')
-  writePrivately(join(directory, 'server/tls/client-ca.crt'), ca.crt)
-  writePrivately(join(directory, 'server/tls/client-ca.key'), ca.key)
+  writePrivate(join(directory, 'server/tls/client-ca.crt'), ca.crt)
+  writePrivate(join(directory, 'server/tls/client-ca.key'), ca.key)
   const hosts = ['127.0.0.1', 'kubernetes.default']
   const admin = await sign(ca, { commonName: 'admin', hosts, uses: ['server', 'client'] })
   const objects = new Map<string, unknown>()

@@ -26,21 +26,21 @@ const later = event('b', {
   message: 'rack-2\u001b[2J is back',
   hint: '',
 })
-const saying = (...all: ClusterEvent[]) =>
+const withEvents = (...all: ClusterEvent[]) =>
   async function* () {
     yield* all
   }
 
 it('`muster events` lists events with their hints', async () => {
   await lab().start()
-  lab().daemon.answers.set('rack-1', saying(event('a'), later))
+  lab().daemon.answers.set('rack-1', withEvents(event('a'), later))
   const { code, stdout } = await run(events())
   expect(code).toBe(0)
   expect(stdout).toBe(`2026-01-02 03:04:05Z error: rack-2 failed in its turn: the rollout is halted
   hint: see \`muster rollout status\`
 2026-01-02 04:00:00Z info: rack-2 is back
 `)
-  lab().daemon.answers.set('rack-1', saying())
+  lab().daemon.answers.set('rack-1', withEvents())
   expect((await run(events())).stdout).toBe('no events\n')
 })
 
@@ -61,8 +61,8 @@ it('`muster events test` sends a test alert and prints the receiver’s response
 it('`muster events --all` deduplicates events across machines, and names unreachable machines', async () => {
   await lab().start()
   const [one, two] = lab().daemon.current.nodes
-  lab().daemon.answers.set(one?.id ?? '', saying(later, event('a')))
-  lab().daemon.answers.set(two?.id ?? '', saying(event('a')))
+  lab().daemon.answers.set(one?.id ?? '', withEvents(later, event('a')))
+  lab().daemon.answers.set(two?.id ?? '', withEvents(event('a')))
   const { code, stdout, stderr } = await run(events('--all', '--json'))
   expect(code).toBe(0)
   expect(documentOf({ code, stdout, stderr })).toEqual({
@@ -92,7 +92,7 @@ it.each([[[]], [['--follow']]])(
     expect((await type(add)).code).toBe(0)
     const others = Array.from({ length: 99 }, (_, index) => node(index + 1))
     daemon.current = { ...daemon.current, nodes: [...daemon.current.nodes.slice(0, 1), ...others] }
-    for (const { id } of daemon.current.nodes) daemon.answers.set(id, saying(event(id)))
+    for (const { id } of daemon.current.nodes) daemon.answers.set(id, withEvents(event(id)))
     const ran = await type(['--cluster', 'shop', 'events', '--all', ...follow, '--json'])
     expect(ran.stderr).toBe('')
     for (const { id } of daemon.current.nodes) expect(ran.stdout).toContain(`"${id}"`)

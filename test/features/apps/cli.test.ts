@@ -30,8 +30,8 @@ const settings: ClusterSettings = {
   k3s: plainKubernetes(),
 }
 
-const app = (words: readonly string[], surroundings?: CliRunOptions): Promise<CommandResult> =>
-  run(['app', ...words, '--socket', lab().socket], surroundings)
+const app = (words: readonly string[], runOptions?: CliRunOptions): Promise<CommandResult> =>
+  run(['app', ...words, '--socket', lab().socket], runOptions)
 
 function fileWith(name: string, text: string): string {
   writeFileSync(join(lab().directory, name), text)

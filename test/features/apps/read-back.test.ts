@@ -175,8 +175,11 @@ describe('an app’s error message hides Secret values', () => {
 })
 
 it('an error about a Secret keeps the Secret’s name and the cause', () => {
-  const said = 'Secret shop/db-password: Secret in version "v1" cannot be handled as a Secret: illegal base64'
-  expect(shownReason(said, { objects: [], parseError: null })).toBe('Secret shop/db-password, illegal base64')
+  const errorText =
+    'Secret shop/db-password: Secret in version "v1" cannot be handled as a Secret: illegal base64'
+  expect(shownReason(errorText, { objects: [], parseError: null })).toBe(
+    'Secret shop/db-password, illegal base64',
+  )
 })
 
 it.for([
@@ -186,10 +189,10 @@ it.for([
   ['k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
 ] as const)(
   'with %s, an app’s object with the ownership metadata %j is classified as %j',
-  async ([kind, marks, fates]) => {
+  async ([kind, marks, outcomes]) => {
     const stored = {
       'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } },
     }
-    expect((await serverWith(kind, MAP, stored).strays()).map(({ fate }) => fate)).toEqual(fates)
+    expect((await serverWith(kind, MAP, stored).strays()).map(({ fate }) => fate)).toEqual(outcomes)
   },
 )

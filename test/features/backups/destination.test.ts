@@ -8,28 +8,28 @@ import { bucketAt } from './served-bucket.ts'
 
 interface DemoEnvironment {
   readonly place: BackupDestination
-  spoil(name: string, offset?: number): void
+  corrupt(name: string, offset?: number): void
 }
 
 function folder(): DemoEnvironment {
   const directory = join(temporary(), 'usb')
   mkdirSync(directory)
-  const spoil = (name: string, offset = 9_000): void => {
+  const corrupt = (name: string, offset = 9_000): void => {
     const path = join(directory, `${name}.backup`)
     const bytes = readFileSync(path)
     writeFileSync(path, bytes.fill((bytes[offset] ?? 0) ^ 1, offset, offset + 1))
   }
-  return { place: new BackupFolder('usb', directory, false), spoil }
+  return { place: new BackupFolder('usb', directory, false), corrupt }
 }
 
 async function s3(): Promise<DemoEnvironment> {
   const { bucket, s3: place } = await bucketAt()
   bucket.page = 1
-  const spoil = (name: string, offset = 9_000): void => {
+  const corrupt = (name: string, offset = 9_000): void => {
     const bytes = bucket.objects.get(`shop 12/${name}.backup`)?.bytes
     bytes?.fill((bytes[offset] ?? 0) ^ 1, offset, offset + 1)
   }
-  return { place, spoil }
+  return { place, corrupt }
 }
 
 describe.each([
@@ -54,10 +54,10 @@ describe.each([
   })
 
   it('reports a backup with a damaged header, unless another location has a readable copy', async () => {
-    const { place, spoil } = await make()
+    const { place, corrupt } = await make()
     const { path, ...backup } = await backupIn(temporary())
     await place.put(backup, path)
-    spoil('first', 0)
+    corrupt('first', 0)
     expect(await listBackups([place], [])).toEqual({
       backups: [],
       silent: [],
@@ -69,10 +69,10 @@ describe.each([
   })
 
   it('returns a corrupted backup as it is, for the caller to verify', async () => {
-    const { place, spoil } = await make()
+    const { place, corrupt } = await make()
     const { path, ...backup } = await backupIn(temporary())
     await place.put(backup, path)
-    spoil('first')
+    corrupt('first')
     const back = join(temporary(), 'back')
     await place.fetch('first', back)
     expect(readFileSync(back).equals(readFileSync(path))).toBe(false)

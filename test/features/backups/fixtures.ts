@@ -38,7 +38,7 @@ export async function backupIn(
   level = LEVEL,
 ): Promise<CheckedBackup & { path: string }> {
   const path = join(directory, `${name}.sealed`)
-  const said = {
+  const recorded = {
     name,
     at,
     cluster: GENESIS,
@@ -52,7 +52,7 @@ export async function backupIn(
   } as const
   await sealBackup(
     { path: snapshotIn(directory, bytes), secrets: SECRETS, settings },
-    said,
+    recorded,
     token(),
     path,
     level,

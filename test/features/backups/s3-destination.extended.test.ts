@@ -11,7 +11,7 @@ import { bucketAt } from './served-bucket.ts'
 /** Resolves every host name to loopback, like a provider's wildcard DNS record. */
 function namesLeadHere(): void {
   const here = vi.spyOn(dns, 'lookup')
-  here.mockImplementation(((_name: string, options: { all?: boolean }, tell: (...said: unknown[]) => void) =>
+  here.mockImplementation(((_name: string, options: { all?: boolean }, tell: (...args: unknown[]) => void) =>
     options.all
       ? tell(null, [{ address: '127.0.0.1', family: 4 }])
       : tell(null, '127.0.0.1', 4)) as unknown as typeof dns.lookup)

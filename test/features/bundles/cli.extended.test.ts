@@ -59,7 +59,7 @@ afterEach(async () => {
 
 const at = (path: string): string => `http://127.0.0.1:${(server.address() as AddressInfo).port}${path}`
 
-interface Told {
+interface Options {
   readonly version?: string
   readonly arch?: string
   readonly images?: readonly object[]
@@ -67,7 +67,7 @@ interface Told {
 }
 
 function configure(
-  { version = 'v1.33.10+k3s1', arch = ARCH, images, os = {} }: Told = {},
+  { version = 'v1.33.10+k3s1', arch = ARCH, images, os = {} }: Options = {},
   name = 'site',
 ): string {
   const path = join(lab().directory, `${name}.yaml`)

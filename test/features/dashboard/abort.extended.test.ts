@@ -20,7 +20,7 @@ console.log('clean')
 
 async function started(
   cleaning: string,
-): Promise<{ child: ChildProcess; said: (word: string) => Promise<void> }> {
+): Promise<{ child: ChildProcess; untilPrinted: (word: string) => Promise<void> }> {
   const child = spawn(process.execPath, ['--input-type=module-typescript', '-e', command(cleaning)], {
     cwd: import.meta.dirname,
     stdio: ['pipe', 'pipe', 'inherit'],
@@ -29,37 +29,39 @@ async function started(
   child.stdout.on('data', (piece) => {
     text += piece
   })
-  const said = async (word: string): Promise<void> => {
+  const untilPrinted = async (word: string): Promise<void> => {
     while (!text.includes(`${word}\n`)) {
       if (child.stdout.readableEnded) throw new Error(`it ended, and said only ${text}`)
       await Promise.race([once(child.stdout, 'data'), once(child.stdout, 'end')])
     }
   }
-  await said('waits')
-  return { child, said }
+  await untilPrinted('waits')
+  return { child, untilPrinted }
 }
 
 it.each(['SIGINT', 'SIGTERM', 'SIGHUP'] as const)(
   'a command with a child process can clean up after %s, even if the signal arrives twice at once',
   async (signal) => {
     // The child's clock stands still, and its cleanup lasts until the test closes its input.
-    const { child, said } = await started(`performance.now = () => 0
+    const { child, untilPrinted } = await started(`performance.now = () => 0
       for await (const _ of process.stdin);`)
     const ended = once(child, 'exit')
     child.kill(signal)
-    await said('cleans up')
+    await untilPrinted('cleans up')
     child.kill(signal)
     child.stdin?.end()
-    await said('clean')
+    await untilPrinted('clean')
     expect(await ended).toEqual([0, null])
   },
 )
 
 it('a later second SIGINT ends a command immediately, without waiting for cleanup', async () => {
-  const { child, said } = await started('await new Promise((resolve) => setTimeout(resolve, 600_000))')
+  const { child, untilPrinted } = await started(
+    'await new Promise((resolve) => setTimeout(resolve, 600_000))',
+  )
   const ended = once(child, 'exit')
   child.kill('SIGINT')
-  await said('cleans up')
+  await untilPrinted('cleans up')
   const asking = setInterval(() => child.kill('SIGINT'), 100)
   expect(await ended).toEqual([null, 'SIGINT'])
   clearInterval(asking)

@@ -57,8 +57,11 @@ describe('muster node reset', () => {
       message: 'it cannot',
       hint: 'run `muster node remove NAME`',
     })
-    const said = 'run `muster node remove rack-2`'
-    expect(await reset(['rack-2', '--yes'])).toMatchObject({ code: 1, stderr: expect.stringContaining(said) })
+    const expected = 'run `muster node remove rack-2`'
+    expect(await reset(['rack-2', '--yes'])).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining(expected),
+    })
     expect(lab().daemon.orders).toEqual([])
   })
 

@@ -141,8 +141,8 @@ it.each([
     [...KAIROS, 'run/initramfs/cos-state/grub.cfg'],
     /reinstall the machine/,
   ],
-])('%s refuses a factory reset, and suggests an alternative', async (_, files, said) => {
+])('%s refuses a factory reset, and suggests an alternative', async (_, files, expected) => {
   const refusal = await (await start(files)).prepare(MARK).catch(({ message, hint }) => `${message}: ${hint}`)
-  expect(refusal).toMatch(said)
+  expect(refusal).toMatch(expected)
   expect(existsSync(join(stateDirectory(), 'factory-reset'))).toBe(false)
 })

@@ -326,10 +326,10 @@ it('the rendezvous limits connections per key, and names the limit in its refusa
 
 it('a site stays reachable while another site uses all connections of the rendezvous', async () => {
   const { startServer, connect } = await setUp({ maxConnections: 5 })
-  const [greedy, modest] = [await startServer(), await startServer()]
+  const [greedy, limited] = [await startServer(), await startServer()]
   for (let i = 0; i < 5; i++) await connect(greedy.id)
   await expect(connect(greedy.id)).rejects.toMatchObject({ answer: { limit: '--max-connections 5' } })
-  expect((await connect(modest.id)).readyState).toBe('open')
+  expect((await connect(limited.id)).readyState).toBe('open')
 })
 
 it('a server reports the rendezvous limit that blocks its registration, until the limit is raised', async () => {

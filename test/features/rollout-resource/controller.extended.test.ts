@@ -20,7 +20,7 @@ import { readyStatus } from '../../host/api/fixtures.ts'
 import { ApiServerFake } from './api-server.ts'
 
 const IMAGE = `https://files.example/os-v2.img@sha256:${'a'.repeat(64)}`
-const PATIENCE = { timeoutMs: 120_000, everyMs: 50 }
+const WAIT = { timeoutMs: 120_000, everyMs: 50 }
 
 /** The replicated state that all servers share. */
 class Cluster {
@@ -62,7 +62,7 @@ function serverOf(
   id: string,
   { onTestFinished }: TestContext,
 ): string[] {
-  const said: string[] = []
+  const lines: string[] = []
   const status = (): StatusDocument => {
     const document = readyStatus()
     return {
@@ -82,10 +82,10 @@ function serverOf(
     kubeconfig: async () => api.kubeconfig(),
     order: async (command, by) => cluster.order(command, by),
     image: async () => ({ ok: false, message: 'no images here', hint: 'none' }),
-    log: (_, event, fields) => void said.push(`${event} ${JSON.stringify(fields)}`),
+    log: (_, event, fields) => void lines.push(`${event} ${JSON.stringify(fields)}`),
   })
   onTestFinished(() => rollouts.stop())
-  return said
+  return lines
 }
 
 const bodyOf = (name: string, spec: object): object => ({
@@ -98,7 +98,7 @@ const bodyOf = (name: string, spec: object): object => ({
 async function create(api: ApiServerFake, name: string, spec: object = {}): Promise<void> {
   const isThere = async (): Promise<boolean> =>
     (await api.ask('POST', ROLLOUTS_PATH, bodyOf(name, spec))).status === 201
-  await until('the resource is taken', isThere, PATIENCE)
+  await until('the resource is taken', isThere, WAIT)
 }
 
 async function untilPhase(api: ApiServerFake, name: string, phase: string): Promise<RolloutResource> {
@@ -109,14 +109,14 @@ async function untilPhase(api: ApiServerFake, name: string, phase: string): Prom
     const { metadata, status } = resource
     return status.phase === phase && status.observedGeneration === metadata.generation ? resource : null
   }
-  return until(`${name} is ${phase}`, look, { ...PATIENCE, describe: () => last })
+  return until(`${name} is ${phase}`, look, { ...WAIT, describe: () => last })
 }
 
 describe('the Rollout controller', () => {
   it('installs the CRD, and runs each Rollout once, even across a leader change', async (test) => {
     await using api = await ApiServerFake.start()
     const cluster = new Cluster()
-    const said = serverOf(cluster, api, 'a', test)
+    const lines = serverOf(cluster, api, 'a', test)
     serverOf(cluster, api, 'b', test)
     await create(api, 'os', { why: 'a new kernel' })
     const { status, spec } = await untilPhase(api, 'os', 'Running')
@@ -134,12 +134,12 @@ describe('the Rollout controller', () => {
     expect(cluster.orders).toHaveLength(1)
 
     await api.ask('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
-    await until('it is told to go on', () => cluster.orders.length === 2, PATIENCE)
+    await until('it is told to go on', () => cluster.orders.length === 2, WAIT)
     expect(cluster.orders[1]).toMatchObject({
       command: { verb: 'rollout', to: 'resume' },
       by: { who: 'Kubernetes, Rollout os (2)' },
     })
-    expect(said.filter((line) => !line.startsWith('rollouts.ordered'))).toEqual([])
+    expect(lines.filter((line) => !line.startsWith('rollouts.ordered'))).toEqual([])
   })
 
   it('refuses an image that has failed in this cluster, until `resume` is raised', async (test) => {

@@ -6,8 +6,8 @@ import { laptop, startMember } from '../../cli/remote-member.ts'
 import { type CliRunOptions, documentOf, run } from '../../cli/run.ts'
 
 const lab = useDaemon()
-const type = (words: string[], surroundings?: CliRunOptions) =>
-  run(['shutdown', ...words, '--socket', lab().socket], surroundings)
+const type = (words: string[], runOptions?: CliRunOptions) =>
+  run(['shutdown', ...words, '--socket', lab().socket], runOptions)
 
 const progress = (
   stage: ShutdownProgress['stage'],

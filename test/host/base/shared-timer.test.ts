@@ -52,9 +52,9 @@ describe('the shared poll timer', () => {
 
   it('leaves no timer behind when a sleep is aborted', async () => {
     const ending = new AbortController()
-    const resting = coalescedSleep(60_000, ending.signal)
+    const sleeping = coalescedSleep(60_000, ending.signal)
     ending.abort()
-    await resting
+    await sleeping
     await coalescedSleep(60_000, ending.signal)
     expect(vi.getTimerCount()).toBe(0)
   })

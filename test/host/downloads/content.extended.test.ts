@@ -119,11 +119,11 @@ describe('an artefact', { timeout: 120_000 }, () => {
     for (const side of ['giver', 'taker'] as const) {
       const nodes = setUp()
       const limit = { bytesPerSecond: MEBIBYTE }
-      const giver = await nodes.start(side === 'giver' ? limit : {})
-      const taker = await nodes.start(side === 'taker' ? limit : {})
-      const { sha256: digest } = await giver.content.adoptLocal(await nodes.file(bytes))
+      const provider = await nodes.start(side === 'giver' ? limit : {})
+      const receiver = await nodes.start(side === 'taker' ? limit : {})
+      const { sha256: digest } = await provider.content.adoptLocal(await nodes.file(bytes))
       const start = performance.now()
-      await taker.content.ensure({ sha256: digest, size: bytes.length, url: null, name: 'file' })
+      await receiver.content.ensure({ sha256: digest, size: bytes.length, url: null, name: 'file' })
       // Half a second's worth may pass at once, and the last wait comes after the last byte.
       expect(performance.now() - start, side).toBeGreaterThan(1_000)
     }
@@ -175,25 +175,25 @@ describe('an artefact', { timeout: 120_000 }, () => {
     const { signal } = leaving
     const ensure = ({ content }: ContentNode): Promise<string> =>
       content.ensure({ ...artefact, size: null }, { signal }).catch(String)
-    const saidSo = ({ log }: ContentNode): boolean => log.some(({ event }) => event === 'content.failed')
+    const hasLogged = ({ log }: ContentNode): boolean => log.some(({ event }) => event === 'content.failed')
     // Simulate a busy disk, on which the first node needs a long time to delete the corrupt file.
     const { discard } = PartialFile.prototype
     const slowDisk = vi.spyOn(PartialFile.prototype, 'discard').mockImplementationOnce(async function (
       this: PartialFile,
     ) {
       await discard.call(this)
-      await vi.waitFor(() => expect(all.some(saidSo)).toBe(true), SOON)
+      await vi.waitFor(() => expect(all.some(hasLogged)).toBe(true), SOON)
     })
     onTestFinished(() => slowDisk.mockRestore())
     const given = all.map(ensure)
-    await vi.waitFor(() => expect(all.every(saidSo)).toBe(true), SOON)
+    await vi.waitFor(() => expect(all.every(hasLogged)).toBe(true), SOON)
     for (const { content } of all) expect(content.problems()[0]?.message).toContain(sha256(wrong))
     for (const node of all) expect(node.count('content.liar')).toBe(0)
     // A node that starts later learns of the mismatch too.
     const late = await nodes.start()
     await allConnected([...all, late])
     given.push(ensure(late))
-    await vi.waitFor(() => expect(saidSo(late)).toBe(true), SOON)
+    await vi.waitFor(() => expect(hasLogged(late)).toBe(true), SOON)
     expect(late.content.problems()[0]?.code).toBe('content.checksum')
     expect(origin.sent).toBeLessThan(1.2 * wrong.length)
     leaving.abort(new Error('nobody wants it any more'))

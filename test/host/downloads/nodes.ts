@@ -171,7 +171,7 @@ async function startOrigin(content: Uint8Array): Promise<TestOrigin> {
     const head = { 'content-length': length - start, 'accept-ranges': 'bytes' }
     if (range === undefined) response.writeHead(200, head)
     else response.writeHead(206, { ...head, 'content-range': `bytes ${start}-${length - 1}/${length}` })
-    void pour(origin, response, origin.content.subarray(start))
+    void streamBody(origin, response, origin.content.subarray(start))
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const address = server.address()
@@ -192,7 +192,7 @@ async function startOrigin(content: Uint8Array): Promise<TestOrigin> {
 }
 
 /** Writes the body at the origin's rate limit. */
-async function pour(origin: TestOrigin, response: ServerResponse, body: Uint8Array): Promise<void> {
+async function streamBody(origin: TestOrigin, response: ServerResponse, body: Uint8Array): Promise<void> {
   const slice = 64 * 1024
   for (let at = 0; at < body.length && !response.destroyed; at += slice) {
     const piece = body.subarray(at, at + slice)

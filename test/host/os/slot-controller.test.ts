@@ -7,7 +7,7 @@ import { DrainError, PodsRemainError } from '../../../src/host/distribution/node
 import { SlotController, type SlotControllerOptions } from '../../../src/host/os/slot-controller.ts'
 import { NO_TRAITS, SlotError } from '../../../src/host/os/slot-engine.ts'
 import { eventually } from '../../eventually.ts'
-import { EASY, NEW, OLD, TwoSlotMachine } from './two-slots.ts'
+import { NEW, NO_CHECKS, OLD, TwoSlotMachine } from './two-slots.ts'
 
 const target = (digest = NEW): OsRelease => ({
   version: 'v2',
@@ -28,7 +28,7 @@ let running: SlotController | null
 
 const start = (changes: Partial<SlotControllerOptions> = {}): SlotController => {
   running = new SlotController({
-    ...{ ...EASY, engine: machine, name: 'test' },
+    ...{ ...NO_CHECKS, engine: machine, name: 'test' },
     directory,
     drainer: {
       drain: async () => {

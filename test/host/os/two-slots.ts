@@ -11,7 +11,7 @@ export const NEW = 'b'.repeat(64)
 export const OLD = 'a'.repeat(64)
 
 /** muster starts in every image, and the disk has space. */
-export const EASY = { stagedImageError: async () => null, reserveBytes: 1 } as const
+export const NO_CHECKS = { stagedImageError: async () => null, reserveBytes: 1 } as const
 
 /** Does exactly what it is told; the test reboots it. */
 export class TwoSlotMachine implements SlotEngine {

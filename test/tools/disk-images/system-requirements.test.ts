@@ -134,12 +134,12 @@ it.each([
 ] as const)(
   'the OS image check warns about cloud-config keys that nothing in the image reads%s',
   async (_, files, how) => {
-    const [said] = await checkSystemRequirements(await imageOf(files), {
+    const [errorText] = await checkSystemRequirements(await imageOf(files), {
       ...NOTHING,
       others: ['users', 'hostname'],
     })
-    expect(said).toContain('reads users, hostname from the cloud-config')
-    expect(said).toMatch(how)
+    expect(errorText).toContain('reads users, hostname from the cloud-config')
+    expect(errorText).toMatch(how)
   },
 )
 

@@ -105,9 +105,9 @@ it.each([
 
 describe('network boot tracking', () => {
   const follow = () => {
-    const said: Pick<Machine, 'state' | 'address' | 'percent'>[] = []
+    const updates: Pick<Machine, 'state' | 'address' | 'percent'>[] = []
     const machines = new Machines([0, 7, 9], ({ state, address, percent }) =>
-      said.push({ state, address, percent }),
+      updates.push({ state, address, percent }),
     )
     const read = reader()
     const hear = (now: number, ...lines: readonly string[]): void => {
@@ -116,7 +116,7 @@ describe('network boot tracking', () => {
         if (seen !== null) machines.seen(seen, now)
       }
     }
-    return { said, machines, hear }
+    return { updates, machines, hear }
   }
   const asks = (kind: string): readonly string[] => [
     `dnsmasq-dhcp[7]: 1365568864 vendor class: PXEClient:Arch:${kind}:UNDI:002001`,
@@ -124,7 +124,7 @@ describe('network boot tracking', () => {
   ]
 
   it('follows a machine from its first DHCP request until it is installed', () => {
-    const { said, machines, hear } = follow()
+    const { updates, machines, hear } = follow()
     hear(0, ...asks('00000'))
     hear(
       1,
@@ -139,7 +139,7 @@ describe('network boot tracking', () => {
     machines.reported({ ...report, state: 'installed', text: 'Installed.' }, 4)
     machines.reported({ ...report, state: 'sings', text: 'la' }, 5)
     machines.expire(1e9)
-    expect(said).toEqual([
+    expect(updates).toEqual([
       { state: 'asked', address: null, percent: null },
       { state: 'loading', address: '192.0.2.87', percent: null },
       { state: 'loading', address: '192.0.2.87', percent: null },
@@ -150,26 +150,26 @@ describe('network boot tracking', () => {
   })
 
   it('reports a machine that ignores the offer or has an unsupported architecture', () => {
-    const { said, machines, hear } = follow()
+    const { updates, machines, hear } = follow()
     hear(0, ...asks('00007'))
     machines.expire(10_000)
-    expect(said.map(({ state }) => state)).toEqual(['asked'])
+    expect(updates.map(({ state }) => state)).toEqual(['asked'])
     machines.expire(60_000)
-    expect(said.at(-1)?.state).toBe('ignores')
+    expect(updates.at(-1)?.state).toBe('ignores')
     hear(70_000, ...asks('00011'))
-    expect(said.at(-1)?.state).toBe('unfit')
+    expect(updates.at(-1)?.state).toBe('unfit')
   })
 
   it('reports a machine whose CPU GRUB rejects, or whose installer never reports', () => {
-    const { said, machines, hear } = follow()
+    const { updates, machines, hear } = follow()
     hear(0, ...asks('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${MAC} bios.0`)
     hear(1_000, loads('processor.cfg'))
-    expect(said.at(-1)?.state).toBe('unfit')
+    expect(updates.at(-1)?.state).toBe('unfit')
     hear(2_000, loads('initrd'))
     machines.expire(100_000)
-    expect(said.at(-1)?.state).toBe('loading')
+    expect(updates.at(-1)?.state).toBe('loading')
     machines.expire(400_000)
-    expect(said.at(-1)?.state).toBe('silent')
+    expect(updates.at(-1)?.state).toBe('silent')
   })
 
   const loads = (file: string) => `dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/${file} to 192.0.2.87`
@@ -198,13 +198,13 @@ describe('network boot tracking', () => {
   })
 
   it('ignores ordinary DHCP clients', () => {
-    const { said, hear } = follow()
+    const { updates, hear } = follow()
     hear(
       0,
       `dnsmasq-dhcp[7]: 99 DHCPDISCOVER(br0) ${MAC}`,
       `dnsmasq-dhcp[7]: 99 DHCPACK(br0) 192.0.2.5 ${MAC}`,
     )
-    expect(said).toEqual([])
+    expect(updates).toEqual([])
   })
 })
 

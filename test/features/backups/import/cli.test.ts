@@ -27,7 +27,7 @@ it('importing from k3s suggests --data-dir if it finds no k3s server', async () 
 })
 
 it('importing from k3s refuses an external database, and suggests an alternative', async () => {
-  const said = await imported('server/tls/server-ca.key')
-  expect(said).toContain('an external database')
-  expect(said).toContain('as manifests')
+  const output = await imported('server/tls/server-ca.key')
+  expect(output).toContain('an external database')
+  expect(output).toContain('as manifests')
 })

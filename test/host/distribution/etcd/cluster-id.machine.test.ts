@@ -28,7 +28,7 @@ async function member(name: string) {
     entry: `${name}=${peer}`,
     peer,
     ctl,
-    said: '',
+    output: '',
     end: async (): Promise<unknown> => null,
     version: () => eventually(() => ctl('get', 'version', '--print-value-only', '--consistency=s')),
     async restore() {
@@ -40,7 +40,7 @@ async function member(name: string) {
       const more = [`--advertise-client-urls=${client}`, '--strict-reconfig-check=false', ...flags]
       const etcd = execa('etcd', [...own, ...urls, ...more], { reject: false, buffer: false })
       etcd.stderr.on('data', (chunk) => {
-        self.said += chunk
+        self.output += chunk
       })
       self.end = () => {
         etcd.kill('SIGKILL')
@@ -75,7 +75,7 @@ describe('an etcd restored twice at one address, while the former members still 
     await a.restore()
     expect(await renewClusterId(a.data, { genesis: GENESIS, epoch: 3 })).toBeNull()
     await a.start()
-    await eventually(() => expect(a.said).toContain('cluster ID mismatch'))
+    await eventually(() => expect(a.output).toContain('cluster ID mismatch'))
     expect(await a.version()).toBe('backup')
     await a.ctl('put', 'version', 'goes on')
     await a.end()
@@ -84,10 +84,10 @@ describe('an etcd restored twice at one address, while the former members still 
     await a.end()
 
     await a.restore()
-    a.said = ''
+    a.output = ''
     void a.start().catch(() => undefined)
     // The member follows the former members, or crashes because its log differs from what their leader expects.
-    await eventually(() => expect(a.said).toMatch(/became follower at term ([3-9]|\d\d)|out of range/))
+    await eventually(() => expect(a.output).toMatch(/became follower at term ([3-9]|\d\d)|out of range/))
   })
 
   it('keeps its WAL unchanged, with an explanation, if muster cannot parse the WAL', async () => {

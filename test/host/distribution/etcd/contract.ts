@@ -91,16 +91,16 @@ export function formationContract(): void {
     const keys = await issueCredentials(join(lab.root, 'stranger'), other, stranger)
     const trusted = await issueCredentials(join(lab.root, 'friend'), SECRET, stranger)
     const asStranger = connectEtcd({ ...keys, ca: trusted.ca })
-    const fooled = connectEtcd({ ...trusted, ca: keys.ca })
+    const wrongCa = connectEtcd({ ...trusted, ca: keys.ca })
     const friend = connectEtcd(trusted)
     try {
       const unreachable = { code: 'MUSTER_E_ETCD_UNREACHABLE' }
       await expect(asStranger.members(a.clientUrl)).rejects.toMatchObject(unreachable)
       await expect(asStranger.members(a.peerUrl)).rejects.toMatchObject(unreachable)
-      await expect(fooled.members(a.clientUrl)).rejects.toMatchObject(unreachable)
+      await expect(wrongCa.members(a.clientUrl)).rejects.toMatchObject(unreachable)
       expect((await friend.members(a.clientUrl)).members).toHaveLength(3)
     } finally {
-      for (const api of [asStranger, fooled, friend]) api.close()
+      for (const api of [asStranger, wrongCa, friend]) api.close()
     }
     await expect(fetch(`${a.clientUrl}/health`)).rejects.toThrow()
   })

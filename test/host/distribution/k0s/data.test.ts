@@ -157,7 +157,7 @@ describe('the k0s port check', () => {
 })
 
 describe('writing the k0s files', () => {
-  const surroundings = { machine: MACHINE, target: '10.86.0.2', version: null }
+  const runOptions = { machine: MACHINE, target: '10.86.0.2', version: null }
   const kubeletConfig = (server: string, ca: string): string =>
     JSON.stringify({
       clusters: [{ cluster: { server, 'certificate-authority-data': Buffer.from(ca).toString('base64') } }],
@@ -185,8 +185,8 @@ describe('writing the k0s files', () => {
   it('moves the user’s own configuration aside, with a warning', async () => {
     put(paths.config, 'kind: ClusterConfig\n')
     const distro = k0sDistro({ ...options, content: null })
-    await distro.writeFiles(orderOf(), surroundings)
-    expect(await distro.warnings(orderOf(), surroundings)).toMatchObject([{ code: 'k0s.file-aside' }])
+    await distro.writeFiles(orderOf(), runOptions)
+    expect(await distro.warnings(orderOf(), runOptions)).toMatchObject([{ code: 'k0s.file-aside' }])
   })
 
   it.each([
@@ -200,7 +200,7 @@ describe('writing the k0s files', () => {
       put(paths.kubeletConfig, kubeletConfig(server, ca))
       const distro = k0sDistro({ ...options, content: null })
       const servers = [member('bob', '10.86.0.2')]
-      await distro.writeFiles(orderOf({ role, clusterId: CA_SUM, servers }), surroundings)
+      await distro.writeFiles(orderOf({ role, clusterId: CA_SUM, servers }), runOptions)
       expect(existsSync(paths.kubeletConfig)).toBe(!isGone)
     },
   )
@@ -211,11 +211,11 @@ describe('writing the k0s files', () => {
     put(paths.kubeletConfig, kubeletConfig('https://10.86.0.2:6443', CA))
     const distro = k0sDistro({ ...options, content: null })
     const order = orderOf({ role: 'agent', clusterId: CA_SUM, servers: [member('bob', '10.86.0.2')] })
-    await distro.writeFiles(order, surroundings)
+    await distro.writeFiles(order, runOptions)
     expect(existsSync(paths.kubeletConfig)).toBe(true)
     const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 400 * 24 * 60 * 60 * 1_000)
     onTestFinished(() => clock.mockRestore())
-    await distro.writeFiles(order, surroundings)
+    await distro.writeFiles(order, runOptions)
     expect(existsSync(paths.kubeletConfig)).toBe(false)
     expect(existsSync(join(asideIn(paths)[0] ?? '', 'kubelet-pki/kubelet-client-current.pem'))).toBe(true)
   })

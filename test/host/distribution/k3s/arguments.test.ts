@@ -42,7 +42,7 @@ const orderOf = (more: Partial<KubernetesOrder<'k3s'>> = {}): KubernetesOrder<'k
     ...more,
   })
 
-const surroundings: K3sConfigInput = {
+const runOptions: K3sConfigInput = {
   paths,
   machine: {
     interface: 'muster0',
@@ -61,7 +61,7 @@ const surroundings: K3sConfigInput = {
 const configFor = (
   more: Partial<KubernetesOrder<'k3s'>> = {},
   around: Partial<K3sConfigInput> = {},
-): Record<string, unknown> => parse(configYaml(k3sConfig(orderOf(more), { ...surroundings, ...around })))
+): Record<string, unknown> => parse(configYaml(k3sConfig(orderOf(more), { ...runOptions, ...around })))
 
 describe('the k3s config.yaml', () => {
   it('sets longer etcd timeouts for high-latency servers, without flags that an old k3s rejects', () => {
@@ -75,7 +75,7 @@ describe('the k3s config.yaml', () => {
 
   it('never contains cluster-init, even on the first server', () => {
     const text = configYaml(
-      k3sConfig(orderOf({ action: 'initialise', members: [] }), { ...surroundings, target: null }),
+      k3sConfig(orderOf({ action: 'initialise', members: [] }), { ...runOptions, target: null }),
     )
     expect(text).not.toContain('cluster-init')
     expect(k3sArguments(orderOf({ action: 'initialise' }), paths, ['--cluster-init']).at(-1)).toBe(
@@ -90,7 +90,7 @@ describe('the k3s config.yaml', () => {
     const settings = { ...plain, server: { ...plain.server, args: ['--flannel-external-ip'] } }
     for (const role of ['server', 'agent'] as const)
       expect(configFor({ settings, role })).not.toHaveProperty('node-external-ip')
-    const machine = { ...surroundings.machine, isTunnel: false }
+    const machine = { ...runOptions.machine, isTunnel: false }
     expect(configFor({ settings }, { machine })).toHaveProperty('node-external-ip')
   })
 
@@ -180,13 +180,13 @@ describe('k3s', () => {
     const order = orderOf(more)
     return restartFingerprint(
       order,
-      k3sConfig(order, { ...surroundings, ...around }),
+      k3sConfig(order, { ...runOptions, ...around }),
       k3sEnvironment(order, '/bin'),
     )
   }
 
   it('is not restarted when the join target or the LAN address changes', () => {
-    const machine = { ...surroundings.machine, lanAddress: '192.168.1.99' }
+    const machine = { ...runOptions.machine, lanAddress: '192.168.1.99' }
     expect(text({ servers: [node(1)], members: [] }, { target: '10.86.0.3', machine })).toBe(text())
   })
 

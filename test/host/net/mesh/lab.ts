@@ -57,7 +57,7 @@ export interface MeshHost {
   facts(): MeshFacts
   /** The logged events, oldest first. */
   events(): readonly string[]
-  said(): string
+  output(): string
   stop(keep: boolean): Promise<void>
   /** Kills the agent, but not wireguard-go. */
   kill(): Promise<void>
@@ -159,7 +159,7 @@ function makeHost(
     },
     facts: () => agent?.facts() ?? none,
     events: () => agent?.events ?? [],
-    said: () => agent?.lines.join('\n') ?? '',
+    output: () => agent?.lines.join('\n') ?? '',
     async stop(keep) {
       send({ kind: 'stop', keep })
       await agent?.exited

@@ -164,7 +164,7 @@ describe.concurrent('in the WireGuard mesh,', { timeout: 400_000 }, () => {
       expect(await a.exec(`wg show ${a.interfaceName} private-key`)).toContain(secret)
       expect(tools.runs().join('\n')).toContain('private-key')
       expect(tools.runs().join('\n')).not.toContain(secret)
-      expect(a.said()).not.toContain(secret)
+      expect(a.output()).not.toContain(secret)
       for (const pid of readdirSync('/proc').filter((entry) => /^\d+$/.test(entry))) {
         expect(readOrNothing(`/proc/${pid}/cmdline`) + readOrNothing(`/proc/${pid}/environ`)).not.toContain(
           secret,

@@ -38,7 +38,7 @@ async function expectUnaffected({ victim, friend }: Fixture): Promise<void> {
   expect(victim.log.filter(({ level }) => level === 'error')).toEqual([])
 }
 
-async function knock(victim: TestPeer): Promise<Socket> {
+async function openSocket(victim: TestPeer): Promise<Socket> {
   const [host, port] = victim.address.split(':')
   const socket = connect(Number(port), host)
   socket.on('error', () => undefined)
@@ -64,7 +64,7 @@ describe.concurrent('a client without the network token', { timeout: 120_000 }, 
     ['sends half a nonce', new Uint8Array(12)],
   ])('that %s is disconnected, counted and logged once', async ([, words], { scene }) => {
     const { victim } = scene
-    const sockets = [await knock(victim), await knock(victim)]
+    const sockets = [await openSocket(victim), await openSocket(victim)]
     const closed = sockets.map(closing)
     for (const socket of sockets) socket.write(words)
     await Promise.all(closed)
@@ -75,14 +75,14 @@ describe.concurrent('a client without the network token', { timeout: 120_000 }, 
 
   scene('that sends endless data is disconnected before it uses much memory', async ({ scene }) => {
     const { victim } = scene
-    const socket = await knock(victim)
+    const socket = await openSocket(victim)
     const closed = closing(socket)
     const chunk = crypto.getRandomValues(new Uint8Array(60_000))
-    const pour = (): void => {
+    const streamBody = (): void => {
       while (!socket.destroyed && socket.write(chunk));
     }
-    socket.on('drain', pour)
-    pour()
+    socket.on('drain', streamBody)
+    streamBody()
     await closed
     expect(socket.bytesWritten - socket.writableLength).toBeLessThan(32 * MEBIBYTE)
     await vi.waitFor(() => expect(victim.count('network.stranger')).toBe(1), SOON)
@@ -123,10 +123,10 @@ describe.concurrent('a peer with the network token', { timeout: 120_000 }, () =>
     'that uses many peer IDs affects no other peer, and is forgotten after it disconnects',
     async ({ scene }) => {
       const { peers, victim } = scene
-      const foes = await Promise.all(Array.from({ length: 20 }, () => peers.stranger()))
-      await Promise.all(foes.map((attacker) => attacker.connect(victim)))
+      const attackers = await Promise.all(Array.from({ length: 20 }, () => peers.stranger()))
+      await Promise.all(attackers.map((attacker) => attacker.connect(victim)))
       await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(21), SOON)
-      await Promise.all(foes.map((attacker) => attacker.node.stop()))
+      await Promise.all(attackers.map((attacker) => attacker.node.stop()))
       await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(1), SOON)
       await expectUnaffected(scene)
     },

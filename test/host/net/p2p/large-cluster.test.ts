@@ -36,10 +36,10 @@ describe('in a large cluster', () => {
   })
 
   it('about six nodes answer an mDNS query, and a node with sixteen peers queries rarely', () => {
-    const dice = Array.from({ length: 1_000 }, (_, i) => i / 1_000)
+    const seed = Array.from({ length: 1_000 }, (_, i) => i / 1_000)
     const answering = (on: number, members = on): number => {
       const peers = Math.min(on, CONNECTIONS_KEPT)
-      return (dice.filter((each) => shouldAnswer(peers, members, each)).length * on) / dice.length
+      return (seed.filter((each) => shouldAnswer(peers, members, each)).length * on) / seed.length
     }
     expect([2, 16, 20, 100, 1_000].map((on) => answering(on))).toEqual([2, 6, 6, 6, 6])
     expect([2, 16, 20].map((on) => answering(on, 1_000))).toEqual([2, 6, 6])

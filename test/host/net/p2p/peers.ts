@@ -43,11 +43,11 @@ export interface TestPeers {
     /** Whether to use @libp2p/pnet, which handles only a few small frames. */
     readonly original?: boolean
     readonly onStream?: (stream: Stream) => void
-  }): Promise<Stranger>
+  }): Promise<RawPeer>
   end(): Promise<void>
 }
 
-export interface Stranger {
+export interface RawPeer {
   readonly node: Libp2p
   connect(to: TestPeer): Promise<Connection>
   stream(to: TestPeer): Promise<Stream>

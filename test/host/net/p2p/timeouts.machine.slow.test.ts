@@ -3,7 +3,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
 import { MESSAGE_BYTES_MAX } from '../../../../src/core/protocol.ts'
 import { IDLE_DEAD_MS } from '../../../../src/host/net/p2p/connections/liveness.ts'
-import { slowLine } from '../../../slow-link.ts'
+import { slowLink } from '../../../slow-link.ts'
 import { makeAgents } from './agents.ts'
 import { bytes, freePort, makePeers, newKey } from './peers.ts'
 
@@ -127,7 +127,7 @@ describe.concurrent('in the p2p network,', { timeout: 120_000 }, () => {
     const peers = makePeers()
     onTestFinished(() => peers.end())
     const b = await peers.start()
-    const line = await slowLine(Number(b.address.split(':')[1]), 6_000)
+    const line = await slowLink(Number(b.address.split(':')[1]), 6_000)
     onTestFinished(line.close)
     const a = await peers.start({ peers: [`127.0.0.1:${line.port}`] })
     await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id]), SOON)

@@ -22,12 +22,12 @@ it('a rendezvous session does not leak memory', async () => {
     ...(await original<object>()),
     ROOM_KEEPALIVE_MS: 1,
   }))
-  const hasty = await import('../../../../src/host/net/rendezvous/room-client.ts')
+  const shortTimeouts = await import('../../../../src/host/net/rendezvous/room-client.ts')
   vi.doUnmock('../../../../src/host/net/rendezvous/protocol.ts')
   // Other test files share this process' modules.
   vi.resetModules()
   const network = { id: nodeId('one'), connected: () => [], upgradeStream: async () => undefined }
-  const roomClient = new hasty.RoomClient({ tokens: () => [token], network })
+  const roomClient = new shortTimeouts.RoomClient({ tokens: () => [token], network })
   onTestFinished(() => roomClient.stop())
   roomClient.joinAt([talkative])
   const promisesAfter = async (count: number): Promise<number> => {

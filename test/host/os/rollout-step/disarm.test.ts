@@ -6,7 +6,7 @@ import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
 import { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import { NO_TRAITS } from '../../../../src/host/os/slot-engine.ts'
 import { eventually } from '../../../eventually.ts'
-import { EASY, NEW, TwoSlotMachine } from '../two-slots.ts'
+import { NEW, NO_CHECKS, TwoSlotMachine } from '../two-slots.ts'
 
 const images = [{ digest: NEW, arch: null, size: 3, source: null, signature: null }]
 const order = (step: OsOrder['step']): OsOrder => ({
@@ -23,7 +23,7 @@ let slots: SlotController
 
 const start = (): void => {
   slots = new SlotController({
-    ...EASY,
+    ...NO_CHECKS,
     engine: machine,
     name: 'test',
     directory,

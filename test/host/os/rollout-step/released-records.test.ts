@@ -7,7 +7,7 @@ import type { OsFacts } from '../../../../src/core/plan/os.ts'
 import { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import type { EngineTraits, SlotStatus } from '../../../../src/host/os/slot-engine.ts'
 import { eventually } from '../../../eventually.ts'
-import { EASY, TwoSlotMachine } from '../two-slots.ts'
+import { NO_CHECKS, TwoSlotMachine } from '../two-slots.ts'
 
 const FIXTURES = join(import.meta.dirname, '../../../fixtures/turns')
 
@@ -39,7 +39,7 @@ async function openedHere({ declares, status }: Recorded): Promise<OsFacts | nul
   let facts: OsFacts | null = null
   const engine = Object.assign(new TwoSlotMachine(), { declares, status: async () => status })
   const slots = new SlotController({
-    ...{ ...EASY, engine, name: 'kairos', directory },
+    ...{ ...NO_CHECKS, engine, name: 'kairos', directory },
     drainer: { drain: async () => true, uncordon: async () => undefined },
     prepare: () => Promise.reject(new Error('fetched')),
     reboot: () => Promise.reject(new Error('it was to go down')),

@@ -6,7 +6,7 @@ import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
 import { SlotController } from '../../../../src/host/os/slot-controller.ts'
 import type { PreparedImage } from '../../../../src/host/os/slot-engine.ts'
 import { imageBuilder, KairosTestMachine } from '../engines/kairos/machines.ts'
-import { EASY } from '../two-slots.ts'
+import { NO_CHECKS } from '../two-slots.ts'
 
 const buildImage = imageBuilder()
 let v1: PreparedImage
@@ -27,7 +27,7 @@ let restore: () => Promise<void>
 function start(): void {
   facts = null
   slots = new SlotController({
-    ...EASY,
+    ...NO_CHECKS,
     engine: machine.engine(),
     name: 'kairos',
     directory: machine.root,

@@ -7,7 +7,7 @@ import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
 import { SlotController, type SlotControllerOptions } from '../../../../src/host/os/slot-controller.ts'
 import { NO_TRAITS, SlotError } from '../../../../src/host/os/slot-engine.ts'
 import { eventually } from '../../../eventually.ts'
-import { EASY, NEW, TwoSlotMachine } from '../two-slots.ts'
+import { NEW, NO_CHECKS, TwoSlotMachine } from '../two-slots.ts'
 
 const images = [{ digest: NEW, arch: null, size: 3, source: null, signature: null }]
 const order = (step: OsOrder['step']): OsOrder => ({
@@ -25,7 +25,7 @@ let slots: SlotController
 async function start(changes: Partial<SlotControllerOptions> = {}): Promise<void> {
   await slots?.stop()
   slots = new SlotController({
-    ...EASY,
+    ...NO_CHECKS,
     engine: machine,
     name: 'test',
     directory,

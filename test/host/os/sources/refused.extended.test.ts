@@ -14,7 +14,7 @@ import { type ContentNode, makeNodes, type Nodes, sha256, type TestOrigin } from
 import { imageBuilder, KairosTestMachine } from '../engines/kairos/machines.ts'
 import { bootableTree } from '../images/containers.ts'
 import { newSigner } from '../images/signer.ts'
-import { EASY } from '../two-slots.ts'
+import { NO_CHECKS } from '../two-slots.ts'
 
 const SIGNER = newSigner()
 const buildImage = imageBuilder()
@@ -69,7 +69,7 @@ async function stage(
   const directory = await nodes.directory()
   const engine = machine.engine()
   slots = new SlotController({
-    ...EASY,
+    ...NO_CHECKS,
     engine,
     name: 'kairos',
     directory,

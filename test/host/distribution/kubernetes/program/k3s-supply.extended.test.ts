@@ -113,12 +113,12 @@ async function machine(name: string, traits: Traits = {}): Promise<Machine> {
     checksums: new ChecksumCache(),
     path: join(root, 'path'),
     ask: async ({ version }) => {
-      const giver = others().find(
+      const provider = others().find(
         ({ order, program }) => order.role === 'server' && program?.version === version,
       )
-      if (giver?.program == null) return null
-      const offer = { version: giver.program.version, sha256: sha256(binary(giver.program.version)) }
-      await giver.sources.store?.offer(offer.sha256, giver.program.path)
+      if (provider?.program == null) return null
+      const offer = { version: provider.program.version, sha256: sha256(binary(provider.program.version)) }
+      await provider.sources.store?.offer(offer.sha256, provider.program.path)
       return offer
     },
   } satisfies ProgramSources
@@ -303,11 +303,11 @@ describe('a running cluster', () => {
 })
 
 describe('without internet access, a missing k3s', () => {
-  const CURES = /access to the internet .* on one \w+ server as \/usr\/local\/bin\/k3s, or load a bundle/
+  const HINTS = /access to the internet .* on one \w+ server as \/usr\/local\/bin\/k3s, or load a bundle/
 
   it('is reported with a hint, and resolved by a binary on one server', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
-    await reports(a, /k3s is not installed .* cannot get k3s v1\.36\.3\+k3s1 from http/, CURES)
+    await reports(a, /k3s is not installed .* cannot get k3s v1\.36\.3\+k3s1 from http/, HINTS)
     put(b, binary(OLDER))
     await gets(b, OLDER)
     await gets(a, OLDER)
@@ -315,7 +315,7 @@ describe('without internet access, a missing k3s', () => {
 
   it('is resolved by a bundle of any release on one server', async () => {
     const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
-    await reports(a, /cannot get k3s/, CURES)
+    await reports(a, /cannot get k3s/, HINTS)
     await b.sources.store?.offer(sha256(binary(LATER)), await nodes.file(binary(LATER)))
     b.bundled.push({ version: LATER, arch: ARCH, sha256: sha256(binary(LATER)) })
     await Promise.all([gets(a, LATER), gets(b, LATER)])

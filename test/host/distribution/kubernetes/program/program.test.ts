@@ -127,7 +127,7 @@ describe('finding the k3s binary', () => {
     const path = put(join(root, 'named'), script('v1.32.1+k3s1'))
     const file = put(join(root, 'of-the-server'), script(VERSION))
     const given = { version: VERSION, sha256: sha256(script(VERSION)) }
-    const wishes: unknown[] = []
+    const requests: unknown[] = []
     const found = (local: string, ask: ProgramSources['ask']): Promise<InstalledProgram> => {
       const store = storeOf(async () => file)
       const sources: ProgramSources = {
@@ -142,12 +142,12 @@ describe('finding the k3s binary', () => {
     }
     await expect(found(path, async () => null)).rejects.toMatchObject(code('wrong-version'))
     const asked = await found(path, async (wish) => {
-      wishes.push(wish)
+      requests.push(wish)
       return given
     })
     expect(asked).toMatchObject({ version: VERSION })
     expect(dirname(asked.path)).toBe(dirname(paths.binary))
-    expect(wishes).toEqual([{ kind: 'k3s', arch, version: VERSION }])
+    expect(requests).toEqual([{ kind: 'k3s', arch, version: VERSION }])
     expect(await found(join(root, 'nowhere'), async () => null)).toMatchObject({ path: asked.path })
   })
 

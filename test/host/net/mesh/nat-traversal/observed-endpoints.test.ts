@@ -10,7 +10,7 @@ const PORT = 51_871
 const own = new Set(['192.168.1.10:51871'])
 const seenAt = (...endpoints: (string | null)[]): ObservedEndpoint[] =>
   endpoints.map((endpoint) => ({ endpoint, dialled: null }))
-const outside = (sightings: readonly ObservedEndpoint[]) => publicEndpoints(sightings, own, PORT)
+const outside = (observations: readonly ObservedEndpoint[]) => publicEndpoints(observations, own, PORT)
 
 describe('a machine', () => {
   it('on the same LAN as all peers announces no public endpoint', () => {
@@ -42,11 +42,11 @@ describe('a machine', () => {
   })
 
   it('whose TCP port is forwarded assumes the same of the UDP port', () => {
-    const sightings = [
+    const observations = [
       { endpoint: null, dialled: '203.0.113.7' },
       { endpoint: null, dialled: '192.168.1.10' },
     ]
-    expect(outside(sightings)).toEqual({ endpoints: ['203.0.113.7:51871'], nat: null })
+    expect(outside(observations)).toEqual({ endpoints: ['203.0.113.7:51871'], nat: null })
   })
 })
 
@@ -59,13 +59,13 @@ it('a forwarded IPv6 endpoint uses brackets, and is not announced twice', () => 
 describe('when peers are polled in rotation for a machine’s public endpoint,', () => {
   const peers = ['c1', 'a2', 'c2', 'a3', 'a4', 'a5'] as NodeId[]
   /** Polls four peers per round, and returns the result after each round. */
-  const rounds = (sightings: ObservedEndpoints, sees: (peer: NodeId) => string | null, from: number) =>
+  const rounds = (observations: ObservedEndpoints, sees: (peer: NodeId) => string | null, from: number) =>
     Array.from({ length: 12 }, (_, round) => {
       for (let i = 0; i < 4; i++) {
         const peer = peers[(round * 4 + i) % peers.length] as NodeId
-        sightings.add(peer, { endpoint: sees(peer), dialled: null }, from + round)
+        observations.add(peer, { endpoint: sees(peer), dialled: null }, from + round)
       }
-      return outside(sightings.all(from + round))
+      return outside(observations.all(from + round))
     })
 
   it('a machine behind a symmetric NAT announces nothing, whoever is asked', () => {
@@ -80,28 +80,28 @@ describe('when peers are polled in rotation for a machine’s public endpoint,',
   })
 
   it('one member that changes its report does not change the result', () => {
-    const sightings = new ObservedEndpoints()
+    const observations = new ObservedEndpoints()
     const honest = '203.0.113.7:51871'
-    rounds(sightings, () => honest, 0)
-    sightings.add('c1' as NodeId, { endpoint: '203.0.113.7:40002', dialled: null }, 100)
-    expect(outside(sightings.all(100))).toEqual({ endpoints: [honest], nat: 'steady' })
+    rounds(observations, () => honest, 0)
+    observations.add('c1' as NodeId, { endpoint: '203.0.113.7:40002', dialled: null }, 100)
+    expect(outside(observations.all(100))).toEqual({ endpoints: [honest], nat: 'steady' })
   })
 
   it('a stale report from an offline member soon yields to a fresh report', () => {
-    const sightings = new ObservedEndpoints()
+    const observations = new ObservedEndpoints()
     const say = (peer: string, endpoint: string, at: number): void =>
-      sightings.add(peer as NodeId, { endpoint, dialled: null }, at)
+      observations.add(peer as NodeId, { endpoint, dialled: null }, at)
     for (const peer of ['c1', 'c2']) say(peer, '203.0.113.7:40001', 0)
     say('c1', '203.0.113.7:40002', 60_000)
-    expect(outside(sightings.all(60_000)).endpoints).toEqual(['203.0.113.7:40002'])
+    expect(outside(observations.all(60_000)).endpoints).toEqual(['203.0.113.7:40002'])
   })
 
   it('a round without answers withdraws nothing, and a new port on the router replaces the former one at once', () => {
-    const sightings = new ObservedEndpoints()
+    const observations = new ObservedEndpoints()
     const steady = (endpoint: string) => ({ endpoints: [endpoint], nat: 'steady' })
-    expect(rounds(sightings, () => '203.0.113.7:40001', 0).at(-1)).toEqual(steady('203.0.113.7:40001'))
-    expect(rounds(sightings, () => null, 100).at(-1)).toEqual(steady('203.0.113.7:40001'))
-    for (const outcome of rounds(sightings, () => '203.0.113.7:40002', 200))
+    expect(rounds(observations, () => '203.0.113.7:40001', 0).at(-1)).toEqual(steady('203.0.113.7:40001'))
+    expect(rounds(observations, () => null, 100).at(-1)).toEqual(steady('203.0.113.7:40001'))
+    for (const outcome of rounds(observations, () => '203.0.113.7:40002', 200))
       expect(outcome).toEqual(steady('203.0.113.7:40002'))
   })
 })

@@ -10,7 +10,7 @@ afterEach(async () => {
 })
 
 /** Twice the number of connections that each machine opens by default. */
-const STAY = 16
+const KEPT_CONNECTIONS = 16
 
 it('idle relayed connections are closed, except the one with the leader', async () => {
   const relay = await peers.start()
@@ -19,11 +19,11 @@ it('idle relayed connections are closed, except the one with the leader', async 
   const first = await behind()
   const home = await behind(first.id)
   const others = [first]
-  while (others.length < STAY + 4) others.push(await behind())
+  while (others.length < KEPT_CONNECTIONS + 4) others.push(await behind())
   for (const other of others) other.network.dial(home.id, [])
   const relayed = (): string[] => home.network.connected().filter((id) => id !== relay.id)
   await eventually(() => expect(relayed()).toHaveLength(others.length))
   vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 3_600_000 })
-  await eventually(() => expect(relayed().length).toBeLessThanOrEqual(STAY))
+  await eventually(() => expect(relayed().length).toBeLessThanOrEqual(KEPT_CONNECTIONS))
   expect(home.network.connected()).toEqual(expect.arrayContaining([first.id, relay.id]))
 })

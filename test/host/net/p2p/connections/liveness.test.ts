@@ -13,11 +13,11 @@ import {
 
 describe('the connection liveness check', () => {
   it('never declares a live peer dead, for any traffic pattern', () => {
-    const speech = fc.array(fc.record({ by: fc.constantFrom('a', 'b'), after: fc.nat(40_000) }), {
+    const traffic = fc.array(fc.record({ by: fc.constantFrom('a', 'b'), after: fc.nat(40_000) }), {
       maxLength: 30,
     })
     fc.assert(
-      fc.property(speech, fc.nat(1_000), (output, delayMs) => {
+      fc.property(traffic, fc.nat(1_000), (output, delayMs) => {
         const sides = { a: new Liveness(), b: new Liveness() }
         sides.a.begin('b', 0)
         sides.b.begin('a', 0)
@@ -71,7 +71,7 @@ describe('the connection liveness check', () => {
   })
 
   /** The leader answers at once. */
-  const beaten = (): { agent: Liveness; leader: Liveness } => {
+  const afterHeartbeat = (): { agent: Liveness; leader: Liveness } => {
     const [agent, leader] = [new Liveness(), new Liveness()]
     agent.begin('leader', 0)
     leader.begin('agent', 0)
@@ -83,13 +83,13 @@ describe('the connection liveness check', () => {
   }
 
   it('allows a longer delay for acknowledging a reply', () => {
-    const { agent, leader } = beaten()
+    const { agent, leader } = afterHeartbeat()
     expect([agent.owed(LATER_ANSWER_MS - 1), leader.dead(LATER_DEAD_MS - 1)]).toEqual([[], []])
     expect([agent.owed(LATER_ANSWER_MS), leader.dead(LATER_DEAD_MS)]).toEqual([['leader'], ['agent']])
   })
 
   it('requires a prompt acknowledgement of the next request', () => {
-    const { agent, leader } = beaten()
+    const { agent, leader } = afterHeartbeat()
     agent.sent('leader', false, 4_000)
     leader.heard('agent', false, 4_000)
     expect(leader.owed(4_000 + ANSWER_MS)).toEqual(['agent'])

@@ -23,7 +23,7 @@ const rules: RecordRules = {
     return terms.indexOf(Math.max(...terms))
   },
 }
-const credulous: RecordRules = { validate: () => null, newest: () => 0 }
+const acceptAll: RecordRules = { validate: () => null, newest: () => 0 }
 
 const start = (known: readonly TestPeer[] = [], judge: RecordRules = rules): Promise<TestPeer> =>
   peers.start({ dht: true, rules: judge, peers: known.map(({ address }) => address) })
@@ -63,7 +63,7 @@ describe('the DHT', { timeout: 300_000 }, () => {
   it('neither stores nor returns a forged value', async () => {
     const a = await start()
     const b = await start([a])
-    const forger = await start([a, b], credulous)
+    const forger = await start([a, b], acceptAll)
     await vi.waitFor(() => expect(forger.network.connected()).toHaveLength(2), SOON)
     forger.network.publish(KEY, bytes('I am the leader'))
     await vi.waitFor(() => expect(a.count('network.dht.refused')).toBeGreaterThan(0), SOON)

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { longLine } from '../../../../slow-link.ts'
+import { delayedLink } from '../../../../slow-link.ts'
 import { makePeers, type TestPeer } from '../peers.ts'
 
 const peers = makePeers()
@@ -12,7 +12,7 @@ const behind = (relay: TestPeer, options: Parameters<typeof peers.start>[0] = {}
 describe('two peers that accept no inbound connections', () => {
   it('use the relay with the lowest latency', async ({ onTestFinished }) => {
     const [near, ...far] = [await peers.start(), await peers.start(), await peers.start()]
-    const lines = await Promise.all(far.map(({ address }) => longLine(Number(address.split(':')[1]), 50)))
+    const lines = await Promise.all(far.map(({ address }) => delayedLink(Number(address.split(':')[1]), 50)))
     onTestFinished(() => {
       for (const line of lines) line.close()
     })
@@ -35,7 +35,7 @@ describe('two peers that accept no inbound connections', () => {
     onTestFinished,
   }) => {
     const [far, near] = [await peers.start(), await peers.start()]
-    const line = await longLine(Number(far.address.split(':')[1]), 100)
+    const line = await delayedLink(Number(far.address.split(':')[1]), 100)
     onTestFinished(() => line.close())
     const behindFar = { peers: [`127.0.0.1:${line.port}`] }
     const [a, b] = [await behind(far, behindFar), await behind(far, behindFar)]

@@ -25,7 +25,7 @@ async function askedAfter(
   if (learnt !== null) learnt.target.dialling = isDialled
   let seconds = 0
   let asked = Number.POSITIVE_INFINITY
-  const detours = startRelayDialling({
+  const relayDialling = startRelayDialling({
     self: 'a',
     connections: {
       to: () => null,
@@ -45,7 +45,7 @@ async function askedAfter(
     isGreeting: (ip) => isGreeting(ip, seconds),
   })
   for (; seconds < 20; seconds++) await vi.advanceTimersByTimeAsync(1_000)
-  detours.stop()
+  relayDialling.stop()
   return asked
 }
 

@@ -75,9 +75,9 @@ it('a slow frame reader applies backpressure and loses nothing', async () => {
 it('rate limiting pauses a stream immediately and resumes it afterwards', async () => {
   const [one, other] = await streamPair()
   const frames = new Frames(other, LIMITS)
-  const resting = frames.rest(1)
+  const sleeping = frames.rest(1)
   expect(other.readStatus).toBe('paused')
-  await resting
+  await sleeping
   await new Frames(one, LIMITS).write(Buffer.from('late'))
   expect(Buffer.from(await frames.read()).toString()).toBe('late')
 })

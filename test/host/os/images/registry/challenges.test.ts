@@ -90,14 +90,14 @@ it('the WWW-Authenticate parser reads any RFC 9110 challenge list, with arbitrar
     fc.property(fc.array(challenge), fc.constantFrom(',', ', ', ' ,, '), (challenges, comma) => {
       const header = challenges
         .map(({ scheme, parameters }) => {
-          const written = parameters.map(([name, said]) => `${name}=${quoted(said)}`)
+          const written = parameters.map(([name, raw]) => `${name}=${quoted(raw)}`)
           return [scheme, written.join(comma)].join(' ')
         })
         .join(comma)
       expect(parseChallenges(header)).toEqual(
         challenges.map(({ scheme, parameters }) => ({
           scheme: scheme.toLowerCase(),
-          parameters: new Map(parameters.map(([name, said]) => [name.toLowerCase(), said])),
+          parameters: new Map(parameters.map(([name, raw]) => [name.toLowerCase(), raw])),
         })),
       )
     }),

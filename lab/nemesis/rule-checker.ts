@@ -19,7 +19,7 @@ export const RULES = {
 } as const
 export type Rule = keyof typeof RULES
 
-export class Witness {
+export class RuleChecker {
   readonly #faults = new Map<Rule, Set<string>>()
   readonly #counts = new Map<string, number>()
   readonly #geneses = new Map<string, string>()

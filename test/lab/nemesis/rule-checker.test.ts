@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { type LoggedEvent, RULES, type Rule, Witness } from '../../../lab/nemesis/witness.ts'
+import { type LoggedEvent, RULES, type Rule, RuleChecker } from '../../../lab/nemesis/rule-checker.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 
 type News = readonly { readonly host: string; readonly line: LoggedEvent }[]
@@ -12,9 +12,9 @@ const started = on('one', 'node.started', { id: 'A' })
 const startedToo = on('two', 'node.started', { id: 'B' })
 
 function broken(polls: readonly News[]): Rule[] {
-  const witness = new Witness()
-  for (const news of polls) witness.lines(news)
-  return (Object.keys(RULES) as Rule[]).filter((rule) => witness.faults(rule).length > 0)
+  const checker = new RuleChecker()
+  for (const news of polls) checker.lines(news)
+  return (Object.keys(RULES) as Rule[]).filter((rule) => checker.faults(rule).length > 0)
 }
 
 function status(nodes: readonly { readonly id: string; readonly address: string }[]): StatusDocument {
@@ -149,10 +149,10 @@ describe('the nemesis status checker', () => {
     ['that two nodes share', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'B', address: '10.0.0.1' }]],
     ['that changes', [{ id: 'A', address: '10.0.0.1' }], [{ id: 'A', address: '10.0.0.2' }]],
   ] as const)('detects an address %s', ([, before, after]) => {
-    const witness = new Witness()
-    witness.status('one', status(before))
-    expect(witness.faults('address')).toEqual([])
-    witness.status('two', status(after))
-    expect(witness.faults('address')).toHaveLength(1)
+    const checker = new RuleChecker()
+    checker.status('one', status(before))
+    expect(checker.faults('address')).toEqual([])
+    checker.status('two', status(after))
+    expect(checker.faults('address')).toHaveLength(1)
   })
 })
