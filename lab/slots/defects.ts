@@ -10,12 +10,22 @@ export const DRIVER_PATH = '/run/driver'
 const firewall = (hook: string, rules: string): string =>
   `echo "table inet defect { chain c { type filter hook ${hook} priority 0; ${rules}; }; }" | nft -f -`
 
+/** What the image `several` does not forward, in the order in which the serving checks report it. */
+export const DROPPED_TRAFFIC = [
+  // A wrong MTU often loses large packets in one direction only. CoreDNS sends its metrics from port 9153.
+  { match: 'tcp sport 9153 meta length gt 1000', failure: /the packet-size check fails/ },
+  { match: 'iifname eth0 meta length gt 1000', failure: /the lan check fails/ },
+  { match: 'iifname cni0 oifname cni0', failure: /the same-node check fails/ },
+  { match: 'iifname flannel.1 ct state new', failure: /the inbound check fails/ },
+  { match: 'oifname eth0 tcp dport 53', failure: /the egress check fails: .*\(timeout/ },
+  { match: 'oifname eth0 udp dport 53', failure: /the egress check fails: .*UDP/ },
+]
+
 const DEFECTS: Readonly<Record<string, string>> = {
   'forward-drop': firewall('forward', 'policy drop'),
-  // A wrong MTU loses large packets, often in one direction only. CoreDNS sends its metrics from port 9153.
   'small-packets': firewall('forward', 'meta length gt 1000 drop'),
-  'small-answers': firewall('forward', 'tcp sport 9153 meta length gt 1000 drop'),
-  'no-egress': firewall('forward', 'oifname eth0 ct state new drop'),
+  several: `${firewall('forward', DROPPED_TRAFFIC.map(({ match }) => `${match} drop`).join('; '))}
+mount --bind /dev/null /etc/ssl/certs/ca-certificates.crt`,
   'no-containers': `cat >${DROP_IN} <<END
 version = 3
 [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]

@@ -1,6 +1,6 @@
 /** Defective changes on three real k3s servers, as a client at the shared address sees them. */
 import { expect, it } from 'vitest'
-import { applyDefect } from '../../lab/slots/defects.ts'
+import { applyDefect, DROPPED_TRAFFIC } from '../../lab/slots/defects.ts'
 import { LASTING_MS, longestGapMs, NO_CONTAINERS, site, useSite } from '../k3s/serving-site.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
 
@@ -12,14 +12,22 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     ['no-vxlan', /the cross-node check fails/],
     ['no-lan-forwarding', /the lan check fails/],
     ['small-packets', /the packet-size check fails/],
-    ['small-answers', /the packet-size check fails/],
-    ['no-egress', /the egress check fails/],
     ['no-driver', /the workloads check fails: default\/driver/],
     ['no-containers', NO_CONTAINERS],
   ])('roll back the defective OS image %s at the first machine', async (version, failure) => {
     await site.upgrade(version)
     await site.expectFallback(version, failure, LASTING_MS)
     expect(longestGapMs()).toBeLessThan(15_000)
+  })
+
+  it('name each defect of an OS image as the earlier ones are repaired, and roll back for the last', async () => {
+    await site.upgrade('several')
+    for (const [index, { failure }] of DROPPED_TRAFFIC.entries()) {
+      await site.untilFailing('several', failure, LASTING_MS)
+      const upgraded = site.hosts.find(({ name }) => site.rebooted.has(name))
+      await upgraded?.exec(['nft', `delete rule inet defect c handle ${index + 2}`])
+    }
+    await site.expectFallback('several', /the system check fails: .*CA certificates/, LASTING_MS)
   })
 
   it('roll back an OS image that does not boot', async () => {

@@ -49,7 +49,9 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
     await site.upgrade('good', '--accept-downtime')
     expect(await site.outcome('good')).toMatchObject({ state: 'done' })
     await kubectl('label namespace kube-system pod-security.kubernetes.io/enforce-')
-    expect(lastPasses()).toMatchObject([{ skipped: expect.stringMatching(/^cross-node [^;]+; lan [^;]+$/) }])
+    expect(lastPasses()).toMatchObject([
+      { skipped: expect.stringMatching(/^cross-node [^;]+; lan [^;]+; inbound [^;]+$/) },
+    ])
   })
 
   it('rolls back an image that cannot start containers, even if the power is cut during the checks', async () => {
@@ -121,7 +123,9 @@ describeNeeds(['containerd', 'images'], 'a single server with another CNI', () =
     await eventually('the slow app is ready', async () => (await readyPods()) === '1')
     await site.upgrade('good', '--accept-downtime', '--health-deadline', '3m')
     expect(await site.outcome('good')).toMatchObject({ state: 'done' })
-    expect(lastPasses()).toMatchObject([{ skipped: expect.stringMatching(/^cross-node [^;]+; lan [^;]+$/) }])
+    expect(lastPasses()).toMatchObject([
+      { skipped: expect.stringMatching(/^cross-node [^;]+; lan [^;]+; inbound [^;]+$/) },
+    ])
     expect(await readyPods()).toBe('0')
   })
 })

@@ -14,14 +14,29 @@ export const CHECKS = [
   'dns',
   'ingress',
   'lan',
+  'same-node',
+  'inbound',
   'egress',
   'volumes',
+  'system',
   'workloads',
 ] as const
 export type Check = (typeof CHECKS)[number]
 
 /** The checks that need a running test pod on the machine. */
-export const POD_CHECKS: readonly Check[] = ['pod', 'service', 'cross-node', 'packet-size', 'dns', 'egress']
+export const POD_CHECKS: readonly Check[] = [
+  'pod',
+  'service',
+  'cross-node',
+  'packet-size',
+  'dns',
+  'same-node',
+  'inbound',
+  'egress',
+]
+
+/** The checks that an owner's firewall, network policy or read-only volume may fail on purpose. */
+export const POLICY_CHECKS: readonly Check[] = ['same-node', 'inbound', 'egress', 'volumes']
 
 /** The Node annotation in which an operator lists checks to skip, separated by commas, or `all`. */
 export const SKIP_ANNOTATION = 'muster.dev/skip-checks'
@@ -56,6 +71,8 @@ export const baselineSchema = z.object({
   image: z.string().nullable(),
   outcomes: z.record(z.string(), outcomeSchema),
   workloads: z.array(z.object({ owner: z.string(), isSlow: z.boolean() })),
+  /** What the operating system provided for apps. muster 0.4.0 does not record it. */
+  prerequisites: z.record(z.string(), z.boolean()).optional(),
 })
 export type Baseline = z.infer<typeof baselineSchema>
 
@@ -87,6 +104,24 @@ export const compare = (
       ? unknown(`unknown before the change: ${before.reason}`)
       : failed(`${after.reason}; its result before the change is unknown`)
   })
+
+const PREREQUISITES = {
+  gateway: 'a default gateway',
+  nameServer: 'a name server in /etc/resolv.conf',
+  certificates: 'the CA certificates that image pulls need',
+  bridgeFilter: 'net.bridge.bridge-nf-call-iptables=1, which Services between its pods need',
+  storage: 'a writable directory for new volumes',
+}
+export type Prerequisite = keyof typeof PREREQUISITES
+
+/** Fails if the operating system no longer provides something for apps that it provided before the change. */
+export function comparePrerequisites(
+  before: Baseline['prerequisites'],
+  after: Record<string, boolean>,
+): Outcome {
+  const lost = Object.entries(PREREQUISITES).find(([name]) => before?.[name] && !after[name])
+  return lost === undefined ? PASSED : failed(`the machine no longer has ${lost[1]}`)
+}
 
 export const failurePrefix = (check: Check): string => `the ${check} check fails`
 

@@ -12,18 +12,38 @@ export const TIMEOUT_MS = 2_000
 /** How often a failed network probe is retried, because a Service may route it to a pod on another, broken machine. */
 const RETRIES = 6
 
-export async function connectOnce({ host, port }: Target): Promise<void> {
+async function connectOnce({ host, port }: Target): Promise<void> {
   const socket = connect({ host, port })
   await once(socket, 'connect', { signal: AbortSignal.timeout(TIMEOUT_MS) }).finally(() => socket.destroy())
 }
 
-export async function probeTcp(target: Target): Promise<Outcome> {
+/** Returns null if the target accepts a connection, and otherwise the error code. */
+export const connectionError = (target: Target): Promise<string | null> =>
+  connectOnce(target).then(
+    () => null,
+    (error: unknown) => String(errorCode(error)),
+  )
+
+/** Sends full-size packets that are not a valid request, so the Ingress controller rejects them and no app sees them. */
+export async function sendFullSize({ host, port }: Target): Promise<void> {
+  const socket = connect({ host, port }).resume()
+  socket.write(`${'x'.repeat(10_000)}\r\n\r\n`)
   try {
-    await connectOnce(target)
+    await once(socket, 'end', { signal: AbortSignal.timeout(TIMEOUT_MS) })
+  } catch (error) {
+    if (errorCode(error) !== 'ECONNRESET') throw error
+  } finally {
+    socket.destroy()
+  }
+}
+
+export async function probeTcp(target: Target, attempt = connectOnce): Promise<Outcome> {
+  try {
+    await attempt(target)
     return PASSED
   } catch (error) {
     const cause = errorCode(error) === 'ABORT_ERR' ? 'timeout' : errorCode(error)
-    return await Promise.any(Array.from({ length: RETRIES }, () => connectOnce(target))).then(
+    return await Promise.any(Array.from({ length: RETRIES }, () => attempt(target))).then(
       () => PASSED,
       () => failed(`cannot connect to ${target.host} port ${target.port} (${cause})`),
     )

@@ -12,6 +12,7 @@ import {
   CHECKS,
   type Check,
   compare,
+  comparePrerequisites,
   failed,
   failurePrefix,
   isWaived,
@@ -21,6 +22,7 @@ import {
   outcomeBefore,
   PASSED,
   POD_CHECKS,
+  POLICY_CHECKS,
   readyWorkloads,
   SKIP_ANNOTATION,
   skipped,
@@ -51,6 +53,9 @@ export interface CheckedMachine {
   probeEntryPoint(entryPoint: EntryPoint): Promise<Outcome>
   probeFromLan(port: number): Promise<Outcome>
   probeVolumes(paths: Survey['volumes']): Promise<Outcome>
+  /** Whether another server can reach the test pod. Null if no server has tried. */
+  isTestPodReachable(): Promise<boolean | null>
+  prerequisites(): Promise<Record<string, boolean>>
   uncordon(): Promise<void>
   saveBaseline(baseline: Baseline): Promise<void>
   withoutSecrets(text: string): string
@@ -138,7 +143,9 @@ export class RolloutChecks {
         deadlineMs: 0,
       })
     const outcomes = await this.#round(this.#requested, image, null)
-    const check = CHECKS.find((each) => ['failed', 'unknown'].includes(outcomes[each].state))
+    const check = CHECKS.find(
+      (each) => !POLICY_CHECKS.includes(each) && ['failed', 'unknown'].includes(outcomes[each].state),
+    )
     return check === undefined ? null : `${failurePrefix(check)}: ${outcomes[check].reason}`
   }
 
@@ -183,7 +190,14 @@ export class RolloutChecks {
       const isSettled = performance.now() >= (run.settledAt ?? Infinity) + BASELINE_RETRY_MS
       const mayImprove = states.includes('unknown') || (states.includes('failed') && !isSettled)
       if (mayImprove && elapsedMs(run) < baselineMs) return
-      const baseline = { change, image, outcomes, workloads: readyWorkloads(run.pods, deadlineMs) }
+      const workloads = readyWorkloads(run.pods, deadlineMs)
+      const baseline = {
+        change,
+        image,
+        outcomes,
+        workloads,
+        prerequisites: await this.#machine.prerequisites(),
+      }
       if (!(await this.#save(run, baseline))) return
       this.#stored = baseline
       log('info', 'serving.baseline', { ...summarize(outcomes), tookMs: elapsedMs(run) })
@@ -289,6 +303,7 @@ export class RolloutChecks {
       ingress,
       lan,
       volumes: await machine.probeVolumes(survey.volumes),
+      system: comparePrerequisites(this.#baselineOf(run)?.prerequisites, await machine.prerequisites()),
       workloads:
         awaited === undefined ? PASSED : failed(`${awaited.owner} is not ready again: ${awaited.reason}`),
     }
@@ -301,7 +316,7 @@ export class RolloutChecks {
     run: Run,
     survey: Survey,
     running: ReadonlyMap<string, string>,
-  ): Promise<PodNetwork & { pod: Outcome }> {
+  ): Promise<PodNetwork & Pick<Outcomes, 'pod' | 'inbound'>> {
     const { state, container = '', reason } = survey.testPod
     run.isPodRefused = state === 'refused'
     if (state !== 'starting') run.settledAt ??= performance.now()
@@ -312,16 +327,25 @@ export class RolloutChecks {
         state === 'full'
           ? skipped('the Node is full')
           : failed(`a new pod does not start: ${run.podFailure ?? reason}`)
-      return { pod, ...wholePodNetwork(pod) }
+      return { pod, inbound: pod, ...wholePodNetwork(pod) }
     }
     const pid = running.get(container)
-    if (pid !== undefined) return { pod: PASSED, ...(await this.#machine.probeFromPod(pid, survey)) }
-    const hidden = 'the process of the test pod is not visible'
-    const wasVisible = ['passed', 'failed'].includes(outcomeBefore(this.#baselineOf(run), 'service').state)
-    return {
-      pod: PASSED,
-      ...wholePodNetwork(wasVisible ? failed(hidden) : skipped(hidden)),
-    }
+    // A check that worked before the change must not be skipped afterwards.
+    const untested = (check: Check, why: string): Outcome =>
+      ['passed', 'failed'].includes(outcomeBefore(this.#baselineOf(run), check).state)
+        ? failed(why)
+        : skipped(why)
+    const [network, isReachable] = await Promise.all([
+      pid === undefined
+        ? wholePodNetwork(untested('service', 'the process of the test pod is not visible'))
+        : this.#machine.probeFromPod(pid, survey),
+      run.passed.has('inbound') || this.#machine.isTestPodReachable(),
+    ])
+    const unreached =
+      isReachable === null
+        ? untested('inbound', 'no other server can probe pods')
+        : failed('other servers cannot reach a new pod')
+    return { pod: PASSED, inbound: isReachable ? PASSED : unreached, ...network }
   }
 }
 
@@ -332,7 +356,7 @@ function optionalIfUnknown(run: Run, baseline: Baseline | null): readonly Check[
   if (baseline !== null) return run.order.isTrial ? [] : CHECKS
   // The upgrade began under muster 0.3.0 or older, which did not record which apps were ready. An app may have been
   // broken all along, so wait for unready apps for only half of the timeout.
-  return elapsedMs(run) >= run.order.deadlineMs / 2 ? ['egress', 'volumes', 'workloads'] : []
+  return elapsedMs(run) >= run.order.deadlineMs / 2 ? [...POLICY_CHECKS, 'workloads'] : []
 }
 
 const elapsedMs = ({ startedAt }: Run): number => Math.round(performance.now() - startedAt)

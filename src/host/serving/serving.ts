@@ -29,10 +29,19 @@ import { handleCall, type PeerCallHandler, peerCall } from '../net/rpc/call.ts'
 import { type ClusterCaller, itemsFrom, itemsFromAnyServer } from '../net/rpc/collect.ts'
 import { watchEntryPoint } from './entry-point-watch.ts'
 import { probeFromPod } from './pod-probes.ts'
-import { addressInSubnetOf, probeEntryPoint, probeTcp, probeVolumes, runningContainers } from './probes.ts'
+import { readPrerequisites } from './prerequisites.ts'
+import {
+  addressInSubnetOf,
+  connectionError,
+  probeEntryPoint,
+  probeTcp,
+  probeVolumes,
+  runningContainers,
+  sendFullSize,
+} from './probes.ts'
 import { type CheckedMachine, RolloutChecks } from './rollout-checks.ts'
 import { type EntryPoint, findEntryPoint, type Survey, surveyNode, surveySchema } from './survey.ts'
-import { type TestPodRequest, testPodRequestSchema } from './test-pod.ts'
+import { type TestPodRequest, testPodAddress, testPodRequestSchema } from './test-pod.ts'
 
 export interface ServingOptions
   extends LocalControlPlane,
@@ -57,6 +66,14 @@ const PROBE_CALL = peerCall({
   request: z.object({ host: z.ipv4(), port: z.number().int().min(1).max(65_535) }),
   item: z.boolean(),
   timeoutMs: 10_000,
+  isRoutine: true,
+})
+/** The RPC by which a machine asks a server to connect to the machine's test pod. muster 0.4.0 does not answer it. */
+const INBOUND_CALL = peerCall({
+  about: 'serving-inbound',
+  request: z.object({}),
+  item: z.boolean(),
+  timeoutMs: 5_000,
   isRoutine: true,
 })
 /** The RPC by which an agent gets its probe targets and pods. Each pod is sent separately, to limit message size. */
@@ -102,6 +119,8 @@ export function startServing(options: ServingOptions): Serving {
       probeVolumes,
       probeEntryPoint: probe,
       probeFromLan: (port) => probeFromLan(options, port),
+      isTestPodReachable: () => isTestPodReachable(options),
+      prerequisites: () => readPrerequisites(options.dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s),
       saveBaseline: (baseline) => writeDurably(path, JSON.stringify(baseline)),
     },
     readJsonFile(path, baselineSchema),
@@ -198,8 +217,14 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
   if (answers.includes(true)) return PASSED
   if (answers.length > 0 && !answers.includes(false)) return failed('no other server has answered')
   return answers.includes(false)
-    ? failed(`other servers cannot connect to ${host} port ${port}`)
+    ? failed(`other servers cannot connect to ${host} port ${port}, or lose full-size packets`)
     : skipped('no other server is on the same LAN')
+}
+
+async function isTestPodReachable(options: ServingOptions): Promise<boolean | null> {
+  const asking = otherServers(options).map(({ id }) => itemsFrom(options.ask, id, INBOUND_CALL, {}))
+  const answers = (await Promise.all(asking)).flatMap((items) => items ?? [])
+  return answers.length === 0 ? null : answers.includes(true)
 }
 
 function peerCalls(options: ServingOptions): PeerCallHandler[] {
@@ -210,7 +235,15 @@ function peerCalls(options: ServingOptions): PeerCallHandler[] {
       const own = addressInSubnetOf(options.settings().address)
       const isNeighbour =
         memberOf(from)?.role === 'server' && own !== null && own === addressInSubnetOf(request.host)
-      return isNeighbour ? [(await probeTcp(request)).state === 'passed'] : []
+      return isNeighbour ? [(await probeTcp(request, sendFullSize)).state === 'passed'] : []
+    }),
+    handleCall(INBOUND_CALL, async (_request, _signal, from) => {
+      const name = memberOf(from)?.name
+      // A server without a kubelet has no route to pods.
+      if (name === undefined || sandboxImage(options) === null) return []
+      const host = await withOwnApi(options, (api) => testPodAddress(api, name))
+      // The test pod listens on no port, so its refusal is the answer.
+      return host === null ? [] : [(await connectionError({ host, port: 80 })) === 'ECONNREFUSED']
     }),
     // The Node name comes from the caller's identity, so a member can create a test pod only on its own Node.
     handleCall(SURVEY_CALL, async ({ pod }, _, from) => {

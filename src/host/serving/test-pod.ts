@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { KubernetesApiError } from '../distribution/kubernetes/api.ts'
 import { nullOnStatus } from '../distribution/kubernetes/api-error.ts'
 import { listObjects, type Requests } from '../distribution/kubernetes/objects.ts'
-import { deletePod } from '../distribution/kubernetes/pods.ts'
+import { deletePod, listPods } from '../distribution/kubernetes/pods.ts'
 import { eventSchema, type Pod } from '../distribution/kubernetes/schemas.ts'
 import { asWorkloadPod } from './pods.ts'
 
@@ -58,6 +58,16 @@ export async function reconcileTestPod(
   }
 }
 
+/** Returns the IP address of the Node's test pod, or null if none is ready. */
+export async function testPodAddress(api: Requests, node: string): Promise<string | null> {
+  const pods = await listPods(api, {
+    namespace: 'kube-system',
+    labelSelector: LABEL,
+    fieldSelector: `spec.nodeName=${node}`,
+  })
+  return pods.find((pod) => pod.isReady && !pod.isTerminating)?.status.podIP || null
+}
+
 async function stateOf(api: Requests, pod: Pod): Promise<TestPod> {
   const { container, reason } = asWorkloadPod(pod)
   if (container !== null) return { state: 'running', container, reason: '' }
@@ -89,6 +99,8 @@ async function create(
   const securityContext = { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } }
   // A subPath needs a bind mount by the kubelet, as many apps' configuration files do.
   const volumeMounts = VOLUMES.map(({ name }) => ({ name, mountPath: `/${name}`, subPath: name }))
+  // Limits need the kernel's CPU and memory controllers.
+  const resources = { requests: { cpu: '0', memory: '0' }, limits: { cpu: '1', memory: '128Mi' } }
   const created = await api.request('POST', `${NAMESPACE}/pods`, {
     metadata: { name, labels },
     // The test pod sets `nodeName` and requests no resources, so it runs even on a cordoned or fully allocated Node.
@@ -102,12 +114,14 @@ async function create(
       enableServiceLinks: false,
       tolerations: [{ operator: 'Exists' }],
       securityContext: { runAsNonRoot: true, runAsUser: 65_535, seccompProfile: { type: 'RuntimeDefault' } },
-      containers: [{ name: 'pause', image, imagePullPolicy: 'IfNotPresent', securityContext, volumeMounts }],
+      containers: [
+        { name: 'pause', image, imagePullPolicy: 'IfNotPresent', securityContext, volumeMounts, resources },
+      ],
       volumes: VOLUMES,
     },
   })
   if (policies.length === 0) return
-  // The namespace has NetworkPolicies, so add one that allows the test pod's egress. A default-deny policy takes effect
+  // The namespace has NetworkPolicies, so add one that allows the test pod's traffic. A default-deny policy takes effect
   // shortly after a pod starts, and would otherwise make the pod's network probes fail intermittently.
   const { uid } = z.object({ metadata: z.object({ uid: z.string() }) }).parse(JSON.parse(created)).metadata
   await api.request('POST', POLICIES, {
@@ -115,6 +129,11 @@ async function create(
       name: `muster-check-${uid}`,
       ownerReferences: [{ apiVersion: 'v1', kind: 'Pod', name, uid }],
     },
-    spec: { podSelector: { matchLabels: labels }, policyTypes: ['Egress'], egress: [{}] },
+    spec: {
+      podSelector: { matchLabels: labels },
+      policyTypes: ['Ingress', 'Egress'],
+      ingress: [{}],
+      egress: [{}],
+    },
   })
 }

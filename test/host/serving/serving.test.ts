@@ -46,6 +46,8 @@ function start(order: Partial<ServingOrder>, state: Partial<Survey> | null, stor
     probeEntryPoint: async () => PASSED,
     probeFromLan: vi.fn(async (_: number) => PASSED),
     probeVolumes,
+    isTestPodReachable: async (): Promise<boolean | null> => true,
+    prerequisites: async () => ({ gateway: false, nameServer: true }),
     uncordon: vi.fn(async () => undefined),
     saveBaseline: vi.fn(async (_: Baseline) => undefined),
     withoutSecrets: (text) => text,
@@ -90,7 +92,7 @@ describe('if Kubernetes did not answer the serving checks before a change,', () 
     expect(await change(null, NO_PODS, { isTrial: false })).toMatchObject({
       failure: null,
       skipped:
-        'pod, service, cross-node, packet-size, dns, egress (unknown before the change: Kubernetes does not answer: timeout)',
+        'pod, service, cross-node, packet-size, dns, same-node, inbound, egress (unknown before the change: Kubernetes does not answer: timeout)',
     })
   })
 })
@@ -196,16 +198,20 @@ describe('the serving check after a change', () => {
   })
 
   test.each([
-    ['pod, service, cross-node, packet-size, dns, egress (failed before the change too)', NO_PODS, NO_PODS],
     [
-      'pod, service, cross-node, packet-size, dns, egress (the Node is full)',
+      'pod, service, cross-node, packet-size, dns, same-node, inbound, egress (failed before the change too)',
+      NO_PODS,
+      NO_PODS,
+    ],
+    [
+      'pod, service, cross-node, packet-size, dns, same-node, inbound, egress (the Node is full)',
       {},
       { testPod: { state: 'full', reason: '' } },
     ],
     ['ingress, lan (no ready Ingress controller)', {}, { entryPoint: null }],
     ['all (the Node has muster.dev/skip-checks)', {}, { ...NO_PODS, skipAnnotation: 'all' }],
     [
-      'pod, service, cross-node, packet-size, dns, egress (the Node has muster.dev/skip-checks)',
+      'pod, service, cross-node, packet-size, dns, same-node, inbound, egress (the Node has muster.dev/skip-checks)',
       {},
       { ...NO_PODS, skipAnnotation: 'pod' },
     ],
@@ -263,3 +269,15 @@ test.each([
     expect(await round()).toMatchObject({ failure })
   },
 )
+
+test.each([
+  ['inbound', 'other servers cannot reach its pods', { isTestPodReachable: async () => false }],
+  ['inbound', 'no server probes its pods any more', { isTestPodReachable: async () => null }],
+  ['system', 'it has lost its name server', { prerequisites: async () => ({ nameServer: false }) }],
+])('a machine fails the %s check after an OS upgrade if %s', async (check, _, defect) => {
+  const before = start({ phase: 'before' }, {})
+  await before.round()
+  const { machine, round } = start({}, {}, before.machine.saveBaseline.mock.lastCall?.[0])
+  Object.assign(machine, defect)
+  expect((await round())?.failure).toContain(`the ${check} check fails`)
+})

@@ -8,7 +8,7 @@ import { decodeText } from '../files/text-encoding.ts'
 import { CA_FILE_VARIABLES, type Variables } from './settings.ts'
 
 /** The system's CA bundle on Debian, Alpine and Arch, on Fedora and RHEL, and on SUSE. */
-const SYSTEM_BUNDLES = [
+export const SYSTEM_BUNDLES = [
   '/etc/ssl/certs/ca-certificates.crt',
   '/etc/pki/tls/certs/ca-bundle.crt',
   '/etc/ssl/ca-bundle.pem',
