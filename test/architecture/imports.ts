@@ -244,3 +244,17 @@ export function importErrors(source: SourceFile): RuleViolation[] {
   }
   return violations
 }
+
+/** Finds import cycles, including those through type imports, re-exports and dynamic imports. */
+export function importCycles(sources: readonly SourceFile[]): string[] {
+  const unvisited = new Map(sources.map((source) => [source.path, source]))
+  const visit = (path: string, importers: readonly string[]): string[] => {
+    if (importers.includes(path)) return [[...importers.slice(importers.indexOf(path)), path].join(' -> ')]
+    const text = unvisited.get(path)?.text ?? ''
+    unvisited.delete(path)
+    return [...text.matchAll(/(?:from |import[ (]\s*)'(\.[^']*)'/g)].flatMap(([, specifier = '']) =>
+      visit(posix.join(posix.dirname(path), specifier), [...importers, path]),
+    )
+  }
+  return sources.flatMap(({ path }) => visit(path, []))
+}

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { compatibilityErrors } from './compatibility.ts'
 import { featureErrors } from './features.ts'
-import { coreLayerErrors, importErrors } from './imports.ts'
+import { coreLayerErrors, importCycles, importErrors } from './imports.ts'
 import { mentionErrors, pageErrors } from './mentions.ts'
 import { purityErrors } from './purity.ts'
 import { sharedToolErrors, unusedExceptions } from './shared-tools.ts'
@@ -14,6 +14,14 @@ const errorsOf = (
   path: string,
   text: string,
 ): RuleViolation[] => rule(parseSource(path, `/** Planted. */\n${text}\n`))
+
+it('the cycle check follows type imports and dynamic imports', () => {
+  const sources = [
+    parseSource('a.ts', "import type { B } from './b.ts'"),
+    parseSource('b.ts', "import('./a.ts')"),
+  ]
+  expect(importCycles(sources)).toEqual(['a.ts -> b.ts -> a.ts'])
+})
 
 describe('the import check reports forbidden imports', () => {
   it.for([
@@ -264,7 +272,7 @@ it.for([
 
 it.for([
   ["import { execa } from 'execa'", 'runProgram', 'host/base/run-program.ts'],
-  ["import { spawn } from 'node:child_process'", 'runProgram', 'host/state/lock.ts'],
+  ["import { spawn } from 'node:child_process'", 'runProgram', 'host/base/start-program.ts'],
   [
     "import { setTimeout as sleep } from 'node:timers/promises'",
     'context.clock',

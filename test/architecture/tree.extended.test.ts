@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { OLDEST } from '../../src/core/gossip/release-compatibility.ts'
 import { compatibilityErrors } from './compatibility.ts'
 import { featureErrors } from './features.ts'
-import { COMPONENTS, coreLayerErrors, importErrors } from './imports.ts'
+import { COMPONENTS, coreLayerErrors, importCycles, importErrors } from './imports.ts'
 import { mentionErrors, pageErrors, readKnown, readPages } from './mentions.ts'
 import { purityErrors } from './purity.ts'
 import { sharedToolErrors, unusedExceptions } from './shared-tools.ts'
@@ -30,6 +30,10 @@ describe('the source tree', () => {
 
   it('has only allowed imports', () => {
     expect(sources.flatMap(importErrors)).toEqual([])
+  })
+
+  it('has no import cycles in src, not even between types', () => {
+    expect(importCycles(sources.filter(({ path }) => path.startsWith('src/')))).toEqual([])
   })
 
   it('has no core layer that imports from a higher layer', () => {

@@ -11,7 +11,7 @@ import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { MARK_FORGOTTEN, resetMarkOf } from '../../src/core/membership/factory-reset.ts'
 import { settingsOf } from '../../src/core/old-formats/plan.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
-import { DATA_DAMAGED } from '../../src/core/plan/damaged-data.ts'
+import { DATA_DAMAGED } from '../../src/core/plan/datastore-alarms.ts'
 import { HISTORY_MAX } from '../../src/core/plan/plan.ts'
 import { decodeMessage } from '../../src/core/protocol.ts'
 import {

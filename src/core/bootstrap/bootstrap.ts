@@ -6,6 +6,7 @@
  * consistent with the promises attached to it.
  */
 
+import { nextBackOffMs } from '../base/back-off.ts'
 import { sortedBy } from '../base/codec.ts'
 import { compareText, type Digest, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
 import type { NodeRecord } from '../base/record.ts'
@@ -160,7 +161,7 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   // Back off once this node has accepted a proposal for the new cluster, because the Paxos messages then carry that
   // large proposal. Resending it every 400 ms would congest a 32 kbit/s link until all replies arrive too late.
   if (state.durable.founding.accepted !== null)
-    candidacy.retryMs = Math.min(2 * candidacy.retryMs, BOOTSTRAP_BACKOFF_MAX_MS)
+    candidacy.retryMs = nextBackOffMs(candidacy.retryMs, BOOTSTRAP_BACKOFF_MAX_MS)
   for (const id of known) {
     if (candidacy.proposal === null) {
       if (!candidacy.promises.has(id)) {
@@ -191,7 +192,7 @@ function backOff(step: Step): void {
   if (founding.candidacy === null) return
   founding.candidacy = null
   founding.standAt = after(step, founding.backoffMs + jitter(step.state, founding.backoffMs))
-  founding.backoffMs = Math.min(founding.backoffMs * 2, BOOTSTRAP_BACKOFF_MAX_MS)
+  founding.backoffMs = nextBackOffMs(founding.backoffMs, BOOTSTRAP_BACKOFF_MAX_MS)
 }
 
 // --- Paxos phase 1: prepare requests and promises ------------------------------------------------------

@@ -162,9 +162,7 @@ export function readinessOf(
     isUnknown: pods.length === 0 && manifest.some(isCustomResource),
     blockers: [...missing, ...blockers],
     urls: [...new Set(own.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
-    restarts: pods
-      .flatMap(({ status }) => status.containerStatuses)
-      .reduce((sum, each) => sum + (each.restartCount ?? 0), 0),
+    restarts: pods.reduce((sum, { restarts }) => sum + restarts, 0),
   }
 }
 

@@ -1,7 +1,13 @@
 /** Finds running processes through /proc and sends them signals, even if this process did not start them. */
 
 import { readdir, readlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { errorCode } from '../../core/base/error-text.ts'
+import { readTextOrNull } from './files/read.ts'
+
+export const listProcesses = async (): Promise<number[]> =>
+  (await readdir('/proc')).filter((name) => /^\d+$/.test(name)).map(Number)
 
 export async function findProcess(isIt: (pid: number) => Promise<boolean>): Promise<number | null> {
   return (await findProcesses(isIt).next()).value ?? null
@@ -15,9 +21,8 @@ export async function* findProcesses(
   isIt: (pid: number) => Promise<boolean>,
 ): AsyncGenerator<number, undefined> {
   const network = await readlink('/proc/self/ns/net')
-  for (const entry of await readdir('/proc')) {
-    const pid = Number(entry)
-    if (!/^\d+$/.test(entry) || !(await isIt(pid))) continue
+  for (const pid of await listProcesses()) {
+    if (!(await isIt(pid))) continue
     if ((await readlink(`/proc/${pid}/ns/net`).catch(() => null)) === network) yield pid
   }
 }
@@ -29,3 +34,56 @@ export function signalIfThere(pid: number, signal: NodeJS.Signals): void {
     if (errorCode(error) !== 'ESRCH') throw error
   }
 }
+
+/** Whether a process runs a program from a directory with this name. The name must be unique, such as a checksum. */
+export async function isInUse(directoryName: string): Promise<boolean> {
+  const processes = await listProcesses()
+  const programs = await Promise.all(processes.map((pid) => readlink(`/proc/${pid}/exe`).catch(() => '')))
+  return programs.some((program) => program.includes(`/${directoryName}/`))
+}
+
+export function commandLineOf(pid: number): string[] {
+  return readTextOrNull(`/proc/${pid}/cmdline`)?.split('\0').slice(0, -1) ?? []
+}
+
+/** Returns a process's start time in clock ticks since boot, or null if it has exited or is a zombie. */
+export function startTimeOf(pid: number): string | null {
+  const fields = processStat(pid)
+  const [state, startTime] = [fields[0], fields[19]]
+  return state === 'Z' || state === 'X' || startTime === undefined ? null : startTime
+}
+
+/** Whether the process is a session leader, as every detached process is. */
+export const leadsSession = (pid: number): boolean => processStat(pid)[3] === String(pid)
+
+/** Returns the fields of /proc/PID/stat from the third on, or none if the process does not exist. */
+export function processStat(pid: number, root = '/'): string[] {
+  const text = readTextOrNull(join(root, `proc/${pid}/stat`))
+  if (text === null) return []
+  // Split after the last parenthesis, because the process name may itself contain spaces and parentheses.
+  return text.slice(text.lastIndexOf(')') + 2).split(' ')
+}
+
+/** Sends SIGTERM, and SIGKILL after `graceMs`. Then waits up to `killMs` for the process to exit. */
+export async function endProcess(
+  pid: number,
+  isRunning: () => boolean,
+  graceMs: number,
+  killMs = Number.POSITIVE_INFINITY,
+): Promise<void> {
+  const deadline = performance.now() + graceMs
+  if (isRunning()) signalIfThere(pid, 'SIGTERM')
+  while (isRunning() && performance.now() < deadline) await sleep(25)
+  if (isRunning()) signalIfThere(pid, 'SIGKILL')
+  while (isRunning() && performance.now() < deadline + killMs) await sleep(25)
+}
+
+/** Returns the PID and the start time in ticks since boot, such as `4711 90210`, or null if the process has exited. */
+export function processIdentity(pid: number, root = '/'): string | null {
+  const fields = processStat(pid, root)
+  const [state, ticks] = [fields[0], fields[19]]
+  return state === 'Z' || ticks === undefined ? null : `${pid} ${ticks}`
+}
+
+export const isProcessAlive = (process: string, root = '/'): boolean =>
+  processIdentity(Number(process.split(' ')[0]), root) === process

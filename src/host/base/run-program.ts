@@ -28,8 +28,10 @@ export interface RunProgramOptions {
   readonly encoding?: 'utf8' | 'latin1'
   readonly timeoutMs?: number
   readonly signal?: AbortSignal | undefined
-  /** The signal that stops the program on timeout or abort. SIGTERM is followed by SIGKILL after five seconds. */
+  /** The signal that stops the program on timeout or abort. SIGTERM is followed by SIGKILL after `graceMs`. */
   readonly killSignal?: 'SIGINT' | 'SIGTERM' | 'SIGKILL'
+  /** Five seconds by default. */
+  readonly graceMs?: number
   /** Also kills the program's children, such as the commands of a shell pipeline. */
   readonly killDescendants?: boolean
 }
@@ -104,6 +106,7 @@ const execaOptions = (options: RunProgramOptions) =>
     extendEnv: !options.isEnvWhole,
     timeout: options.timeoutMs ?? 0,
     killSignal: options.killSignal ?? 'SIGTERM',
+    forceKillAfterDelay: options.graceMs ?? 5_000,
     killDescendants: options.killDescendants ?? false,
     cleanup: !options.survivesExit,
     ...options.user,

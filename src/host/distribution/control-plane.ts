@@ -3,7 +3,7 @@
 import { parse } from 'yaml'
 import * as z from 'zod'
 import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts'
-import { isSpaceAlarm } from '../../core/plan/space-alarm.ts'
+import { isSpaceAlarm } from '../../core/plan/datastore-alarms.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { type ClientCredentials, connectKubernetes, type KubernetesApi } from './kubernetes/api.ts'
 

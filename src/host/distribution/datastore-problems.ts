@@ -3,8 +3,7 @@
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
-import { DATA_DAMAGED } from '../../core/plan/damaged-data.ts'
-import { SPACE_ALARM } from '../../core/plan/space-alarm.ts'
+import { DATA_DAMAGED, SPACE_ALARM } from '../../core/plan/datastore-alarms.ts'
 import type { CredentialPaths } from './etcd/credentials.ts'
 import type { Marker } from './marker.ts'
 

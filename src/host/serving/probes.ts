@@ -1,11 +1,12 @@
 /** Probes the network and the volumes from this machine, without sending requests to any app. */
 import { once } from 'node:events'
-import { access, constants, readdir, readFile } from 'node:fs/promises'
+import { access, constants, readFile } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import ipaddr from 'ipaddr.js'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { failed, type Outcome, PASSED, skipped } from '../../core/serving/verdict.ts'
+import { listProcesses } from '../base/processes.ts'
 import type { EntryPoint, Survey, Target } from './survey.ts'
 
 export const TIMEOUT_MS = 2_000
@@ -79,9 +80,9 @@ export function addressInSubnetOf(other: string | undefined): string | null {
 /** Maps each running container's ID to one of its PIDs. The container IDs are read from /proc/PID/cgroup. */
 export async function runningContainers(): Promise<Map<string, string>> {
   const containers = new Map<string, string>()
-  for (const pid of (await readdir('/proc')).filter((name) => /^\d+$/.test(name))) {
+  for (const pid of await listProcesses()) {
     const cgroups = await readFile(`/proc/${pid}/cgroup`, 'utf8').catch(() => '')
-    for (const id of cgroups.match(/[0-9a-f]{64}/g) ?? []) containers.set(id, pid)
+    for (const id of cgroups.match(/[0-9a-f]{64}/g) ?? []) containers.set(id, String(pid))
   }
   return containers
 }

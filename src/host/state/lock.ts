@@ -2,8 +2,8 @@
  * Locks the state directory with flock(2), so that only one daemon uses it. The kernel releases the lock even after a
  * crash. Node has no flock binding, so the `flock` program locks an inherited descriptor.
  */
-import { spawn } from 'node:child_process'
 import { closeSync, constants, ftruncateSync, openSync, readSync, writeSync } from 'node:fs'
+import { startProgram } from '../base/start-program.ts'
 import { StoreError, storeErrorOf } from './store-errors.ts'
 
 export interface Lock {
@@ -36,14 +36,12 @@ export async function takeLock(path: string): Promise<Lock> {
 }
 
 async function flock(fd: number): Promise<boolean> {
-  const child = spawn('flock', ['-x', '-n', '3'], {
+  const child = startProgram('flock', ['-x', '-n', '3'], {
     stdio: ['ignore', 'ignore', 'ignore', fd],
     env: { PATH: process.env.PATH ?? '/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C' },
   })
-  const exitCode = await new Promise<number | null>((resolve, reject) => {
-    child.on('error', reject)
-    child.on('exit', resolve)
-  }).catch((error: NodeJS.ErrnoException) => {
+  const { exitCode, startError: error } = await child.ended
+  if (error !== null)
     throw new StoreError(
       'MUSTER_E_STATE_LOCK',
       `cannot lock the state directory: the command flock does not run (${error.code ?? error.message})`,
@@ -51,7 +49,6 @@ async function flock(fd: number): Promise<boolean> {
       {},
       { cause: error },
     )
-  })
   if (exitCode === 0) return true
   if (exitCode === 1) return false
   throw new StoreError(

@@ -2,6 +2,7 @@ import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { expect, it } from 'vitest'
 import { runProgram, streamProgram } from '../../../src/host/base/run-program.ts'
+import { startProgram } from '../../../src/host/base/start-program.ts'
 
 const shell = (script: string, options = {}) => runProgram('/bin/sh', ['-c', script], options)
 
@@ -69,4 +70,18 @@ it('streamProgram ends the stream of a missing or stopped program', async () => 
   const sleeping = streamProgram('sleep', ['3600'])
   sleeping.stop()
   expect([await text(sleeping.output), (await sleeping.ended).ok]).toEqual(['', false])
+})
+
+it('startProgram reports the exit code, the signal after an abort, or why the program did not start', async () => {
+  const stdio = ['ignore', 'ignore', 'ignore', 'pipe'] as const
+  const reading = startProgram('sh', ['-c', 'read code <&3; exit $code'], { stdio })
+  expect(reading.exit()).toBeNull()
+  reading.input?.end('7\n')
+  const aborted = startProgram('sleep', ['3600'], { stdio, signal: AbortSignal.abort() })
+  const missing = startProgram('/no/such/program', [], { stdio })
+  expect(await Promise.all([reading.ended, aborted.ended, missing.ended])).toMatchObject([
+    { exitCode: 7 },
+    { signal: 'SIGTERM', startError: null },
+    { startError: { code: 'ENOENT' } },
+  ])
 })

@@ -1,6 +1,4 @@
 /** Implements `muster kubectl`. */
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -10,6 +8,7 @@ import { CliError, EXIT } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { ownCommandLine } from '../../../host/base/own-command-line.ts'
+import { startProgram } from '../../../host/base/start-program.ts'
 import { execKubeconfig } from './plugin.ts'
 import { withRemoteCluster } from './remote.ts'
 
@@ -50,19 +49,17 @@ async function kubectl(args: readonly string[], context: Context): Promise<void>
   try {
     const env = { ...context.io.env, KUBECONFIG: join(directory, 'config') }
     await writeFile(env.KUBECONFIG, kubeconfig)
-    const child = spawn('kubectl', args, { env, stdio: 'inherit' })
-    await once(child, 'exit')
-      .finally(context.io.onSignal((name) => child.kill(name)))
-      .catch((error: unknown) => {
-        throw new CliError(
-          'MUSTER_E_REFUSED',
-          `cannot run kubectl (${errorCode(error)})`,
-          'install kubectl in a directory on the PATH',
-        )
-      })
+    const child = startProgram('kubectl', args, { env, stdio: ['inherit', 'inherit', 'inherit'] })
+    const { exitCode, startError } = await child.ended.finally(context.io.onSignal(child.kill))
+    if (startError !== null)
+      throw new CliError(
+        'MUSTER_E_REFUSED',
+        `cannot run kubectl (${errorCode(startError)})`,
+        'install kubectl in a directory on the PATH',
+      )
     // Plugins such as `kubectl ns` write to the kubeconfig too.
     if ((await readFile(env.KUBECONFIG, 'utf8')) !== kubeconfig) throw cannotKeep()
-    context.end(child.exitCode ?? EXIT.failed)
+    context.end(exitCode ?? EXIT.failed)
   } finally {
     await rm(directory, { recursive: true, force: true })
   }

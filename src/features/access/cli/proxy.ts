@@ -2,7 +2,6 @@
  * Runs the background proxy through which Kubernetes tools reach a remote API server. The credential plugin starts it
  * on demand. The proxy only copies TLS traffic, so other users of this computer gain no credentials from it.
  */
-import { spawn } from 'node:child_process'
 import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
@@ -12,6 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { joinSockets } from '../../../host/api/tunnel.ts'
 import { ownCommandLine } from '../../../host/base/own-command-line.ts'
+import { startProgram } from '../../../host/base/start-program.ts'
 
 export const PROXY_PORT = 17_948
 /** How long the local Kubernetes API proxy stays up when idle, so that consecutive kubectl commands can reuse it. */
@@ -82,12 +82,12 @@ export async function ensureProxy(host: string, cluster: string): Promise<void> 
   const tool = process.ppid
   if ((await registerWithProxy(host, tool)) !== null) return
   const [program = '', ...args] = [...ownCommandLine(), '--cluster', cluster, 'api-proxy', host]
-  const child = spawn(program, args, { detached: true, stdio: 'ignore' }).on('error', () => undefined)
+  const child = startProgram(program, args, { detached: true, stdio: ['ignore', 'ignore', 'ignore'] })
   child.unref()
   // Poll until a proxy answers. If our proxy process exits, poll once more: it may have lost the port to a proxy that
   // another command started at the same time.
   for (let isRunning = true; isRunning; await sleep(POLL_MS)) {
-    isRunning = child.exitCode === null && child.signalCode === null
+    isRunning = child.exit() === null
     if ((await registerWithProxy(host, tool)) !== null) return
   }
   throw new CliError(

@@ -1,6 +1,5 @@
 /** Reads the image names and architectures from a `docker save` or OCI archive. */
 import { stat } from 'node:fs/promises'
-import { posix } from 'node:path'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import * as z from 'zod'
@@ -8,7 +7,7 @@ import { UsageError } from '../../../cli/framework/errors.ts'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { ARCHIVE_IMAGES_MAX, type Archive, archiveSchema } from '../../../core/kubernetes/app-archives.ts'
 import { fullImageName } from '../../../core/status/apps/images.ts'
-import { readImageArchive } from '../../../host/base/files/image-archive.ts'
+import { imagesIn, readImageArchive } from '../../../host/base/files/image-archive.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { type ImageFile, measure, unpackedReader } from '../../../tools/disk-images/image-file.ts'
 
@@ -26,16 +25,7 @@ const DOCUMENT_BYTES_MAX = 1024 ** 2
  */
 const HOW_TO_SAVE = 'make it with `docker save --output FILE NAME:TAG`, not with `docker export` or `>`'
 
-const dockerSchema = z.array(z.object({ Config: z.string(), RepoTags: z.array(z.string()).nullish() }))
-const descriptorSchema = z.object({
-  digest: z.string(),
-  annotations: z.record(z.string(), z.string()).default({}),
-})
-type Descriptor = z.infer<typeof descriptorSchema>
-const indexSchema = z.object({ manifests: z.array(descriptorSchema) })
-const manifestSchema = z.object({ config: descriptorSchema, layers: z.array(descriptorSchema) })
 const configSchema = z.object({ architecture: z.string(), os: z.string() })
-const INDEX_DEPTH_MAX = 3
 
 export async function openArchive(name: string): Promise<GivenArchive> {
   const unfit = (why: string, hint = HOW_TO_SAVE): UsageError => new UsageError(`${name} ${why}`, hint)
@@ -85,34 +75,4 @@ async function contentOf(path: string) {
     header.size > DOCUMENT_BYTES_MAX ? null : jsonOrNull(await text(body)),
   )
   return { read, images: imagesIn(files) }
-}
-
-/**
- * Lists the container images in an archive, each with one image config per platform. If the archive has both an OCI
- * index.json and a Docker manifest.json, index.json is used, as in containerd.
- */
-function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; configs: unknown[] }[] {
-  if (!files.has('index.json'))
-    return dockerSchema.parse(files.get('manifest.json') ?? []).flatMap(({ Config, RepoTags }) =>
-      (RepoTags?.length ? RepoTags.map(fullImageName) : ['']).map((image) => ({
-        image,
-        configs: [files.get(posix.normalize(Config))],
-      })),
-    )
-  const blobOf = ({ digest }: Descriptor): unknown => files.get(`blobs/${digest.replace(':', '/')}`)
-  // Collect the image config of each platform that an OCI descriptor refers to. Skip platforms whose layers are
-  // missing, because a multi-platform index also lists platforms that were not saved to the archive.
-  const configsOf = (descriptor: Descriptor, depth: number): unknown[] => {
-    const manifest = manifestSchema.safeParse(blobOf(descriptor)).data
-    if (manifest?.layers.every((layer) => blobOf(layer) !== undefined)) return [blobOf(manifest.config)]
-    const nested = depth < INDEX_DEPTH_MAX ? indexSchema.safeParse(blobOf(descriptor)).data : undefined
-    return nested?.manifests.flatMap((each) => configsOf(each, depth + 1)) ?? []
-  }
-  return indexSchema.parse(files.get('index.json')).manifests.map((each) => ({
-    image:
-      each.annotations['io.containerd.image.name'] ??
-      each.annotations['org.opencontainers.image.ref.name'] ??
-      '',
-    configs: configsOf(each, 1),
-  }))
 }

@@ -7,10 +7,12 @@
 import { existsSync } from 'node:fs'
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { execa } from 'execa'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { type Digest, digest } from '../../../core/base/ids.ts'
+import { listProcesses } from '../../../host/base/processes.ts'
+import { type StreamedProgram, streamProgram } from '../../../host/base/run-program.ts'
 import { urlOf } from '../../../host/distribution/etcd/arguments.ts'
 import { connectEtcd, type EtcdClient } from '../../../host/distribution/etcd/client.ts'
 import { saveSnapshot } from '../../../host/distribution/etcd/snapshot.ts'
@@ -208,16 +210,16 @@ const flagsIn = (copy: string): string[] => [
 type Start = ReturnType<typeof starterOf>
 
 const starterOf = (program: string, path: string) => (args: readonly string[]) =>
-  execa(program, args, {
-    reject: false,
-    all: true,
-    stdin: 'ignore',
+  streamProgram(program, args, {
+    mergesStderr: true,
     cwd: '/',
-    forceKillAfterDelay: END_MS,
+    graceMs: END_MS,
     // Ignore the existing config files: they belong to the old cluster, and may name a server to join.
     env: { PATH: path, K3S_CONFIG_FILE: '/dev/null' },
-    extendEnv: false,
+    isEnvWhole: true,
   })
+
+const outputOf = ({ output, ended }: StreamedProgram): Promise<string> => text(output).finally(() => ended)
 
 const failed = (output: string): BackupError =>
   new BackupError(
@@ -227,14 +229,14 @@ const failed = (output: string): BackupError =>
 
 /** Resets the copied etcd member to a single-member cluster, because it has no quorum otherwise. */
 async function resetMembership(start: Start, copy: string): Promise<void> {
-  const { all } = await start([...flagsIn(copy), '--cluster-reset'])
+  const all = await outputOf(start([...flagsIn(copy), '--cluster-reset']))
   if (!wasReset(all)) throw failed(all)
 }
 
 async function whileServed<T>(start: Start, copy: string, use: () => Promise<T>): Promise<T> {
   const k3s = start([...flagsIn(copy), '--cluster-init'])
   let hasEnded = false
-  const ended = k3s.then(({ all }) => {
+  const ended = outputOf(k3s).then((all) => {
     hasEnded = true
     return all
   })
@@ -242,14 +244,14 @@ async function whileServed<T>(start: Start, copy: string, use: () => Promise<T>)
     const begun = performance.now()
     while (!(await isConverted(join(copy, 'server')))) {
       if (hasEnded || performance.now() - begun > CONVERSION_MS) {
-        k3s.kill()
+        k3s.stop()
         throw failed(await ended)
       }
       await sleep(POLL_MS)
     }
     return await use()
   } finally {
-    k3s.kill()
+    k3s.stop()
     await ended
   }
 }
@@ -271,8 +273,7 @@ async function isConverted(server: string): Promise<boolean> {
 /** Whether any process has the file open. Without root, only the current user's processes are visible. */
 async function isOpen(path: string): Promise<boolean> {
   const file = await stat(path)
-  const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name))
-  for (const pid of pids) {
+  for (const pid of await listProcesses()) {
     const open = await readdir(`/proc/${pid}/fd`).catch(() => [])
     const found = await Promise.all(open.map((fd) => stat(`/proc/${pid}/fd/${fd}`).catch(() => null)))
     if (found.some((one) => one?.ino === file.ino && one.dev === file.dev)) return true

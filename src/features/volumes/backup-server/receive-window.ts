@@ -3,11 +3,11 @@
  * buffer of about 90 packets. TCP fills that buffer, and the kernel then also drops the DNS queries of apps. A small
  * TCP receive window limits the packets in flight on any link and under any load, which a rate limit cannot do.
  */
-import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import * as net from 'node:net'
 import { networkInterfaces } from 'node:os'
+import { startProgram } from '../../../host/base/start-program.ts'
 
 /** The TCP receive buffer size. It is small enough that two concurrent backups fit into wireguard-go's UDP buffer. */
 const BUFFER_BYTES = 24 * 1024
@@ -27,11 +27,11 @@ export async function listenWithSmallWindow(server: net.Server, host: string): P
   )
   using socket = isUserspace && 'BoundSocket' in net ? new net.BoundSocket({ host }) : null
   if (socket !== null) {
-    const perl = spawn('perl', ['-MSocket', '-e', SET_BUFFER], {
+    const perl = startProgram('perl', ['-MSocket', '-e', SET_BUFFER], {
       stdio: ['ignore', 'ignore', 'ignore', socket.fd()],
       signal: AbortSignal.timeout(PERL_MS),
     })
-    await once(perl, 'close').catch(() => undefined)
+    await perl.ended
   }
   await once(server.listen(socket ?? { host, port: 0 }), 'listening')
 }

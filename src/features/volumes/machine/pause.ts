@@ -2,13 +2,12 @@
  * Pauses pods with the cgroup freezer. A separate shell process, the guard, freezes and thaws the pods, so that they
  * resume on time even if the daemon is killed or hangs.
  */
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { durationText } from '../../../core/base/setting-keys.ts'
 import type { Clock } from '../../../host/base/clock.ts'
+import { startProgram } from '../../../host/base/start-program.ts'
 import { InconsistentCopy } from '../errors.ts'
 import { readPaths } from './path-list.ts'
 
@@ -53,27 +52,25 @@ export async function whilePaused(
   }
   await writeFile(note, pods.join('\n'))
   const seconds = String((WAIT_SHARE * limitMs) / 1_000)
-  const guard = spawn('sh', ['-c', GUARD, 'muster-pause', seconds, on, off, ...files], {
+  const guard = startProgram('sh', ['-c', GUARD, 'muster-pause', seconds, on, off, ...files], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],
   })
   const began = clock.monotonic()
   const late = new InconsistentCopy(`its changes could not be copied in a pause of ${durationText(limitMs)}`)
   const over = new AbortController()
-  const end = (): void => over.abort(late)
-  const ended = once(guard, 'exit').then(end, end)
-  guard.stdin.on('error', end)
+  const ended = guard.ended.then(() => over.abort(late))
   try {
     while (!(await areFrozen())) {
       over.signal.throwIfAborted()
       // Repeat the request: cgroup v1 can stay in FREEZING if a process forks while the cgroup freezes.
-      guard.stdin.write('\n')
+      guard.input?.write('\n')
       await clock.sleep(2)
     }
     await job(over.signal)
     if (!(await areFrozen())) throw late
   } finally {
-    guard.stdin.destroy()
+    guard.input?.destroy()
     await ended
     await thawNoted(note)
   }

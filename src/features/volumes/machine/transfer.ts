@@ -2,7 +2,6 @@
  * Copies a volume directly to another machine with rsync, in several passes, so that a move stops the app only for the
  * last changes. The target runs an rsync daemon for each pass: chrooted, write-only and with a one-time password.
  */
-import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { rename, writeFile } from 'node:fs/promises'
@@ -10,6 +9,7 @@ import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
+import { startProgram } from '../../../host/base/start-program.ts'
 import type { Asks, Gives } from '../calls.ts'
 import { withinRoom } from '../room.ts'
 import { runTool, ToolError } from '../tools.ts'
@@ -70,8 +70,7 @@ export class Transfers {
     const serve = (socket: Socket) =>
       withinRoom(incoming, 'restore', stopped.signal, (signal) => {
         const args = ['--pdeathsig', 'TERM', 'rsync', '--daemon', `--config=${config}`]
-        const child = spawn('setpriv', args, { env, signal, stdio: [socket, socket, 'ignore'] })
-        return new Promise((resolve) => child.on('close', resolve).on('error', () => undefined))
+        return startProgram('setpriv', args, { env, signal, stdio: [socket, socket, 'ignore'] }).ended
       })
     // Start an rsync daemon for each connection. Its errors are ignored, because the sending machine reports them.
     const listener = createServer({ pauseOnConnect: true }, (socket) => {

@@ -1,7 +1,9 @@
-/** Reads the files of an OCI or `docker save` archive. */
+/** Reads the files and manifests of an OCI or `docker save` archive. */
 import { posix } from 'node:path'
 import type { Readable } from 'node:stream'
 import type { ParsedTarEntry } from 'modern-tar'
+import * as z from 'zod'
+import { fullImageName } from '../../../core/status/apps/images.ts'
 import { tarEntries } from './tar.ts'
 
 /**
@@ -26,4 +28,58 @@ export async function readImageArchive<T>(
     if (target !== undefined) files.set(from, target)
   }
   return files
+}
+
+/** The annotations that name an image in an OCI index. */
+export const REF_NAME = 'org.opencontainers.image.ref.name'
+export const CONTAINERD_NAME = 'io.containerd.image.name'
+
+/** Parses Docker's manifest.json. Its paths become keys for the result of {@link readImageArchive}. */
+export const dockerManifestSchema = z.array(
+  z.object({
+    Config: z.string().transform((path) => posix.normalize(path)),
+    Layers: z.array(z.string().transform((path) => posix.normalize(path))).nullish(),
+    RepoTags: z.array(z.string()).nullish(),
+  }),
+)
+
+/** Returns the schemas of an OCI index and manifest. The caller decides how strictly their descriptors are checked. */
+export const ociSchemas = <Entry extends z.ZodType>(descriptors: z.ZodArray<Entry>) => ({
+  indexSchema: z.object({ manifests: descriptors }),
+  manifestSchema: z.object({ config: descriptors.element, layers: descriptors }),
+})
+
+const descriptorSchema = z.object({
+  digest: z.string(),
+  annotations: z.record(z.string(), z.string()).default({}),
+})
+type Descriptor = z.infer<typeof descriptorSchema>
+const { indexSchema, manifestSchema } = ociSchemas(z.array(descriptorSchema))
+const INDEX_DEPTH_MAX = 3
+
+/**
+ * Lists the container images in an archive, each with one image config per platform. If the archive has both an OCI
+ * index.json and a Docker manifest.json, index.json is used, as in containerd.
+ */
+export function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; configs: unknown[] }[] {
+  if (!files.has('index.json'))
+    return dockerManifestSchema.parse(files.get('manifest.json') ?? []).flatMap(({ Config, RepoTags }) =>
+      (RepoTags?.length ? RepoTags.map(fullImageName) : ['']).map((image) => ({
+        image,
+        configs: [files.get(Config)],
+      })),
+    )
+  const blobOf = ({ digest }: Descriptor): unknown => files.get(`blobs/${digest.replace(':', '/')}`)
+  // Collect the image config of each platform that an OCI descriptor refers to. Skip platforms whose layers are
+  // missing, because a multi-platform index also lists platforms that were not saved to the archive.
+  const configsOf = (descriptor: Descriptor, depth: number): unknown[] => {
+    const manifest = manifestSchema.safeParse(blobOf(descriptor)).data
+    if (manifest?.layers.every((layer) => blobOf(layer) !== undefined)) return [blobOf(manifest.config)]
+    const nested = depth < INDEX_DEPTH_MAX ? indexSchema.safeParse(blobOf(descriptor)).data : undefined
+    return nested?.manifests.flatMap((each) => configsOf(each, depth + 1)) ?? []
+  }
+  return indexSchema.parse(files.get('index.json')).manifests.map((each) => ({
+    image: each.annotations[CONTAINERD_NAME] ?? each.annotations[REF_NAME] ?? '',
+    configs: configsOf(each, 1),
+  }))
 }

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { basename } from 'node:path'
 import { isExecutable } from '../../base/files/read.ts'
-import { findProcess } from '../../base/processes.ts'
+import { commandLineOf, findProcess } from '../../base/processes.ts'
 import { runProgram } from '../../base/run-program.ts'
 import {
   brokenEtcd,
@@ -15,7 +15,7 @@ import {
 } from '../datastore-problems.ts'
 import { PATH } from '../kubernetes/paths.ts'
 import { ownArchitecture, readProgramFormat } from '../kubernetes/program/elf.ts'
-import { commandLineOf, identity } from '../service/detached.ts'
+import { identity } from '../service/detached.ts'
 
 /** The supported etcd versions. 3.3 lacks learners; 3.6 and later may reject our flags or migrate data irreversibly. */
 const KNOWN_SERIES: readonly string[] = ['3.4', '3.5']

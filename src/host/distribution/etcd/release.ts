@@ -14,11 +14,11 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { syncDirectory, syncTree } from '../../base/files/durable-file.ts'
 import { tarEntries } from '../../base/files/tar.ts'
+import { isInUse } from '../../base/processes.ts'
 import type { Content } from '../../downloads/content.ts'
 import { problemOf } from '../../downloads/errors.ts'
 import { etcdNotFetched, notAnEtcdRelease } from '../datastore-problems.ts'
 import { POLL_BLOCKED_MS } from '../timing.ts'
-import { isInUse } from '../version-in-use.ts'
 
 export type EtcdArchives = KubernetesSettings['artefacts']
 

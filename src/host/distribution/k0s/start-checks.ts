@@ -2,6 +2,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import { K0S_CIDRS } from '../cluster-cidrs.ts'
 import { namesIn } from '../data-directory.ts'
 import { checkPortFree } from '../free-port.ts'
 import { findCidrOverlap } from '../kubernetes/machine/cidr-overlap.ts'
@@ -9,7 +10,6 @@ import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../kubernetes/paths.ts'
 import { noAgentSecret, rangesOverlap } from '../kubernetes/problems/kubernetes-problems.ts'
 import { checkReservedSettings } from '../kubernetes/start/reserved-settings.ts'
-import { K0S_CIDRS } from './cidrs.ts'
 import { JOIN_PORT, KONNECTIVITY_PORT } from './paths.ts'
 
 export function checkOrder(order: KubernetesOrder, machine: MachineNetwork): void {

@@ -108,6 +108,7 @@ export const podSchema = z
     controller: pod.metadata.ownerReferences.find(({ controller }) => controller === true) ?? null,
     isReady: conditionOf(pod.status.conditions, 'Ready', 'True') !== undefined,
     isTerminating: pod.metadata.deletionTimestamp != null,
+    restarts: pod.status.containerStatuses.reduce((sum, { restartCount }) => sum + (restartCount ?? 0), 0),
     isFinished: ['Succeeded', 'Failed'].includes(pod.status.phase),
   }))
 export type Pod = z.infer<typeof podSchema>

@@ -4,9 +4,8 @@
  *
  * The watchdog is a shell script that reads one byte for each lease renewal. It fires on a timeout or a closed pipe.
  */
-import { spawn } from 'node:child_process'
-import { Socket } from 'node:net'
 import { MANIFEST_LEASE_MS } from '../../../core/base/timing.ts'
+import { startProgram } from '../../base/start-program.ts'
 import { PATH } from '../kubernetes/paths.ts'
 import { type ManifestDirectory, WITHDRAW_SCRIPT } from './files.ts'
 
@@ -27,25 +26,18 @@ const WAIT = `while [ -n "$(timeout ${MANIFEST_LEASE_MS / 1_000} dd bs=64 count=
 
 export function startManifestGuard({ kind, path }: ManifestDirectory): ManifestGuard {
   // The watchdog runs in its own session, so that signals to the daemon's process group do not reach it.
-  const child = spawn('/bin/sh', ['-c', `${WAIT}\n${WITHDRAW_SCRIPT[kind]}`, 'manifest-guard', path], {
+  const child = startProgram('/bin/sh', ['-c', `${WAIT}\n${WITHDRAW_SCRIPT[kind]}`, 'manifest-guard', path], {
     stdio: ['pipe', 'ignore', 'ignore'],
     env: { PATH },
     cwd: '/',
     detached: true,
   })
-  let isRunning = true
-  const ended = (): void => {
-    isRunning = false
-    child.stdin?.destroy()
-  }
-  child.on('exit', ended).on('error', ended).unref()
-  child.stdin?.on('error', ended)
-  if (child.stdin instanceof Socket) child.stdin.unref()
+  child.unref()
   return {
     get isRunning() {
-      return isRunning
+      return child.exit() === null && child.input?.writable === true
     },
-    renew: () => void child.stdin?.write('.'),
-    release: ended,
+    renew: () => void child.input?.write('.'),
+    release: () => void child.input?.destroy(),
   }
 }

@@ -12,7 +12,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import type { LogFields } from '../../../core/events.ts'
-import { DATA_DAMAGED } from '../../../core/plan/damaged-data.ts'
+import { DATA_DAMAGED } from '../../../core/plan/datastore-alarms.ts'
 import type { DistributionFacts, DistributionOrder } from '../../../core/plan/orders.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
 import type { LogLevel, WriteLog } from '../../base/log/log.ts'

@@ -1,9 +1,9 @@
 /** Runs a program as a detached process that muster supervises itself, without a service manager. */
 import { errorText } from '../../../core/base/error-text.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
-import { findProcess } from '../../base/processes.ts'
+import { findProcess, leadsSession } from '../../base/processes.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
-import { adoptDetached, identity, leadsSession, startDetached } from './detached.ts'
+import { adoptDetached, identity, startDetached } from './detached.ts'
 import { type ExitReason, reasonWhileRunning } from './exit-reason.ts'
 import type { Launch, Service, ServiceOwner } from './service.ts'
 import { type SupervisedProgram, Supervisor } from './supervisor.ts'

@@ -8,8 +8,8 @@ import { open, readFile } from 'node:fs/promises'
 import { createConnection } from 'node:net'
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { execa } from 'execa'
 import { findProcess, signalIfThere } from '../../base/processes.ts'
+import { startProgram } from '../../base/start-program.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
 import type { PacketCounters } from './interface-activity.ts'
 import { policyRuleFor } from './kernel-routes.ts'
@@ -121,25 +121,21 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
     await endUserspace(name, pid)
   }
   // Do not give wireguard-go pipes, because it outlives the daemon and would die on writing to a broken pipe.
-  const child = execa('wireguard-go', ['-f', name], {
+  const child = startProgram('wireguard-go', ['-f', name], {
     env: { ...toolEnvironment(), LOG_LEVEL: 'silent' },
-    extendEnv: false,
     cwd: '/',
-    stdio: 'ignore',
+    stdio: ['ignore', 'ignore', 'ignore'],
     detached: true,
-    cleanup: false,
-    reject: false,
   })
-  child.nodeChildProcess.unref()
+  child.unref()
   let ended: Error | null = null
-  const watched = child.then((result) => {
-    const cause = 'cause' in result ? (result.cause as NodeJS.ErrnoException | undefined) : undefined
+  const watched = child.ended.then(({ startError, signal, exitCode }) => {
     ended =
-      cause?.code === 'ENOENT'
+      startError?.code === 'ENOENT'
         ? noWireguard()
-        : cause?.code === 'EACCES'
-          ? permissionError('wireguard-go', 'wireguard-go', cause.code)
-          : userspaceFailed(name, `exited with ${result.signal ?? `exit code ${result.exitCode}`}`)
+        : startError?.code === 'EACCES'
+          ? permissionError('wireguard-go', 'wireguard-go', startError.code)
+          : userspaceFailed(name, `exited with ${signal ?? `exit code ${exitCode}`}`)
   })
   const deadline = performance.now() + USERSPACE_START_MS
   while (!(await isListening(socket))) {

@@ -1,5 +1,4 @@
 /** Adds, removes, probes and announces a secondary IP address on a network interface, using `ip`. */
-import { type ChildProcess, spawn } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
@@ -10,6 +9,7 @@ import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { ipv4FromNumber, ipv4ToNumber } from '../../../core/base/ipv4.ts'
 import { runProgram } from '../../base/run-program.ts'
+import { type StartedProgram, startProgram } from '../../base/start-program.ts'
 import { runNetworkTool, toolEnvironment } from '../mesh/network-tools.ts'
 import { isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
 
@@ -104,29 +104,28 @@ const EXIT_TIMEOUT_MS = 500
  * everything else in an idle daemon.
  */
 export class Renewals {
-  #ip: ChildProcess | null = null
+  #ip: StartedProgram | null = null
 
   renew(address: string, device: string, seconds: number | 'forever'): void {
     this.#ip ??= this.#start()
-    this.#ip.stdin?.write(`${commandLine(address, device, seconds).join(' ')}\n`)
+    this.#ip.input?.write(`${commandLine(address, device, seconds).join(' ')}\n`)
   }
 
   /** Stops the `ip -batch` process and waits for it to exit, so that it cannot renew the virtual IP afterwards. */
   async stop(): Promise<void> {
     const ip = this.#ip
     this.#ip = null
-    if (ip === null || ip.exitCode !== null || ip.signalCode !== null) return
+    if (ip === null) return
     ip.ref()
-    const ended = once(ip, 'exit')
-    ip.stdin?.end()
+    ip.input?.end()
     const late = setTimeout(() => ip.kill('SIGKILL'), EXIT_TIMEOUT_MS)
-    await ended.catch(() => undefined)
+    await ip.ended
     clearTimeout(late)
   }
 
   /** Starts `ip -batch`, which exits with the daemon because its standard input closes. */
-  #start(): ChildProcess {
-    const ip = spawn('ip', ['-force', '-batch', '-'], {
+  #start(): StartedProgram {
+    const ip = startProgram('ip', ['-force', '-batch', '-'], {
       stdio: ['pipe', 'ignore', 'ignore'],
       env: toolEnvironment(),
     })
@@ -135,8 +134,7 @@ export class Renewals {
     }
     // Forget the `ip -batch` process if it dies, so that the next renewal of the virtual IP's lifetime starts a new
     // one. If the address expires in between, the caller assigns it again.
-    ip.once('error', forget).once('exit', forget)
-    ip.stdin.on('error', forget)
+    void ip.ended.then(forget)
     ip.unref()
     return ip
   }

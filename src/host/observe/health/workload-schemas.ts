@@ -88,7 +88,7 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   isLeaving: pod.isTerminating,
   isOver: pod.isFinished,
   isRunning: status.containerStatuses.some(({ state }) => state.waiting == null),
-  restarts: status.containerStatuses.reduce((sum, { restartCount }) => sum + (restartCount ?? 0), 0),
+  restarts: pod.restarts,
   crashes: status.containerStatuses.flatMap((container) => lastCrashOf(container) ?? []),
   failure: podError(status),
   images: [...spec.initContainers, ...spec.containers].map(({ image, imagePullPolicy }) => ({

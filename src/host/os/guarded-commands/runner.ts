@@ -11,10 +11,10 @@ import { type GuardedCommandOrder, shownCommand } from '../../../core/plan/comma
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
+import { isProcessAlive } from '../../base/processes.ts'
 import type { GuardedCommandBegin } from '../../state/core-driver.ts'
 import type { HealthChecks } from '../rollout-step/health-checks.ts'
 import { type GatedProcess, startGatedProcess } from './gated-process.ts'
-import { isProcessAlive } from './process-identity.ts'
 import { isShuttingDown } from './watch.ts'
 
 export interface GuardedCommandRunner {

@@ -5,8 +5,8 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { isProcessAlive } from '../../base/processes.ts'
 import { runProgram } from '../../base/run-program.ts'
-import { isProcessAlive } from './process-identity.ts'
 
 export interface GuardedCommandWatch {
   watch(process: string): void

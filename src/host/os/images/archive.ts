@@ -5,16 +5,14 @@
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { mkdir, open, readFile, rename } from 'node:fs/promises'
-import { join, posix } from 'node:path'
+import { join } from 'node:path'
 import * as z from 'zod'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
-import { readImageArchive } from '../../base/files/image-archive.ts'
+import { dockerManifestSchema, readImageArchive } from '../../base/files/image-archive.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import { SlotError } from '../slot-engine.ts'
 import type { OciDescriptor } from './oci.ts'
 import { type ImageBlobs, requireSmall, taggedRoot } from './registry/blobs.ts'
-
-const dockerSchema = z.array(z.object({ Config: z.string(), Layers: z.array(z.string()).min(1) })).length(1)
 
 interface StoredBlob {
   readonly digest: string
@@ -53,15 +51,16 @@ export async function archiveBlobs(
 }
 
 function manifestOf(bytes: Uint8Array, kept: ReadonlyMap<string, StoredBlob>, name: string): Uint8Array {
-  const parsed = dockerSchema.safeParse(jsonOrNull(Buffer.from(bytes).toString('utf8')))
+  const parsed = dockerManifestSchema.length(1).safeParse(jsonOrNull(Buffer.from(bytes).toString('utf8')))
   if (!parsed.success) throw badArchive(name, `manifest.json: ${z.prettifyError(parsed.error)}`)
-  const [{ Config, Layers }] = parsed.data as [z.infer<typeof dockerSchema>[number]]
+  const [image] = parsed.data
+  if (!image?.Layers?.length) throw badArchive(name, 'manifest.json lists no layers')
   const of = (file: string): StoredBlob => {
-    const found = kept.get(posix.normalize(file))
+    const found = kept.get(file)
     if (found === undefined) throw badArchive(name, `it has no file ${file}`)
     return found
   }
-  return Buffer.from(JSON.stringify({ config: of(Config), layers: Layers.map(of) }))
+  return Buffer.from(JSON.stringify({ config: of(image.Config), layers: image.Layers.map(of) }))
 }
 
 async function unpack(path: string, work: string, name: string): Promise<Map<string, StoredBlob>> {

@@ -1,7 +1,6 @@
 /** Reads and edits an ext image with debugfs. The image is not mounted, so its symlinks cannot reach host files. */
 import { posix } from 'node:path'
-import { execa } from 'execa'
-import { runProgram } from '../../base/run-program.ts'
+import { runProgram, streamProgram } from '../../base/run-program.ts'
 import { SlotError } from '../slot-engine.ts'
 
 const LINKS_MAX = 16
@@ -46,19 +45,18 @@ export async function namesIn(image: string, directory: string): Promise<readonl
  * @param file a path that `findInode` has resolved
  */
 export async function headOf(image: string, file: string, bytes = HEAD_BYTES): Promise<Uint8Array> {
-  const { stdout, failed, isMaxBuffer, shortMessage } = await execa(
-    'debugfs',
-    ['-R', `cat "${file}"`, image],
-    {
-      stdin: 'ignore',
-      stderr: 'ignore',
-      encoding: 'buffer',
-      maxBuffer: bytes,
-      reject: false,
-    },
-  )
-  if (failed && !isMaxBuffer) throw cannotOpen(image, shortMessage ?? '')
-  return stdout
+  const { output, ended, stop } = streamProgram('debugfs', ['-R', `cat "${file}"`, image])
+  const chunks: Buffer[] = []
+  let length = 0
+  for await (const chunk of output) {
+    chunks.push(chunk)
+    length += chunk.length
+    if (length > bytes) break
+  }
+  if (length > bytes) stop()
+  const { ok, why } = await ended
+  if (!ok && length <= bytes) throw cannotOpen(image, why)
+  return new Uint8Array(Buffer.concat(chunks, Math.min(length, bytes)))
 }
 
 /** Runs one debugfs command on an ext image and returns its output. debugfs exits with 0 even if the command fails. */

@@ -1,6 +1,7 @@
 /** Parses a container image's index, manifest and configuration (OCI image-spec, or Docker's equivalent schema 2). */
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
+import { ociSchemas } from '../../base/files/image-archive.ts'
 import { SlotError } from '../slot-engine.ts'
 
 const blobDigestSchema = z.string().regex(/^sha256:[0-9a-f]{64}$/)
@@ -23,11 +24,7 @@ export type OciDescriptor = z.infer<typeof descriptorSchema>
 /** The maximum number of layers in an image, or of manifests in an index. Real images have fewer. */
 const ENTRIES_MAX = 512
 
-const indexSchema = z.object({ manifests: z.array(descriptorSchema).min(1).max(ENTRIES_MAX) })
-const manifestSchema = z.object({
-  config: descriptorSchema,
-  layers: z.array(descriptorSchema).min(1).max(ENTRIES_MAX),
-})
+const { indexSchema, manifestSchema } = ociSchemas(z.array(descriptorSchema).min(1).max(ENTRIES_MAX))
 export type OciManifest = z.infer<typeof manifestSchema>
 
 const configSchema = z.object({

@@ -2,8 +2,10 @@
  * Runs the user's health checks (os.health) sequentially in the background. Each check is a shell command that must
  * exit with 0. A check that times out is killed together with its child processes.
  */
-import { type ChildProcess, spawn } from 'node:child_process'
+
+import { addAbortListener } from 'node:events'
 import { anonymousFile, readTail } from '../../base/files/anonymous-file.ts'
+import { type StartedProgram, startProgram } from '../../base/start-program.ts'
 import type { HealthSettings } from '../slot-settings.ts'
 
 export interface HealthChecks {
@@ -68,7 +70,7 @@ async function errorOf(
 ): Promise<string | null> {
   await using output = await anonymousFile()
   // The check gets its own process group, so that its child processes can be killed with it.
-  const child = spawn('/bin/sh', ['-c', command], {
+  const child = startProgram('/bin/sh', ['-c', command], {
     detached: true,
     stdio: ['ignore', output.fd, output.fd],
     env: { ...env, PATH: process.env.PATH },
@@ -82,34 +84,29 @@ async function errorOf(
 const shortened = (command: string): string =>
   command.length <= QUOTE_MAX ? command : `${command.slice(0, QUOTE_MAX - 1)}…`
 
-function endOf(child: ChildProcess, timeoutMs: number, signal: AbortSignal): Promise<string> {
-  return new Promise((resolve) => {
-    let why: string | null = null
-    const end = (text: string): void => {
-      why ??= text
-      killGroup(child)
-    }
-    const timer = setTimeout(() => end(`does not finish within ${timeoutMs / 1_000} s`), timeoutMs)
-    const leave = (): void => end('was stopped')
-    const settle = (text: string): void => {
-      clearTimeout(timer)
-      signal.removeEventListener('abort', leave)
-      resolve(why ?? text)
-    }
-    signal.addEventListener('abort', leave)
-    if (signal.aborted) leave()
-    child.once('error', (error) => settle(`does not run: ${error.message}`))
-    child.once('exit', (code, by) => {
-      const text = code === 0 ? 'good' : code === null ? `was killed by ${by}` : `exited with code ${code}`
-      // Kill any background processes that the check left running.
-      killGroup(child)
-      settle(text)
-    })
-  })
+async function endOf(child: StartedProgram, timeoutMs: number, signal: AbortSignal): Promise<string> {
+  let why: string | null = null
+  const end = (text: string): void => {
+    why ??= text
+    killGroup(child)
+  }
+  const timer = setTimeout(() => end(`does not finish within ${timeoutMs / 1_000} s`), timeoutMs)
+  using _listener = addAbortListener(signal, () => end('was stopped'))
+  const { exitCode, signal: killedBy, startError } = await child.ended
+  clearTimeout(timer)
+  // Kill any background processes that the check left running.
+  killGroup(child)
+  if (why !== null) return why
+  if (startError !== null) return `does not run: ${startError.message}`
+  return exitCode === 0
+    ? 'good'
+    : exitCode === null
+      ? `was killed by ${killedBy}`
+      : `exited with code ${exitCode}`
 }
 
-function killGroup({ pid }: ChildProcess): void {
-  if (pid === undefined) return
+function killGroup({ pid }: StartedProgram): void {
+  if (pid === null) return
   try {
     process.kill(-pid, 'SIGKILL')
   } catch {

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { isProcessAlive, processIdentity } from '../../../../src/host/os/guarded-commands/process-identity.ts'
+import { isProcessAlive, processIdentity } from '../../../../src/host/base/processes.ts'
 import {
   type GuardedCommandWatch,
   isShuttingDown,

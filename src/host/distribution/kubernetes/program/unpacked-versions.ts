@@ -7,8 +7,8 @@ import { readdir, readFile, readlink, rename, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { sha256Of } from '../../../base/files/checksum.ts'
 import { syncDirectory, syncTree, writeDurably } from '../../../base/files/durable-file.ts'
+import { isInUse } from '../../../base/processes.ts'
 import { runProgram } from '../../../base/run-program.ts'
-import { isInUse } from '../../version-in-use.ts'
 import { filesIn, isBlank } from '../power-cut/torn-files.ts'
 
 const UNPACKED = /^[0-9a-f]{64}$/

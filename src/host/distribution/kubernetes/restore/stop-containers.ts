@@ -2,11 +2,16 @@
  * Stops containers while containerd is not running. Each pod has a shim process that outlives containerd. The shim
  * records the exits, and the kubelet then recreates the pod's sandbox and containers, as it does after a reboot.
  */
-import { readdir } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { readTextOrNull } from '../../../base/files/read.ts'
-import { findProcesses } from '../../../base/processes.ts'
-import { commandLineOf, endProcess, processStat, startTimeOf } from '../../service/detached.ts'
+import {
+  commandLineOf,
+  endProcess,
+  findProcesses,
+  listProcesses,
+  processStat,
+  startTimeOf,
+} from '../../../base/processes.ts'
 
 /** How long to wait for a container process to exit after SIGKILL. One that is stuck in the kernel is then ignored. */
 const KILL_MS = 5_000
@@ -26,9 +31,7 @@ const isShim = ([program = '', ...args]: readonly string[], namespace: string): 
   basename(program).startsWith('containerd-shim') && args[args.indexOf('-namespace') + 1] === namespace
 
 const childrenOf = async (parents: readonly number[]): Promise<number[]> =>
-  (await readdir('/proc'))
-    .map(Number)
-    .filter((pid) => pid > 0 && parents.includes(Number(processStat(pid)[1])))
+  (await listProcesses()).filter((pid) => parents.includes(Number(processStat(pid)[1])))
 
 async function stop(pid: number, graceMs: number): Promise<void> {
   const startTime = startTimeOf(pid)

@@ -4,6 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type KadDHT, kadDHT, passthroughMapper } from '@libp2p/kad-dht'
+import { nextBackOffMs } from '../../../../core/base/back-off.ts'
 import { LogThrottle } from '../../../base/log/log-throttle.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
 import type { DhtStore } from './dht-store.ts'
@@ -119,7 +120,7 @@ export function startDhtClient(
         ports.log('debug', 'network.dht.published', { key, takers })
       } else {
         await sleep(pause, null, { signal }).catch(() => undefined)
-        pause = Math.min(pause * 2, PUT_PAUSE_MAX_MS)
+        pause = nextBackOffMs(pause, PUT_PAUSE_MAX_MS)
       }
     }
   }

@@ -6,6 +6,7 @@ import type { RemoteInfo } from 'node:dgram'
 import type { PeerDiscovery, Startable } from '@libp2p/interface'
 import { type MulticastDNSComponents, mdns } from '@libp2p/mdns'
 import type { MulticastDNS } from 'multicast-dns'
+import { nextBackOffMs } from '../../../../core/base/back-off.ts'
 import { isOnLocalNetwork } from '../addresses/addresses.ts'
 import type { IsClusterInternal } from '../addresses/cluster-internal.ts'
 import { CONNECTIONS_KEPT } from '../connections/connection-limit.ts'
@@ -71,7 +72,7 @@ export const shouldAnswer = (peers: number, members: number, random: number): bo
 
 export function nextPauseMs(pauseMs: number, peers: number): number {
   if (peers >= ENOUGH_PEERS) return LAST_PAUSE_MS
-  return Math.min(pauseMs * 2, peers === 0 ? NO_PEERS_PAUSE_MS : LAST_PAUSE_MS)
+  return nextBackOffMs(pauseMs, peers === 0 ? NO_PEERS_PAUSE_MS : LAST_PAUSE_MS)
 }
 
 /** Exposes the internal socket of @libp2p/mdns, which has no public method for sending a query on demand. */

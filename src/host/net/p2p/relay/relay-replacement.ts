@@ -3,6 +3,7 @@
  * better-relay.ts chooses between members.
  */
 import type { Connection } from '@libp2p/interface'
+import { nextBackOffMs } from '../../../../core/base/back-off.ts'
 import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
 import { coalescedSleep } from '../../../base/shared-timer.ts'
 import { shuffled } from '../../../base/shuffled.ts'
@@ -83,7 +84,7 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
       const isNew = members.toSorted().join() !== lastMembers
       if (members.length > 0 && (isNew || now - askedAt >= pauseMs)) {
         lastMembers = members.toSorted().join()
-        pauseMs = isNew ? ROUND_MS : Math.min(2 * pauseMs, PAUSE_MAX_MS)
+        pauseMs = isNew ? ROUND_MS : nextBackOffMs(pauseMs, PAUSE_MAX_MS)
         askedAt = now
         for (const peer of relayed()) if (relayTo(peer) === RENDEZVOUS) await byMember(peer)
       }

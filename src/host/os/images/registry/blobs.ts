@@ -3,6 +3,7 @@ import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../../../core/base/error-text.ts'
 import { sha256Of } from '../../../base/files/checksum.ts'
+import { CONTAINERD_NAME, REF_NAME } from '../../../base/files/image-archive.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { DOCUMENT_BYTES_MAX, type OciDescriptor, parseDocument } from '../oci.ts'
 
@@ -32,9 +33,6 @@ export function layoutBlobs(directory: string, tag: string | null): ImageBlobs {
     file,
   }
 }
-
-const REF_NAME = 'org.opencontainers.image.ref.name'
-const CONTAINERD_NAME = 'io.containerd.image.name'
 
 export function taggedRoot(index: Uint8Array, tag: string, name: string): Uint8Array {
   const document = parseDocument(index, name)
